@@ -197,7 +197,7 @@ impl Served for Server {
                 }),
                 LockEvent::Renewed(id, until) => {
                     if self.open.get(&id).is_some_and(|open| !open.renew(until)) {
-                        self.open.remove(&id);
+                        self.contender.give_up(now(), id);
                     }
                 }
                 LockEvent::Lost(id) => drop(self.open.remove(&id)),

@@ -33,7 +33,8 @@ pub trait StateMachine: Send + 'static {
     /// gets a command's effect through [`Self::restore`] does not apply it.
     fn apply(&mut self, command: Self::Command) -> Self::Output;
 
-    /// The whole state, for a replica that joins. This replica's calls wait while it runs.
+    /// The whole state, for a replica that joins. This replica's calls wait while it runs. If it panics, this replica goes on,
+    /// and the other one gets no state.
     fn snapshot(&self) -> Snapshot;
 
     /// Replaces the whole state by the bytes of a snapshot.
@@ -104,7 +105,11 @@ impl<M: StateMachine> Replicated<M> {
         let command =
             postcard::to_stdvec(&command).map_err(|error| format!("cannot encode the command: {error}"));
         let command = command.and_then(|command| match command.len() {
-            0..=COMMAND_BYTES_MAX => Ok(command),
+            // Some types can only be encoded, and such a command would end all replicas.
+            0..=COMMAND_BYTES_MAX => match postcard::from_bytes::<M::Command>(&command) {
+                Ok(_) => Ok(command),
+                Err(error) => Err(format!("cannot decode the command: {error}")),
+            },
             bytes => Err(format!("command of {bytes} bytes, more than {COMMAND_BYTES_MAX}")),
         });
         match command {
@@ -129,8 +134,8 @@ impl<M: StateMachine> Replicated<M> {
     /// Ends [`Wait::Nodes`] and [`Wait::Replicas`]: the replicas of this partition go on from the newest state that one of them
     /// has, or from the initial one. It needs quorum.
     ///
-    /// **This can lose commands that were reported as applied.** Replicas that have another state, here or elsewhere, end with
-    /// [`Error::StateLost`] when they meet the new one.
+    /// **This can lose commands that were reported as applied.** End the absent replicas first. Otherwise they may go on, too,
+    /// and when the two states meet, the replicas of either one end with [`Error::StateLost`].
     pub fn force(&self) -> Call<()> {
         self.submit(None, true, |_, _| Ok(()))
     }

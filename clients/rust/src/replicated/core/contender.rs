@@ -112,6 +112,11 @@ impl Contender {
         }
     }
 
+    /// The program has seen the lease of this request end.
+    pub fn give_up(&mut self, now: Duration, id: u64) {
+        self.lose(now, |other, _| other == id);
+    }
+
     /// The next event.
     pub fn poll_event(&mut self) -> Option<LockEvent> {
         self.events.pop_front()
@@ -146,9 +151,9 @@ impl Contender {
         }
     }
 
-    fn lose(&mut self, now: Duration, is_lost: impl Fn(&Request) -> bool) {
+    fn lose(&mut self, now: Duration, is_lost: impl Fn(u64, &Request) -> bool) {
         for (&id, request) in &mut self.requests {
-            if request.phase == Phase::Holding && is_lost(request) {
+            if request.phase == Phase::Holding && is_lost(id, request) {
                 (request.phase, request.until) = (Phase::Lost, now + GRACE);
                 self.events.push_back(LockEvent::Lost(id));
             }
@@ -158,7 +163,7 @@ impl Contender {
     fn expire(&mut self, now: Duration) {
         let answer = self.group.answer;
         let is_inquorate = answer.is_some_and(|(_, status)| status.quorate_since.is_none());
-        self.lose(now, |request| request.until <= now || is_inquorate);
+        self.lose(now, |_, request| request.until <= now || is_inquorate);
         let is_behind = |id| self.knows_queue() && self.position(id).is_some_and(|position| position > 0);
         let is_over = |(&id, request): (&u64, &Request)| {
             let is_refused = request.phase == Phase::Trying && (is_inquorate || is_behind(id));
@@ -238,7 +243,15 @@ impl Participant for Contender {
 
     fn handle_event(&mut self, _: Duration, event: cpg::Event) -> Result<(), Error> {
         match self.group.handle(event)? {
-            GroupEvent::Message(sender, message) => self.on_message(sender, decode(sender, &message)?),
+            GroupEvent::Message(sender, message) => {
+                // Of two processes with different formats, the later one ends. It cannot have the lock: it has not heard the other.
+                let is_first_ring = self.group.ring.is_some_and(|ring| ring.seq == self.group.joined);
+                match decode(sender, &message) {
+                    Ok(message) => self.on_message(sender, message),
+                    Err(error) if is_first_ring && self.unheard.contains(&sender) => return Err(error),
+                    Err(_) => {}
+                }
+            }
             GroupEvent::Ring => {
                 self.queue.clear();
                 self.unheard.clone_from(&self.group.members);
@@ -258,7 +271,7 @@ impl Participant for Contender {
     }
 
     fn handle_disconnect(&mut self, now: Duration) {
-        self.lose(now, |_| true);
+        self.lose(now, |_, _| true);
         let mut requests = std::mem::take(&mut self.requests);
         requests.retain(|_, request| request.phase != Phase::Lost);
         // The others have removed them, so they start at the end of the queue.

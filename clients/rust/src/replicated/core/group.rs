@@ -131,9 +131,12 @@ impl Group {
                 // The first event is the own join.
                 self.me = self.me.or(joined.first().map(process));
                 self.members = members.iter().map(process).collect();
-                let is_new =
-                    joined.iter().any(|new| new.reason == Reason::Join && Some(process(new)) == self.me);
-                if !self.is_listed() && (is_new || self.me >= self.members.last().copied()) {
+                // A newcomer makes room itself. After a merge, the last members do.
+                let is_excess = |new: &Address| match new.reason {
+                    Reason::Join => Some(process(new)) == self.me,
+                    _ => self.me >= self.members.last().copied(),
+                };
+                if !self.is_listed() && joined.iter().any(is_excess) {
                     return Err(Error::Failed(format!(
                         "more than {} processes have opened this name",
                         MEMBERS_MAX - 1
@@ -146,7 +149,6 @@ impl Group {
     }
 }
 
-/// A member that skipped a message would diverge from the others, so this error ends it.
 pub(super) fn decode<'a, T: Deserialize<'a>>((node, pid): Process, message: &'a [u8]) -> Result<T, Error> {
     let decoded = message.strip_prefix(&[FORMAT]).and_then(|rest| postcard::from_bytes(rest).ok());
     decoded.ok_or_else(|| Error::Failed(format!("process {pid} on node {node} uses another message format")))

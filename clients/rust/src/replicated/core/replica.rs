@@ -11,6 +11,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    panic::{AssertUnwindSafe, catch_unwind},
     time::Duration,
 };
 
@@ -46,8 +47,11 @@ pub struct Replica<M> {
     /// `None` after a membership change, until the first Ask.
     exchange: Option<Exchange>,
     has_asked: bool,
-    is_forcing: bool,
+    /// The open call that forces it.
+    forcing: Option<u64>,
     download: Option<Download>,
+    /// How long a donor may send nothing. It grows, because the donor may need longer for each snapshot.
+    donor_silence: Duration,
     uploads: VecDeque<Upload>,
     chunks_in_flight: usize,
     calls: Calls,
@@ -132,6 +136,8 @@ struct Calls {
 struct OpenCall {
     command: Option<ByteBuf>,
     deadline: Duration,
+    /// The members were told of its force.
+    has_forced: bool,
 }
 
 impl<M: StateMachine> Replica<M> {
@@ -148,8 +154,9 @@ impl<M: StateMachine> Replica<M> {
             voter_set: None,
             exchange: None,
             has_asked: false,
-            is_forcing: false,
+            forcing: None,
             download: None,
+            donor_silence: DONOR_SILENCE,
             uploads: VecDeque::new(),
             chunks_in_flight: 0,
             calls: Calls::default(),
@@ -159,7 +166,9 @@ impl<M: StateMachine> Replica<M> {
     /// Submits an encoded command. Without one, the outcome says that the machine can be read. Numbers must grow from 1, and
     /// deadlines must not fall.
     pub fn submit(&mut self, number: u64, command: Option<Vec<u8>>, deadline: Duration) {
-        self.calls.open.insert(number, OpenCall { command: command.map(ByteBuf::from), deadline });
+        self.calls
+            .open
+            .insert(number, OpenCall { command: command.map(ByteBuf::from), deadline, has_forced: false });
     }
 
     /// The next call that is complete.
@@ -167,9 +176,10 @@ impl<M: StateMachine> Replica<M> {
         self.calls.done.pop_front()
     }
 
-    /// Lets the members go on from the newest state that they have. It lasts while a call is open.
+    /// Lets the members go on from the newest state that they have. It lasts while the latest call is open.
     pub fn force(&mut self) {
-        self.is_forcing = self.standing != Standing::Active;
+        let latest = self.calls.open.last_key_value().map(|(number, _)| *number);
+        self.forcing = latest.filter(|_| self.standing != Standing::Active);
         self.answer_again();
     }
 
@@ -203,7 +213,7 @@ impl<M: StateMachine> Replica<M> {
         self.newest = history.end().epoch.ring_seq;
         self.voter_set = self.group.status().map(|status| status.voter_set);
         (self.history, self.standing, self.download) = (Some(history), Standing::Active, None);
-        (self.is_forcing, self.group.is_urgent) = (false, true);
+        (self.forcing, self.group.is_urgent, self.donor_silence) = (None, true, DONOR_SILENCE);
         // It is a donor now.
         self.answer_again();
         (self.calls.sent, self.calls.batches_in_flight) = (0, 0);
@@ -211,7 +221,13 @@ impl<M: StateMachine> Replica<M> {
 
     fn on_message(&mut self, now: Duration, sender: Process, bytes: &Bytes) -> Result<(), Error> {
         let is_own = Some(sender) == self.group.me;
-        match decode(sender, bytes)? {
+        // A process with another format must not end the replicas that have the state. Only a peer can add to their log.
+        let is_stranger = |history: &History| !history.peers().values().any(|peer| *peer == sender);
+        let message = match decode(sender, bytes) {
+            Err(_) if self.history.as_ref().is_some_and(is_stranger) => return Ok(()),
+            message => message?,
+        };
+        match message {
             Message::Ask(nonce) if self.exchange.is_none() => {
                 let hellos = BTreeMap::new();
                 self.exchange = Some(Exchange {
@@ -303,13 +319,12 @@ impl<M: StateMachine> Replica<M> {
                     let applied =
                         postcard::to_stdvec(&history.applied).expect("it has only numbers and bytes");
                     let head = [&(applied.len() as u64).to_le_bytes()[..], &applied].concat();
+                    // A snapshot cannot change the state. If it panics, an empty transfer ends the receiver, and not each donor in turn.
+                    let (part, rest) =
+                        catch_unwind(AssertUnwindSafe(|| (head.into(), self.machine.snapshot())))
+                            .unwrap_or_else(|_| (Bytes::new(), Vec::new().into()));
                     self.uploads.retain(|upload| upload.receiver != receiver);
-                    self.uploads.push_back(Upload {
-                        transfer,
-                        receiver,
-                        part: head.into(),
-                        rest: self.machine.snapshot(),
-                    });
+                    self.uploads.push_back(Upload { transfer, receiver, part, rest });
                 }
                 _ => {}
             }
@@ -336,7 +351,7 @@ impl<M: StateMachine> Replica<M> {
         let Some(download) = self.download.as_mut().filter(|download| download.transfer == transfer) else {
             return Ok(());
         };
-        download.expires = now + DONOR_SILENCE;
+        download.expires = now + self.donor_silence;
         download.snapshot.extend_from_slice(chunk);
         let Some(download) = self.download.take_if(|_| chunk.is_empty()) else { return Ok(()) };
         let parts = download.snapshot.split_first_chunk().and_then(|(length, rest)| {
@@ -347,14 +362,14 @@ impl<M: StateMachine> Replica<M> {
         let failed = |why: &dyn std::fmt::Display| {
             Error::Failed(format!("cannot restore the state from node {}: {why}", sender.0))
         };
-        let (applied, state) = parts.ok_or_else(|| failed(&"it is damaged"))?;
+        let (applied, state) = parts.ok_or_else(|| failed(&"its snapshot has failed"))?;
         let own = self
             .history
             .as_ref()
             .map(|history| history.applied.generation)
             .filter(|own| *own != Epoch::default());
         let is_other = own.is_some_and(|own| own != applied.generation);
-        if is_other && !self.is_forcing {
+        if is_other && self.forcing.is_none() {
             return Err(Error::StateLost);
         }
         self.machine.restore(state).map_err(|error| failed(&error))?;
@@ -377,8 +392,10 @@ impl<M: StateMachine> Replica<M> {
 
     /// Asks, answers, and starts or joins an epoch.
     fn negotiate(&mut self, now: Duration) {
-        self.download
-            .take_if(|download| download.expires <= now || download.backlog_bytes > BACKLOG_BYTES_MAX);
+        if self.download.take_if(|download| download.expires <= now).is_some() {
+            self.donor_silence *= 2;
+        }
+        self.download.take_if(|download| download.backlog_bytes > BACKLOG_BYTES_MAX);
         let is_idle = self.standing != Standing::Active && self.download.is_none();
         let (status, end) = (self.group.status(), self.end());
         let Some(exchange) = &mut self.exchange else {
@@ -392,10 +409,13 @@ impl<M: StateMachine> Replica<M> {
         let status = status.filter(|status| status.quorate_since.is_some());
         if (status.is_some() || !is_idle) && !std::mem::replace(&mut exchange.has_answered, true) {
             let (id, standing, joined, newest, is_forcing) =
-                (self.id, self.standing, self.group.joined, self.newest, self.is_forcing);
+                (self.id, self.standing, self.group.joined, self.newest, self.forcing.is_some());
             let votes = status.map_or(0, |status| status.votes);
             let hello = Hello { id, standing, end, joined, newest, votes, is_forcing };
             self.group.send(Guarantee::Agreed, &Message::Hello(exchange.nonce, hello));
+            if let Some(call) = self.forcing.and_then(|number| self.calls.open.get_mut(&number)) {
+                call.has_forced = true;
+            }
         }
         if !is_idle {
             return;
@@ -411,7 +431,7 @@ impl<M: StateMachine> Replica<M> {
                 Guarantee::Safe,
                 &Message::Entry { epoch, base: None, entry: Entry::Fetch { transfer, donor } },
             );
-            let expires = now + DONOR_SILENCE;
+            let expires = now + self.donor_silence;
             self.download = Some(Download {
                 transfer,
                 donor,
@@ -491,7 +511,8 @@ impl<M: StateMachine> Replica<M> {
         }
         while self.chunks_in_flight < CHUNKS_IN_FLIGHT {
             let Some(mut upload) = self.uploads.pop_front() else { break };
-            let chunk = upload.next_chunk();
+            // After a panic, the receiver asks again. An end would let it restore a part of the state.
+            let Ok(chunk) = catch_unwind(AssertUnwindSafe(|| upload.next_chunk())) else { continue };
             let (transfer, is_last) = (upload.transfer, chunk.is_empty());
             self.uploads.extend((!is_last).then_some(upload));
             self.group.send(Guarantee::Agreed, &Message::Chunk(transfer, chunk.into()));
@@ -546,8 +567,7 @@ impl<M: StateMachine> Participant for Replica<M> {
             let wait = self.waits_for().unwrap_or(Wait::Ring);
             self.calls.fail_first(wait);
         }
-        if self.is_forcing && self.calls.open.is_empty() {
-            self.is_forcing = false;
+        if self.forcing.take_if(|number| !self.calls.open.contains_key(number)).is_some() {
             self.answer_again();
         }
         self.negotiate(now);
@@ -623,7 +643,7 @@ impl Calls {
 
     fn fail_first(&mut self, wait: Wait) {
         let Some((number, call)) = self.open.pop_first() else { return };
-        let is_unknown = call.command.is_some() && number <= self.ever_sent;
+        let is_unknown = call.has_forced || call.command.is_some() && number <= self.ever_sent;
         self.done.push_back((
             number,
             Err(if is_unknown { Error::OutcomeUnknown(wait) } else { Error::Unavailable(wait) }),
