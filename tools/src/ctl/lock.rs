@@ -1,10 +1,20 @@
-//! `corosyncctl lock`: runs a command while this process holds a cluster-wide lock.
+//! `corosyncctl lock`: runs a command while a cluster-wide lock is held.
+//!
+//! ```text
+//!   front (the shell's job) -> holder (has the lock) -> command -> its descendants
+//! ```
+//!
+//! Ctrl-Z must not stop the process that watches the lease, so the holder is a second process in a group of its own. If one of the
+//! two dies, the other kills all descendants.
+
+mod supervisor;
 
 use std::{
-    ffi::OsString,
+    env,
+    ffi::{OsStr, OsString},
     io,
-    os::unix::process::{CommandExt as _, ExitStatusExt as _},
-    process::{Command, Stdio},
+    os::unix::process::CommandExt as _,
+    process::Command,
     sync::mpsc::{self, RecvTimeoutError},
     thread,
     time::Duration,
@@ -12,12 +22,9 @@ use std::{
 
 use clap::Args;
 use corosync_client::replicated::{self, Error, Guard, Options, Wait};
-use rustix::process::{Pid, Signal, kill_process_group};
-use signal_hook::{
-    consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM},
-    iterator::Signals,
-};
+use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
+use self::supervisor::{ABORT, Change, POLL, Supervisor, now};
 use super::Exit;
 use crate::{Failure, local_daemon::Daemon, say};
 
@@ -35,13 +42,40 @@ pub(crate) struct Lock {
     command: Vec<OsString>,
 }
 
-enum Happening {
-    Signal(i32),
-    Lost,
-    Exited(io::Result<std::process::ExitStatus>),
+pub(super) fn run(lock: &Lock, daemon: &Daemon) -> Result<Exit, Failure> {
+    let code = match env::var_os(FRONT) {
+        Some(front) => hold(lock, daemon, &front)?,
+        None => start_holder().map_err(failed)?,
+    };
+    if code == 0 { Ok(Exit::Done) } else { Err(Failure::with_code("", code)) }
 }
 
-pub(super) fn run(lock: &Lock, daemon: &Daemon) -> Result<Exit, Failure> {
+/// Runs this program again as the holder, and returns its exit status.
+fn start_holder() -> io::Result<u8> {
+    let (mut supervisor, mut arguments) = (Supervisor::new()?, env::args_os());
+    let mut holder = Command::new("/proc/self/exe");
+    holder.arg0(arguments.next().unwrap_or_default()).args(arguments);
+    supervisor.spawn(holder.env(FRONT, std::process::id().to_string()))?;
+    loop {
+        match supervisor.wait(Duration::MAX) {
+            Some(Change::Ended(code)) => {
+                supervisor.kill_all();
+                return Ok(code);
+            }
+            Some(Change::Stopped(signal)) if signal == Signal::STOP.as_raw() => {
+                supervisor.signal_group(Signal::CONT);
+            }
+            Some(Change::Aborted) => supervisor.signal_group(ABORT),
+            Some(Change::Stopped(_)) | None => {}
+        }
+    }
+}
+
+fn hold(lock: &Lock, daemon: &Daemon, front: &OsStr) -> Result<u8, Failure> {
+    set_parent_process_death_signal(Some(ABORT)).map_err(failed)?;
+    if getppid().is_none_or(|parent| *front != *parent.as_raw_pid().to_string()) {
+        return Err(failed(io::Error::other(format!("the process in {FRONT} has ended"))));
+    }
     // The library would wait for a daemon that does not run.
     drop(daemon.cpg()?);
     let guard = acquire(lock, daemon).map_err(|error| {
@@ -49,14 +83,18 @@ pub(super) fn run(lock: &Lock, daemon: &Daemon) -> Result<Exit, Failure> {
             if matches!(error, Error::Unavailable(Wait::Quorum)) { Exit::NotQuorate } else { Exit::Failed };
         Failure::with_code(format_args!("cannot lock {}: {error}", lock.name), code as u8)
     })?;
-    match supervise(lock, &guard)? {
-        0 => Ok(Exit::Done),
-        code => Err(Failure::with_code("", code)),
-    }
+    let mut supervisor = Supervisor::new().map_err(failed)?;
+    let result = supervise(lock, &guard, &mut supervisor);
+    supervisor.kill_all();
+    result
 }
 
 fn acquire(Lock { nonblock, name, .. }: &Lock, daemon: &Daemon) -> Result<Guard, Error> {
-    let lock = replicated::Lock::open_with(name, &Options::default().instance(daemon.instance()))?;
+    let mut options = Options::default().instance(daemon.instance());
+    if let Some(timeout) = daemon.given_timeout().filter(|timeout| !timeout.is_zero()) {
+        options = options.timeout(timeout);
+    }
+    let lock = replicated::Lock::open_with(name, &options)?;
     let call = match daemon.given_timeout() {
         timeout if *nonblock || timeout == Some(Duration::ZERO) => lock.try_lock(),
         timeout => lock.lock_within(timeout.unwrap_or(Duration::MAX)),
@@ -80,62 +118,47 @@ fn acquire(Lock { nonblock, name, .. }: &Lock, daemon: &Daemon) -> Result<Guard,
     }
 }
 
-/// Runs the command, and returns its exit status as a shell does. No process of its group is left afterwards.
-fn supervise(lock: &Lock, guard: &Guard) -> Result<u8, Failure> {
-    let failed = |error: io::Error| Failure::new(format_args!("cannot supervise the command: {error}"));
-    let mut signals = Signals::new([SIGHUP, SIGINT, SIGQUIT, SIGTERM]).map_err(failed)?;
-    let mut watchdog = Command::new("/bin/sh");
-    watchdog.args(["-c", WATCHDOG]).stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
-    let mut watchdog = watchdog.spawn().map_err(failed)?;
-    watchdog
-        .stdout
-        .take()
-        .map_or(Ok(0), |mut ready| io::copy(&mut ready, &mut io::sink()))
-        .map_err(failed)?;
-    let group = Pid::from_child(&watchdog);
+/// Runs the command until it ends or must be killed. Returns its exit status as a shell does.
+fn supervise(lock: &Lock, guard: &Guard, supervisor: &mut Supervisor) -> Result<u8, Failure> {
     let lost =
         || Failure::with_code(format_args!("lost the lock {}; the command was stopped", lock.name), LOST);
-    if !guard.is_held() {
-        return Err(lost());
-    }
-
+    let held_at = || Some(now()).filter(|_| guard.is_held());
+    let mut last_held = held_at().ok_or_else(lost)?;
     let mut command = Command::new(&lock.command[0]);
-    command.args(&lock.command[1..]).env("COROSYNC_LOCK_TOKEN", format!("{:039}", guard.token()));
-    let mut child = command.process_group(group.as_raw_nonzero().get()).spawn().map_err(|error| {
-        let code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
-        Failure::with_code(format_args!("cannot run {}: {error}", lock.command[0].display()), code)
-    })?;
-
-    let (sender, happenings) = mpsc::channel();
-    let (on_signal, on_loss, loss) = (sender.clone(), sender.clone(), guard.lost());
-    thread::spawn(move || signals.forever().try_for_each(|signal| on_signal.send(Happening::Signal(signal))));
-    thread::spawn(move || loss.wait().map(|()| drop(on_loss.send(Happening::Lost))));
-    thread::spawn(move || sender.send(Happening::Exited(child.wait())));
-    // The watchdog is not reaped yet, so the id cannot be another group's.
-    let signal = |signal| kill_process_group(group, signal).unwrap_or_default();
-    let result = loop {
-        match happenings.recv() {
-            Ok(Happening::Signal(number)) => Signal::from_named_raw(number).into_iter().for_each(signal),
-            Ok(Happening::Exited(status)) => {
-                let code = status.map(|status| status.code().or(status.signal().map(|signal| 128 + signal)));
-                break code
-                    .map(|code| code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
-                    .map_err(failed);
-            }
-            Ok(Happening::Lost) | Err(_) => {
-                signal(Signal::TERM);
-                drop(happenings.recv_timeout(KILL_AFTER));
-                break Err(lost());
-            }
+    command.args(&lock.command[1..]).env_remove(FRONT);
+    supervisor.spawn(command.env("COROSYNC_LOCK_TOKEN", format!("{:039}", guard.token()))).map_err(
+        |error| {
+            let code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
+            Failure::with_code(format_args!("cannot run {}: {error}", lock.command[0].display()), code)
+        },
+    )?;
+    while let Some(time) = held_at() {
+        last_held = time;
+        match supervisor.wait(POLL) {
+            Some(Change::Ended(code)) => return Ok(code),
+            Some(Change::Aborted) => return Ok(128 + 9),
+            // Standard error may block, and this thread must not.
+            Some(Change::Stopped(_)) => drop(thread::spawn(|| say(STOPPED))),
+            None => {}
         }
-    };
-    signal(Signal::KILL);
-    drop(watchdog.wait());
-    result
+    }
+    // After a suspend, no time is left.
+    let left = || (last_held + KILL_AFTER).checked_sub(now());
+    if left().is_some() {
+        supervisor.signal_all(Signal::TERM);
+    }
+    while left().is_some_and(|left| supervisor.wait(left.min(POLL)).is_none()) {}
+    Err(lost())
 }
 
-/// Leads the command's process group, and kills it if this process dies. It closes its output when it is ready.
-const WATCHDOG: &str = "trap '' HUP INT QUIT TERM TTIN TTOU; exec >&-; read line; kill -KILL 0";
+fn failed(error: impl Into<io::Error>) -> Failure {
+    Failure::new(format_args!("cannot supervise the command: {}", error.into()))
+}
+
+/// Tells the holder the process id of the front.
+const FRONT: &str = "COROSYNC_LOCK_FRONT";
+const STOPPED: &str =
+    "corosyncctl: the command is stopped and keeps the lock; it cannot read from the terminal";
 /// Half of the time until the next holder may begin.
 const KILL_AFTER: Duration = Duration::from_millis(500);
 const EXPLAIN_AFTER: Duration = Duration::from_secs(5);

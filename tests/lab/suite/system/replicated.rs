@@ -11,17 +11,24 @@ use std::{
 };
 
 use corosync_client::{
-    Map,
+    Map, Replicated, Snapshot, StateMachine,
     replicated::{Change, Error, Options, Wait},
 };
 use histories::{KeyCall, KeyResult, Operation, Tenure};
-use lab::{Cluster, Ended, HANG, NodeNumber, Program, Spec, eventually, now_ns, sandbox, system_tests};
-use rustix::process::Signal;
+use lab::{
+    Cluster, Ended, HANG, NodeNumber, Program, Spec, eventually, now_ns,
+    sandbox::{self, Need},
+    system_tests,
+};
+use rustix::process::{Pid, Signal, kill_process};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [] the_examples_share_a_counter_a_map_and_a_job,
         [] a_command_runs_under_the_lock_and_is_killed_before_the_next_one,
+        [] no_process_of_a_command_outlives_its_lock,
+        [] signals_reach_a_stopped_command_unless_they_are_ignored,
+        [Need::PythonPackage] python_and_rust_share_a_map_and_a_job,
         [] a_stale_replica_waits_until_it_is_forced,
         [] what_cannot_be_safe_is_refused_with_its_reason,
         [] a_newcomer_joins_a_large_map_while_writers_go_on,
@@ -113,6 +120,77 @@ fn a_command_runs_under_the_lock_and_is_killed_before_the_next_one() {
     assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");
 }
 
+fn no_process_of_a_command_outlives_its_lock() {
+    let cluster = cluster();
+    // flock(1) fails if a process of an earlier command is left. That one is an orphan in another session, and ignores SIGTERM.
+    let job = format!(
+        "trap '' TERM; setsid -f flock -n {} sh -c \"echo holder $PPID; sleep 1000\"; exec timeout 1000 sleep 1000",
+        sandbox::root().join("job").display()
+    );
+    let start = |node| {
+        let mut command = cluster.command(node, sandbox::program("corosyncctl"));
+        let mut front = Program::start(command.args(["lock", "job", "--", "sh", "-c", &job]));
+        let holder = front.wait_word("holder").parse().ok().and_then(Pid::from_raw).expect("a process id");
+        (front, holder)
+    };
+    let (mut front, _) = start(1);
+    front.process().signal(Signal::STOP);
+    cluster.network().cut(&[1], &[2, 3]);
+    let (mut second, holder) = start(2);
+    front.process().signal(Signal::CONT);
+    assert_eq!(front.process().wait(HANG), Some(Ended::Exit(75)));
+
+    kill_process(holder, Signal::STOP).expect("it runs");
+    cluster.network().heal();
+    cluster.network().cut(&[2], &[1, 3]);
+    let (mut third, _) = start(3);
+    assert_eq!(second.process().wait(HANG), Some(Ended::Exit(75)));
+
+    third.process().signal(Signal::KILL);
+    let (mut fourth, holder) = start(1);
+    kill_process(holder, Signal::KILL).expect("it runs");
+    assert_eq!(fourth.process().wait(HANG), Some(Ended::Exit(128 + 9)));
+    start(3);
+}
+
+fn signals_reach_a_stopped_command_unless_they_are_ignored() {
+    let cluster = cluster();
+    let mut command = cluster.command(1, "nohup");
+    command.arg(sandbox::program("corosyncctl")).args(["lock", "job", "--", "sh", "-c"]);
+    let mut front = Program::start(command.arg("echo command $$; kill -STOP $$; sleep 1000"));
+    let stat = format!("/proc/{}/stat", front.wait_word("command"));
+    let is_stopped = || fs::read_to_string(&stat).ok().filter(|stat| stat.contains(") T "));
+    assert!(eventually(HANG, is_stopped).is_some());
+    front.process().signal(Signal::HUP);
+    front.process().signal(Signal::TERM);
+    assert_eq!(front.process().wait(HANG), Some(Ended::Exit(128 + 15)));
+}
+
+fn python_and_rust_share_a_map_and_a_job() {
+    let cluster = cluster();
+    let python = |arguments: &[&str]| {
+        let mut command = cluster.command(1, sandbox::python().expect("the test needs the package"));
+        Program::start(command.arg("-u").args(arguments))
+    };
+    let map = open(&cluster, 2, "m", HANG);
+    map.put("from", "Rust").wait().expect("a write");
+    let script = "import corosync; print(corosync.Map('m', timeout=60).compare_and_set(b'from', b'Rust', b'Python').wait())";
+    python(&["-c", script]).wait_line("True");
+    assert_eq!(map.get("from").wait().ok(), Some(Some("Python".into())));
+
+    let token = |job: &mut Program| job.wait_word("working with token").parse::<u128>().expect("a token");
+    let mut first =
+        python(&[concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/python/examples/leader.py")]);
+    let before = token(&mut first);
+    let mut second = Program::start(&mut cluster.command(2, sandbox::example("leader")));
+    cluster.network().cut(&[1], &[2, 3]);
+    first.wait_line("lost the lock");
+    let between = token(&mut second);
+    cluster.network().heal();
+    drop(second);
+    assert!(before < between && between < token(&mut first));
+}
+
 fn a_stale_replica_waits_until_it_is_forced() {
     let mut cluster = cluster();
     let (current, stale) = (open(&cluster, 1, "m", HANG), open(&cluster, 3, "m", HANG));
@@ -148,6 +226,21 @@ fn a_stale_replica_waits_until_it_is_forced() {
 }
 
 fn what_cannot_be_safe_is_refused_with_its_reason() {
+    struct Undecodable;
+    impl StateMachine for Undecodable {
+        type Command = serde_json::Value;
+        type Output = ();
+        fn apply(&mut self, _: Self::Command) {}
+        fn snapshot(&self) -> Snapshot {
+            Vec::new().into()
+        }
+        fn restore(&mut self, _: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
+            Ok(())
+        }
+    }
+    let replica = Replicated::open("r", Undecodable).expect("a valid name");
+    assert!(matches!(replica.apply(7.into()).wait(), Err(Error::Invalid(_))));
+
     let is_failure =
         |result: Result<_, Error>, why| matches!(result, Err(Error::Failed(text)) if text.contains(why));
     let without_provider = Cluster::start(Spec { nodes: 1, ..Spec::default() });
