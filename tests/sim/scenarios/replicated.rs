@@ -3,6 +3,8 @@
 //! `SEEDS` and `FROM` choose the runs of the random test. `TRACE=1` shows one.
 
 mod process;
+mod scripted;
+mod voters;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,10 +18,13 @@ use corosync_client::{
 use histories::{KeyCall, Operation, Tenure};
 use ipc::message::cpg::GroupStatus;
 use protocol::Instant;
+use services::executive::CommandId;
 use sim::{
+    arbitration::{self, cut_arbiter},
+    files::ConfigFile,
     history::End,
     rng::Rng,
-    world::{Options, Seed, World},
+    world::{ArbiterMachines, Options, Seed, World},
 };
 
 use self::process::{Process, Role};
@@ -28,7 +33,7 @@ use self::process::{Process, Role};
 fn random_histories_of_the_map_and_the_lock_are_linearizable() {
     let number =
         |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
-    let (from, seeds): (u64, u64) = (number("FROM", 0), number("SEEDS", 40));
+    let (from, seeds): (u64, u64) = (number("FROM", 0), number("SEEDS", 56));
     let (mut totals, mut failures) = ([0; 7], Vec::new());
     for seed in from..from + seeds {
         match play(seed, None) {
@@ -64,7 +69,7 @@ fn the_checker_catches_each_planted_fault() {
 
 #[test]
 fn waiters_keep_their_order_through_a_partition() {
-    let mut run = Run::new(1, 3, None);
+    let mut run = Run::new(1, Shape::Fixed, 3, None);
     run.processes = [2, 0, 1, 2, 1, 0].map(|node| Process::new(node, false, &mut run.records)).into();
     run.is_calling = false;
     run.run_for(Duration::from_secs(1));
@@ -88,29 +93,29 @@ fn waiters_keep_their_order_through_a_partition() {
 }
 
 #[test]
-fn a_side_that_gets_the_arbiters_vote_late_grants_no_lock_before_the_merge() {
-    let mut run = Run::new(1, 2, None);
-    let seed = Seed { value: 1, repeat: String::new() };
-    run.world = sim::arbitration::cluster(
-        seed,
-        2,
-        Options { groups: Vec::new(), ..sim::arbitration::options(2, &[0]) },
-    );
-    run.processes = [0, 1].map(|node| Process::new(node, false, &mut run.records)).into();
-    run.run_for(Duration::from_secs(5));
-    let grants = |run: &mut Run| {
-        run.run_for(Duration::from_secs(10));
-        let before = [0, 1].map(|index| run.processes[index].successes);
-        run.run_for(Duration::from_secs(10));
-        [0, 1].map(|index| run.processes[index].successes > before[index])
-    };
+fn the_side_with_the_arbiters_vote_goes_on_and_one_that_gets_it_late_waits_for_the_merge() {
+    let mut run = Run::with_both(Shape::Arbiter, 2);
     run.world.cut(["a"], ["b"]);
-    assert_eq!(grants(&mut run), [true, false]);
-    sim::arbitration::cut_arbiter(&mut run.world, 0, 0);
-    assert_eq!(grants(&mut run), [false, false]);
+    assert_eq!(run.progress(), [true, false, true, false]);
+    cut_arbiter(&mut run.world, 0, 0);
+    assert_eq!(run.progress(), [false; 4]);
     assert!(run.world.is_quorate("b"));
     run.world.heal();
-    assert_eq!(grants(&mut run), [true, true]);
+    assert_eq!(run.progress(), [true; 4]);
+    assert_eq!(run.finish().map(|counts| counts[6]), Ok(1), "the state is kept");
+}
+
+#[test]
+fn with_an_arbiter_either_node_of_a_pair_goes_on_alone() {
+    let mut run = Run::with_both(Shape::Arbiter, 2);
+    for (node, survivors) in [(0, [false, true, false, true]), (1, [true, false, true, false])] {
+        run.world.power_off(node);
+        assert_eq!(run.progress(), survivors);
+        run.world.set_powered(node, true);
+        run.repair();
+        assert_eq!(run.progress(), [true; 4]);
+    }
+    assert_eq!(run.finish().map(|counts| counts[6]), Ok(1), "the state is kept");
 }
 
 #[test]
@@ -137,17 +142,27 @@ fn replicas_go_on_after_faults_that_break_the_quorum() {
         }),
         ("all daemons restart", |run| {
             NAMES[..3].iter().for_each(|name| run.world.crash(name));
-            run.world.start_all();
+            run.start_daemons();
         }),
     ];
     for (name, fault) in faults {
-        let mut run = Run::new(1, 3, None);
+        let mut run = Run::new(1, Shape::Fixed, 3, None);
         run.processes = [0, 1, 2].map(|node| Process::new(node, true, &mut run.records)).into();
         assert!(run.all_progress());
         fault(&mut run);
         assert!(run.all_progress(), "{name}: {:?}", run.waits());
         assert_eq!(run.finish().map(|counts| counts[6]), Ok(1), "{name}: the state is kept");
     }
+}
+
+/// Where the votes come from.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Shape {
+    Fixed,
+    /// Most seeds have one arbiter, and some have three.
+    Arbiter,
+    /// Nodes are added and removed.
+    Changing,
 }
 
 /// A fault between the library and the daemon.
@@ -196,6 +211,9 @@ impl Records {
 
 struct Run {
     world: World,
+    shape: Shape,
+    /// Additions without an outcome: the command, its node, the new node, and the file.
+    joining: Vec<(CommandId, usize, usize, ConfigFile)>,
     rng: Rng,
     processes: Vec<Process>,
     records: Records,
@@ -209,8 +227,13 @@ struct Run {
 
 /// One in three seeds has a replica on each node and one fault at a time, so it must never need force.
 fn play(seed: u64, planted: Option<Planted>) -> Result<[usize; 7], String> {
-    let (is_mild, nodes) = (seed.is_multiple_of(3), [3, 3, 3, 4, 5][(seed % 5) as usize]);
-    let mut run = Run::new(seed, nodes, planted);
+    let (shape, sizes) = match seed % 7 {
+        0..=2 => (Shape::Fixed, [3, 3, 3, 4, 5]),
+        3 | 4 => (Shape::Arbiter, [2, 2, 2, 4, 2]),
+        _ => (Shape::Changing, [3, 3, 3, 4, 3]),
+    };
+    let (is_mild, nodes) = (seed.is_multiple_of(3), sizes[(seed % 5) as usize]);
+    let mut run = Run::new(seed, shape, nodes, planted);
     for index in 0..if is_mild { nodes } else { 1 + run.rng.index(4) } {
         let node = if is_mild { index } else { run.rng.index(nodes) };
         run.start(node, true);
@@ -221,6 +244,9 @@ fn play(seed: u64, planted: Option<Planted>) -> Result<[usize; 7], String> {
     }
     run.run_for(Duration::from_secs(4));
     for _ in 0..if is_mild { 2 } else { 7 } {
+        if shape == Shape::Changing {
+            run.administer(is_mild)?;
+        }
         // Calls are on their way when the fault strikes.
         (0..3).for_each(|_| run.call());
         let lead = run.rng.duration(Duration::ZERO..Duration::from_millis(2));
@@ -250,7 +276,7 @@ fn play(seed: u64, planted: Option<Planted>) -> Result<[usize; 7], String> {
 }
 
 impl Run {
-    fn new(seed: u64, nodes: usize, planted: Option<Planted>) -> Self {
+    fn new(seed: u64, shape: Shape, nodes: usize, planted: Option<Planted>) -> Self {
         let repeat =
             format!("FROM={seed} SEEDS=1 cargo test --workspace --test simulator replicated::random");
         let options = Options {
@@ -259,10 +285,22 @@ impl Run {
             crash_notifiers: seed.is_multiple_of(2),
             ..Options::default()
         };
-        let mut world = World::started(Seed { value: seed, repeat }, NAMES[..nodes].iter().copied(), options);
+        let seed = Seed { value: seed, repeat };
+        let mut world = match shape {
+            Shape::Fixed => World::started(seed, NAMES[..nodes].iter().copied(), options),
+            Shape::Arbiter => {
+                let arbiters = if seed.value % 4 == 3 { &[0, 1, 2][..] } else { &[0] };
+                let Options { groups, crash_notifiers, .. } = options;
+                let options = Options { groups, crash_notifiers, ..arbitration::options(nodes, arbiters) };
+                arbitration::cluster(seed, nodes, options)
+            }
+            Shape::Changing => voters::cluster(seed, nodes, options),
+        };
         let (rng, records) = (world.dice(), Records { planted, ..Records::default() });
         Self {
             world,
+            shape,
+            joining: Vec::new(),
             rng,
             processes: Vec::new(),
             records,
@@ -272,6 +310,16 @@ impl Run {
             written: BTreeMap::new(),
             failure: None,
         }
+    }
+
+    /// A replica on each node, followed by a contender on each node. All of them work.
+    fn with_both(shape: Shape, nodes: usize) -> Self {
+        let mut run = Self::new(1, shape, nodes, None);
+        for is_map in [true, false] {
+            (0..nodes).for_each(|node| run.start(node, is_map));
+        }
+        assert!(run.all_progress(), "{:?}", run.waits());
+        run
     }
 
     fn now(&self) -> Duration {
@@ -315,6 +363,7 @@ impl Run {
     fn run_for(&mut self, time: Duration) {
         let end = self.now() + time;
         while self.now() < end {
+            self.join_added();
             let now = self.now();
             if self.is_calling && self.next_call <= now {
                 self.call();
@@ -342,9 +391,39 @@ impl Run {
         }
     }
 
+    /// Adds or removes a node. Unless the seed is mild, the next fault can strike in the middle of that.
+    fn administer(&mut self, is_mild: bool) -> Result<(), String> {
+        let (node, listed) = (self.rng.index(NAMES.len()), self.listed());
+        if !is_mild {
+            self.propose(node);
+            let longest = *self.rng.pick(&[5, 50, 3000]);
+            let time = self.rng.duration(Duration::ZERO..Duration::from_millis(longest));
+            self.run_for(time);
+        } else if listed.len() > 3 || !listed.contains(&node) {
+            self.change(node);
+            if !listed.contains(&node) {
+                self.start(node, true);
+            }
+            if !self.all_progress() {
+                return Err(format!("no progress after a change: {:?}", self.waits()));
+            }
+        }
+        Ok(())
+    }
+
     fn strike(&mut self, is_mild: bool) {
         let nodes = self.world.nodes().len();
         let (node, index) = (self.rng.index(nodes), self.rng.index(self.processes.len()));
+        if self.shape == Shape::Arbiter && !is_mild {
+            let arbiter = *self.rng.pick(&self.world.options.arbiters);
+            match self.rng.index(8) {
+                0 | 1 => cut_arbiter(&mut self.world, node, arbiter),
+                2 => self.world.stop_arbiter(arbiter),
+                3 => self.world.start_arbiter(arbiter),
+                4 => self.world.arbiters.network.heal(sim::network::Quality::default()),
+                _ => {}
+            }
+        }
         let pause = self.rng.duration(Duration::from_millis(100)..Duration::from_secs(6));
         let kind = self.rng.index(if is_mild { 6 } else { 14 });
         self.world.tell(|| format!("fault {kind}: node index {node}, process index {index}, {pause:?}"));
@@ -370,7 +449,7 @@ impl Run {
                 (0..nodes)
                     .filter(|_| self.rng.chance(700))
                     .for_each(|node| self.world.stop(node, End::Crashed));
-                self.world.start_all();
+                self.start_daemons();
             }
             12 => self.world.quality(sim::network::Quality { loss: 150, ..self.world.options.quality }),
             _ => self.repair(),
@@ -381,7 +460,27 @@ impl Run {
 
     fn repair(&mut self) {
         self.world.heal();
-        self.world.start_all();
+        self.start_daemons();
+        if self.shape == Shape::Arbiter {
+            self.world.arbiters.network.heal(sim::network::Quality::default());
+            (0..ArbiterMachines::COUNT).for_each(|arbiter| self.world.start_arbiter(arbiter));
+        }
+    }
+
+    fn start_daemons(&mut self) {
+        if self.shape == Shape::Changing {
+            (0..NAMES.len()).for_each(|node| self.world.boot(node));
+        } else {
+            self.world.start_all();
+        }
+    }
+
+    /// Which processes complete calls, once the cluster has had time to settle.
+    fn progress(&mut self) -> Vec<bool> {
+        self.run_for(Duration::from_secs(10));
+        self.processes.iter_mut().for_each(|process| process.successes = 0);
+        self.run_for(Duration::from_secs(20));
+        self.processes.iter().map(|process| process.successes > 0).collect()
     }
 
     /// Whether each process completes a call in time.
@@ -390,7 +489,8 @@ impl Run {
         let mut stuck = 0;
         for _ in 0..240 {
             // A node that was leaving has ended by now.
-            self.world.start_all();
+            self.start_daemons();
+            self.finish_changes();
             self.run_for(Duration::from_millis(500));
             if self.processes.iter().all(|process| process.successes > 1) {
                 return true;
