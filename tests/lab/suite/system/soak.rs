@@ -96,6 +96,7 @@ impl Soak {
     fn run(&mut self, duration: Duration) {
         let (start, mut deck) = (Instant::now(), Vec::new());
         self.testbed.recover();
+        self.testbed.ban_eldest();
         while start.elapsed() < duration {
             for _ in 0..ROUNDS_PER_CHECKPOINT {
                 if deck.is_empty() {
@@ -122,6 +123,8 @@ impl Soak {
         let nodes = self.testbed.nodes.clone();
         let any = self.choose(&nodes);
         let mortal = self.choose(&without(&nodes, &[ELDEST]));
+        let is_aimed = self.random.bool();
+        let mortal = self.testbed.resource_on.filter(|_| is_aimed).unwrap_or(mortal);
         let others = without(&nodes, &[mortal]);
         match round {
             Round::Kill => self.amid_a_command(&others, |soak| {

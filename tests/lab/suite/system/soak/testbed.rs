@@ -58,7 +58,7 @@ pub(super) struct Testbed {
     states: BTreeMap<NodeNumber, NodeState>,
     /// The sequence number and the members of the latest view with quorum.
     quorate: (u64, Vec<u32>),
-    resource_on: Option<NodeNumber>,
+    pub(super) resource_on: Option<NodeNumber>,
 }
 
 /// A running command.
@@ -100,6 +100,18 @@ impl Testbed {
 
     pub(super) fn note(&mut self, text: fmt::Arguments<'_>) {
         self.figures.note(text);
+    }
+
+    /// Keeps the resource off the node that never fails, where it would stay for good.
+    pub(super) fn ban_eldest(&mut self) {
+        let mut command = self.cluster.command(ELDEST, "/usr/sbin/crm_resource");
+        sandbox::run(command.args(["--ban", "--resource", "dummy", "--node", &format!("node{ELDEST}")]));
+        self.until("the resource to leave", |it| {
+            let running = pacemaker::running_on(&it.cluster);
+            if running.is_empty() || running.contains(&ELDEST) { Err(format!("{running:?}")) } else { Ok(()) }
+        });
+        self.resource_on = None;
+        self.recover();
     }
 
     pub(super) fn start_daemon(&mut self, node: NodeNumber) {
