@@ -487,10 +487,13 @@ impl Run {
     fn all_progress(&mut self) -> bool {
         self.processes.iter_mut().for_each(|process| process.successes = 0);
         let mut stuck = 0;
-        for _ in 0..240 {
+        for round in 0..240 {
             // A node that was leaving has ended by now.
             self.start_daemons();
             self.finish_changes();
+            if round == 120 {
+                self.clear_obstacles();
+            }
             self.run_for(Duration::from_millis(500));
             if self.processes.iter().all(|process| process.successes > 1) {
                 return true;

@@ -121,6 +121,21 @@ impl Run {
         self.processes.iter_mut().for_each(|process| process.wakes_at = Duration::ZERO);
     }
 
+    /// What the administrator does if the cluster does not settle: stops removed machines that have returned, and sets up those
+    /// again that know no other listed one.
+    pub(super) fn clear_obstacles(&mut self) {
+        let Some((on, file)) = self.leader() else { return };
+        for node in (0..NAMES.len()).filter(|node| *node != on) {
+            let knows_none = |own: ConfigFile| file.listed().all(|other| other == node || !own.lists(other));
+            if !file.lists(node) {
+                self.world.power_off(node);
+                self.world.machines.all[node].is_fenced = true;
+            } else if self.world.machines.all[node].files.config.is_some_and(knows_none) {
+                self.join(on, node, file);
+            }
+        }
+    }
+
     /// Sets up listed machines whose addition had an unknown outcome, and moves the processes of removed ones.
     pub(super) fn finish_changes(&mut self) {
         let Some((on, file)) = self.leader() else { return };
