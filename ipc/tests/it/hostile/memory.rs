@@ -83,17 +83,20 @@ fn a_message_too_large_for_its_event_ends_the_connection() {
 fn files_that_are_cut_end_the_connection_and_not_the_daemon() {
     without_seals();
     let (daemon, instance, good) = world("cut", Limits::default());
+    // Only whole pages disappear. The rest of a page becomes zeros, which the client could also have written.
+    let page = rustix::param::page_size() as u64;
+    let before_semaphore = SEMAPHORE / page * page;
     for (ring, file, bytes) in [
         (Ring::Request, "header", 0),
-        (Ring::Request, "header", 4096),
+        (Ring::Request, "header", before_semaphore),
         (Ring::Request, "data", 0),
         (Ring::Response, "header", 0),
-        (Ring::Response, "header", 4096),
+        (Ring::Response, "header", before_semaphore),
         (Ring::Response, "data", 0),
         (Ring::Event, "header", 0),
-        (Ring::Event, "header", 4096),
+        (Ring::Event, "header", before_semaphore),
         (Ring::Event, "data", 0),
-        (Ring::Event, "data", 4096),
+        (Ring::Event, "data", page),
     ] {
         let mut bad = Raw::connect(&instance);
         bad.request(&Request::Join { group: Some(group()), pid: 7, flags: 0 });
@@ -108,7 +111,7 @@ fn files_that_are_cut_end_the_connection_and_not_the_daemon() {
                 bad.ring();
             }
             Ring::Response => bad.second_request(44, &local_get()),
-            Ring::Event => good.multicast(Guarantee::Agreed, &[1; 50_000]).expect("sent"),
+            Ring::Event => good.multicast(Guarantee::Agreed, &[1; 100_000]).expect("sent"),
         }
         assert_eq!(daemon.gone(), RingError::Truncated.into());
         assert!(bad.is_cut_off());
