@@ -31,7 +31,8 @@ mkdir -p etc/alternatives etc/corosync/uidgid.d opt var/lib/corosync var/lib/dpk
 echo 1 >var/lib/dpkg/info/format
 chmod 1777 tmp var/tmp
 chmod 700 root
-ln -sfT mawk usr/bin/awk
+# Debian prefers gawk, and the agent IPaddr2 of Debian 13 relies on that.
+if grep -qx 'Package: gawk' var/lib/dpkg/status; then ln -sfT gawk usr/bin/awk; else ln -sfT mawk usr/bin/awk; fi
 ln -sfT which.debianutils usr/bin/which
 : >etc/machine-id
 cp /usr/share/libc-bin/nsswitch.conf etc/
