@@ -138,7 +138,9 @@ fn the_rpm_package_shadows_corosync_and_leaves_out_what_selinux_refuses() {
     machine.0.copy(&build_package("rpm"), 1, "/opt/ours.rpm");
     let files = machine.files();
     let corosync = machine.start_daemon();
-    machine.run("rpm --install --nodeps --force-debian /opt/ours.rpm");
+    // Debian 12 needs this option, and Debian 13 does not know it.
+    let force = machine.run("! rpm --force-debian --version >/dev/null 2>&1 || echo --force-debian");
+    machine.run(&format!("rpm --install --nodeps {force} /opt/ours.rpm"));
     assert_eq!(machine.daemon(), corosync);
     machine.run("systemctl stop corosync && corosync-select corosync-rs && systemctl disable corosync && systemctl revert corosync");
     let ours = machine.start_daemon();
@@ -147,7 +149,7 @@ fn the_rpm_package_shadows_corosync_and_leaves_out_what_selinux_refuses() {
         .run("grep -P '^NoNewPrivs:\t0' /proc/$(systemctl show --property MainPID --value corosync)/status");
     machine.run(IS_INTACT);
 
-    machine.run("rpm --erase --force-debian corosync-rs && systemctl enable corosync");
+    machine.run(&format!("rpm --erase {force} corosync-rs && systemctl enable corosync"));
     assert_eq!(machine.files(), files);
     assert!(!is_ours(&machine.start_daemon()));
 }
@@ -211,7 +213,9 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
     machine.run(
         "systemctl reload corosync && corosyncctl config set totem.token 2000 && corosyncctl key rotate",
     );
-    machine.0.wait(1, "test -s /var/log/cluster/corosync.log && journalctl _TRANSPORT=journal _COMM=corosync | grep -q ring");
+    machine.0.wait(1, "grep -q ring /var/log/cluster/corosync.log");
+    // Not by `_COMM`: for a while, journald may remember the name that the process had before systemd executed the daemon.
+    machine.0.wait(1, "journalctl _TRANSPORT=journal SYSLOG_IDENTIFIER=corosync | grep -q ring");
     assert_eq!(machine.run("cat /var/lib/corosync/worked"), "", "of {ATTACKS:#?}");
     assert_eq!(
         machine.run("sh /opt/attack | xargs"),
