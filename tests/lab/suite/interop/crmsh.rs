@@ -15,13 +15,25 @@ fn crmsh_makes_a_cluster_changes_it_and_removes_it() {
     machines.run(1, "crm cluster init -y -n test -i eth0");
     machines.wait_ring(&[1]);
 
-    // Debian's `crm cluster join` expects the new node in the list already. `expected_votes` is still 1; `join` corrects
-    // it when the node has started.
-    machines.run(1, "crm corosync add-node node2 node2 && crm corosync reload");
+    // In version 4, Debian's `crm cluster join` expects the new node in the list already. `expected_votes` is still 1; `join`
+    // corrects it when the node has started. Version 5 adds the node itself, and does not write that key.
+    let is_version_4 = machines.run(1, "dpkg-query --show --showformat '${Version}' crmsh").starts_with("4.");
+    if is_version_4 {
+        machines.run(1, "crm corosync add-node node2 node2 && crm corosync reload");
+    } else {
+        // It gives bash's arrays to `/bin/sh`.
+        machines.run_on(&[1, 2], "ln -sf bash /usr/bin/sh");
+    }
+    let expects = |number, votes: &str| {
+        machines.run(number, &format!("corosync-quorumtool -s | grep -x 'Expected votes: *{votes}'"));
+        if is_version_4 {
+            assert_eq!(machines.key(number, "quorum.expected_votes"), votes, "node{number}");
+        }
+    };
     machines.run(2, "PATH=/root/bin:$PATH crm cluster join -y -c node1 -i eth0");
     machines.wait_ring(&[1, 2]);
     for number in [1, 2] {
-        assert_eq!(machines.key(number, "quorum.expected_votes"), "2", "node{number}");
+        expects(number, "2");
     }
 
     machines.run(1, "crm corosync set totem.token 6000 && crm corosync push node2");
@@ -40,7 +52,7 @@ fn crmsh_makes_a_cluster_changes_it_and_removes_it() {
 
     machines.run(1, "crm cluster remove -y -c node2");
     machines.wait_ring(&[1]);
-    assert_eq!(machines.key(1, "quorum.expected_votes"), "1");
+    expects(1, "1");
     machines.run(1, "crm cluster remove -F -y -c node1");
     machines.run_on(&[1, 2], "! pgrep -x corosync");
     assert!(!machines.has_file(1, CONFIG) && !machines.has_file(2, CONFIG));
@@ -55,7 +67,7 @@ fn with_ssh() -> Containers {
     machines
 }
 
-const PACKAGES: &[&str] = &["crmsh", "csync2", "openssh-server", "openssl"];
+const PACKAGES: &[&str] = &["crmsh", "csync2", "openssh-server", "openssl", "sudo"];
 const CONFIG: &str = "/etc/corosync/corosync.conf";
 
 /// What an administrator of Debian 12 has to prepare by hand for crmsh, with every daemon.
