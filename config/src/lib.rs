@@ -144,6 +144,9 @@ const EXPOSED: &str = "this file is world-writable, so any user can grant themse
 /// The corosync version whose files and interfaces this project is compatible with.
 pub const COROSYNC_VERSION: &str = "3.1.10";
 
+/// The history's place in the state directory. It is hidden, because crmsh fails unless `rm -f` can delete all that is visible.
+pub const HISTORY_DIRECTORY: &str = ".history";
+
 /// The name of a configuration file in TOML.
 const NATIVE: &str = "corosync.toml";
 /// The name of a configuration file in corosync's syntax.

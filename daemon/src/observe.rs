@@ -83,8 +83,10 @@ impl Observer {
     pub(crate) fn start(config: &Config, run: BootId) -> io::Result<Self> {
         let (node, at) = (config.cluster.local.node.get(), Instant::ZERO + uptime());
         let position = EventPosition { node, run: run.0, at, ..EventPosition::default() };
-        let history =
-            HistoryFiles::new(config.system.state_dir.join("history"), config.observe.history_bytes);
+        let history = HistoryFiles::new(
+            config.system.state_dir.join(config::HISTORY_DIRECTORY),
+            config.observe.history_bytes,
+        );
         let (tell, news) = mpsc::channel(NEWS_MAX);
         // A counter that first appears with its first event would hide that event from alert rules.
         let events = EventKind::ALL.iter().map(|kind| (*kind, 0)).collect();

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use crate::node::{Cluster, PATIENCE};
 
 /// All files that the daemon of node 1 leaves behind.
-const FILES: [&str; 4] = ["history/00000001.jsonl", "history/alive", "ringid_1", "votes_1"];
+const FILES: [&str; 4] = [".history/00000001.jsonl", ".history/alive", "ringid_1", "votes_1"];
 
 /// Runs a cluster of one node with these files, until it has quorum. Returns its state, its log, and its files afterwards.
 fn run(before: &[(&str, Vec<u8>)]) -> (NodeState, String, Vec<(String, Vec<u8>)>) {
@@ -17,7 +17,7 @@ fn run(before: &[(&str, Vec<u8>)]) -> (NodeState, String, Vec<(String, Vec<u8>)>
     let mut file = fs::OpenOptions::new().append(true).open(directory.join("corosync.toml")).expect("opened");
     file.write_all(b"[quorum]\nprovider = \"corosync_votequorum\"\n").expect("written");
     let state = directory.join("state");
-    fs::create_dir_all(state.join("history")).expect("created");
+    fs::create_dir_all(state.join(".history")).expect("created");
     before.iter().for_each(|(name, content)| fs::write(state.join(name), content).expect("written"));
 
     let mut daemon = cluster.start("one");
@@ -64,7 +64,7 @@ fn state_directories_of_earlier_releases_are_used() {
             FILES.into_iter().filter_map(|name| Some((name, fs::read(release.join(name)).ok()?)));
         // A later format of the history has another ending, and is left alone.
         let later = (
-            "history/00000001.v2.jsonl",
+            ".history/00000001.v2.jsonl",
             b"{\"time_ms\":1,\"node\":1,\"run\":1,\"monotonic_ms\":1}\n".to_vec(),
         );
         let (state, log, after) = run(&of_release.chain([later.clone()]).collect::<Vec<_>>());

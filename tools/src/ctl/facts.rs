@@ -41,7 +41,7 @@ pub(super) fn gather(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure
         Scope::Node => Ok(local(client.node()?)),
         Scope::History { since, state_dir } => match client.history(unix_ms(since)) {
             Err(ClientError::NotRunning { .. }) => {
-                let directory = state_dir.join("history");
+                let directory = state_dir.join(config::HISTORY_DIRECTORY);
                 let state = stored(&directory, unix_ms(since)).map_err(|error| {
                     let directory = directory.display();
                     Failure::new(format_args!(

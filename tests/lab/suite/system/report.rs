@@ -21,8 +21,8 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 fn the_page_works_in_a_browser_without_a_network_and_its_picture_can_be_zoomed() {
     // No daemon runs here, so the tool reads the files of this directory.
     let place = sandbox::root().join("report");
-    fs::create_dir_all(place.join("history")).expect("make a directory");
-    fs::write(place.join("history/00000001.jsonl"), HISTORY).expect("write a history");
+    fs::create_dir_all(place.join(".history")).expect("make a directory");
+    fs::write(place.join(".history/00000001.jsonl"), HISTORY).expect("write a history");
     let page = place.join("report.html");
     let mut report = Command::new(program("corosyncctl"));
     report.arg("report").arg(&page).args(["--since", "2027-01-01 00:00", "--state-dir"]).arg(&place);

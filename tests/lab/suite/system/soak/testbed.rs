@@ -439,7 +439,8 @@ impl Testbed {
         let node = self.cluster.node(node);
         assert_eq!(node.log().lines().find(|line| line.contains("panicked")), None);
         let logs = ["daemon.log", "pacemaker.log", "pacemakerd.stderr"].map(|name| (name, LOG_BYTES_MAX));
-        for (name, bytes_max) in logs.into_iter().chain([("state/history/00000001.jsonl", HISTORY_BYTES_MAX)])
+        for (name, bytes_max) in
+            logs.into_iter().chain([("state/.history/00000001.jsonl", HISTORY_BYTES_MAX)])
         {
             let path = node.directory().join(name);
             if fs::metadata(&path).is_ok_and(|file| file.len() > bytes_max) {
