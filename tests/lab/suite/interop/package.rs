@@ -287,7 +287,7 @@ fn an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one() {
 
 fn the_example_of_the_manual_works_with_the_packages_of_libevs() {
     let script = r#"
-        for name in libevs4 libevs-dev; do dpkg-deb --extract "${1%/*}/$name"_*.deb root; done
+        for name in libevs4 libevs-dev; do dpkg-deb --extract "${1%/*}/$name"_*_"${1##*_}" root; done
         zcat root/usr/share/man/man3/evs_overview.3.gz | sed -n '/^#include/,/^\.EE/{/^\.EE/q; s/\\e/\\/g; p}' >hello.c
         lib=$(echo "$PWD"/root/usr/lib/*)
         export PKG_CONFIG_SYSROOT_DIR=$PWD/root PKG_CONFIG_LIBDIR=$lib/pkgconfig
