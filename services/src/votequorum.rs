@@ -440,6 +440,10 @@ impl Votequorum {
         if self.node.own().device != self.device.state() {
             self.announce_device(out);
         }
+        let addresses = self.store.addresses_for_members(&self.node);
+        if !addresses.is_empty() {
+            self.multicast(&VoteMessage::Addresses(addresses), out);
+        }
         self.window = None;
     }
 
@@ -492,6 +496,10 @@ impl Votequorum {
             }
             VoteMessage::LeasesOver => {}
             VoteMessage::LeaseLength(length) => self.holders.set_length(sender, length),
+            VoteMessage::Addresses(addresses) => {
+                self.store.learn_addresses(&self.node, addresses);
+                self.store_votes(out);
+            }
             VoteMessage::Change(change) => {
                 let own = sender == self.this && matches!(change, Change::Device(_));
                 if own && self.device.announced() {
@@ -943,6 +951,7 @@ impl Votequorum {
             VoteMessage::Register(_)
             | VoteMessage::LeasesOver
             | VoteMessage::LeaseLength(_)
+            | VoteMessage::Addresses(_)
             | VoteMessage::Change(Change::Device(_) | Change::Leaving | Change::Stored(_)) => {
                 Guarantee::Agreed
             }

@@ -27,13 +27,18 @@
 //! know is dropped, so a new kind of change needs a feature that all members support: `docs/internals/protocol.md`,
 //! section 11.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    net::{IpAddr, Ipv6Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::votequorum::DeviceName;
-use protocol::{BootId, Member, NodeId, RingId, RingSeq};
+use protocol::{BootId, Member, NodeId, RingId, RingSeq, links::LinkId};
 use votes::{Change, Device, DiskId, KnownSets, VoteReport, VoterSet, VotesError, Wish};
 
+use super::vote_store::VoterAddresses;
 use crate::node::outbox::Topic;
 
 /// What a member sends in the sync of a new configuration.
@@ -60,6 +65,9 @@ pub(crate) enum VoteMessage {
     LeasesOver,
     /// A reload has given the sender's lease this length.
     LeaseLength(Duration),
+    /// The addresses of voters that a member's file lacks: a count (2), and for each the node (4), the link (1), the IPv6 or
+    /// IPv4-mapped address (16) and the port (2).
+    Addresses(VoterAddresses),
 }
 
 /// Maximum number of lease holders in a part. No cluster has that many members.
@@ -113,6 +121,7 @@ mod kind {
     pub(super) const FORCE: u8 = 10;
     pub(super) const LEASES_OVER: u8 = 11;
     pub(super) const LEASE_LENGTH: u8 = 12;
+    pub(super) const ADDRESSES: u8 = 13;
 }
 
 impl SyncPart {
@@ -174,6 +183,7 @@ impl VoteMessage {
             Self::LeasesOver => {}
             Self::LeaseLength(length) => out.put_u32(milliseconds(*length)),
             Self::Register(name) => put_name(&mut out, Some(name)),
+            Self::Addresses(addresses) => put_addresses(&mut out, addresses),
         }
         out.freeze()
     }
@@ -192,6 +202,7 @@ impl VoteMessage {
             Self::LeasesOver => kind::LEASES_OVER,
             Self::LeaseLength(_) => kind::LEASE_LENGTH,
             Self::Register(_) => kind::REGISTER,
+            Self::Addresses(_) => kind::ADDRESSES,
         }
     }
 
@@ -201,29 +212,27 @@ impl VoteMessage {
         rest.try_get_u8()?; // The topic, which the caller has checked.
         let kind = rest.try_get_u8()?;
         let (seq, rep, nonce) = (RingSeq(rest.try_get_u64()?), get_node(&mut rest)?, rest.try_get_u32()?);
-        let change = match kind {
-            kind::DEVICE => Change::Device(get_flags(&mut rest)?.1),
-            kind::WISH => Change::Wish(get_wish(&mut rest)?),
-            kind::SHRINK => Change::Shrink,
-            kind::FORCE => Change::Force,
-            kind::EXPECTED => Change::Expected(rest.try_get_u32()?),
-            kind::VOTES => Change::Votes { node: rest.try_get_u32()?, votes: rest.try_get_u32()? },
-            kind::CANCEL_WAIT_FOR_ALL => Change::CancelWaitForAll,
-            kind::LEAVING => Change::Leaving,
-            kind::STORED => Change::Stored(get_voter_set(&mut rest)?),
-            kind::LEASES_OVER => return Ok((RingId { seq, rep, nonce }, Self::LeasesOver)),
-            kind::LEASE_LENGTH => {
-                let length = Duration::from_millis(rest.try_get_u32()?.into());
-                return Ok((RingId { seq, rep, nonce }, Self::LeaseLength(length)));
+        let message = match kind {
+            kind::DEVICE => Self::Change(Change::Device(get_flags(&mut rest)?.1)),
+            kind::WISH => Self::Change(Change::Wish(get_wish(&mut rest)?)),
+            kind::SHRINK => Self::Change(Change::Shrink),
+            kind::FORCE => Self::Change(Change::Force),
+            kind::EXPECTED => Self::Change(Change::Expected(rest.try_get_u32()?)),
+            kind::VOTES => {
+                Self::Change(Change::Votes { node: rest.try_get_u32()?, votes: rest.try_get_u32()? })
             }
-            kind::REGISTER => {
-                let name = get_name(&mut rest)?;
-                let name = name.ok_or(MessageError::Value { field: "device name", value: 0 })?;
-                return Ok((RingId { seq, rep, nonce }, Self::Register(name)));
-            }
+            kind::CANCEL_WAIT_FOR_ALL => Self::Change(Change::CancelWaitForAll),
+            kind::LEAVING => Self::Change(Change::Leaving),
+            kind::STORED => Self::Change(Change::Stored(get_voter_set(&mut rest)?)),
+            kind::LEASES_OVER => Self::LeasesOver,
+            kind::LEASE_LENGTH => Self::LeaseLength(Duration::from_millis(rest.try_get_u32()?.into())),
+            kind::REGISTER => Self::Register(
+                get_name(&mut rest)?.ok_or(MessageError::Value { field: "device name", value: 0 })?,
+            ),
+            kind::ADDRESSES => Self::Addresses(get_addresses(&mut rest)?),
             kind => return Err(MessageError::Value { field: "kind of change", value: kind.into() }),
         };
-        Ok((RingId { seq, rep, nonce }, Self::Change(change)))
+        Ok((RingId { seq, rep, nonce }, message))
     }
 }
 
@@ -355,6 +364,29 @@ fn get_name(rest: &mut &[u8]) -> Result<Option<DeviceName>, MessageError> {
     name.map(Some).ok_or(MessageError::Value { field: "device name", value: len.into() })
 }
 
+fn put_addresses(out: &mut BytesMut, addresses: &VoterAddresses) {
+    out.put_u16(count(addresses.len()));
+    for (&(node, link), address) in addresses {
+        out.put_u32(node);
+        out.put_u8(link);
+        out.put_u128(match address.ip() {
+            IpAddr::V4(ip) => ip.to_ipv6_mapped().into(),
+            IpAddr::V6(ip) => ip.into(),
+        });
+        out.put_u16(address.port());
+    }
+}
+
+fn get_addresses(rest: &mut &[u8]) -> Result<VoterAddresses, MessageError> {
+    let entries = (0..rest.try_get_u16()?).map(|_| {
+        let (node, link) = (get_node(rest)?.get(), rest.try_get_u8()?);
+        LinkId::new(link).ok_or(MessageError::Value { field: "link", value: link.into() })?;
+        let ip = Ipv6Addr::from(rest.try_get_u128()?).to_canonical();
+        Ok(((node, link), SocketAddr::new(ip, rest.try_get_u16()?)))
+    });
+    entries.collect()
+}
+
 fn get_node(rest: &mut &[u8]) -> Result<NodeId, MessageError> {
     let value = rest.try_get_u32()?;
     NodeId::new(value).ok_or(MessageError::Value { field: "node", value })
@@ -426,6 +458,7 @@ mod tests {
             Change::Stored(voter_set(8)),
         ];
         let name = DeviceName::new(b"Qdevice").expect("a name");
+        let addresses = [((4, 0), "192.0.2.4:5405"), ((4, 7), "[2001:db8::4]:5406")];
         changes
             .map(VoteMessage::Change)
             .into_iter()
@@ -433,6 +466,9 @@ mod tests {
                 VoteMessage::Register(name),
                 VoteMessage::LeasesOver,
                 VoteMessage::LeaseLength(Duration::from_secs(7)),
+                VoteMessage::Addresses(
+                    addresses.map(|(key, text)| (key, text.parse().expect("an address"))).into(),
+                ),
             ])
             .collect()
     }

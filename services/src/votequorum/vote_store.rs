@@ -8,7 +8,8 @@
 //! that time. Leases are longer than usual in a ring that needs a poor link.
 //!
 //! It has the addresses of the voters, too. A node whose file lacks a voter must still reach it: otherwise the two could never
-//! form the ring that takes its vote away. A removed node stays among them while it may hold a lease.
+//! form the ring that takes its vote away. If none of its files has listed that voter, it gets the addresses from the members of
+//! its ring. A removed node stays among them while it may hold a lease.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,12 +23,15 @@ use protocol::{
     mutant,
 };
 use tracing::warn;
-use votes::{ClusterId, KnownSets, NodeVotes, StoredVotes, Version, VoteHistory};
+use votes::{ClusterId, KnownSets, NodeVotes, StoredVotes, Version, VoteHistory, VoteState};
 
 use crate::node::{
     effect::{Effect, RecordId},
     outbox::Outbox,
 };
+
+/// Addresses by node and link.
+pub(crate) type VoterAddresses = BTreeMap<(u32, u8), SocketAddr>;
 
 /// The last record of votes, and whether it is on stable storage.
 #[derive(Debug, Default)]
@@ -47,8 +51,8 @@ pub(super) struct VoteStore {
     /// The longest lease that other nodes may hold if this node stops. An incarnation that finds no record expects the
     /// length that follows from the configuration file.
     lease: Duration,
-    /// The last address of each node that was listed, by node and link.
-    addresses: BTreeMap<(u32, u8), SocketAddr>,
+    /// The last address of each node that was listed, here or on a member.
+    addresses: VoterAddresses,
 }
 
 impl VoteStore {
@@ -94,11 +98,34 @@ impl VoteStore {
     }
 
     /// An address that is listed no longer belongs to the node that had it.
-    fn list(&mut self, listed: BTreeMap<(u32, u8), SocketAddr>) {
-        let (nodes, taken): (BTreeSet<u32>, BTreeSet<SocketAddr>) =
-            listed.iter().map(|((node, _), address)| (*node, *address)).unzip();
+    fn list(&mut self, listed: VoterAddresses) {
+        let (nodes, taken) = owners(&listed);
         self.addresses.retain(|(node, _), address| !nodes.contains(node) && !taken.contains(address));
         self.addresses.extend(listed);
+    }
+
+    /// The addresses of the voters that the file of another member lacks.
+    pub(super) fn addresses_for_members(&self, node: &NodeVotes) -> VoterAddresses {
+        let members = node.vote_state().map_or(&[][..], VoteState::members);
+        let others = || members.iter().filter(|member| member.node != node.own().node);
+        let is_wanted = |voter| {
+            is_voter(&node.own().known, voter)
+                && others().any(|member| member.wish.file.seat(voter).is_none())
+        };
+        self.addresses
+            .iter()
+            .filter(|((voter, _), _)| is_wanted(*voter))
+            .map(|(key, at)| (*key, *at))
+            .collect()
+    }
+
+    /// Takes a member's addresses for the voters that have none here.
+    pub(super) fn learn_addresses(&mut self, node: &NodeVotes, mut offered: VoterAddresses) {
+        let (nodes, taken) = owners(&self.addresses);
+        offered.retain(|(voter, _), address| {
+            is_voter(&node.own().known, *voter) && !nodes.contains(voter) && !taken.contains(address)
+        });
+        self.addresses.extend(offered);
     }
 
     /// A configuration starts, so this node must announce again what it has stored. `lease`: the longest lease of the
@@ -131,8 +158,7 @@ impl VoteStore {
         let mut votes = node.stored_votes(self.cluster, self.lease);
         let mut needed = BTreeMap::<NodeId, Addresses>::new();
         for (&(other, link), &address) in &self.addresses {
-            let is_voter =
-                votes.known.decided.iter().chain(&votes.known.pending).any(|set| set.seat(other).is_some());
+            let is_voter = is_voter(&votes.known, other);
             // Without quorum, a removed member only keeps out the voters that no longer know it.
             let is_member = node
                 .vote_state()
@@ -174,4 +200,13 @@ impl VoteStore {
     pub(super) fn take_announcement(&mut self, version: Version) -> bool {
         self.stored == self.number && self.announced.replace(version) != Some(version)
     }
+}
+
+fn is_voter(known: &KnownSets, node: u32) -> bool {
+    known.decided.iter().chain(&known.pending).any(|set| set.seat(node).is_some())
+}
+
+/// The nodes that have an address, and the addresses that have a node.
+fn owners(addresses: &VoterAddresses) -> (BTreeSet<u32>, BTreeSet<SocketAddr>) {
+    addresses.iter().map(|((node, _), address)| (*node, *address)).unzip()
 }

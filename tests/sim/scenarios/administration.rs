@@ -28,6 +28,7 @@ tests! {
     the_node_with_most_of_the_votes_can_be_removed,
     a_list_that_waits_applies_although_a_disk_was_full,
     an_outdated_node_that_meets_a_removed_one_finds_the_cluster,
+    a_node_that_has_never_listed_a_voter_reaches_it,
     an_edit_on_one_node_stays_there,
 }
 

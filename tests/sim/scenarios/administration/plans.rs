@@ -98,6 +98,25 @@ pub(crate) fn an_outdated_node_that_meets_a_removed_one_finds_the_cluster() {
     holds(5, &[(0, away), (4000, change(2, Change::Remove(1))), (5000, change(2, Change::Add(5)))]);
 }
 
+/// Node 3 is away while node 4 comes, and until its removal is interrupted. So no file of node 3 lists that voter.
+pub(crate) fn a_node_that_has_never_listed_a_voter_reaches_it() {
+    let mut tally = Tally::default();
+    for step in 0..8 {
+        tally += &holds(
+            2,
+            &[
+                (0, fault(0, Fault::Partition(1 << 2), 12_000)),
+                (100, change(0, Change::Add(2))),
+                (2000, change(0, Change::Add(3))),
+                (6000, change(0, Change::Remove(1))),
+                (9000, cut(Stage::Store, 0, 400 * step, Fault::Partition(1 << 3))),
+                (9000, change(0, Change::Remove(3))),
+            ],
+        );
+    }
+    assert!(tally.of("node remove (running)", "unknown") > 0, "{tally}");
+}
+
 pub(crate) fn an_edit_on_one_node_stays_there() {
     let edit = HandEdit { change: Change::Token(15), raises_version: true, copies: 0, then: Then::Restart };
     holds(3, &[(0, Step::Edit(0, edit))]);
