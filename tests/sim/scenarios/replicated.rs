@@ -129,9 +129,9 @@ fn a_ring_that_forms_before_the_join_does_not_make_a_contender_think_it_is_alone
 }
 
 #[test]
-fn replicas_go_on_after_faults_that_break_the_quorum() {
+fn replicas_keep_their_state_through_faults_that_hit_all_of_them() {
     type Fault = fn(&mut Run);
-    let faults: [(&str, Fault); 2] = [
+    let faults: [(&str, Fault); 3] = [
         ("two of three are back after a total partition", |run| {
             run.world.cut(["a"], ["b", "c"]);
             run.world.cut(["b"], ["c"]);
@@ -140,9 +140,15 @@ fn replicas_go_on_after_faults_that_break_the_quorum() {
             run.kill(2);
             run.world.heal();
         }),
-        ("all daemons restart", |run| {
-            NAMES[..3].iter().for_each(|name| run.world.crash(name));
-            run.start_daemons();
+        ("all daemons restart", Run::restart_daemons),
+        ("all lose their connections while a process without a state is there", |run| {
+            run.start(0, true);
+            run.run_for(Duration::from_micros(1));
+            let back = run.now() + Duration::from_millis(400);
+            for process in &mut run.processes[..3] {
+                process.overrun(&mut run.world);
+                process.stopped_until = back;
+            }
         }),
     ];
     for (name, fault) in faults {
@@ -152,6 +158,29 @@ fn replicas_go_on_after_faults_that_break_the_quorum() {
         fault(&mut run);
         assert!(run.all_progress(), "{name}: {:?}", run.waits());
         assert_eq!(run.finish().map(|counts| counts[6]), Ok(1), "{name}: the state is kept");
+    }
+}
+
+#[test]
+fn a_replica_that_was_away_does_not_displace_the_state_that_was_created_meanwhile() {
+    // Both states are from one ring, and the old one has the longer log. Either replica can be the first to reconnect.
+    for delays in [[0, 500], [500, 0]] {
+        let mut run = Run::new(1, Shape::Fixed, 3, None);
+        run.start(0, true);
+        assert_eq!(run.progress(), [true]);
+        run.outlive(0, Duration::from_secs(3600));
+        run.run_for(Duration::from_secs(3));
+        assert!(run.processes[1].successes > 0, "the newcomer has created a state");
+        run.restart_daemons();
+        let now = run.now();
+        for (process, delay) in run.processes.iter_mut().zip(delays) {
+            process.stopped_until = now + Duration::from_millis(delay);
+        }
+        let before = run.records.operations.values().map(Vec::len).collect::<Vec<_>>();
+        assert!(run.all_progress(), "{:?}", run.waits());
+        let after = run.records.operations.values().map(Vec::len).collect::<Vec<_>>();
+        assert!(after[0] == before[0] && after[1] > before[1], "{delays:?}: {before:?}, {after:?}");
+        assert_eq!(run.finish().map(|counts| counts[6]), Ok(2), "{delays:?}");
     }
 }
 
@@ -372,8 +401,10 @@ impl Run {
             let due = |process: &Process| process.wakes_at.max(process.stopped_until);
             while let Some(index) = self.processes.iter().position(|process| due(process) <= now) {
                 if let Err(error) = self.processes[index].run(now, &mut self.world, &mut self.records) {
-                    // Only force, or a replica that was disconnected, allows for a second state.
-                    let is_allowed = self.processes[index].was_disconnected || self.records.forced > 0;
+                    // Only force, or a replica that was away or whose node was removed, allows for a second state.
+                    let Process { was_away, was_disconnected, .. } = self.processes[index];
+                    let may_be_removed = was_disconnected && self.shape == Shape::Changing;
+                    let is_allowed = was_away || may_be_removed || self.records.forced > 0;
                     if !(matches!(error, Error::StateLost) && is_allowed) {
                         self.failure.get_or_insert(format!("at {now:?}: {error}"));
                     }
@@ -425,7 +456,7 @@ impl Run {
             }
         }
         let pause = self.rng.duration(Duration::from_millis(100)..Duration::from_secs(6));
-        let kind = self.rng.index(if is_mild { 6 } else { 14 });
+        let kind = self.rng.index(if is_mild { 6 } else { 17 });
         self.world.tell(|| format!("fault {kind}: node index {node}, process index {index}, {pause:?}"));
         match kind {
             0 | 6 | 7 => {
@@ -452,10 +483,44 @@ impl Run {
                 self.start_daemons();
             }
             12 => self.world.quality(sim::network::Quality { loss: 150, ..self.world.options.quality }),
+            13 => {
+                for process in self.processes.iter_mut().filter(|_| self.rng.chance(800)) {
+                    process.overrun(&mut self.world);
+                }
+                self.start(node, true);
+            }
+            14 => self.outlive(index, pause),
+            15 => {
+                // The node still gets the token once, so it orders a write that no other node receives.
+                let (now, key, own) = (self.now(), self.calls / 16 + 2, self.processes[index].node);
+                let value = u64::MAX - self.records.number();
+                self.processes[index].call(now, &mut self.records, key, KeyCall::Put(value));
+                let others = (0..nodes).filter(|other| *other != own);
+                others.for_each(|other| self.world.cut_one_way(NAMES[own], NAMES[other]));
+            }
             _ => self.repair(),
         }
         // A process notices at once that its daemon has ended.
         self.processes.iter_mut().for_each(|process| process.wakes_at = Duration::ZERO);
+    }
+
+    /// One process is stopped and loses its connection. All other replicas are replaced by one without a state.
+    fn outlive(&mut self, index: usize, pause: Duration) {
+        let (now, process) = (self.now(), &mut self.processes[index]);
+        process.overrun(&mut self.world);
+        process.stopped_until = now + pause;
+        let node = process.node;
+        for other in (0..self.processes.len()).rev().filter(|other| *other != index) {
+            if matches!(self.processes[other].role, Role::Map { .. }) {
+                self.kill(other);
+            }
+        }
+        self.start(node, true);
+    }
+
+    fn restart_daemons(&mut self) {
+        (0..self.world.nodes().len()).for_each(|node| self.world.stop(node, End::Crashed));
+        self.start_daemons();
     }
 
     fn repair(&mut self) {

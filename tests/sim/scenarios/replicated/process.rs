@@ -8,7 +8,7 @@ use std::{
 use corosync_client::{
     Guarantee, Snapshot, StateMachine, cpg,
     replicated::{
-        ByteBuf, Error,
+        ByteBuf, Error, Wait,
         core::{Contender, LockEvent, MapCommand, MapState, Participant, Replica},
     },
 };
@@ -69,6 +69,10 @@ pub(super) struct Process {
     /// The number of calls that have succeeded.
     pub(super) successes: u64,
     pub(super) was_disconnected: bool,
+    /// Since its last successful call, it has been out of the group for a second while its daemon ran.
+    pub(super) was_away: bool,
+    /// When it was last known to be a member, or its daemon to be down.
+    excused_at: Duration,
     /// It does not run until then.
     pub(super) stopped_until: Duration,
     pub(super) wakes_at: Duration,
@@ -80,6 +84,7 @@ pub(super) struct Process {
 }
 
 const CALL_TIMEOUT: Duration = Duration::from_millis(2500);
+const AWAY: Duration = Duration::from_secs(1);
 
 impl Process {
     pub(super) fn new(node: usize, is_map: bool, records: &mut Records) -> Self {
@@ -96,6 +101,8 @@ impl Process {
             role,
             successes: 0,
             was_disconnected: false,
+            was_away: false,
+            excused_at: Duration::ZERO,
             stopped_until,
             wakes_at,
             pid,
@@ -158,6 +165,8 @@ impl Process {
         let group = GroupName::new(if is_map { b"map" } else { b"lock" });
         let mut is_alive = self.link.is_none_or(|[member, _]| world.is_alive(member));
         is_alive &= !self.inbox.iter().any(|incoming| matches!(incoming, Incoming::Disconnect));
+        let is_out = !is_alive || self.participant().waits_for() == Some(Wait::Daemon);
+        self.was_away |= is_out && now >= self.excused_at + AWAY;
         // A daemon that dies takes some events with it.
         let count = if is_alive { self.inbox.len() } else { world.rng().index(self.inbox.len() + 1) };
         for incoming in std::mem::take(&mut self.inbox).into_iter().take(count) {
@@ -173,6 +182,7 @@ impl Process {
                 _ => {}
             }
         }
+        let is_member = is_alive && self.participant().waits_for() != Some(Wait::Daemon);
         if !is_alive {
             self.disconnect(world);
             self.participant().handle_disconnect(now);
@@ -184,6 +194,9 @@ impl Process {
             self.link = world.open_raw(self.node).zip(world.open_raw(self.node)).map(Into::into);
             let join = Request::Join { group, pid: self.pid, flags: JOIN_INITIAL_TOTEM_CONF };
             self.link.iter().for_each(|[member, _]| world.request_raw(*member, join.clone()));
+        }
+        if is_member || self.link.is_none() {
+            self.excused_at = now;
         }
         self.finish(now, world, records);
         self.participant().advance(now)?;
@@ -239,7 +252,7 @@ impl Process {
                                 .entry(generation)
                                 .or_default()
                                 .push(Operation { end, ..operation });
-                            self.successes += 1;
+                            (self.successes, self.was_away) = (self.successes + 1, false);
                         }
                         Err(Error::OutcomeUnknown(_)) => records.unknown.push(operation),
                         Err(_) => records.refused += 1,
@@ -281,6 +294,12 @@ impl Process {
                 now
             }
         }
+    }
+
+    /// The daemon closes the connection, as it does to a client that does not read.
+    pub(super) fn overrun(&mut self, world: &mut World) {
+        self.disconnect(world);
+        self.receive(Incoming::Disconnect);
     }
 
     fn disconnect(&mut self, world: &mut World) {

@@ -174,6 +174,8 @@ impl StateMachine for Letters {
 struct Pair {
     replicas: [Replica<Letters>; 2],
     seq: u64,
+    /// The number of events so far.
+    position: u64,
     now: Duration,
     failures: Vec<(usize, Error)>,
 }
@@ -182,7 +184,7 @@ impl Pair {
     /// Both have joined in ring 4, and have no state.
     fn connected() -> Self {
         let replicas = [1, 2].map(|id| Replica::new(id, Letters(Vec::new())));
-        let mut pair = Self { replicas, seq: 4, now: Duration::ZERO, failures: Vec::new() };
+        let mut pair = Self { replicas, seq: 4, position: 0, now: Duration::ZERO, failures: Vec::new() };
         pair.reconnect();
         pair
     }
@@ -215,6 +217,7 @@ impl Pair {
     }
 
     fn handle(&mut self, index: usize, event: Event) {
+        self.position += 1;
         let replica = &mut self.replicas[index];
         let result = replica.handle_event(self.now, event).and_then(|()| replica.advance(self.now));
         self.failures.extend(result.err().map(|error| (index, error)));
@@ -241,7 +244,7 @@ impl Pair {
     fn answer(&mut self, index: usize, status: GroupStatus) {
         let replica = &mut self.replicas[index];
         if replica.group().poll_request(self.now) {
-            replica.group().handle_status(status);
+            replica.group().handle_status(GroupStatus { position: self.position, ..status });
         }
         replica.advance(self.now).expect("no error");
     }
@@ -291,6 +294,7 @@ fn status(seq: u64) -> GroupStatus {
         ring: RingId { nodeid: 1, seq },
         quorate_since: Some(4),
         stable_ms: 5000,
+        quiet_ms: u64::MAX,
         votes: 1,
         blocking_votes: 2,
         is_complete: true,

@@ -1,7 +1,6 @@
 //! One replica's copy of the history: the applied part, and the entries that are not known to be committed.
 
 use std::{
-    cmp::Ordering,
     collections::{BTreeMap, VecDeque},
     hash::Hasher as _,
 };
@@ -18,34 +17,22 @@ pub(super) type ReplicaId = u64;
 /// Identifies a request of a replica: an exchange, an epoch or a transfer.
 pub(super) type Nonce = (ReplicaId, u64);
 
-/// The part of a history that one ring has ordered.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+/// The part of a history that follows one Start. Later ones are greater, also across generations.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub(super) struct Epoch {
     pub(super) ring_seq: u64,
+    /// A position of the ring between the last membership change and the Start. A ring can have several epochs.
+    pub(super) position: u64,
     pub(super) exchange: Nonce,
 }
 
 /// The end of a log. Later ones are greater, and equal ones end equal logs.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub(super) struct LogEnd {
     pub(super) epoch: Epoch,
     pub(super) count: u64,
     /// The last messages of a ring can differ between partitions, even if their number is the same.
     pub(super) digest: u64,
-}
-
-impl Ord for LogEnd {
-    /// The nonces of one ring's epochs have no order. But each of those epochs continues the longest log.
-    fn cmp(&self, other: &Self) -> Ordering {
-        let key = |end: &Self| (end.epoch.ring_seq, end.count, end.epoch.exchange, end.digest);
-        key(self).cmp(&key(other))
-    }
-}
-
-impl PartialOrd for LogEnd {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -188,7 +175,7 @@ fn run<M: StateMachine>(machine: &mut M, (node, pid): Process, command: &[u8]) -
 #[cfg(test)]
 #[test]
 fn transfers_of_earlier_releases_are_read() {
-    let generation = Epoch { ring_seq: 1, exchange: (2, 3) };
+    let generation = Epoch { ring_seq: 1, position: 14, exchange: (2, 3) };
     let mut history = History::default();
     history.append((4, 5), Entry::Start { epoch: generation, peers: BTreeMap::new(), is_new: true });
     let session = Session { last: 9, used: 10, results: [(11, b"result".to_vec().into())].into() };

@@ -47,6 +47,8 @@ pub struct Replica<M> {
     /// `None` after a membership change, until the first Ask.
     exchange: Option<Exchange>,
     has_asked: bool,
+    /// When it saw the last membership change.
+    changed_at: Duration,
     /// The open call that forces it.
     forcing: Option<u64>,
     download: Option<Download>,
@@ -154,6 +156,7 @@ impl<M: StateMachine> Replica<M> {
             voter_set: None,
             exchange: None,
             has_asked: false,
+            changed_at: Duration::ZERO,
             forcing: None,
             download: None,
             donor_silence: DONOR_SILENCE,
@@ -185,8 +188,8 @@ impl<M: StateMachine> Replica<M> {
 
     /// Identifies the history that the machine has. It changes when a state is created or forced.
     pub fn generation(&self) -> Option<(u64, u64, u64)> {
-        let Epoch { ring_seq, exchange } = self.history.as_ref()?.applied.generation;
-        Some((ring_seq, exchange.0, exchange.1))
+        let Epoch { ring_seq, position, exchange } = self.history.as_ref()?.applied.generation;
+        Some((ring_seq, position, exchange.0))
     }
 
     fn answer_again(&mut self) {
@@ -440,13 +443,13 @@ impl<M: StateMachine> Replica<M> {
                 snapshot: Vec::new(),
                 expires,
             });
-        } else if let Some(is_new) = self.may_start() {
+        } else if let Some(is_new) = self.may_start(now) {
             self.start(is_new);
         }
     }
 
     /// Whether this replica may start an epoch, and whether that begins a new generation.
-    fn may_start(&self) -> Option<bool> {
+    fn may_start(&self, now: Duration) -> Option<bool> {
         let exchange =
             self.exchange.as_ref().filter(|exchange| !exchange.has_proposed && !exchange.is_started)?;
         let status = self.group.status()?;
@@ -456,11 +459,12 @@ impl<M: StateMachine> Replica<M> {
             && self.group.members.iter().all(|member| exchange.hellos.contains_key(member));
         let is_newest = has_all && hellos().all(|hello| hello.end <= end);
         let forced = (is_newest && hellos().any(|hello| hello.is_forcing)).then_some(true);
+        // Replicas that have lost their connections have had the time to return. `quiet_ms` also counts some other groups.
+        let quiet = Duration::from_millis(status.quiet_ms).max(now.saturating_sub(self.changed_at));
+        let lacks_none =
+            status.is_complete && quiet.min(Duration::from_millis(status.stable_ms)) >= ABSENCE_MAX;
         let Some((history, LogEnd { epoch, .. })) = self.history.as_ref().zip(end) else {
-            // Replicas whose daemons have just restarted get time to come back with their state.
-            let is_first =
-                is_newest && status.is_complete && Duration::from_millis(status.stable_ms) >= FOUNDING_DELAY;
-            return is_first.then_some(true).or(forced);
+            return (is_newest && lacks_none).then_some(true).or(forced);
         };
         let is_latest = |newest| newest <= epoch.ring_seq;
         let is_intact = self.standing == Standing::Intact && is_latest(self.newest);
@@ -478,7 +482,7 @@ impl<M: StateMachine> Replica<M> {
         // All replicas that could have gone on are here. And no other state was created while they were disconnected.
         let is_whole = is_newest
             && history.peers().keys().all(|id| hellos().any(|hello| hello.id == *id))
-            && (status.is_complete
+            && (lacks_none
                 || hellos().any(|hello| {
                     hello.standing == Standing::Intact && hello.end.is_some_and(|end| end.epoch == epoch)
                 }));
@@ -487,7 +491,7 @@ impl<M: StateMachine> Replica<M> {
 
     fn start(&mut self, is_new: bool) {
         let base = self.end();
-        let (Some(exchange), Some(ring)) = (&mut self.exchange, self.group.ring) else { return };
+        let (Some(exchange), Some(status)) = (&mut self.exchange, self.group.status()) else { return };
         exchange.has_proposed = true;
         // A known peer follows even if its Hello is late.
         let known = self.history.iter().flat_map(History::peers).map(|(id, process)| (process, id));
@@ -497,7 +501,7 @@ impl<M: StateMachine> Replica<M> {
             peers.remove(process);
             peers.extend((hello.end == base).then_some((*process, hello.id)));
         }
-        let epoch = Epoch { ring_seq: ring.seq, exchange: exchange.nonce };
+        let epoch = Epoch { ring_seq: status.ring.seq, position: status.position, exchange: exchange.nonce };
         self.group.send(
             Guarantee::Safe,
             &Message::Entry { epoch, base, entry: Entry::Start { epoch, peers, is_new } },
@@ -540,7 +544,9 @@ impl<M: StateMachine> Participant for Replica<M> {
             GroupEvent::Message(sender, message) => self.on_message(now, sender, &message)?,
             GroupEvent::Ring => self.suspend(),
             GroupEvent::Members { left, .. } => {
-                (self.exchange, self.has_asked) = (None, false);
+                (self.exchange, self.has_asked, self.changed_at) = (None, false, now);
+                // A Start must rest on a status that is later than the change.
+                self.group.refresh();
                 for (member, reason) in left {
                     self.uploads.retain(|upload| upload.receiver != member);
                     self.download.take_if(|download| download.donor == member);
@@ -659,7 +665,8 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 /// A transfer starts again if more entries come meanwhile, or if the donor sends nothing for this long.
 const BACKLOG_BYTES_MAX: usize = 1 << 30;
 const DONOR_SILENCE: Duration = Duration::from_secs(10);
-const FOUNDING_DELAY: Duration = Duration::from_secs(1);
+/// A replica counts as ended if it is not in the group for this long while all voters are in the ring.
+const ABSENCE_MAX: Duration = Duration::from_secs(1);
 /// The intervals at which it requests the status.
 const STATUS_UNCOMMITTED: Duration = Duration::from_millis(10);
 const STATUS_WAITING: Duration = Duration::from_millis(50);
@@ -670,7 +677,7 @@ const STATUS_ACTIVE: Duration = Duration::from_secs(2);
 fn messages_of_earlier_releases_are_read() {
     use super::group::check_samples;
 
-    let epoch = Epoch { ring_seq: 1, exchange: (2, 3) };
+    let epoch = Epoch { ring_seq: 1, position: 14, exchange: (2, 3) };
     let end = Some(LogEnd { epoch, count: 4, digest: 5 });
     let hellos =
         [(Standing::Behind, 10), (Standing::Intact, 11), (Standing::Active, 12)].map(|(standing, id)| {
