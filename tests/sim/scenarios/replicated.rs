@@ -2,6 +2,7 @@
 //!
 //! `SEEDS` and `FROM` choose the runs of the random test. `TRACE=1` shows one.
 
+mod absence;
 mod process;
 mod scripted;
 mod voters;
@@ -126,62 +127,6 @@ fn a_ring_that_forms_before_the_join_does_not_make_a_contender_think_it_is_alone
         cpg::Event::TotemConfigurationChange { ring: cpg::RingId { nodeid: 1, seq: 8 }, members: vec![1, 2] };
     contender.handle_event(Duration::ZERO, ring).and(contender.advance(Duration::ZERO)).expect("no error");
     assert_eq!(contender.group().poll_message(), None);
-}
-
-#[test]
-fn replicas_keep_their_state_through_faults_that_hit_all_of_them() {
-    type Fault = fn(&mut Run);
-    let faults: [(&str, Fault); 3] = [
-        ("two of three are back after a total partition", |run| {
-            run.world.cut(["a"], ["b", "c"]);
-            run.world.cut(["b"], ["c"]);
-            run.run_for(Duration::from_secs(3));
-            run.world.crash("c");
-            run.kill(2);
-            run.world.heal();
-        }),
-        ("all daemons restart", Run::restart_daemons),
-        ("all lose their connections while a process without a state is there", |run| {
-            run.start(0, true);
-            run.run_for(Duration::from_micros(1));
-            let back = run.now() + Duration::from_millis(400);
-            for process in &mut run.processes[..3] {
-                process.overrun(&mut run.world);
-                process.stopped_until = back;
-            }
-        }),
-    ];
-    for (name, fault) in faults {
-        let mut run = Run::new(1, Shape::Fixed, 3, None);
-        run.processes = [0, 1, 2].map(|node| Process::new(node, true, &mut run.records)).into();
-        assert!(run.all_progress());
-        fault(&mut run);
-        assert!(run.all_progress(), "{name}: {:?}", run.waits());
-        assert_eq!(run.finish().map(|counts| counts[6]), Ok(1), "{name}: the state is kept");
-    }
-}
-
-#[test]
-fn a_replica_that_was_away_does_not_displace_the_state_that_was_created_meanwhile() {
-    // Both states are from one ring, and the old one has the longer log. Either replica can be the first to reconnect.
-    for delays in [[0, 500], [500, 0]] {
-        let mut run = Run::new(1, Shape::Fixed, 3, None);
-        run.start(0, true);
-        assert_eq!(run.progress(), [true]);
-        run.outlive(0, Duration::from_secs(3600));
-        run.run_for(Duration::from_secs(3));
-        assert!(run.processes[1].successes > 0, "the newcomer has created a state");
-        run.restart_daemons();
-        let now = run.now();
-        for (process, delay) in run.processes.iter_mut().zip(delays) {
-            process.stopped_until = now + Duration::from_millis(delay);
-        }
-        let before = run.records.operations.values().map(Vec::len).collect::<Vec<_>>();
-        assert!(run.all_progress(), "{:?}", run.waits());
-        let after = run.records.operations.values().map(Vec::len).collect::<Vec<_>>();
-        assert!(after[0] == before[0] && after[1] > before[1], "{delays:?}: {before:?}, {after:?}");
-        assert_eq!(run.finish().map(|counts| counts[6]), Ok(2), "{delays:?}");
-    }
 }
 
 /// Where the votes come from.
