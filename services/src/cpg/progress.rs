@@ -9,7 +9,7 @@ use ipc::message::{
     cpg::{GroupName, GroupStatus},
 };
 use protocol::Instant;
-use votes::Tally;
+use votes::{Tally, VoterSet};
 
 use crate::event::milliseconds;
 
@@ -69,9 +69,9 @@ impl GroupProgress {
             GroupStatus { ring: self.ring, position: self.position, quiet_ms, ..GroupStatus::default() };
         let (Some((node, tally)), Some((first, ring, since))) = (tally, self.quorum) else { return status };
         let sets = tally.sets();
-        let is_complete =
-            sets.iter().flat_map(|set| set.seats()).all(|seat| tally.member(seat.node).is_some());
-        if !is_complete && sets.iter().any(|set| set.rules().two_node) {
+        let has_all = |set: &VoterSet| set.seats().iter().all(|seat| tally.member(seat.node).is_some());
+        let has_voters = sets.iter().all(|set| has_all(set));
+        if !has_voters && sets.iter().any(|set| set.rules().two_node) {
             return status;
         }
         // While the voters change, or a device can decide alone, no number of votes is sure to block.
@@ -86,7 +86,8 @@ impl GroupProgress {
             voter_set: set.map_or(0, |set| set.version.number),
             votes: set.and_then(|set| set.seat(node)).map_or(0, |seat| seat.votes),
             blocking_votes: set.map_or(u32::MAX, |set| set.expected() / 2 + 1),
-            is_complete,
+            // `last_man_standing` and `allow_downscale` take the votes of nodes that can return.
+            is_complete: has_voters && tally.member(node).is_some_and(|own| has_all(&own.wish.file)),
             may_be_behind: !self.is_latest && !tally.is_decisive(),
             ..status
         }

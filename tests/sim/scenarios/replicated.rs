@@ -135,6 +135,8 @@ enum Shape {
     Fixed,
     /// Most seeds have one arbiter, and some have three.
     Arbiter,
+    /// `last_man_standing`, with a window of two seconds.
+    Shrinking,
     /// Nodes are added and removed.
     Changing,
 }
@@ -202,7 +204,8 @@ struct Run {
 /// One in three seeds has a replica on each node and one fault at a time, so it must never need force.
 fn play(seed: u64, planted: Option<Planted>) -> Result<[usize; 7], String> {
     let (shape, sizes) = match seed % 7 {
-        0..=2 => (Shape::Fixed, [3, 3, 3, 4, 5]),
+        0 | 1 => (Shape::Fixed, [3, 3, 3, 4, 5]),
+        2 => (Shape::Shrinking, [3, 4, 5, 4, 5]),
         3 | 4 => (Shape::Arbiter, [2, 2, 2, 4, 2]),
         _ => (Shape::Changing, [3, 3, 3, 4, 3]),
     };
@@ -254,14 +257,18 @@ impl Run {
         let repeat =
             format!("FROM={seed} SEEDS=1 cargo test --workspace --test simulator replicated::random");
         let options = Options {
-            quorum: Some(votes::Options::default()),
+            quorum: Some(votes::Options {
+                last_man_standing: shape == Shape::Shrinking,
+                last_man_standing_window: Some(Duration::from_secs(2)),
+                ..votes::Options::default()
+            }),
             groups: Vec::new(),
             crash_notifiers: seed.is_multiple_of(2),
             ..Options::default()
         };
         let seed = Seed { value: seed, repeat };
         let mut world = match shape {
-            Shape::Fixed => World::started(seed, NAMES[..nodes].iter().copied(), options),
+            Shape::Fixed | Shape::Shrinking => World::started(seed, NAMES[..nodes].iter().copied(), options),
             Shape::Arbiter => {
                 let arbiters = if seed.value % 4 == 3 { &[0, 1, 2][..] } else { &[0] };
                 let Options { groups, crash_notifiers, .. } = options;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use corosync_client::replicated::Wait;
+
 use super::{Run, Shape, process::Process};
 
 #[test]
@@ -58,4 +60,18 @@ fn a_replica_that_was_away_does_not_displace_the_state_that_was_created_meanwhil
         assert!(after[0] == before[0] && after[1] > before[1], "{delays:?}: {before:?}, {after:?}");
         assert_eq!(run.finish().map(|counts| counts[6]), Ok(2), "{delays:?}");
     }
+}
+
+#[test]
+fn a_node_that_has_lost_its_vote_to_last_man_standing_may_still_have_the_state() {
+    let mut run = Run::new(1, Shape::Shrinking, 3, None);
+    run.start(2, true);
+    assert!(run.all_progress());
+    run.world.cut(["c"], ["a", "b"]);
+    run.start(0, true);
+    assert_eq!(run.progress(), [false; 2]);
+    assert_eq!(run.waits()[1], Some(Wait::Nodes));
+    run.world.heal();
+    assert!(run.all_progress(), "{:?}", run.waits());
+    assert_eq!(run.finish().map(|counts| counts[6]), Ok(1), "the state is kept");
 }
