@@ -48,8 +48,13 @@ pub enum Wait {
     #[error("waiting for absent replicas, because they may have a newer state")]
     Replicas,
     /// A process that has opened the name has not answered yet. It may be stopped.
-    #[error("waiting for the other processes to answer")]
-    Members,
+    #[error("waiting for an answer from process {pid} on node {node}")]
+    Member {
+        /// The id of its node.
+        node: u32,
+        /// Its process id there.
+        pid: u32,
+    },
     /// The state is on its way from another replica.
     #[error("waiting for the state transfer")]
     Transfer,

@@ -63,6 +63,40 @@ fn a_replica_that_was_away_does_not_displace_the_state_that_was_created_meanwhil
 }
 
 #[test]
+fn a_replica_that_returns_in_time_counts_although_the_ring_stalls() {
+    // After the stall, the token can visit either of the other nodes first.
+    for (old, new) in [(0, 1), (1, 0)] {
+        let mut run = Run::new(1, Shape::Fixed, 3, None);
+        run.start(old, true);
+        assert!(run.all_progress());
+        let back = run.now() + Duration::from_millis(1000);
+        run.processes[0].overrun(&mut run.world);
+        run.start(new, true);
+        // It reconnects within 300 ms of noticing.
+        run.processes[0].stopped_until = back - Duration::from_millis(350);
+        run.run_for(Duration::from_millis(600));
+        run.world.pause_node(2, Duration::from_millis(600));
+        assert!(run.all_progress(), "{:?}", run.waits());
+        assert_eq!(run.finish().map(|counts| counts[6]), Ok(1), "the state of node index {old} is kept");
+    }
+}
+
+#[test]
+fn a_newcomer_that_crashes_again_and_again_does_not_keep_the_replicas_from_going_on() {
+    let mut run = Run::new(1, Shape::Fixed, 3, None);
+    (0..3).for_each(|node| run.start(node, true));
+    assert!(run.all_progress());
+    run.restart_daemons();
+    run.processes.iter_mut().for_each(|process| process.successes = 0);
+    for _ in 0..100 {
+        run.start(0, true);
+        run.run_for(Duration::from_millis(300));
+        run.kill(3);
+    }
+    assert!(run.processes.iter().all(|process| process.successes > 0), "{:?}", run.waits());
+}
+
+#[test]
 fn a_node_that_has_lost_its_vote_to_last_man_standing_may_still_have_the_state() {
     let mut run = Run::new(1, Shape::Shrinking, 3, None);
     run.start(2, true);
@@ -74,4 +108,17 @@ fn a_node_that_has_lost_its_vote_to_last_man_standing_may_still_have_the_state()
     run.world.heal();
     assert!(run.all_progress(), "{:?}", run.waits());
     assert_eq!(run.finish().map(|counts| counts[6]), Ok(1), "the state is kept");
+}
+
+#[test]
+fn the_wait_for_a_stopped_process_names_it() {
+    for is_map in [true, false] {
+        let mut run = Run::new(1, Shape::Fixed, 3, None);
+        run.start(2, is_map);
+        assert!(run.all_progress());
+        run.processes[0].stopped_until = Duration::MAX;
+        run.start(0, is_map);
+        run.run_for(Duration::from_secs(5));
+        assert_eq!(run.waits()[1], Some(Wait::Member { node: 3, pid: 1 }));
+    }
 }

@@ -70,6 +70,23 @@ fn the_later_of_two_epochs_in_one_ring_has_the_newest_log() {
 }
 
 #[test]
+fn votes_of_another_voter_set_witness_nothing() {
+    for (voter_set, expected) in [(0, None), (1, Some(Wait::Replicas))] {
+        // The first replica has had a gap in its quorum, and its peer is absent.
+        let mut pair = Pair::with_newcomer(b'x');
+        pair.enter(8);
+        for _ in 0..20 {
+            pair.now += Duration::from_millis(50);
+            for (index, voter_set) in [(0, 0), (1, voter_set)] {
+                pair.answer(index, GroupStatus { quorate_since: Some(8), voter_set, ..status(8) });
+                pair.deliver_all(index);
+            }
+        }
+        assert_eq!(pair.replicas[0].waits_for(), expected);
+    }
+}
+
+#[test]
 fn a_force_that_has_failed_does_not_stay_armed_by_other_calls() {
     let mut pair = Pair::active();
     pair.replicas[1] = Replica::new(3, Letters(Vec::new()));

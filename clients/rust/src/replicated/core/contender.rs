@@ -296,7 +296,7 @@ impl Participant for Contender {
     fn waits_for(&self) -> Option<Wait> {
         let is_waiting =
             |(id, _)| self.requests.get(&id).is_some_and(|request| request.phase != Phase::Holding);
-        let members = (!self.knows_queue()).then_some(Wait::Members);
+        let members = (!self.knows_queue()).then(|| self.group.awaited(&self.unheard).unwrap_or(Wait::Ring));
         let is_behind = self.group.answer.is_some_and(|(_, status)| status.may_be_behind);
         let turn = if is_behind { Wait::Nodes } else { Wait::Lease };
         self.group.waits_for().or(members).or(self.head.is_some_and(is_waiting).then_some(turn))

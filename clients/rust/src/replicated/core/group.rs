@@ -101,6 +101,12 @@ impl Group {
         self.answer.and_then(|(_, status)| status.quorate_since.is_none().then_some(Wait::Quorum))
     }
 
+    /// The wait for members that have not answered. If this one is among them, the others may not be to blame.
+    pub(super) fn awaited<'a>(&self, silent: impl IntoIterator<Item = &'a Process>) -> Option<Wait> {
+        let &(node, pid) = silent.into_iter().min_by_key(|member| Some(**member) != self.me)?;
+        Some(if self.me == Some((node, pid)) { Wait::Ring } else { Wait::Member { node, pid } })
+    }
+
     /// Whether `members` are all of them: an event lists only so many.
     pub(super) fn is_listed(&self) -> bool {
         self.members.len() < MEMBERS_MAX

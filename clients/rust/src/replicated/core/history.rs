@@ -39,8 +39,9 @@ pub(super) struct LogEnd {
 pub(super) enum Entry {
     /// The first entry of an epoch. Only these replicas go on without a transfer.
     Start { epoch: Epoch, peers: BTreeMap<Process, ReplicaId>, is_new: bool },
-    /// Numbered commands; an empty one is a read. The sender has the results of those below `settled`.
-    Commands { from: ReplicaId, settled: u64, commands: Vec<(u64, Option<ByteBuf>)> },
+    /// Numbered commands; an empty one is a read. The sender has the results of those below `settled`. No earlier entry has
+    /// one above `sent_before`.
+    Commands { from: ReplicaId, settled: u64, sent_before: u64, commands: Vec<(u64, Option<ByteBuf>)> },
     /// Asks `donor` for the state as of this entry.
     Fetch { transfer: Nonce, donor: Process },
     /// The sender has left the group.
@@ -60,7 +61,7 @@ pub(super) struct Applied {
 
 #[derive(Debug, Default, Deserialize, Serialize)]
 struct Session {
-    /// The number of the last command that was applied.
+    /// No command up to this number is applied any more.
     last: u64,
     used: u64,
     /// For a sender that gets its command's effect by a transfer.
@@ -130,11 +131,13 @@ impl Applied {
             }
             Entry::Fetch { transfer, .. } => self.peers.extend([(*sender, transfer.0)]),
             Entry::Left => self.peers.retain(|process, _| process != sender),
-            Entry::Commands { from, settled, commands } => {
+            Entry::Commands { from, settled, sent_before, commands } => {
                 if self.sessions.len() >= SESSIONS_MAX && !self.sessions.contains_key(from) {
                     let oldest =
                         self.sessions.iter().min_by_key(|(_, session)| session.used).map(|(id, _)| *id);
                     self.sessions.retain(|id, _| Some(*id) != oldest);
+                    // The sender may have been forgotten, so its earlier commands may have been applied.
+                    self.sessions.insert(*from, Session { last: *sent_before, ..Session::default() });
                 }
                 let session = self.sessions.entry(*from).or_default();
                 session.used = end.count;
@@ -154,11 +157,6 @@ impl Applied {
         let results = &self.sessions.get(&from)?.results;
         let index = results.binary_search_by_key(&number, |(number, _)| *number).ok()?;
         results.get(index).map(|(_, result)| result.as_slice())
-    }
-
-    /// Whether commands of this replica may have been applied and forgotten.
-    pub(super) fn may_have_forgotten(&self, id: ReplicaId) -> bool {
-        self.sessions.len() >= SESSIONS_MAX && !self.sessions.contains_key(&id)
     }
 }
 

@@ -47,8 +47,8 @@ pub struct Replica<M> {
     /// `None` after a membership change, until the first Ask.
     exchange: Option<Exchange>,
     has_asked: bool,
-    /// When it saw the last membership change.
-    changed_at: Duration,
+    /// When it last joined, or saw a member leave that may have a state.
+    absence_since: Duration,
     /// The open call that forces it.
     forcing: Option<u64>,
     download: Option<Download>,
@@ -73,13 +73,24 @@ enum Standing {
 }
 
 /// What the members have said since the last membership change.
+#[derive(Default)]
 struct Exchange {
     nonce: Nonce,
     hellos: BTreeMap<Process, Hello>,
     has_answered: bool,
+    probe: Probe,
     has_proposed: bool,
     /// Only the first Start counts.
     is_started: bool,
+}
+
+/// A ring can stall. A join that was requested in time is ordered before a later safe message is delivered.
+#[derive(Clone, Copy, Default, Eq, PartialEq)]
+enum Probe {
+    #[default]
+    Unsent,
+    Sent,
+    Delivered,
 }
 
 #[derive(Clone, Copy, Deserialize, Serialize)]
@@ -90,6 +101,8 @@ struct Hello {
     /// It has seen every epoch that its node was in after the ring `joined`, and the last one was in the ring `newest`.
     joined: u64,
     newest: u64,
+    /// Its node's votes in this voter set.
+    voter_set: u64,
     votes: u32,
     is_forcing: bool,
 }
@@ -106,6 +119,7 @@ enum Message {
     },
     /// A piece of the length of the [`Applied`], that itself, and the snapshot. An empty one ends the transfer.
     Chunk(Nonce, ByteBuf),
+    Probe(Nonce),
 }
 
 struct Download {
@@ -156,7 +170,7 @@ impl<M: StateMachine> Replica<M> {
             voter_set: None,
             exchange: None,
             has_asked: false,
-            changed_at: Duration::ZERO,
+            absence_since: Duration::ZERO,
             forcing: None,
             download: None,
             donor_silence: DONOR_SILENCE,
@@ -232,16 +246,14 @@ impl<M: StateMachine> Replica<M> {
         };
         match message {
             Message::Ask(nonce) if self.exchange.is_none() => {
-                let hellos = BTreeMap::new();
-                self.exchange = Some(Exchange {
-                    nonce,
-                    hellos,
-                    has_answered: false,
-                    has_proposed: false,
-                    is_started: false,
-                });
+                self.exchange = Some(Exchange { nonce, ..Exchange::default() });
             }
             Message::Ask(_) => {}
+            Message::Probe(nonce) => {
+                if let Some(exchange) = self.exchange.as_mut().filter(|own| is_own && own.nonce == nonce) {
+                    exchange.probe = Probe::Delivered;
+                }
+            }
             Message::Hello(nonce, hello) => {
                 if let Some(exchange) = self.exchange.as_mut().filter(|exchange| exchange.nonce == nonce) {
                     exchange.hellos.insert(sender, hello);
@@ -376,7 +388,7 @@ impl<M: StateMachine> Replica<M> {
             return Err(Error::StateLost);
         }
         self.machine.restore(state).map_err(|error| failed(&error))?;
-        if is_other || applied.may_have_forgotten(self.id) {
+        if is_other {
             // Sending them again could apply them twice.
             while self.calls.open.first_key_value().is_some_and(|(number, _)| *number <= self.calls.ever_sent)
             {
@@ -413,8 +425,8 @@ impl<M: StateMachine> Replica<M> {
         if (status.is_some() || !is_idle) && !std::mem::replace(&mut exchange.has_answered, true) {
             let (id, standing, joined, newest, is_forcing) =
                 (self.id, self.standing, self.group.joined, self.newest, self.forcing.is_some());
-            let votes = status.map_or(0, |status| status.votes);
-            let hello = Hello { id, standing, end, joined, newest, votes, is_forcing };
+            let (voter_set, votes) = status.map_or((0, 0), |status| (status.voter_set, status.votes));
+            let hello = Hello { id, standing, end, joined, newest, voter_set, votes, is_forcing };
             self.group.send(Guarantee::Agreed, &Message::Hello(exchange.nonce, hello));
             if let Some(call) = self.forcing.and_then(|number| self.calls.open.get_mut(&number)) {
                 call.has_forced = true;
@@ -445,7 +457,22 @@ impl<M: StateMachine> Replica<M> {
             });
         } else if let Some(is_new) = self.may_start(now) {
             self.start(is_new);
+        } else if self.has_waited(now) {
+            if let Some(exchange) = self.exchange.as_mut().filter(|exchange| exchange.probe == Probe::Unsent)
+            {
+                exchange.probe = Probe::Sent;
+                self.group.send(Guarantee::Safe, &Message::Probe(exchange.nonce));
+            }
         }
+    }
+
+    /// Whether replicas that have lost their connections have had the time to return.
+    fn has_waited(&self, now: Duration) -> bool {
+        self.group.status().is_some_and(|status| {
+            // `quiet_ms` also counts processes without a state, and some other groups.
+            let quiet = Duration::from_millis(status.quiet_ms).max(now.saturating_sub(self.absence_since));
+            status.is_complete && quiet.min(Duration::from_millis(status.stable_ms)) >= ABSENCE_MAX
+        })
     }
 
     /// Whether this replica may start an epoch, and whether that begins a new generation.
@@ -459,10 +486,7 @@ impl<M: StateMachine> Replica<M> {
             && self.group.members.iter().all(|member| exchange.hellos.contains_key(member));
         let is_newest = has_all && hellos().all(|hello| hello.end <= end);
         let forced = (is_newest && hellos().any(|hello| hello.is_forcing)).then_some(true);
-        // Replicas that have lost their connections have had the time to return. `quiet_ms` also counts some other groups.
-        let quiet = Duration::from_millis(status.quiet_ms).max(now.saturating_sub(self.changed_at));
-        let lacks_none =
-            status.is_complete && quiet.min(Duration::from_millis(status.stable_ms)) >= ABSENCE_MAX;
+        let lacks_none = exchange.probe == Probe::Delivered && self.has_waited(now);
         let Some((history, LogEnd { epoch, .. })) = self.history.as_ref().zip(end) else {
             return (is_newest && lacks_none).then_some(true).or(forced);
         };
@@ -471,10 +495,9 @@ impl<M: StateMachine> Replica<M> {
         // No other partition has had quorum since its epoch.
         let is_continuous = quorate_since <= epoch.ring_seq;
         // Every partition with quorum has had a replica that is here, and would have seen a later epoch.
-        let witnesses = exchange
-            .hellos
-            .iter()
-            .filter(|(_, hello)| hello.joined <= epoch.ring_seq && is_latest(hello.newest));
+        let witnesses = exchange.hellos.iter().filter(|(_, hello)| {
+            hello.joined <= epoch.ring_seq && is_latest(hello.newest) && hello.voter_set == status.voter_set
+        });
         let votes: BTreeMap<u32, u64> =
             witnesses.map(|((node, _), hello)| (*node, hello.votes.into())).collect();
         let is_witnessed = self.voter_set == Some(status.voter_set)
@@ -543,8 +566,16 @@ impl<M: StateMachine> Participant for Replica<M> {
         match self.group.handle(event)? {
             GroupEvent::Message(sender, message) => self.on_message(now, sender, &message)?,
             GroupEvent::Ring => self.suspend(),
-            GroupEvent::Members { left, .. } => {
-                (self.exchange, self.has_asked, self.changed_at) = (None, false, now);
+            GroupEvent::Members { joined, left } => {
+                // If a member has got a state since its Hello, its donor is still here or has just left, too.
+                let hellos = self.exchange.take().unwrap_or_default().hellos;
+                let may_have_state = |member| hellos.get(member).is_none_or(|hello| hello.end.is_some());
+                if left.iter().any(|(member, _)| may_have_state(member))
+                    || self.group.me.is_some_and(|me| joined.contains(&me))
+                {
+                    self.absence_since = now;
+                }
+                self.has_asked = false;
                 // A Start must rest on a status that is later than the change.
                 self.group.refresh();
                 for (member, reason) in left {
@@ -599,17 +630,21 @@ impl<M: StateMachine> Participant for Replica<M> {
     }
 
     fn waits_for(&self) -> Option<Wait> {
-        if self.standing == Standing::Active {
-            return self.group.waits_for();
+        let wait = self.group.waits_for();
+        if wait.is_some() || self.standing == Standing::Active {
+            return wait;
         }
-        let hellos = self.exchange.as_ref().map(|exchange| &exchange.hellos);
-        let all = hellos.filter(|hellos| self.group.members.iter().all(|member| hellos.contains_key(member)));
-        self.group.waits_for().or(Some(match all {
-            _ if self.download.is_some() => Wait::Transfer,
-            None => Wait::Members,
-            Some(hellos) if hellos.values().any(|hello| hello.end.is_some()) => Wait::Replicas,
-            Some(_) if self.group.status().is_some_and(|status| status.is_complete) => Wait::Ring,
-            Some(_) => Wait::Nodes,
+        if self.download.is_some() {
+            return Some(Wait::Transfer);
+        }
+        let Some(Exchange { hellos, .. }) = &self.exchange else { return Some(Wait::Ring) };
+        let silent = self.group.members.iter().filter(|member| !hellos.contains_key(member));
+        self.group.awaited(silent).or(Some(if hellos.values().any(|hello| hello.end.is_some()) {
+            Wait::Replicas
+        } else if self.group.status().is_some_and(|status| status.is_complete) {
+            Wait::Ring
+        } else {
+            Wait::Nodes
         }))
     }
 }
@@ -642,9 +677,10 @@ impl Calls {
             commands.push((*number, call.command.clone()));
         }
         self.sent = commands.last()?.0;
-        self.ever_sent = self.ever_sent.max(self.sent);
+        let sent_before = self.ever_sent;
+        self.ever_sent = sent_before.max(self.sent);
         self.batches_in_flight += 1;
-        Some(Entry::Commands { from, settled, commands })
+        Some(Entry::Commands { from, settled, sent_before, commands })
     }
 
     fn fail_first(&mut self, wait: Wait) {
@@ -665,7 +701,7 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 /// A transfer starts again if more entries come meanwhile, or if the donor sends nothing for this long.
 const BACKLOG_BYTES_MAX: usize = 1 << 30;
 const DONOR_SILENCE: Duration = Duration::from_secs(10);
-/// A replica counts as ended if it is not in the group for this long while all voters are in the ring.
+/// A replica counts as ended if it is not in the group for this long while all nodes are in the ring.
 const ABSENCE_MAX: Duration = Duration::from_secs(1);
 /// The intervals at which it requests the status.
 const STATUS_UNCOMMITTED: Duration = Duration::from_millis(10);
@@ -683,7 +719,7 @@ fn messages_of_earlier_releases_are_read() {
         [(Standing::Behind, 10), (Standing::Intact, 11), (Standing::Active, 12)].map(|(standing, id)| {
             Message::Hello(
                 (6, 7),
-                Hello { id, standing, end, joined: 8, newest: 9, votes: 13, is_forcing: true },
+                Hello { id, standing, end, joined: 8, newest: 9, voter_set: 15, votes: 13, is_forcing: true },
             )
         });
     let entries = || {
@@ -692,6 +728,7 @@ fn messages_of_earlier_releases_are_read() {
             Entry::Commands {
                 from: 6,
                 settled: 7,
+                sent_before: 10,
                 commands: vec![(8, None), (9, Some(b"command".to_vec().into()))],
             },
             Entry::Fetch { transfer: (6, 7), donor: (8, 9) },
@@ -699,8 +736,41 @@ fn messages_of_earlier_releases_are_read() {
         ]
     };
     let examples =
-        [Message::Ask((1, 2)), Message::Chunk((1, 2), b"chunk".to_vec().into())].into_iter().chain(hellos);
+        [Message::Ask((1, 2)), Message::Chunk((1, 2), b"chunk".to_vec().into()), Message::Probe((1, 2))]
+            .into_iter()
+            .chain(hellos);
     let examples = examples.chain(entries().map(|entry| Message::Entry { epoch, base: end, entry }));
     check_samples("clients/replica", &[0, 1], &examples.collect::<Vec<_>>());
     check_samples("clients/entries", &[1], &entries());
+}
+
+#[cfg(test)]
+#[test]
+fn a_command_that_is_sent_again_is_not_applied_twice_after_its_sender_was_forgotten() {
+    use crate::replicated::core::{MapCommand, MapState};
+
+    let (mut applied, mut map, mut count) = (Applied::default(), MapState::default(), 0);
+    let mut write = |id, calls: &mut Calls, value: Option<&[u8]>| {
+        if let Some(value) = value {
+            let set = MapCommand::Set(ByteBuf::new(), Some(value.to_vec().into()));
+            let command = postcard::to_stdvec(&set).ok().map(ByteBuf::from);
+            calls.open.insert(
+                calls.ever_sent + 1,
+                OpenCall { command, deadline: Duration::MAX, has_forced: false },
+            );
+        }
+        count += 1;
+        let entry = ((1, 1), calls.batch(id).expect("a call is open"), LogEnd { count, ..LogEnd::default() });
+        applied.apply(&mut map, &entry).expect("it is valid");
+        map.get(b"").map(<[u8]>::to_vec).unwrap_or_default()
+    };
+    let mut calls = Calls::default();
+    write(0, &mut calls, Some(b"first"));
+    for id in 1..=2000 {
+        assert_eq!(write(id, &mut Calls::default(), Some(&id.to_le_bytes())), id.to_le_bytes());
+    }
+    // A new epoch begins before the sender has seen the commit.
+    (calls.sent, calls.batches_in_flight) = (0, 0);
+    assert_eq!(write(0, &mut calls, None), 2000u64.to_le_bytes());
+    assert_eq!(write(0, &mut calls, Some(b"last")), b"last");
 }
