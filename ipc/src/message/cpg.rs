@@ -263,7 +263,7 @@ pub struct GroupStatus {
     pub votes: u32,
     /// Nodes with so many votes have a member in every partition with quorum.
     pub blocking_votes: u32,
-    /// All voters, and all nodes that this node's file lists, are members of the ring.
+    /// All voters, and all nodes that their files list, are members of the ring.
     pub is_complete: bool,
     /// Another partition may have had quorum with a higher ring sequence number: this node owes its quorum to a device, and has
     /// had a gap since it was last in a ring that needed none.

@@ -70,8 +70,8 @@ impl GroupProgress {
         let (Some((node, tally)), Some((first, ring, since))) = (tally, self.quorum) else { return status };
         let sets = tally.sets();
         let has_all = |set: &VoterSet| set.seats().iter().all(|seat| tally.member(seat.node).is_some());
-        let has_voters = sets.iter().all(|set| has_all(set));
-        if !has_voters && sets.iter().any(|set| set.rules().two_node) {
+        let voters = || sets.iter().flat_map(|set| set.seats()).map(|seat| tally.member(seat.node));
+        if voters().any(|voter| voter.is_none()) && sets.iter().any(|set| set.rules().two_node) {
             return status;
         }
         // While the voters change, or a device can decide alone, no number of votes is sure to block.
@@ -87,7 +87,7 @@ impl GroupProgress {
             votes: set.and_then(|set| set.seat(node)).map_or(0, |seat| seat.votes),
             blocking_votes: set.map_or(u32::MAX, |set| set.expected() / 2 + 1),
             // `last_man_standing` and `allow_downscale` take the votes of nodes that can return.
-            is_complete: has_voters && tally.member(node).is_some_and(|own| has_all(&own.wish.file)),
+            is_complete: voters().all(|voter| voter.is_some_and(|voter| has_all(&voter.wish.file))),
             may_be_behind: !self.is_latest && !tally.is_decisive(),
             ..status
         }
