@@ -53,6 +53,8 @@ pub(super) struct VoteStore {
     lease: Duration,
     /// The last address of each node that was listed, here or on a member.
     addresses: VoterAddresses,
+    /// The nodes in the configuration.
+    listed: BTreeSet<u32>,
 }
 
 impl VoteStore {
@@ -102,6 +104,7 @@ impl VoteStore {
         let (nodes, taken) = owners(&listed);
         self.addresses.retain(|(node, _), address| !nodes.contains(node) && !taken.contains(address));
         self.addresses.extend(listed);
+        self.listed = nodes;
     }
 
     /// The addresses of the voters that the file of another member lacks.
@@ -174,6 +177,12 @@ impl VoteStore {
                 *known = known.iter().chain([(link, address)]).collect();
             }
         }
+        // Another node can get the id or the address of one that is gone.
+        self.addresses.retain(|key @ (other, _), _| {
+            self.listed.contains(other)
+                || votes.addresses.contains_key(key)
+                || node.vote_state().is_none_or(|state| state.member(*other).is_some())
+        });
         out.needed_peers = Some(needed).filter(|_| !mutant!(UnlistedVotersDropped));
         if !self.spares_record && self.latest.as_ref() != Some(&votes) {
             self.latest = Some(votes.clone());
