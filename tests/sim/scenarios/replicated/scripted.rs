@@ -87,6 +87,18 @@ fn votes_of_another_voter_set_witness_nothing() {
 }
 
 #[test]
+fn no_command_is_sent_while_the_same_ring_has_lost_its_quorum() {
+    let mut pair = Pair::active();
+    pair.now += Duration::from_secs(2);
+    pair.answer(0, GroupStatus { quorate_since: None, stable_ms: 0, ..status(4) });
+    pair.replicas[0].submit(1, Some(vec![b'x']), Duration::MAX);
+    pair.replicas[0].advance(pair.now).expect("no error");
+    assert!(pair.poll_message(0).is_none());
+    pair.settle([0, 1]);
+    assert_eq!(pair.replicas[1].machine.0, b"x");
+}
+
+#[test]
 fn a_force_that_has_failed_does_not_stay_armed_by_other_calls() {
     let mut pair = Pair::active();
     pair.replicas[1] = Replica::new(3, Letters(Vec::new()));

@@ -609,16 +609,20 @@ impl<M: StateMachine> Participant for Replica<M> {
         }
         self.negotiate(now);
         let active = self.end().filter(|_| self.standing == Standing::Active);
+        // Quorum can end without a new ring. Commands would then only fill the logs.
+        let may_send = self.group.waits_for().is_none();
         if let Some(end) = active {
             let status = self.group.status().filter(|status| status.quorate_since.is_some());
             self.voter_set = status.map(|status| status.voter_set).or(self.voter_set);
             self.group.delivered = end.count;
-            self.serve(end.epoch);
+            if may_send {
+                self.serve(end.epoch);
+            }
         }
         self.group.set_interval(match active {
             Some(end) if end.count > self.group.committed => STATUS_UNCOMMITTED,
-            Some(_) => STATUS_ACTIVE,
-            None => STATUS_WAITING,
+            Some(_) if may_send => STATUS_ACTIVE,
+            _ => STATUS_WAITING,
         });
         Ok(())
     }
