@@ -1,7 +1,8 @@
 //! Test machines with a real systemd, for tests that install packages or manage services.
 //!
 //! Each node is a `systemd-nspawn` container with a minimal Debian system (see `image.rs`) that has Debian's corosync and
-//! pacemaker. Its files survive a power failure. `/opt/ours.deb` is this project's package.
+//! pacemaker. Its files survive a power failure. `/opt/ours.deb` is this project's package, and `/shared` is one
+//! directory for all machines.
 
 pub(crate) mod image;
 
@@ -37,6 +38,8 @@ pub struct Containers {
     machines: Vec<Option<Machine>>,
     name_servers: Vec<SlowNames>,
     network: Network,
+    /// Further options of `systemd-nspawn`, which bind files of the host.
+    binds: String,
     /// Its name is unique on the host, because the nodes' control groups are named after it.
     directory: PathBuf,
 }
@@ -80,8 +83,39 @@ impl Containers {
                 writeln!(nodes, "node {{\nring0_addr: {address}\nname: node{number}\nnodeid: {number}\n}}");
         }
         let configuration = format!("{TOTEM}nodelist {{\n{nodes}}}\n");
-        run(shell(CONFIGURE_CLUSTER, &containers.directory).args([&configuration, cib]));
+        containers.configure_cluster(&configuration, cib);
+        for number in containers.numbers() {
+            containers.prepare(number, "systemctl --quiet --root=/ enable corosync pacemaker");
+        }
         containers
+    }
+
+    /// Gives all machines this `corosync.conf` and this CIB, one cluster key, and root's login to each other.
+    pub(crate) fn configure_cluster(&self, configuration: &str, cib: &str) {
+        run(shell(CONFIGURE_CLUSTER, &self.directory).args([configuration, cib]));
+    }
+
+    /// Gives all machines a file or device of the host, from their next boot on.
+    pub(crate) fn bind(&mut self, outside: &str, inside: &str) {
+        let _ = write!(self.binds, " --bind={outside}:{inside}");
+    }
+
+    /// The directory that the machines have as `/shared`.
+    #[must_use]
+    pub fn shared(&self) -> PathBuf {
+        self.directory.join("shared")
+    }
+
+    /// The network between the machines.
+    #[must_use]
+    pub fn network(&self) -> &Network {
+        &self.network
+    }
+
+    /// Whether a machine has power, and has not reset itself. After a reset it stays off.
+    pub fn is_running(&mut self, number: NodeNumber) -> bool {
+        let machine = self.machines[usize::from(number) - 1].as_mut();
+        machine.is_some_and(Machine::is_running)
     }
 
     /// Runs a shell script in the file system of a machine that is off.
@@ -89,12 +123,12 @@ impl Containers {
         run(shell(r#"chroot "$1/node$2" sh -euc "$3""#, &self.directory).args([&number.to_string(), script]));
     }
 
-    fn create(count: NodeNumber, links: LinkNumber, packages: &[&str]) -> Self {
+    pub(crate) fn create(count: NodeNumber, links: LinkNumber, packages: &[&str]) -> Self {
         static CLUSTERS: AtomicU32 = AtomicU32::new(0);
         let sandbox = fs::metadata("/proc/self/ns/pid").expect("procfs is mounted").ino();
         let name = format!("cluster-test.{sandbox}.{}", CLUSTERS.fetch_add(1, Ordering::Relaxed));
         let directory = sandbox::root().join(name);
-        run(&mut shell(r#"mkdir "$1"; mount -t tmpfs tmpfs "$1""#, &directory));
+        run(&mut shell(r#"mkdir "$1"; mount -t tmpfs tmpfs "$1"; mkdir "$1/shared""#, &directory));
         image::create(&directory.join("image"), &[BASE_PACKAGES, packages].concat());
         fs::copy(package(), directory.join("image/opt/ours.deb")).expect("copy the package");
         let name = package().file_name().unwrap_or_default().to_string_lossy();
@@ -108,7 +142,13 @@ impl Containers {
         fs::write(directory.join("image/etc/hosts"), hosts).expect("write a file");
         run(shell(MOUNT, &directory).args((1..=count).map(|number| number.to_string())));
         let machines = (1..=count).map(|_| None).collect();
-        Self { machines, name_servers: Vec::new(), network: Network::with_links(count, links), directory }
+        Self {
+            machines,
+            name_servers: Vec::new(),
+            network: Network::with_links(count, links),
+            binds: String::new(),
+            directory,
+        }
     }
 
     /// Boots nodes that have no power, and waits until they are up.
@@ -122,6 +162,7 @@ impl Containers {
             let errors = log.try_clone().expect("use the log file twice");
             let mut command = shell(BOOT, &self.directory);
             command.args([&number.to_string(), &self.network.node(number).path()]).args(CGROUP_ROOTS);
+            command.env("BINDS", &self.binds);
             let nspawn = command.stdout(log).stderr(errors).spawn().expect("run sh");
             self.machines[usize::from(number) - 1] = Some(Machine { nspawn, systemd: None });
         }
@@ -279,7 +320,9 @@ impl Containers {
         self.run(number, &format!("[ ! -e {path} ] || echo yes")) == "yes"
     }
 
-    fn numbers(&self) -> Vec<NodeNumber> {
+    /// All machines, with or without power.
+    #[must_use]
+    pub fn numbers(&self) -> Vec<NodeNumber> {
         (1..).take(self.machines.len()).collect()
     }
 
@@ -295,13 +338,10 @@ impl Drop for Containers {
             let kept = sandbox::target_dir().join("system-logs");
             drop(fs::create_dir_all(&kept));
             for number in self.numbers() {
-                let machine = self.machines[usize::from(number) - 1].as_ref();
-                if machine.is_some_and(|machine| machine.systemd.is_some()) {
-                    let logs = self.command(number, LOGS).output();
-                    let kept = kept.join(format!("{}.node{number}.log", sandbox::running_test()));
-                    drop(logs.and_then(|logs| fs::write(&kept, logs.stdout)));
-                    eprintln!("-- node {number}: its log is in {}", kept.display());
-                }
+                let logs = shell(LOGS, &self.directory).arg(number.to_string()).output();
+                let kept = kept.join(format!("{}.node{number}.log", sandbox::running_test()));
+                drop(logs.and_then(|logs| fs::write(&kept, logs.stdout)));
+                eprintln!("-- node {number}: its log is in {}", kept.display());
             }
         }
         self.machines.clear();
@@ -309,8 +349,18 @@ impl Drop for Containers {
     }
 }
 
+impl Machine {
+    fn is_running(&mut self) -> bool {
+        matches!(self.nspawn.try_wait(), Ok(None))
+    }
+}
+
 impl Drop for Machine {
     fn drop(&mut self) {
+        // After a reset, its process id may belong to another process.
+        if !self.is_running() {
+            return;
+        }
         // Killing process 1 kills everything in the container, and then systemd-nspawn exits.
         match self.systemd {
             Some(systemd) => {
@@ -462,7 +512,7 @@ for root in "$PWD"/node*; do
     printf 'StrictHostKeyChecking no\nLogLevel ERROR\n' >"$root/root/.ssh/config"
     ssh-keygen -q -t ed25519 -N '' -f "$root/etc/ssh/ssh_host_ed25519_key"
     printf '[Service]\nExecStart=sleep infinity\n' >"$root/etc/systemd/system/work.service"
-    systemctl --quiet --root="$root" enable ssh corosync pacemaker
+    systemctl --quiet --root="$root" enable ssh
 done
 "#;
 
@@ -482,7 +532,7 @@ for root; do
 done
 exec systemd-nspawn --boot --register=no --keep-unit --settings=no --link-journal=no --resolv-conf=off --timezone=off \
     --console=pipe --machine="node$number" --network-namespace-path="$network" --directory="$directory/node$number" \
-    --capability=CAP_NET_ADMIN -- --unit=multi-user.target
+    --bind="$directory/shared:/shared" $BINDS --capability=CAP_NET_ADMIN,CAP_IPC_LOCK -- --unit=multi-user.target
 "#;
 
 /// Removes the nodes' files and control groups. [`CGROUP_ROOTS`] follow.
@@ -499,4 +549,9 @@ printf 'passwd: files\ngroup: files\nhosts: dns\n' >/etc/nsswitch.conf
 echo nameserver 127.0.0.1 >/etc/resolv.conf
 ";
 
-const LOGS: &str = "journalctl --no-pager; cd /var/log; tail -n 400 corosync/*.log pcsd/*.log crmsh/*.log";
+/// Prints the logs of the node with this number, also if it is off.
+const LOGS: &str = r#"
+cd "$1/node$2/var/log"
+journalctl --directory journal --no-pager --output short-precise || true
+tail -n 400 corosync/*.log pcsd/*.log crmsh/*.log
+"#;

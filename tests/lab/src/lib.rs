@@ -30,6 +30,7 @@ mod notify;
 pub mod order;
 pub mod pacemaker;
 mod process;
+pub mod production;
 mod program;
 pub mod qdevice;
 pub mod quorum_trials;

@@ -9,11 +9,15 @@ use std::process::ExitCode;
 use lab::runner::{self, Plan};
 
 mod interop;
+mod production;
 mod system;
 
 fn main() -> ExitCode {
     // The tests with whole machines take longest, so they start first.
-    runner::run([interop::tests(), system::tests()].concat(), Plan { smoke: SMOKE, exclusive: EXCLUSIVE })
+    runner::run(
+        [production::tests(), interop::tests(), system::tests()].concat(),
+        Plan { smoke: SMOKE, exclusive: EXCLUSIVE },
+    )
 }
 
 /// The short run. These tests need only the packages that `tests/run` installs for it.

@@ -1,0 +1,298 @@
+//! The cluster that people run: the package with its unmodified units under systemd, pacemaker with fencing, and a resource
+//! that writes to shared storage.
+//!
+//! Every wait of a [`Testbed`] checks three invariants, and returns the first [`Violation`]:
+//!
+//! 1. Never two writers.
+//! 2. No healthy node is fenced or reset.
+//! 3. The resource runs again in the end.
+//!
+//! The machines are containers, which have no watchdog device. sbd resets them itself, up to a second later than hardware
+//! would. `tests/guests` has a kernel watchdog.
+
+mod disk;
+mod fault;
+mod setup;
+
+use std::{
+    collections::BTreeSet,
+    fmt, fs,
+    path::PathBuf,
+    thread,
+    time::{Duration, Instant, SystemTime},
+};
+
+use self::{disk::SharedDisk, setup::SbdDisk};
+pub use self::{
+    disk::Writer,
+    fault::Fault,
+    setup::{Fencing, Setup, Topology},
+};
+use crate::{NodeNumber, containers::Containers};
+
+/// What the machines need. A test declares it with [`Need::Machines`](crate::sandbox::Need::Machines).
+pub const PACKAGES: &[&str] = &[
+    "booth",
+    "corosync-qdevice",
+    "corosync-qnetd",
+    "crmsh",
+    "openssh-client",
+    "openssh-server",
+    "pcs",
+    "sbd",
+];
+
+/// A running cluster. The promotable resource `db` writes on the node where it is promoted.
+#[derive(Debug)]
+pub struct Testbed {
+    /// The nodes, and after them the machine for the arbiter or corosync-qnetd, if there is one.
+    pub machines: Containers,
+    /// The members of the cluster. A test that adds or removes one changes this.
+    pub nodes: Vec<NodeNumber>,
+    setup: Setup,
+    disk: SharedDisk,
+    /// One of these nodes may be fenced or reset, because of the present fault.
+    suspects: Vec<NodeNumber>,
+    /// The nodes without power.
+    down: BTreeSet<NodeNumber>,
+    /// After the machines, which must release it first.
+    _sbd_disk: Option<SbdDisk>,
+}
+
+/// A broken invariant.
+#[derive(Debug)]
+pub enum Violation {
+    /// A process has written after a later one had begun.
+    TwoWriters(Writer, Writer),
+    /// A node without a fault was fenced or reset.
+    HealthyNodeDown(NodeNumber),
+    /// The resource has stopped or moved during an operation that must leave it alone.
+    ResourceStopped,
+    /// The cluster has not reached this state.
+    NoRecovery(String),
+}
+
+/// The times of one recovery.
+#[derive(Clone, Copy, Debug)]
+pub struct Failover {
+    /// From the fault to the first write of another node.
+    pub promotion: Duration,
+    /// From the last write of the failed node to that one.
+    pub margin: Duration,
+}
+
+impl Testbed {
+    /// Boots the machines, installs and configures the cluster, and waits until the resource writes.
+    ///
+    /// # Panics
+    /// If that fails.
+    #[must_use]
+    pub fn start(setup: Setup) -> Self {
+        let mut machines = setup.create_machines();
+        let sbd_disk = (setup.fencing == Fencing::SbdWithDisk).then(|| SbdDisk::attach(&mut machines));
+        setup.install(&mut machines);
+        let mut testbed = Self {
+            disk: SharedDisk::new(machines.shared().join("disk")),
+            machines,
+            nodes: setup.nodes(),
+            setup,
+            suspects: Vec::new(),
+            down: BTreeSet::new(),
+            _sbd_disk: sbd_disk,
+        };
+        testbed.await_health().expect("a new cluster becomes healthy");
+        testbed
+    }
+
+    /// The process that has written last.
+    ///
+    /// # Panics
+    /// Never after [`start`](Self::start) has returned.
+    #[must_use]
+    pub fn writer(&self) -> Writer {
+        *self.disk.writers().last().expect("the resource has written")
+    }
+
+    /// Hits the node with the resource, waits for the recovery, and brings the fenced node back. Returns `None` if the resource
+    /// has stayed, because the other node of a pair has lost.
+    ///
+    /// # Errors
+    /// The first violation.
+    pub fn fail_over(&mut self, fault: Fault) -> Result<Option<Failover>, Violation> {
+        self.fail(self.writer().node, fault)
+    }
+
+    /// The same for any node.
+    ///
+    /// # Errors
+    /// The first violation.
+    pub fn fail(&mut self, victim: NodeNumber, fault: Fault) -> Result<Option<Failover>, Violation> {
+        let earlier_writers = self.disk.writers().len();
+        self.suspects =
+            if fault.is_symmetric(self.setup.topology) { self.nodes.clone() } else { vec![victim] };
+        let began = SystemTime::now();
+        fault.inject(&mut self.machines, victim, &self.nodes);
+        self.wait("a node is fenced or reset", |testbed| !testbed.down.is_empty())?;
+        self.wait("a survivor writes", |testbed| !testbed.down.contains(&testbed.writer().node))?;
+        // A machine takes longer to boot than to be fenced. If it does not, sbd needs SBD_DELAY_START.
+        self.await_health()?;
+        fault.repair(&self.machines, victim);
+        self.recover()?;
+        Ok(match self.disk.writers()[earlier_writers - 1..] {
+            [old, new, ..] => Some(Failover {
+                promotion: new.first_write.duration_since(began).unwrap_or_default(),
+                margin: new.first_write.duration_since(old.last_write).unwrap_or_default(),
+            }),
+            _ => None,
+        })
+    }
+
+    /// Allows one of these nodes to be fenced or reset, until the next [`recover`](Self::recover).
+    pub fn suspect(&mut self, nodes: &[NodeNumber]) {
+        self.suspects = nodes.to_vec();
+    }
+
+    /// Ends all faults of the network, boots the nodes that are down, and waits until the cluster is healthy.
+    ///
+    /// # Errors
+    /// The first violation.
+    pub fn recover(&mut self) -> Result<(), Violation> {
+        self.poll()?;
+        self.suspects.clear();
+        let down: Vec<NodeNumber> = std::mem::take(&mut self.down).into_iter().collect();
+        self.machines.power_on(&down);
+        self.await_health()
+    }
+
+    /// Runs a command of an administrator, which must succeed and leave the resource running. Returns its output.
+    ///
+    /// # Errors
+    /// The first violation.
+    pub fn operate(&mut self, node: NodeNumber, command: &str) -> Result<String, Violation> {
+        let writers = self.disk.writers().len();
+        let output = self.machines.run(node, command);
+        self.await_health()?;
+        if self.disk.writers().len() > writers {
+            return Err(Violation::ResourceStopped);
+        }
+        Ok(output)
+    }
+
+    /// Watches the cluster for as long as a countdown of sbd takes. Nothing else shows that none is running.
+    ///
+    /// # Errors
+    /// The first violation.
+    pub fn outlast_watchdog(&mut self) -> Result<(), Violation> {
+        if self.setup.fencing == Fencing::Power {
+            return Ok(());
+        }
+        let end = Instant::now() + setup::RESET_MAX;
+        self.wait("the watchdog's time has passed", |_| Instant::now() >= end)
+    }
+
+    /// Waits until pacemaker manages the resource on all nodes that have power, has nothing to do, and the resource writes.
+    ///
+    /// # Errors
+    /// The first violation.
+    pub fn await_health(&mut self) -> Result<(), Violation> {
+        let live: Vec<NodeNumber> =
+            self.nodes.iter().copied().filter(|node| !self.down.contains(node)).collect();
+        for &node in &live {
+            self.await_condition(node, HAS_ALL_VOTES)?;
+        }
+        self.await_condition(live[0], &format!("nodes={}; {IS_HEALTHY}", live.len()))?;
+        let now = SystemTime::now();
+        self.wait("the resource writes", |testbed| {
+            testbed.disk.writers().last().is_some_and(|writer| writer.last_write > now)
+        })
+    }
+
+    /// Waits until a shell script succeeds on a node.
+    ///
+    /// # Errors
+    /// The first violation.
+    pub fn await_condition(&mut self, node: NodeNumber, script: &str) -> Result<(), Violation> {
+        let mut next = Instant::now();
+        self.wait(&format!("on node{node}: {script}"), |testbed| {
+            if Instant::now() < next || testbed.down.contains(&node) {
+                return false;
+            }
+            let output = testbed.machines.command(node, script).output();
+            next = Instant::now() + SCRIPT_INTERVAL;
+            output.is_ok_and(|output| output.status.success())
+        })
+    }
+
+    /// Waits for a condition. The power switch works only during such a wait.
+    ///
+    /// # Errors
+    /// The first violation.
+    pub fn wait(&mut self, what: &str, mut condition: impl FnMut(&Self) -> bool) -> Result<(), Violation> {
+        let deadline = Instant::now() + RECOVERY_MAX;
+        loop {
+            self.poll()?;
+            if condition(self) {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                return Err(Violation::NoRecovery(what.to_owned()));
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Serves the fence agents, notices resets, and checks the first two invariants.
+    fn poll(&mut self) -> Result<(), Violation> {
+        for node in self.machines.numbers() {
+            let request = self.fence_request(node);
+            let requester = fs::read_to_string(&request).ok().and_then(|name| disk::node_number(name.trim()));
+            // If two nodes fence each other, a power switch serves one first, and the other request dies with its sender.
+            let is_fenced = requester.is_some_and(|requester| !self.down.contains(&requester));
+            if (is_fenced || !self.machines.is_running(node)) && self.down.insert(node) {
+                self.machines.cut_power(node);
+                if !std::mem::take(&mut self.suspects).contains(&node) {
+                    return Err(Violation::HealthyNodeDown(node));
+                }
+            }
+            if requester.is_some() {
+                fs::remove_file(request).expect("confirm the request");
+            }
+        }
+        self.disk.read()
+    }
+
+    /// See `fence_switch`.
+    fn fence_request(&self, node: NodeNumber) -> PathBuf {
+        self.machines.shared().join(format!("fence-node{node}"))
+    }
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::TwoWriters(old, new) => write!(f, "two writers: node{} and node{}", old.node, new.node),
+            Self::HealthyNodeDown(node) => write!(f, "the healthy node{node} was fenced or reset"),
+            Self::ResourceStopped => f.write_str("the resource was stopped"),
+            Self::NoRecovery(what) => write!(f, "not reached in {RECOVERY_MAX:?}: {what}"),
+        }
+    }
+}
+
+/// Only keeps a test from hanging. With `token: 30000`, corosync needs more than a minute.
+const RECOVERY_MAX: Duration = Duration::from_secs(180);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Pacemaker's tools are expensive, and several clusters share the CPUs.
+const SCRIPT_INTERVAL: Duration = Duration::from_millis(700);
+
+/// Whether the node has quorum, and a quorum device, if there is one, votes for all members.
+const HAS_ALL_VOTES: &str = r#"
+    status=$(timeout 5 corosync-quorumtool -si) && ! echo "$status" | grep -E ' NR |NA,|,NV,|Qdevice \(votes [1-9]'
+"#;
+
+/// Whether `$nodes` managed instances run, and the controller is idle.
+const IS_HEALTHY: &str = r#"
+    status=$(timeout 5 crm_mon --one-shot --output-as=xml) &&
+    [ $(echo "$status" | grep -c '<resource id="db".* active="true".* managed="true" failed="false"') = $nodes ] &&
+    ! echo "$status" | grep -e 'unclean="true"' -e 'pending="true"' -e 'status="pending"' &&
+    timeout 2 crmadmin --status $(echo "$status" | sed -n 's/.*<current_dc.* name="\([^"]*\)".*/\1/p') | grep S_IDLE
+"#;

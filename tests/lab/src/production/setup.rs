@@ -1,0 +1,232 @@
+//! The kinds of cluster, and how an administrator installs each.
+
+use std::{fmt, fs, process::Command, time::Duration};
+
+use super::PACKAGES;
+use crate::{Flavour, LinkNumber, Network, NodeNumber, containers::Containers, sandbox::run};
+
+/// What a cluster consists of.
+#[derive(Clone, Copy, Debug)]
+pub struct Setup {
+    /// The daemon that is selected at first. Both packages are installed.
+    pub flavour: Flavour,
+    /// How a failed node is stopped.
+    pub fencing: Fencing,
+    /// Who has votes.
+    pub topology: Topology,
+    /// A further line for the section `totem` of `corosync.conf`.
+    pub totem: &'static str,
+    /// How long the fence agent needs to switch the power off.
+    pub agent_seconds: u32,
+    /// The number of networks.
+    pub links: LinkNumber,
+    /// Whether there is a machine beside the nodes even if the topology needs none.
+    pub has_spare: bool,
+}
+
+/// How a failed node is stopped.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Fencing {
+    /// Another node switches its power off.
+    Power,
+    /// It resets itself, and the others wait for `stonith-watchdog-timeout`.
+    DisklessSbd,
+    /// It resets itself when it finds a message on a shared disk.
+    SbdWithDisk,
+}
+
+/// Who has votes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Topology {
+    /// Three nodes.
+    ThreeNodes,
+    /// Two nodes with `two_node`.
+    TwoNode,
+    /// Two nodes and corosync-qnetd.
+    Qdevice,
+    /// Two nodes and an arbiter.
+    Arbiter,
+}
+
+impl Setup {
+    /// This daemon with the defaults of a `corosync.conf`.
+    #[must_use]
+    pub fn new(fencing: Fencing, topology: Topology) -> Self {
+        Self {
+            flavour: Flavour::Ours,
+            fencing,
+            topology,
+            totem: "",
+            agent_seconds: 1,
+            links: 1,
+            has_spare: false,
+        }
+    }
+
+    pub(super) fn nodes(self) -> Vec<NodeNumber> {
+        (1..=self.node_count()).collect()
+    }
+
+    fn node_count(self) -> NodeNumber {
+        if self.topology == Topology::ThreeNodes { 3 } else { 2 }
+    }
+
+    pub(super) fn create_machines(self) -> Containers {
+        let has_spare = self.has_spare || matches!(self.topology, Topology::Qdevice | Topology::Arbiter);
+        let count = self.node_count() + NodeNumber::from(has_spare);
+        let machines = Containers::create(count, self.links, PACKAGES);
+        machines.configure_cluster(&self.corosync_conf(), &self.cib());
+        machines
+    }
+
+    /// Boots the machines, and starts the cluster.
+    pub(super) fn install(self, machines: &mut Containers) {
+        let all = machines.numbers();
+        let nodes = self.nodes();
+        fs::write(machines.shared().join("writer"), include_str!("writer")).expect("write a file");
+        fs::write(machines.shared().join("fence_switch"), include_str!("fence_switch"))
+            .expect("write a file");
+        machines.power_on(&all);
+        machines.run_on(&all, INSTALL);
+        if self.flavour == Flavour::Ours {
+            machines.run_on(&all, "corosync-select corosync-rs");
+        }
+        match self.topology {
+            Topology::ThreeNodes | Topology::TwoNode => {}
+            Topology::Qdevice => {
+                machines.run(3, "mkdir -p /run/corosync-qnetd && systemd-run corosync-qnetd -f -s off");
+                machines.run_on(&nodes, "systemctl enable corosync-qdevice");
+            }
+            Topology::Arbiter => {
+                machines.run(3, "dpkg --install /opt/arbiter.deb");
+                machines.run_on(&nodes, "systemctl start corosync");
+                machines.wait_ring(&nodes);
+                machines.run(1, "corosyncctl arbiter add node3 | ssh node3 corosync-arbiter join");
+            }
+        }
+        if self.fencing == Fencing::SbdWithDisk {
+            machines.run(
+                1,
+                "sbd -d /dev/sbd create && for node in 1 2 3 4; do sbd -d /dev/sbd allocate node$node; done",
+            );
+            machines.run_on(&all, "echo SBD_DEVICE=/dev/sbd >>/etc/default/sbd");
+        }
+        if self.fencing != Fencing::Power {
+            machines.run_on(&all, ENABLE_SBD);
+        }
+        machines.run_on(&nodes, "systemctl enable corosync pacemaker && systemctl start corosync pacemaker");
+        if self.topology == Topology::Qdevice {
+            machines.run_on(&nodes, "systemctl start corosync-qdevice");
+        }
+    }
+
+    /// The same file for both daemons.
+    fn corosync_conf(self) -> String {
+        let quorum = match self.topology {
+            Topology::ThreeNodes | Topology::Arbiter => String::new(),
+            Topology::TwoNode => "two_node: 1\n".to_owned(),
+            Topology::Qdevice => {
+                // sbd does not trust a device whose sync_timeout exceeds the watchdog's.
+                let timeouts = if self.fencing == Fencing::DisklessSbd {
+                    "timeout: 3000\nsync_timeout: 4000\n"
+                } else {
+                    ""
+                };
+                let host = Network::address(3);
+                format!(
+                    "device {{\nmodel: net\nvotes: 1\n{timeouts}net {{\nhost: {host}\ntls: off\nalgorithm: ffsplit\n}}\n}}\n"
+                )
+            }
+        };
+        let mut nodes = String::new();
+        for number in self.nodes() {
+            nodes += &format!("node {{\nname: node{number}\nnodeid: {number}\n");
+            for link in 0..self.links {
+                nodes += &format!("ring{link}_addr: {}\n", Network::address_on(link, number));
+            }
+            nodes += "}\n";
+        }
+        // With real-time priority, corosync can take all CPUs of the host.
+        format!(
+            "totem {{\nversion: 2\ncluster_name: shop\ntransport: knet\ncrypto_cipher: aes256\ncrypto_hash: sha256\n{}\n}}\n\
+             system {{\nsched_rr: no\nallow_knet_handle_fallback: yes\n}}\n\
+             nodelist {{\n{nodes}}}\n\
+             quorum {{\nprovider: corosync_votequorum\n{quorum}}}\n",
+            self.totem
+        )
+    }
+
+    fn cib(self) -> String {
+        let pair =
+            |name: &str, value: &str| format!(r#"<nvpair id="fence-{name}" name="{name}" value="{value}"/>"#);
+        let device = |agent: &str, options: &str| {
+            let hosts = pair("pcmk_host_list", "node1 node2 node3 node4");
+            format!(
+                r#"<primitive id="fence" class="stonith" type="{agent}">
+                     <instance_attributes id="fence-options">{hosts}{options}</instance_attributes>
+                   </primitive>"#
+            )
+        };
+        let cib = include_str!("cib.xml");
+        match self.fencing {
+            Fencing::DisklessSbd => cib.replace("<!-- option -->", &pair("stonith-watchdog-timeout", "10")),
+            Fencing::Power => {
+                let seconds = pair("seconds", &self.agent_seconds.to_string());
+                cib.replace("<!-- device -->", &device("fence_switch", &seconds))
+            }
+            Fencing::SbdWithDisk => {
+                let mut options = pair("sbd_device", "/dev/sbd");
+                if self.topology == Topology::TwoNode {
+                    // Otherwise both nodes would write their message after a cut, and both would reset.
+                    options += &pair("pcmk_delay_base", "node1:10s");
+                }
+                cib.replace("<!-- device -->", &device("external/sbd", &options))
+            }
+        }
+    }
+}
+
+impl fmt::Display for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, {:?}, {:?}", self.flavour, self.fencing, self.topology)?;
+        if !self.totem.is_empty() {
+            write!(f, ", {}", self.totem)?;
+        }
+        Ok(())
+    }
+}
+
+/// A loop device that all machines have as `/dev/sbd`. It exists as long as somebody has it open, so it also ends with a test
+/// that is killed.
+#[derive(Debug)]
+pub(super) struct SbdDisk {
+    _device: fs::File,
+}
+
+impl SbdDisk {
+    pub(super) fn attach(machines: &mut Containers) -> Self {
+        let image = machines.shared().join("sbd.img");
+        fs::write(&image, vec![0; 2 << 20]).expect("write a file");
+        let path = run(Command::new("losetup").args(["--find", "--show"]).arg(image));
+        let device = fs::File::open(path.trim()).expect("open the loop device");
+        run(Command::new("losetup").args(["--detach", path.trim()]));
+        machines.bind(path.trim(), "/dev/sbd");
+        Self { _device: device }
+    }
+}
+
+/// sbd needs 4 s to find a watcher outdated, then the watchdog's 5 s, and a second for each of two checks.
+pub(super) const RESET_MAX: Duration = Duration::from_secs(11);
+
+const INSTALL: &str = "
+    install -D /shared/writer /usr/lib/ocf/resource.d/lab/writer && install /shared/fence_switch /usr/sbin/ &&
+    dpkg --install /opt/ours.deb
+";
+
+/// Debian's settings, with a watchdog timeout of 5 s, apart from what would reach the host: its watchdog, its control groups,
+/// a flush of its disks, and its sysrq.
+const ENABLE_SBD: &str = r"
+    [ ! -w /proc/sysrq-trigger ] &&
+    printf '%s\n' SBD_WATCHDOG_DEV=/dev/null SBD_MOVE_TO_ROOT_CGROUP=no SBD_TIMEOUT_ACTION=noflush,reboot >>/etc/default/sbd &&
+    systemctl enable sbd
+";
