@@ -1,5 +1,8 @@
-//! The value of `quorum.device.arbiters`: one word for each arbiter, such as
+//! The value of `quorum.arbiters`: a list of entries such as
 //! `5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.3:5404,198.51.100.3:5404`.
+//!
+//! It is not in `quorum.device`, because other programs take that section for corosync-qdevice: pcs would start its unit, and sbd
+//! would apply its timeouts.
 
 use std::{
     collections::BTreeSet,
@@ -18,8 +21,11 @@ use services::executive::KEY_LASTING_BYTES;
 
 use crate::{Config, diagnostic::quoted};
 
-/// The value of `quorum.device.model` with which the daemon itself asks arbiters.
+/// The name of the quorum device that arbiters form, in the node's status.
 pub const MODEL: &str = "arbiter";
+
+/// Stands between the entries. Proxmox cannot read a value with spaces.
+pub const SEPARATOR: &str = ";";
 
 /// The most arbiters of a cluster.
 pub const ARBITERS_MAX: usize = 5;
@@ -78,7 +84,7 @@ impl FromStr for ListedArbiter {
 /// # Errors
 /// A message if a word is malformed, there are too many, or a salt or an address occurs twice.
 pub fn parse(text: &str) -> Result<Vec<ListedArbiter>, String> {
-    let arbiters: Vec<ListedArbiter> = text.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
+    let arbiters: Vec<ListedArbiter> = text.split(SEPARATOR).map(str::parse).collect::<Result<_, _>>()?;
     let (mut salts, mut addresses) = (BTreeSet::new(), BTreeSet::new());
     for arbiter in &arbiters {
         if !salts.insert(arbiter.salt) {
@@ -124,15 +130,15 @@ mod tests {
     fn a_list_is_read_back_and_its_order_does_not_matter() {
         let (one, two) =
             (format!("{SALT}@192.0.2.3,[2001:db8::3]:7"), format!("{}@192.0.2.4", "0".repeat(32)));
-        let list = parse(&format!("{one} {two}")).unwrap();
+        let list = parse(&format!("{one};{two}")).unwrap();
         assert_eq!(list[0].to_string(), format!("{SALT}@192.0.2.3:5404,[2001:db8::3]:7"));
-        assert_eq!(id(&list), id(&parse(&format!("{two} {one}")).unwrap()));
-        assert_ne!(id(&list), id(&parse(&format!("{one} {two}0")).unwrap()));
+        assert_eq!(id(&list), id(&parse(&format!("{two};{one}")).unwrap()));
+        assert_ne!(id(&list), id(&parse(&format!("{one};{two}0")).unwrap()));
     }
 
     #[test]
     fn mistakes_are_refused() {
-        let twice = format!("{SALT}@192.0.2.3 {SALT}@192.0.2.4");
+        let twice = format!("{SALT}@192.0.2.3;{SALT}@192.0.2.4");
         let addresses =
             ["", "gamma", "0.0.0.0", "192.0.2.3:0", "192.0.2.3,192.0.2.3"].map(|it| format!("{SALT}@{it}"));
         for text in addresses.iter().map(String::as_str).chain([SALT, "12@192.0.2.3", &twice]) {

@@ -123,6 +123,11 @@ impl Entries {
                 u32::try_from(device.timeout.as_millis()).unwrap_or(u32::MAX),
             );
         }
+        // pcs and crmsh write two_node for any pair, and sbd does not notice when the key is deleted. As long as it believes in
+        // two_node, it resets the survivor of a failure.
+        if !config.executive.arbiters.arbiters.is_empty() {
+            self.map.insert("quorum.two_node".to_owned(), TypedValue::U8(0));
+        }
         self.number("totem.version", 2);
         // Always `knet`, regardless of the file: clients then use the calls for the status of nodes and links, which
         // this daemon supports.

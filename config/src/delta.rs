@@ -225,13 +225,19 @@ impl Comparison {
             let listed = settings.device.iter().flat_map(|device| &device.arbiters);
             listed.map(ToString::to_string).collect::<Vec<_>>().join(" ")
         };
-        self.text("quorum.device.arbiters", &arbiters(was), &arbiters(is));
+        self.text("quorum.arbiters", &arbiters(was), &arbiters(is));
+        let preferred = |settings: &QuorumSettings| {
+            let node = settings.device.as_ref().and_then(|device| device.prefer);
+            node.map(|node| node.to_string()).unwrap_or_default()
+        };
+        self.text("quorum.preferred_node", &preferred(was), &preferred(is));
         let device = |settings: &QuorumSettings| {
-            let Some(device) = &settings.device else { return String::new() };
+            let Some(device) = settings.device.as_ref().filter(|device| device.arbiters.is_empty()) else {
+                return String::new();
+            };
             let DeviceSettings { model, votes, timeout, sync_timeout, master_wins, .. } = device;
-            let prefer = device.prefer.map(|node| format!(", prefer {node}")).unwrap_or_default();
             format!(
-                "model {model} (votes {votes}, timeout {} ms, sync_timeout {} ms, master_wins {master_wins}{prefer})",
+                "model {model} (votes {votes}, timeout {} ms, sync_timeout {} ms, master_wins {master_wins})",
                 timeout.as_millis(),
                 sync_timeout.as_millis()
             )

@@ -209,15 +209,15 @@ pub enum TieBreaker {
 /// The quorum device. Further settings for corosync-qdevice are only in cmap.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DeviceSettings {
-    /// `model`, for example `net`.
+    /// `model`, for example `net`; or [`arbiters::MODEL`](crate::arbiters::MODEL).
     pub model: String,
     /// If corosync-qdevice does not report within this time, the device has no vote.
     pub timeout: Duration,
     /// How long nodes wait for a decision of the device after a change of membership.
     pub sync_timeout: Duration,
-    /// `arbiters`. Empty unless the model is `arbiter`.
+    /// `quorum.arbiters`. Empty with corosync-qdevice.
     pub arbiters: Vec<crate::arbiters::ListedArbiter>,
-    /// `prefer`: with arbiters, the half with this node wins an even split.
+    /// `quorum.preferred_node`: with arbiters, the half with this node wins an even split.
     pub prefer: Option<NodeId>,
     /// Number of votes of the device.
     pub votes: u32,

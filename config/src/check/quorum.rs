@@ -43,7 +43,7 @@ pub(crate) fn check(
         return None;
     }
     let net = document.repeated("quorum.device.net").first();
-    let arbiters = device.map_or(Some(Vec::new()), |device| listed_arbiters(device, report))?;
+    let arbiters = listed_arbiters(&section, device, report)?;
     let detection = super::detection(document);
     Checker { cluster, section: &section, device, net, arbiters, detection, report }.check()
 }
@@ -51,26 +51,26 @@ pub(crate) fn check(
 /// The default of `timeout` with fast failure detection. With corosync's 10 s, two nodes would fail over after 15 s.
 const FAST_DEVICE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The arbiters of a device; none with another model. `None` after an error was reported.
-fn listed_arbiters(device: &Found, report: &mut Report) -> Option<Vec<ListedArbiter>> {
-    if device.has_invalid() {
+/// `None` after an error was reported.
+fn listed_arbiters(
+    section: &Found,
+    device: Option<&Found>,
+    report: &mut Report,
+) -> Option<Vec<ListedArbiter>> {
+    if section.has_invalid() {
         return None;
     }
-    let location = |name| device.given().find(|(key, ..)| key.name == name).map(|(_, location, _)| location);
-    if device.text("model").value != arbiters::MODEL {
-        for (key, location) in
-            ["arbiters", "prefer"].into_iter().filter_map(|key| Some((key, location(key)?)))
-        {
-            report.warning(location, format!("{key} has no effect unless model is \"arbiter\""));
+    let listed = section.text("arbiters");
+    let Some(at) = listed.location() else {
+        if let Some(location) = section.integer("preferred_node").location() {
+            report.warning(location, "preferred_node has no effect without arbiters");
         }
         return Some(Vec::new());
-    }
-    let (at, listed) = (location("arbiters").unwrap_or(&device.location), device.text("arbiters").value);
-    let error = match arbiters::parse(&listed) {
-        Ok(listed) if listed.is_empty() => {
-            "model \"arbiter\" needs the key arbiters; `corosyncctl arbiter add` writes it".into()
+    };
+    let error = match arbiters::parse(&listed.value) {
+        Ok(_) if device.is_some() => {
+            "arbiters cannot be combined with a quorum device: remove one of the two; see `corosyncctl arbiter remove`".into()
         }
-        Ok(_) if device.boolean("master_wins").value => "master_wins cannot be combined with arbiters".into(),
         Ok(listed) => {
             if listed.len() % 2 == 0 {
                 let (count, needed) = (listed.len(), listed.len() / 2 + 1);
@@ -140,7 +140,7 @@ impl Checker<'_> {
             auto_tie_breaker: features.tie_breaker,
             allow_downscale: options.allow_downscale,
             expected_votes_tracking: settings.expected_votes_tracking,
-            device: self.device_settings(&settings),
+            device: self.arbiter_settings(&settings).or_else(|| self.qdevice_settings(&settings)),
             settings,
         })
     }
@@ -157,7 +157,7 @@ impl Checker<'_> {
             tie_breaker,
             allow_downscale: flag("allow_downscale"),
         };
-        if self.device.is_some() {
+        if self.device.is_some() || !self.arbiters.is_empty() {
             self.turned_off("two_node", &mut features.two_node, "a quorum device");
             self.turned_off("last_man_standing", &mut features.last_man_standing, "a quorum device");
             self.turned_off("allow_downscale", &mut features.allow_downscale, "a quorum device");
@@ -197,20 +197,18 @@ impl Checker<'_> {
         let (lease, tracking) = (flag("lease"), flag("expected_votes_tracking") || features.allow_downscale);
         let window = self.section.integer("last_man_standing_window");
         let voters = self.cluster.nodes.iter().map(|node| Voter { node: node.node.get(), votes: node.votes });
-        // Arbiters break ties. With an odd sum there are none, and one more vote would only raise quorum.
-        let sum: u32 = self.cluster.nodes.iter().map(|node| node.votes).sum();
-        let tie_votes = (!self.arbiters.is_empty()).then_some(1 - sum % 2);
-        let device = self.device.map(|device| DeviceOptions {
+        let qdevice = self.device.map(|device| DeviceOptions {
             // A single voter could not have a majority without the device.
-            votes: if self.has_one_voter() { Some(0) } else { count(&device.integer("votes")).or(tie_votes) },
+            votes: if self.has_one_voter() { Some(0) } else { count(&device.integer("votes")) },
             timeout: match device.integer("timeout") {
                 timeout if timeout.is_given() => Some(milliseconds(&timeout)),
                 _ => (self.detection == FailureDetection::Fast).then_some(FAST_DEVICE_TIMEOUT),
             },
-            arbiters: arbiters::id(&self.arbiters),
+            arbiters: 0,
             sync_timeout: Some(milliseconds(&device.integer("sync_timeout"))),
             master_wins: device.boolean("master_wins").value,
         });
+        let device = qdevice.or_else(|| self.arbiter_options());
         Options {
             node: self.cluster.local.node.get(),
             nodes: voters.collect(),
@@ -232,6 +230,19 @@ impl Checker<'_> {
             device,
             no_lease: !lease,
         }
+    }
+
+    fn arbiter_options(&self) -> Option<DeviceOptions> {
+        if self.arbiters.is_empty() {
+            return None;
+        }
+        // Arbiters break ties. With an odd sum there are none, and one more vote would only raise quorum.
+        let sum: u32 = self.cluster.nodes.iter().map(|node| node.votes).sum();
+        Some(DeviceOptions {
+            votes: Some(1 - sum % 2),
+            arbiters: arbiters::id(&self.arbiters),
+            ..DeviceOptions::default()
+        })
     }
 
     /// Whether all nodes together have one vote: a cluster that is just being set up.
@@ -300,17 +311,42 @@ impl Checker<'_> {
         Some(TieBreaker::List(list))
     }
 
-    fn device_settings(&mut self, settings: &votes::Settings) -> Option<DeviceSettings> {
+    fn arbiter_settings(&mut self, settings: &votes::Settings) -> Option<DeviceSettings> {
+        let location = self.location("arbiters")?;
+        let checked = settings.device?;
+        if checked.votes == 0 {
+            self.report.note(
+                &location,
+                "the arbiters have no vote as long as the nodes' votes cannot be split evenly",
+            );
+        }
+        let setting = self.section.integer("preferred_node");
+        let prefer = count(&setting).and_then(NodeId::new);
+        if let (Some(node), Some(location)) = (prefer, setting.location())
+            && self.cluster.nodes.iter().all(|listed| listed.node != node)
+        {
+            self.report.warning(
+                location,
+                format!("preferred_node is {node}, but no node of the list has that nodeid"),
+            );
+        }
+        Some(DeviceSettings {
+            arbiters: self.arbiters.clone(),
+            prefer,
+            model: arbiters::MODEL.to_owned(),
+            timeout: checked.timeout,
+            sync_timeout: checked.sync_timeout,
+            votes: checked.votes,
+            master_wins: false,
+        })
+    }
+
+    fn qdevice_settings(&mut self, settings: &votes::Settings) -> Option<DeviceSettings> {
         let (device, checked) = (self.device?, settings.device?);
         let model = device.text("model");
         if self.has_one_voter() {
             self.report
                 .note(&device.location, "the quorum device has no vote as long as only one node has one");
-        } else if checked.votes == 0 && !device.has("votes") && !self.arbiters.is_empty() {
-            self.report.note(
-                &device.location,
-                "the arbiters have no vote as long as the nodes' votes cannot be split evenly",
-            );
         } else if checked.votes == 0 {
             let message =
                 "the quorum device has 0 votes and no effect; remove [quorum.device] or set its votes";
@@ -320,17 +356,9 @@ impl Checker<'_> {
             let votes = count(&device.integer("votes")).unwrap_or(checked.votes);
             self.check_net(location, votes);
         }
-        let setting = device.integer("prefer");
-        let prefer = count(&setting).and_then(NodeId::new).filter(|_| !self.arbiters.is_empty());
-        if let (Some(node), Some(location)) = (prefer, setting.location())
-            && self.cluster.nodes.iter().all(|listed| listed.node != node)
-        {
-            self.report
-                .warning(location, format!("prefer names nodeid {node}, but no node of the list has it"));
-        }
         Some(DeviceSettings {
-            arbiters: self.arbiters.clone(),
-            prefer,
+            arbiters: Vec::new(),
+            prefer: None,
             model: model.value,
             timeout: checked.timeout,
             sync_timeout: checked.sync_timeout,

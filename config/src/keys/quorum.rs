@@ -81,6 +81,24 @@ pub(super) static QUORUM: Section = Section {
              nodes have expired. Without it, clients in two partitions can both be informed for a short time that \
              they are quorate.",
         ),
+        text("arbiters", 4095)
+            .shared()
+            .absent("no arbiters", "\"5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.3:5404\"")
+            .common()
+            .reloads()
+            .ours()
+            .doc(
+                "Up to 5 arbiters, with semicolons between them; `corosyncctl arbiter add` writes this key. Each is a random \
+                 salt for its key, @, and the IP addresses of its machine, with commas between them. If the nodes have an \
+                 even number of votes, most arbiters together give one more. They turn off two_node, auto_tie_breaker, \
+                 last_man_standing and allow_downscale. See corosync-arbiter(8).",
+            ),
+        integer("preferred_node", 1, 4_294_967_295, Unit::None)
+            .absent("the member with the lowest nodeid", "1")
+            .common()
+            .reloads()
+            .ours()
+            .doc("With arbiters: after an even split, the half with this nodeid asks first, and so keeps quorum."),
         no_effect("votes", "the votes of a node are set by quorum_votes in nodelist").map(MapType::U32),
         no_effect("leaving_timeout", "a node that leaves announces this to the others").map(MapType::U32),
     ],
@@ -94,34 +112,17 @@ const fn flag(name: &'static str) -> super::Key {
 }
 
 static DEVICE: Section = Section {
-    doc: "A quorum device: an external arbitrator with its own votes. It is either one or more arbiters, \
-          which `corosyncctl arbiter add` configures, or corosync-qdevice(8). It cannot be combined with two_node, auto_tie_breaker, last_man_standing and allow_downscale.",
+    doc: "A quorum device: an external arbitrator with its own votes. See corosync-qdevice(8). It cannot be \
+          combined with arbiters, two_node, auto_tie_breaker, last_man_standing and allow_downscale.",
     keys: &[
         text("model", 255)
             .shared()
             .required("\"net\"")
             .reloads()
-            .doc("`arbiter`, or a model of corosync-qdevice(8)."),
-        text("arbiters", 4095)
-            .shared()
-            .absent("no arbiters", "\"5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.3:5404\"")
-            .common()
-            .reloads()
-            .ours()
-            .doc(
-                "For the model arbiter: one word for each arbiter, at most 5. A word is a random salt for its key, @, and the \
-                 IP addresses of its machine, with commas between them. The device votes if most arbiters do. See \
-                 corosync-arbiter(8).",
-            ),
-        integer("prefer", 1, 4_294_967_295, Unit::None)
-            .absent("the member with the lowest nodeid", "1")
-            .common()
-            .reloads()
-            .ours()
-            .doc("For the model arbiter: after an even split, the half with this node asks first, and so keeps quorum."),
+            .doc("A model of corosync-qdevice(8)."),
         integer("votes", 0, VOTES_MAX, Unit::None)
             .derived(
-                "the sum of quorum_votes - 1, if every node has one vote; with arbiters 1 if that sum is even, otherwise 0",
+                "the sum of quorum_votes - 1, if every node has one vote",
                 "1",
             )
             .common()
@@ -129,7 +130,7 @@ static DEVICE: Section = Section {
             .doc("The number of votes of the device. The algorithm ffsplit requires 1, lms the default."),
         milliseconds("timeout", 1, 3_600_000).derived("3000, or 10000 if totem.failure_detection is compatible", "3000").reloads().doc(
             "If corosync-qdevice(8) does not report within this time, the vote of the device does not count. With two nodes, \
-             failover takes 1.5 times as long. Arbiters do not use it.",
+             failover takes 1.5 times as long.",
         ),
         milliseconds("sync_timeout", 1, 3_600_000)
             .or("30000")

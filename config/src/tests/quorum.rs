@@ -313,8 +313,7 @@ fn keys_for_the_devices_program_are_passed_on_and_others_are_unknown() {
     );
 }
 
-const ARBITER: &str =
-    "[quorum.device]\nmodel = \"arbiter\"\narbiters = \"5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.9\"\n";
+const ARBITER: &str = "arbiters = \"5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.9\"\n";
 
 #[test]
 fn arbiters_have_a_vote_only_where_the_nodes_can_tie() {
@@ -326,13 +325,23 @@ fn arbiters_have_a_vote_only_where_the_nodes_can_tie() {
 }
 
 #[test]
+fn sbd_sees_neither_a_device_nor_two_node_beside_arbiters() {
+    for more in ["", "two_node = true\n"] {
+        let config = parse(&nodes(&[1, 1], &format!("{ARBITER}{more}")))
+            .unwrap_or_else(|problems| panic!("{problems}"));
+        assert!(config.cmap_entries().all(|(key, _)| !key.starts_with("quorum.device.")));
+        assert!(config.cmap_entries().any(|entry| entry == ("quorum.two_node", &crate::TypedValue::U8(0))));
+    }
+}
+
+#[test]
 fn mistakes_about_arbiters_are_named() {
-    let second = ARBITER.replace(".9", ".9 0f3a09c1d2e4b6770c11aa904be27d35@192.0.2.8");
+    let second = ARBITER.replace(".9", ".9;0f3a09c1d2e4b6770c11aa904be27d35@192.0.2.8");
     for (more, words) in [
-        ("[quorum.device]\nmodel = \"arbiter\"\n", "needs the key arbiters"),
+        ("preferred_node = 1\n", "no effect without arbiters"),
         (&ARBITER.replace("192.0.2.9", "gamma"), "is not an arbiter"),
-        (&format!("{ARBITER}master_wins = true\n"), "cannot be combined with arbiters"),
-        (&format!("{ARBITER}prefer = 7\n"), "prefer names nodeid 7"),
+        (&format!("{ARBITER}[quorum.device]\nmodel = \"net\"\n"), "cannot be combined with a quorum device"),
+        (&format!("{ARBITER}preferred_node = 7\n"), "preferred_node is 7"),
         (&second, "use an odd number"),
     ] {
         assert!(matches!(&said(more)[..], [only] if only.contains(words)), "{:?}", said(more));

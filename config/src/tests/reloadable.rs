@@ -41,10 +41,8 @@ fn with(section: &Section, key: &Key, value: Option<&str>) -> String {
         ("quorum", "provider") => String::new(),
         ("quorum", "auto_tie_breaker_node") => format!("{quorum}quorum {{\nauto_tie_breaker: 1\n}}\n"),
         ("quorum", "last_man_standing_window") => format!("{quorum}quorum {{\nlast_man_standing: 1\n}}\n"),
+        ("quorum", "preferred_node") => format!("{quorum}quorum {{\narbiters: {ARBITER}\n}}\n"),
         ("quorum", _) => quorum.to_owned(),
-        ("quorum.device", "arbiters" | "prefer") => {
-            format!("{quorum}quorum {{\ndevice {{\nmodel: arbiter\narbiters: {ARBITER}\n}}\n}}\n")
-        }
         (path, _) if path.starts_with("quorum.") => {
             format!("{quorum}quorum {{\ndevice {{\nmodel: net\n}}\n}}\n")
         }

@@ -116,11 +116,9 @@ fn add_names(state: &mut NodeState, running: &Config) {
         node.addresses = listed.addresses.iter().map(|(_, address)| address.ip()).collect();
         (node.is_removed, node.name) = (false, listed.is_named.then(|| listed.name.clone()));
     }
-    if let Some(device) = state.quorum.as_mut().and_then(|quorum| quorum.device.as_mut())
-        && let Some((_, TypedValue::String(model))) =
-            running.cmap_entries().find(|(key, _)| *key == "quorum.device.model")
-    {
-        device.model = Some(model.clone());
+    if let Some(device) = state.quorum.as_mut().and_then(|quorum| quorum.device.as_mut()) {
+        let configured = running.quorum.as_ref().and_then(|quorum| quorum.device.as_ref());
+        device.model = configured.map(|device| device.model.clone());
     }
 }
 

@@ -218,7 +218,7 @@ words! {
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub struct Device {
-    /// `quorum.device.model`. `None` if no device is configured.
+    /// `quorum.device.model`, or `arbiter`. `None` if no device is configured.
     pub model: Option<String>,
     /// The name with which corosync-qdevice has registered on this node. `None` if it has not.
     pub name: Option<String>,

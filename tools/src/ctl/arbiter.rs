@@ -60,8 +60,8 @@ struct Listed<'a> {
     key_id: Option<String>,
 }
 
-const MODEL: &str = "quorum.device.model";
-const ARBITERS: &str = "quorum.device.arbiters";
+const ARBITERS: &str = "quorum.arbiters";
+const PREFERRED: &str = "quorum.preferred_node";
 
 pub(super) fn run(arbiter: &Arbiter, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     match arbiter {
@@ -128,7 +128,7 @@ fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
 
 fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
-    if file.text.get(MODEL).is_some_and(|model| model != arbiters::MODEL) {
+    if file.text.get("quorum.device.model").is_some() {
         return Err(invalid(
             "this cluster uses corosync-qdevice, and can have only one quorum device: stop corosync-qdevice on all nodes, and \
              run `corosyncctl config unset quorum.device` first",
@@ -153,7 +153,7 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     store(&mut file, &all)?;
     if let Some(name) = &options.prefer {
         let nodeid = file.find(name)?.1.ok_or_else(|| invalid(format!("{name} has no nodeid")))?;
-        file.text.set("quorum.device.prefer", &nodeid.to_string()).map_err(refused)?;
+        file.text.set(PREFERRED, &nodeid.to_string()).map_err(refused)?;
     }
     let had_two_node = file.text.get("quorum.two_node").is_some();
     file.text.unset("quorum.two_node").map_err(refused)?;
@@ -168,7 +168,7 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             say("quorum.two_node was removed: one node alone now needs the arbiter's vote.");
         }
         let votes: u64 = file.text.nodes().iter().map(|node| u64::from(node.votes)).sum();
-        if !votes.is_multiple_of(2) && file.text.get("quorum.device.votes").is_none() {
+        if !votes.is_multiple_of(2) {
             say(
                 "The nodes have an odd number of votes, so there can be no tie. The arbiter gets a vote when that changes.",
             );
@@ -220,13 +220,11 @@ fn listed(file: &File) -> Result<Vec<ListedArbiter>, Failure> {
 
 fn store(file: &mut File, all: &[ListedArbiter]) -> Result<(), Failure> {
     if all.is_empty() {
-        return file.text.unset("quorum.device").map_err(refused);
+        file.text.unset(PREFERRED).map_err(refused)?;
+        return file.text.unset(ARBITERS).map_err(refused);
     }
     let words: Vec<String> = all.iter().map(ToString::to_string).collect();
-    file.text
-        .set(MODEL, arbiters::MODEL)
-        .and_then(|()| file.text.set(ARBITERS, &words.join(" ")))
-        .map_err(refused)
+    file.text.set(ARBITERS, &words.join(arbiters::SEPARATOR)).map_err(refused)
 }
 
 /// The index of the arbiter with this address or name.

@@ -96,9 +96,9 @@ impl CommonSettings {
         add("allow_downscale", quorum.downscale_floor.map_or_else(off, |floor| format!("down to {floor}")));
         add("device", quorum.device.map_or_else(off, |device| format!("{} votes", device.votes)));
         if let Some(device) = quorum.device.filter(|device| device.arbiters != 0) {
-            add("device.arbiters", format!("a list with hash {:016x}", device.arbiters));
+            add("arbiters", format!("a list with hash {:016x}", device.arbiters));
         }
-        settings.arbiters.preferred.iter().for_each(|node| add("device.prefer", node.to_string()));
+        settings.arbiters.preferred.iter().for_each(|node| add("preferred_node", node.to_string()));
     }
 
     fn add(&mut self, name: String, value: String) {
