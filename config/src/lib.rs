@@ -23,6 +23,7 @@ pub mod keys;
 pub mod manual;
 mod parser;
 pub mod replace;
+pub mod sbd;
 pub mod selection;
 mod settings;
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use config::{Config, Delta, Diagnostics, Severity};
+use config::{Config, Delta, Diagnostics, Severity, sbd::Sbd};
 use protocol::crypto::ClusterKey;
 use services::executive::{Checked, InstalledFile, KeyProposal};
 
@@ -44,8 +44,9 @@ pub(super) fn validate(running: &Config, config: Config) -> Found {
     let of_file = |problem: String| format!("{}: {problem}", file.display());
     match config::reload(running, config) {
         Ok((config, delta)) => {
-            let missing: Vec<String> = unavailable(running, &config).map(of_file).collect();
-            if missing.is_empty() {
+            let problems = unavailable(running, &config).chain(trips_watchdog(running, &config));
+            let problems: Vec<String> = problems.map(of_file).collect();
+            if problems.is_empty() {
                 Ok(Box::new(Candidate {
                     config,
                     delta,
@@ -54,11 +55,19 @@ pub(super) fn validate(running: &Config, config: Config) -> Found {
                     has_new_file: false,
                 }))
             } else {
-                Err(Checked::Bad(missing))
+                Err(Checked::Bad(problems))
             }
         }
         Err(refusals) => Err(Checked::Bad(refusals.iter().map(ToString::to_string).map(of_file).collect())),
     }
+}
+
+/// Why sbd would reset this node after the change. If it objects to the running configuration, too, it is evidently not armed.
+fn trips_watchdog(running: &Config, new: &Config) -> Option<String> {
+    // sbd watches only the daemon of corosync.service.
+    crate::systemd::restart_file()?;
+    let sbd = Sbd::of_this_machine()?;
+    if sbd.objection_to(running).is_some() { None } else { sbd.objection_to(new) }
 }
 
 /// New addresses of this node that it cannot bind. If they were applied, the other nodes would lose contact with this
