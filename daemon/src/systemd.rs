@@ -45,12 +45,12 @@ impl Manager {
         Self { socket, watchdog: watchdog.map(Duration::from_micros) }
     }
 
-    /// What starts the daemon again. The unit file makes a service manager do so after [`Exit::Restart`](crate::cli::Exit).
+    /// What starts the daemon again. Without the agent, the service manager has to do so after [`Exit::Restart`](crate::cli::Exit).
     pub(crate) fn supervisor(&self) -> Supervisor {
         match (&self.socket, restart_file()) {
             (None, _) => Supervisor::None,
             (Some(_), None) => Supervisor::Manager,
-            (Some(_), Some(_)) => Supervisor::ManagerOfPacemaker,
+            (Some(_), Some(_)) => Supervisor::Agent,
         }
     }
 
@@ -106,12 +106,15 @@ pub(crate) fn restart_file() -> Option<PathBuf> {
     std::env::var_os("COROSYNC_RESTART_FILE").map(PathBuf::from)
 }
 
-/// Creates that file, unless a restart is under way. Blocks on the disk.
+/// Where that service reports on the restart. The daemon can only read there.
+pub(crate) const RESTART_STATUS: &str = "/var/lib/corosync-agent/status";
+
+/// Creates the [`restart_file`], unless a restart is under way. Blocks on the disk.
 #[expect(clippy::disallowed_types, reason = "runs on a worker")]
 pub(crate) fn request_restart() {
     let Some(path) = restart_file() else { return };
     if let Err(error) = std::fs::OpenOptions::new().create(true).append(true).open(&path) {
-        error!(file = %path.display(), %error, "cannot request the restart under pacemaker");
+        error!(file = %path.display(), %error, "cannot request the restart");
     }
 }
 

@@ -98,9 +98,11 @@ if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now co
 /usr/sbin/corosync*
 /usr/libexec/corosync-rs
 /usr/share/corosync-rs
+/var/lib/corosync-agent
 /usr/lib/systemd/system/corosync-takeover.service
 /usr/lib/systemd/system/corosync-restart.path
 /usr/lib/systemd/system/corosync-restart.service
+/usr/lib/systemd/system/corosync-start-delay.service
 /usr/lib/systemd/system/run-corosync-ipc.mount
 /usr/lib/sysctl.d/05-corosync-rs.conf
 /usr/share/bash-completion/completions/corosyncctl

@@ -697,6 +697,7 @@ impl Services {
             state.ring.waits_for.get_or_insert(Wait::Sync);
         }
         state.dlm = self.cpg.dlm_use().into();
+        state.is_shutdown_tracked = self.cfg.trackers() > 0;
         state.removal_waits_for = self.cmap.removal_waits_for();
     }
 

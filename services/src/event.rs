@@ -732,7 +732,7 @@ impl NodeEvent {
             Self::Cloned => {
                 let text = "this machine was restored from a memory snapshot, or cloned";
                 let facts = EventFacts::new(Kind::Copied, text).because(Cause::Copied).warns().logged_at(Level::ERROR);
-                facts.note("corosync exits so that the service manager restarts it as a new member")
+                facts.note("corosync exits, and has to start again as a new member")
             }
             Self::DiskFailed { files, directory, error } => EventFacts::new(Kind::DiskFailed, error)
                 .because(Cause::Disk)

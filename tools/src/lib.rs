@@ -5,10 +5,14 @@
 
 #![forbid(unsafe_code)]
 
+mod agent;
 pub mod compat;
 pub mod ctl;
 mod local_daemon;
 mod node_list;
+mod pacemaker;
+mod program;
+mod watchdog;
 
 use std::{
     env,
@@ -29,6 +33,7 @@ use corosync_client::{
 pub fn main() -> ExitCode {
     let called = env::args_os().next().unwrap_or_default();
     match Path::new(&called).file_name().and_then(OsStr::to_str) {
+        Some("corosync-agent") => agent::main(),
         Some("corosync-cfgtool") => compat::cfgtool::main(),
         Some("corosync-cmapctl") => compat::cmapctl::main(),
         Some("corosync-cpgtool") => compat::cpgtool::main(),

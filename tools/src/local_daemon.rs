@@ -9,7 +9,7 @@ use services::dlm::DlmUse;
 use crate::{Failure, node_list::text};
 
 /// The options of all tools that connect to the daemon.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Daemon {
     /// Connect to the daemon with this system.ipc_instance.
     ///

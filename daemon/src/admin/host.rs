@@ -1,6 +1,6 @@
 //! The daemon's part of a node's state: its machine, its process and its files.
 
-use std::{collections::BTreeMap, path::PathBuf, time::Instant};
+use std::{collections::BTreeMap, path::Path, time::Instant};
 
 use config::{Config, TypedValue};
 use ipc::{
@@ -142,16 +142,13 @@ fn check_files(preview: Preview) -> Files {
     let (running, found) = preview();
     let key = running.executive.links.cluster_key();
     let key_file = running.key_file.metadata().ok().filter(|_| key != Fingerprint(0));
-    // The service writes its failure before it removes the request.
-    let last_line = |path: PathBuf| {
-        let lines = config::text_of(&path).ok()?.lines().rev().map(str::to_owned).collect();
-        Some(limited(lines).into_iter().next().unwrap_or_default())
-    };
+    // The service writes its step before it removes the request, and its failure before it removes the step. Reading them in
+    // this order misses nothing.
+    let request = systemd::restart_file().filter(|path| path.exists());
     let files = Files {
-        restart_step: systemd::restart_file().and_then(last_line),
-        restart_failure: systemd::restart_file()
-            .map(|path| path.with_extension("failed"))
-            .and_then(last_line),
+        restart_step: restart_status("step")
+            .or(request.map(|_| "waiting for corosync-restart.path".to_owned())),
+        restart_failure: restart_status("failure"),
         loaded: shared_keys(&running),
         next_file: config::next_file(&running.file, running.choice).map(|next| next.display().to_string()),
         key_age_s: key_file.and_then(|file| Some(file.modified().ok()?.elapsed().ok()?.as_secs())),
@@ -170,6 +167,14 @@ fn check_files(preview: Preview) -> Files {
         // These apply to a file that a reload introduces.
         Err(Checked::Good(_) | Checked::Unlisted) => files,
     }
+}
+
+/// One line that `corosync-restart.service` has written about this daemon.
+#[expect(clippy::disallowed_methods, reason = "runs on a worker")]
+fn restart_status(name: &str) -> Option<String> {
+    systemd::restart_file()?;
+    let text = config::text_of(&Path::new(systemd::RESTART_STATUS).join(name)).ok()?;
+    Some(cut(text.trim_end(), LINE_BYTES_MAX).to_owned())
 }
 
 /// The plain keys of `totem` and `quorum`, without those about the cluster key and the file itself.

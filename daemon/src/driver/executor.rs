@@ -184,9 +184,9 @@ impl<'a> Executor<'a> {
                 info!("leaving the ring to restart, as requested by corosyncctl restart");
                 self.shutdown.restart_after_leaving();
             }
-            Effect::RestartUnderPacemaker => {
+            Effect::RestartByAgent => {
                 info!(
-                    "asking corosync-restart.service to restart this daemon and pacemaker, as requested by corosyncctl restart"
+                    "asking corosync-restart.service to restart this daemon, as requested by corosyncctl restart"
                 );
                 self.restarts.run(systemd::request_restart);
             }

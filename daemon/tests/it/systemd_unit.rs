@@ -2,6 +2,15 @@
 
 use std::{fs, process::Command};
 
+const AGENT: &str = "/usr/libexec/corosync-rs/corosync-agent";
+
+/// systemd would restart sbd with it, and so disarm the watchdog.
+#[test]
+fn no_exit_status_restarts_the_daemon() {
+    let unit = include_str!("../../../packaging/corosync.service");
+    assert_eq!(unit.lines().find(|line| line.starts_with("Restart")), None);
+}
+
 #[test]
 fn systemd_finds_nothing_wrong_with_the_units() {
     let unit = include_str!("../../../packaging/corosync.service");
@@ -19,13 +28,13 @@ fn systemd_finds_nothing_wrong_with_the_units() {
         (file.with_file_name("corosync-restart.path"), file.with_file_name("corosync-restart.service"));
     fs::write(&path, include_str!("../../../packaging/corosync-restart.path")).expect("written");
     let unit = include_str!("../../../packaging/corosync-restart.service");
-    let packaging =
-        fs::canonicalize(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging")).expect("it exists");
-    fs::write(&restart, unit.replace("/usr/libexec/corosync-rs", &packaging.to_string_lossy()))
-        .expect("written");
+    fs::write(&restart, unit.replace(AGENT, here)).expect("written");
+    let delay = file.with_file_name("corosync-start-delay.service");
+    let unit = include_str!("../../../packaging/corosync-start-delay.service");
+    fs::write(&delay, unit.replace(AGENT, here)).expect("written");
     let verified = Command::new("systemd-analyze")
         .args(["verify", "--man=no"])
-        .args([&file, &mount, &path, &restart])
+        .args([&file, &mount, &path, &restart, &delay])
         .output();
     match verified {
         Ok(output) => {
@@ -41,9 +50,6 @@ fn the_units_have_the_lines_that_security_depends_on() {
     let service = include_str!("../../../packaging/corosync.service");
     let mount = include_str!("../../../packaging/run-corosync-ipc.mount");
     for (unit, line) in [
-        // However long another user has a socket name or the port of the daemon, the node comes back afterwards.
-        (service, "StartLimitIntervalSec=0"),
-        (service, "Restart=on-failure"),
         (service, "Wants=network-online.target run-corosync-ipc.mount"),
         (service, "CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_LINUX_IMMUTABLE"),
         (mount, "Options=mode=0711,nosuid,nodev,noexec"),

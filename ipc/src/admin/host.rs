@@ -138,7 +138,7 @@ pub struct Files {
     pub has_other_key: bool,
     /// The time since the key file was changed.
     pub key_age_s: Option<u64>,
-    /// What its restart under pacemaker is doing. `None` if there is none.
+    /// What `corosync-restart.service` is doing. `None` if no restart is under way.
     pub restart_step: Option<String>,
     /// Why such a restart has last failed, and when.
     pub restart_failure: Option<String>,

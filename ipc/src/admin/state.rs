@@ -36,6 +36,8 @@ pub struct NodeState {
     pub removal_waits_for: Vec<u32>,
     /// The use of the kernel's DLM.
     pub dlm: Dlm,
+    /// A local client, such as pacemaker, has asked to approve a shutdown.
+    pub is_shutdown_tracked: bool,
     /// Counters since the start of the daemon.
     pub counters: Counters,
     /// Its machine, process and files.

@@ -11,8 +11,8 @@
 //! other member agrees. So two members never restart at the same time, however many clients request it. Nor does a member
 //! agree if the others would have no quorum without it, counting the quorum device only if it votes for one of them.
 //!
-//! Under pacemaker, the member does not leave by itself. A service of its machine puts pacemaker into maintenance mode, and
-//! restarts both: see `packaging/restart-under-pacemaker`.
+//! Under the package's unit, the member does not leave by itself, because systemd restarts no daemon that has exited. Root's
+//! agent restarts the unit, in pacemaker's maintenance mode if that runs.
 
 use std::time::Duration;
 
@@ -37,8 +37,8 @@ pub enum Supervisor {
     None,
     /// A service manager does, after [`Effect::Restart`].
     Manager,
-    /// It can also restart pacemaker with the daemon, after [`Effect::RestartUnderPacemaker`].
-    ManagerOfPacemaker,
+    /// `corosync-restart.service` does, together with pacemaker and sbd, after [`Effect::RestartByAgent`].
+    Agent,
 }
 
 /// The clients that would be harmed if the daemon stopped.
@@ -62,8 +62,6 @@ impl Dependents {
 #[derive(Debug, Default)]
 pub(super) struct Restarts {
     pub(super) supervisor: Supervisor,
-    /// This node has agreed to a restart that includes pacemaker.
-    is_under_pacemaker: bool,
     /// Whether the other members would have no quorum without this one, at this position in the total order.
     pub(super) is_needed: bool,
     pending: Option<PendingRestart>,
@@ -124,7 +122,7 @@ impl Restarts {
         let answer = match (self.supervisor, dependents.trackers) {
             _ if !is_first => RestartAnswer::Second,
             _ if self.is_needed => RestartAnswer::Needed,
-            (Supervisor::ManagerOfPacemaker, 0 | 1) | (Supervisor::Manager, 0) => RestartAnswer::Agreed,
+            (Supervisor::Agent, 0 | 1) | (Supervisor::Manager, 0) => RestartAnswer::Agreed,
             (Supervisor::None, 0) => {
                 refused("no service manager would start its daemon again. Restart the daemon there")
             }
@@ -139,9 +137,6 @@ impl Restarts {
             }
             (answer, _) => answer,
         };
-        if answer == RestartAnswer::Agreed {
-            self.is_under_pacemaker = dependents.trackers > 0;
-        }
         out.messages.push_back(AdminMessage::RestartAnswer(answer).send());
     }
 
@@ -161,8 +156,8 @@ impl Restarts {
             RestartAnswer::Refused(reason) => Err(Error::new(ErrorKind::Refused, reason)),
         };
         self.reply(sender, result, out);
-        if restarts && self.is_under_pacemaker {
-            out.effects.push_back(Effect::RestartUnderPacemaker);
+        if restarts && self.supervisor == Supervisor::Agent {
+            out.effects.push_back(Effect::RestartByAgent);
         } else if restarts {
             out.effects.push_back(Effect::Restart);
             out.leave = true;

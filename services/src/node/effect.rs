@@ -294,8 +294,8 @@ pub enum Effect {
     /// The node is leaving, because a client has requested that it restarts. When it has left, exit so that the service
     /// manager starts the daemon again.
     Restart,
-    /// A client has requested that the node restarts, and pacemaker runs here: ask the service manager to restart both.
-    RestartUnderPacemaker,
+    /// A client has requested that the node restarts: ask the agent to do that, and keep running.
+    RestartByAgent,
     /// Exit immediately, without leaving the ring: a client on another node has requested it.
     Killed {
         /// That node.

@@ -18,7 +18,7 @@ use serde::Serialize;
 use services::dlm::DlmUse;
 
 use super::{Exit, command, print, what_if};
-use crate::{Failure, local_daemon::Daemon};
+use crate::{Failure, local_daemon::Daemon, pacemaker::HOW_TO_END};
 
 #[derive(Args, Debug)]
 pub(crate) struct Restart {
@@ -196,7 +196,12 @@ fn without_device(local: &NodeState, label: &str) -> String {
 fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result<String, Failure> {
     let (admin, start, label) = (daemon.within(ANSWER_SECONDS).admin(), Instant::now(), &target.label);
     let earlier = files(&target.before).and_then(|files| files.restart_failure.as_ref());
-    let (mut lack, mut limit, mut is_under_pacemaker) = (not_rejoined(label), BACK_MAX, false);
+    let is_under_pacemaker = target.before.is_shutdown_tracked;
+    if is_under_pacemaker && !as_json {
+        writeln!(io::stdout(), "{label} restarts with pacemaker, in maintenance mode")?;
+    }
+    let limit = if is_under_pacemaker { BACK_UNDER_PACEMAKER_MAX } else { BACK_MAX };
+    let mut lack = not_rejoined(label);
     while start.elapsed() < limit {
         thread::sleep(POLL_INTERVAL);
         // The local daemon may be busy or down in the meantime.
@@ -207,30 +212,25 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
         else {
             continue;
         };
-        if let Some(now) = &files.restart_step {
-            if !as_json && limit == BACK_MAX {
-                writeln!(io::stdout(), "{label} restarts with pacemaker, in maintenance mode")?;
-            }
-            let now = if now.is_empty() { "waiting for corosync-restart.path" } else { now };
-            lack = format!("{label} is still {}", printable(now));
-            (limit, is_under_pacemaker) = (BACK_UNDER_PACEMAKER_MAX, true);
-        } else if let Some(failure) =
-            files.restart_failure.as_ref().filter(|failure| Some(*failure) != earlier)
-        {
-            return Err(with_rest(
-                Failure::new(format_args!("cannot restart {label}: {}", printable(failure))),
-                rest,
-            ));
+        if let Some(failure) = files.restart_failure.as_ref().filter(|failure| Some(*failure) != earlier) {
+            let failure = printable(failure);
+            return Err(if state.run == target.before.run {
+                with_rest(Failure::new(format_args!("cannot restart {label}: {failure}")), rest)
+            } else {
+                let text = format!("{label} has restarted, but {failure}.\n{HOW_TO_END}");
+                with_rest(Failure::with_code(text, Exit::Unfinished as u8), &rest[1..])
+            });
+        } else if let Some(step) = &files.restart_step {
+            lack = format!("{label} is still {}", printable(step));
         } else if state.run != target.before.run {
             match missing(&all, target) {
-                Some(found) => (lack, is_under_pacemaker) = (found, false),
+                Some(found) => lack = found,
                 None => return Ok(printable(&state.version)),
             }
         }
     }
     if is_under_pacemaker {
-        lack += ". If the node has begun pacemaker's maintenance, it ends it when it is back: `journalctl -u corosync-restart` \
-                 there shows the progress, and corosyncctl(8) says what to do if it stays away";
+        lack += &format!(". `journalctl -u corosync-restart` there shows the progress.\n{HOW_TO_END}");
     }
     Err(with_rest(Failure::new(format_args!("after {} s, {lack}", start.elapsed().as_secs())), &rest[1..]))
 }
@@ -283,5 +283,5 @@ fn with_rest(failure: Failure, rest: &[u32]) -> Failure {
     }
     let rest: Vec<String> = rest.iter().map(u32::to_string).collect();
     let resume = format!("Then continue with the remaining nodes: corosyncctl restart {}", rest.join(" "));
-    Failure { message: format!("{}.\n{resume}", failure.message), ..failure }
+    Failure { message: format!("{}\n{resume}", failure.message), ..failure }
 }

@@ -1,26 +1,26 @@
 //! `corosyncctl takeover`: migrates all nodes from corosync to this daemon, or rolls back, without stopping resources.
 //!
-//! A shell script does the work on each node, `packaging/takeover-agent`. This command sends it one step at a time over SSH,
-//! and evaluates the replies. If the command is interrupted, the nodes converge on one daemon on their own; the script describes
-//! how.
+//! An agent does the work on each node. This command sends it one step at a time over SSH, and evaluates the replies.
+//! [`crate::agent::takeover`] has the steps, and how the nodes converge on one daemon if the command is interrupted.
 
 mod progress;
 mod remote;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt, io, thread,
+    io, thread,
     time::{Duration, Instant},
 };
 
 use clap::Args;
 
-use self::{
-    progress::Progress,
-    remote::{Answer, End, Node},
-};
+use self::{progress::Progress, remote::Node};
 use super::Exit;
-use crate::Failure;
+use crate::{
+    Failure,
+    agent::takeover::{Finding, Implementation, Reply, Request, State},
+    pacemaker::HOW_TO_END,
+};
 
 #[derive(Args, Debug)]
 pub(crate) struct Takeover {
@@ -35,61 +35,26 @@ pub(crate) struct Takeover {
 
 /// How long all nodes may take to confirm that the cluster is complete, before the first daemon stops.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
-/// How long pacemaker may take to start on all nodes, once they are in one ring. After that the takeover continues without
-/// the attributes that are not restored yet.
-const PACEMAKER_MAX: Duration = Duration::from_secs(20);
+/// How long the nodes may take to form a ring with the other daemon, before all roll back. corosync's links count as up after a
+/// few round trips, whose duration grows with the token timeout.
+const FORMATION_MAX: Duration = Duration::from_secs(30);
 /// The same for a rollback. After that, the nodes have to converge on their own.
 const RETURN_MAX: Duration = Duration::from_secs(60);
+/// How long pacemaker may take to start, and then to become idle. After that, the nodes wait for it on their own.
+const PACEMAKER_MAX: Duration = Duration::from_secs(120);
 /// How often the nodes are asked for their state.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// One of the two daemons. Their units have the same name.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Implementation {
-    /// The corosync project's.
-    Old,
-    /// This project's.
-    New,
-}
-
-impl Implementation {
-    fn other(self) -> Self {
-        match self {
-            Self::Old => Self::New,
-            Self::New => Self::Old,
-        }
-    }
-
-    /// How long the nodes may take to form a ring with this daemon, before all roll back. Resources are unmanaged during
-    /// this time.
-    fn formation_max(self) -> Duration {
-        match self {
-            // Its links count as up after a few round trips, whose duration grows with the token timeout.
-            Self::Old => Duration::from_secs(20),
-            Self::New => Duration::from_secs(10),
-        }
-    }
-}
-
-impl fmt::Display for Implementation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Old => "corosync",
-            Self::New => "corosync-rs",
-        })
-    }
-}
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Switches all nodes, or only checks whether they can be switched.
 pub(crate) fn run(options: &Takeover, as_json: bool) -> Result<Exit, Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::new("only root can run a takeover"));
     }
-    let target = if options.back { Implementation::Old } else { Implementation::New };
+    let target = if options.back { Implementation::Corosync } else { Implementation::CorosyncRs };
     let mut cluster = Cluster::connect(Progress::new(as_json))?;
     let Outcome { exit, word, text } = cluster.lead(target, options)?;
     let Cluster { nodes, progress } = cluster;
-    // This waits until the script has exited on all nodes. After a check, it leaves nothing behind.
+    // This waits until the agent has exited on all nodes. After a check, it leaves nothing behind.
     drop(nodes);
     progress.finish(word, &text);
     Ok(exit)
@@ -120,30 +85,24 @@ impl Cluster {
     /// Connects to all nodes in the local daemon's node list.
     fn connect(progress: Progress) -> Result<Self, Failure> {
         let cannot_run = |error: io::Error| Failure::new(format_args!("cannot run sh or ssh: {error}"));
-        let mut here = Node::connect("", "this node", None).map_err(cannot_run)?;
-        let answer = here.ask("nodes");
-        if answer.end != End::Done || answer.lines.is_empty() {
-            let advice =
-                "corosync is not running on this node; start it, or use a node that is in the cluster";
-            return Err(Failure::new(answer.lines.last().map_or(advice, String::as_str)));
-        }
-        let (mut here, mut nodes) = (Some(here), Vec::new());
-        for line in &answer.lines {
-            let words: Vec<&str> = line.split(' ').collect();
-            let [id, name, host] = words[..] else {
-                return Err(Failure::new(format_args!("cannot read the list of nodes: {line}")));
-            };
-            nodes.push(match here.take() {
-                Some(node) => node.renamed(id, name),
-                None => Node::connect(id, name, Some(host)).map_err(cannot_run)?,
-            });
+        let mut here = Node::connect(None).map_err(cannot_run)?;
+        let hosts = match here.ask(Request::Hosts) {
+            Reply::Hosts(hosts) => hosts,
+            other => return Err(Failure::new(reason(&other))),
+        };
+        let (local, others) = hosts.split_first().expect("the agent lists its own node");
+        here.id = local.id;
+        here.name.clone_from(&local.name);
+        let mut nodes = vec![here];
+        for host in others {
+            nodes.push(Node::connect(Some(host)).map_err(cannot_run)?);
         }
         Ok(Self { nodes, progress })
     }
 
     /// Runs all steps in order.
     fn lead(&mut self, target: Implementation, options: &Takeover) -> Result<Outcome, Failure> {
-        let states = self.ask("state");
+        let states = self.ask(Request::State);
         if let Some(names) = self.lost() {
             let text = format!(
                 "cannot reach corosync-rs on {names}; its package must be installed on all nodes, and \"ssh root@NODE\" \
@@ -151,8 +110,7 @@ impl Cluster {
             );
             return Err(Failure::new(text));
         }
-        let members: BTreeSet<&str> = self.nodes.iter().map(|node| node.id.as_str()).collect();
-        if states.iter().flat_map(|state| &state.lines).all(|state| has_joined(state, target, &members)) {
+        if states.iter().all(|state| has_joined(&state.reply, target, &self.live())) {
             return Ok(Outcome::new(Exit::Done, "unchanged", format!("all nodes already run {target}")));
         }
         if !self.check(target) {
@@ -165,19 +123,36 @@ impl Cluster {
         if options.check {
             return Ok(Outcome::new(Exit::Done, "possible", format!("all nodes can migrate to {target}")));
         }
-        let is_prepared = self.prepare(target);
-        let has_changed = is_prepared && self.change(target);
-        let daemon = if has_changed { target } else { target.other() };
-        // Before the first daemon stops, there is nothing to roll back, so supervision need not wait for a rollback.
-        let is_settled = has_changed || !is_prepared || self.go_back(daemon);
-        if !is_settled || !self.end(daemon) {
+        if !self.order(Request::Begin { target, nodes: self.nodes.len() }, "prepared") {
+            self.ask(Request::Finish);
+            return Ok(Outcome::new(
+                Exit::Failed,
+                "back",
+                "the migration has not begun: nothing was changed",
+            ));
+        }
+        let before = target.other();
+        let daemon = if !self.suspend(before) {
+            before
+        } else if self.switch(target, FORMATION_MAX) {
+            target
+        } else if self.switch(before, RETURN_MAX) {
+            before
+        } else {
             let text =
                 "the nodes will finish on their own: all will run the same daemon within a few minutes";
             return Ok(Outcome::new(Exit::Unfinished, "unfinished", text));
+        };
+        if let Err(reason) = self.resume() {
+            let text = format!(
+                "the cluster runs {daemon}, but pacemaker stays in maintenance mode, because {reason}.\n{HOW_TO_END}"
+            );
+            return Ok(Outcome::new(Exit::Unfinished, "unfinished", text));
         }
+        self.order(Request::Finish, "finished");
         let missing =
             self.lost().map_or_else(String::new, |names| format!("; {names} will follow when back"));
-        Ok(if !has_changed {
+        Ok(if daemon != target {
             let text = format!("the migration failed: all nodes run {daemon}, as before{missing}");
             Outcome::new(Exit::Failed, "back", text)
         } else if missing.is_empty() {
@@ -189,103 +164,118 @@ impl Cluster {
 
     /// Whether all nodes can be switched. Reports all findings at once.
     fn check(&mut self, target: Implementation) -> bool {
-        let answers = self.ask(&format!("check {target} {}", self.nodes.len()));
-        let checks: Vec<_> = self.nodes.iter().map(|node| node.name.as_str()).zip(&answers).collect();
-        let mut is_possible = answers.iter().all(|answer| answer.end == End::Done);
-        for finding in findings(&checks) {
-            is_possible &= !finding.is_fault;
-            self.progress.step(&finding.nodes, &finding.text);
+        let answers = self.ask(Request::Check { target, nodes: self.nodes.len() });
+        let mut is_possible = self.lost().is_none();
+        for (finding, nodes) in merge_findings(&answers) {
+            is_possible &= matches!(finding, Finding::Note(_));
+            let text = match finding {
+                Finding::Fault(text) | Finding::Note(text) => text,
+                Finding::Shared { what, .. } => format!("{what} is not the same on all nodes"),
+            };
+            self.progress.step(&nodes, &text);
         }
         is_possible
     }
 
-    /// Does everything that is possible while the current daemon is running. Returns whether all nodes are alive and
-    /// ready to switch.
-    fn prepare(&mut self, target: Implementation) -> bool {
-        let before = target.other();
-        self.order(&format!("begin {}", self.nodes.len()), "prepared")
-            && self.order(&format!("choose {target}"), &format!("{target} is selected, {before} still runs"))
-            && self.order_one("maintain")
-            && self.gather(before, CONFIRMATION_MAX)
-            && self.lost().is_none()
-            && self.order_one("confirm")
+    /// Begins the maintenance, and stops pacemaker. Returns whether all nodes are alive and ready to switch.
+    fn suspend(&mut self, daemon: Implementation) -> bool {
+        match self.ask_one(Request::Maintain) {
+            Reply::Done(_) => {}
+            other => {
+                self.progress.step(&[&self.nodes[0].name], reason(&other));
+                return false;
+            }
+        }
+        self.gather(daemon, CONFIRMATION_MAX)
+            && self.order(Request::Save, "the state of the cluster manager is saved")
+            && self.order(Request::Suspend, "ready to switch")
     }
 
-    /// Switches the nodes. Returns whether all live nodes have switched.
-    fn change(&mut self, target: Implementation) -> bool {
-        let before = target.other();
+    /// Returns whether all live nodes have formed a ring with this daemon.
+    fn switch(&mut self, daemon: Implementation, limit: Duration) -> bool {
         // A node on which this fails is missing from the ring.
-        self.order(&format!("swap {target}"), &format!("{before} has been stopped and {target} started"));
-        self.gather(target, target.formation_max())
+        self.order(
+            Request::Switch(daemon),
+            &format!("{} has been stopped and {daemon} started", daemon.other()),
+        );
+        self.gather(daemon, limit)
     }
 
-    /// Rolls back. Returns whether all live nodes have rolled back.
-    fn go_back(&mut self, daemon: Implementation) -> bool {
-        self.order(&format!("swap {daemon}"), &format!("back to {daemon}"));
-        self.gather(daemon, RETURN_MAX)
-    }
-
-    /// Ends maintenance mode, and tells the nodes to keep this daemon.
-    fn end(&mut self, daemon: Implementation) -> bool {
-        self.order_one("supervise") && {
-            // A node that is lost now ends maintenance mode on its own.
-            self.order(&format!("finish {daemon}"), "finished");
-            true
-        }
-    }
-
-    /// Waits until all live nodes are members of one ring with quorum, and then for pacemaker.
-    fn gather(&mut self, daemon: Implementation, limit: Duration) -> bool {
-        let begin = Instant::now();
-        loop {
-            let answers = self.ask("state");
-            let alive: Vec<_> = self.nodes.iter().zip(&answers).filter(|(node, _)| !node.is_lost).collect();
-            let members: BTreeSet<&str> = alive.iter().map(|(node, _)| node.id.as_str()).collect();
-            let missing = names(&alive, |state| !has_joined(state, daemon, &members));
-            let failed = names(&alive, |state| state.starts_with("failed "));
-            let is_whole = missing.is_empty();
-            let is_ready = names(&alive, |state| !is_ready(state)).is_empty();
-            let (nodes, text) = if is_whole && (is_ready || begin.elapsed() >= limit + PACEMAKER_MAX) {
-                (names(&alive, |_| true), "in one ring, with quorum")
-            } else if !failed.is_empty() {
-                (failed, "the daemon failed; \"journalctl -u corosync\" there shows why")
-            } else if !is_whole && begin.elapsed() >= limit {
-                (missing, "not in a ring with all other nodes, or without quorum")
-            } else {
+    /// Starts pacemaker, and ends the maintenance. The error says why it continues.
+    fn resume(&mut self) -> Result<(), String> {
+        let deadline = Instant::now() + PACEMAKER_MAX;
+        for request in [Request::Resume, Request::Restore] {
+            while let Some(late) =
+                self.ask(request).iter().find(|answer| !matches!(answer.reply, Reply::Done(_)))
+            {
+                if Instant::now() >= deadline {
+                    return Err(format!("of {}: {}", late.node, reason(&late.reply)));
+                }
                 thread::sleep(POLL_INTERVAL);
-                continue;
-            };
-            self.progress.step(&nodes, text);
-            return is_whole;
+            }
+        }
+        // Pacemaker waits for a lost node, and the administrator should hear of that soon.
+        let deadline = Instant::now() + if self.lost().is_some() { CONFIRMATION_MAX } else { PACEMAKER_MAX };
+        loop {
+            match self.ask_one(Request::Supervise) {
+                Reply::Done(_) => return Ok(()),
+                Reply::Failed(_) if Instant::now() < deadline => thread::sleep(POLL_INTERVAL),
+                other => return Err(reason(&other).to_owned()),
+            }
         }
     }
 
-    /// Sends a command to all nodes, and waits for all answers.
-    fn ask(&mut self, command: &str) -> Vec<Answer> {
-        let were_lost: Vec<bool> = self.nodes.iter().map(|node| node.is_lost).collect();
-        let answers: Vec<Answer> = thread::scope(|scope| {
+    /// Waits until all live nodes are members of one ring with quorum.
+    fn gather(&mut self, daemon: Implementation, limit: Duration) -> bool {
+        let deadline = Instant::now() + limit;
+        loop {
+            let answers = self.ask(Request::State);
+            let live = self.live();
+            let missing = names(&answers, |state| !has_joined(state, daemon, &live));
+            let failed = names(&answers, |state| matches!(state, Reply::State(State::Failed)));
+            if missing.is_empty() {
+                self.progress.step(&names(&answers, |_| true), "in one ring, with quorum");
+                return true;
+            }
+            if !failed.is_empty() {
+                self.progress.step(&failed, "the daemon failed; \"journalctl -u corosync\" there shows why");
+                return false;
+            }
+            if Instant::now() >= deadline {
+                self.progress.step(&missing, "not in a ring with all other nodes, or without quorum");
+                return false;
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Sends a request to all live nodes. Returns the answers of those that are still alive.
+    fn ask(&mut self, request: Request) -> Vec<Answer> {
+        let mut live: Vec<&mut Node> = self.nodes.iter_mut().filter(|node| !node.is_lost).collect();
+        let replies: Vec<Reply> = thread::scope(|scope| {
             let threads: Vec<_> =
-                self.nodes.iter_mut().map(|node| scope.spawn(move || node.ask(command))).collect();
+                live.iter_mut().map(|node| scope.spawn(move || node.ask(request))).collect();
             threads.into_iter().map(|thread| thread.join().expect("no question panics")).collect()
         });
-        for ((node, was_lost), answer) in self.nodes.iter().zip(were_lost).zip(&answers) {
-            if node.is_lost && !was_lost {
-                let reason = answer.lines.last().map_or("the connection was closed", String::as_str);
-                self.progress.step(&[node.name.as_str()], reason);
+        let mut answers = Vec::new();
+        for (node, reply) in live.into_iter().zip(replies) {
+            if node.is_lost {
+                self.progress.step(&[&node.name], reason(&reply));
+            } else {
+                answers.push(Answer { node: node.name.clone(), reply });
             }
         }
         answers
     }
 
-    /// Sends a command to all nodes. Returns whether all have carried it out.
-    fn order(&mut self, command: &str, text: &str) -> bool {
-        let answers = self.ask(command);
+    /// Sends a step to all nodes. Returns whether all have carried it out.
+    fn order(&mut self, request: Request, text: &str) -> bool {
+        let answers = self.ask(request);
         let mut done = Vec::new();
-        for (node, answer) in self.nodes.iter().zip(&answers) {
-            match answer.end {
-                End::Done => done.push(node.name.as_str()),
-                End::Failed => self.progress.step(&[node.name.as_str()], &answer.lines.join("; ")),
-                End::Lost => {}
+        for Answer { node, reply } in &answers {
+            match reply {
+                Reply::Done(_) => done.push(node.as_str()),
+                other => self.progress.step(&[node], reason(other)),
             }
         }
         if !done.is_empty() {
@@ -294,20 +284,20 @@ impl Cluster {
         done.len() == self.nodes.len()
     }
 
-    /// Sends a cluster-wide command to one node. Returns whether it has been carried out.
-    fn order_one(&mut self, command: &str) -> bool {
-        while let Some(node) = self.nodes.iter_mut().find(|node| !node.is_lost) {
-            let answer = node.ask(command);
-            for line in &answer.lines {
-                self.progress.step(&[node.name.as_str()], line);
-            }
-            match answer.end {
-                End::Done => return true,
-                End::Failed => return false,
-                End::Lost => {}
+    /// Sends a step for the whole cluster to this node's agent.
+    fn ask_one(&mut self, request: Request) -> Reply {
+        let node = &mut self.nodes[0];
+        let reply = node.ask(request);
+        if let Reply::Done(lines) = &reply {
+            for line in lines {
+                self.progress.step(&[&node.name], line);
             }
         }
-        false
+        reply
+    }
+
+    fn live(&self) -> BTreeSet<u32> {
+        self.nodes.iter().filter(|node| !node.is_lost).map(|node| node.id).collect()
     }
 
     /// The names of the nodes whose connections have ended; `None` if there are none.
@@ -318,97 +308,82 @@ impl Cluster {
     }
 }
 
-/// The names of the nodes with such a state.
-fn names<'a>(nodes: &[(&'a Node, &Answer)], accept: impl Fn(&str) -> bool) -> Vec<&'a str> {
-    let accepted = nodes.iter().filter(|(_, answer)| accept(&answer.lines.concat()));
-    accepted.map(|&(node, _)| node.name.as_str()).collect()
+/// The reply of a node.
+#[derive(Debug)]
+struct Answer {
+    node: String,
+    reply: Reply,
 }
 
-/// Whether a node is in one ring with all these nodes. The script prints its state in one line: the unit state, the
-/// daemon, whether there is quorum, whether pacemaker has its attributes back, and the members.
-fn has_joined(state: &str, daemon: Implementation, nodes: &BTreeSet<&str>) -> bool {
-    let words: Vec<&str> = state.split(' ').collect();
-    words.starts_with(&["active", &daemon.to_string(), "yes"])
-        && nodes.iter().all(|node| words[3..].contains(node))
+/// The names of the nodes with such a reply.
+fn names(answers: &[Answer], accept: impl Fn(&Reply) -> bool) -> Vec<&str> {
+    answers.iter().filter(|answer| accept(&answer.reply)).map(|answer| answer.node.as_str()).collect()
 }
 
-/// Whether pacemaker has restored the node's attributes.
-fn is_ready(state: &str) -> bool {
-    state.split(' ').nth(3) == Some("yes")
+/// Why a request was not carried out.
+fn reason(reply: &Reply) -> &str {
+    match reply {
+        Reply::Failed(reason) | Reply::WouldHarm(reason) => reason,
+        _ => "the agent has answered another request",
+    }
 }
 
-/// What the checks have found on these nodes.
-#[derive(Debug, Eq, PartialEq)]
-struct Finding<'a> {
-    nodes: Vec<&'a str>,
-    is_fault: bool,
-    text: String,
+/// Whether a node has quorum with this daemon, in one ring with all these nodes.
+fn has_joined(state: &Reply, wanted: Implementation, nodes: &BTreeSet<u32>) -> bool {
+    match state {
+        Reply::State(State::Quorate { daemon, members }) => *daemon == wanted && members.is_superset(nodes),
+        _ => false,
+    }
 }
 
-/// Evaluates what the script has printed on each node: "fault TEXT", "note TEXT", or "same FILE DIGEST".
-fn findings<'a>(checks: &[(&'a str, &'a Answer)]) -> Vec<Finding<'a>> {
-    let mut said: BTreeMap<&str, Vec<&'a str>> = BTreeMap::new();
-    for &(node, answer) in checks {
-        for line in &answer.lines {
-            said.entry(line).or_default().push(node);
+/// Each finding with the nodes that have it. What must be the same everywhere is left out if it is.
+fn merge_findings(answers: &[Answer]) -> BTreeMap<Finding, Vec<&str>> {
+    let mut merged: BTreeMap<Finding, Vec<&str>> = BTreeMap::new();
+    let mut checked = 0;
+    for Answer { node, reply } in answers {
+        let Reply::Findings(findings) = reply else {
+            merged.entry(Finding::Fault(reason(reply).to_owned())).or_default().push(node);
+            continue;
+        };
+        checked += 1;
+        for finding in findings {
+            merged.entry(finding.clone()).or_default().push(node);
         }
     }
-    let finding = |(line, nodes): (&str, Vec<&'a str>)| {
-        let (is_fault, text) = match line.split_once(' ') {
-            Some(("same", _)) if nodes.len() == checks.len() => return None,
-            Some(("same", file)) => {
-                let file = file.split(' ').next().unwrap_or(file);
-                (true, format!("{file} is not the same on all nodes"))
-            }
-            Some(("note", text)) => (false, text.to_owned()),
-            Some(("fault", text)) => (true, text.to_owned()),
-            _ => (true, line.to_owned()),
-        };
-        Some(Finding { nodes, is_fault, text })
-    };
-    said.into_iter().filter_map(finding).collect()
+    merged.retain(|finding, nodes| !matches!(finding, Finding::Shared { .. }) || nodes.len() < checked);
+    merged
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn answer(lines: &[&str]) -> Answer {
-        Answer { end: End::Done, lines: lines.iter().map(ToString::to_string).collect() }
-    }
-
     #[test]
-    fn a_node_has_joined_when_it_is_ready_and_sees_all_others() {
-        let nodes = BTreeSet::from(["1", "2"]);
-        assert!(has_joined("active corosync-rs yes yes 1 2 3", Implementation::New, &nodes));
-        for state in [
-            "active corosync yes yes 1 2 3",
-            "active corosync-rs yes yes 1 3",
-            "active corosync-rs no yes 1 2 3",
-            "activating none no yes ",
-            "",
-        ] {
-            assert!(!has_joined(state, Implementation::New, &nodes), "{state}");
-        }
-        assert!(is_ready("active corosync-rs yes yes 1 2 3") && !is_ready("active corosync-rs yes no 1 2 3"));
+    fn a_node_has_joined_when_it_has_quorum_and_sees_all_others() {
+        let has_joined = |state| has_joined(&Reply::State(state), Implementation::CorosyncRs, &[1, 2].into());
+        assert!(has_joined(State::Quorate { daemon: Implementation::CorosyncRs, members: [1, 2, 3].into() }));
+        assert!(!has_joined(State::Quorate { daemon: Implementation::Corosync, members: [1, 2, 3].into() }));
+        assert!(!has_joined(State::Quorate { daemon: Implementation::CorosyncRs, members: [1, 3].into() }));
+        assert!(!has_joined(State::Waiting));
     }
 
     #[test]
     fn findings_are_shown_once_and_files_must_be_the_same_everywhere() {
-        let (one, two) = (
-            answer(&["same /conf 11", "same /key 22", "note a note", "fault a fault"]),
-            answer(&["same /conf 11", "same /key 23", "note a note", "sh: not a word of ours"]),
-        );
-        let found = findings(&[("one", &one), ("two", &two)]);
-        let found: Vec<_> =
-            found.iter().map(|it| (it.nodes.join(" "), it.is_fault, it.text.as_str())).collect();
-        let expected = [
-            ("one", true, "a fault"),
-            ("one two", false, "a note"),
-            ("one", true, "/key is not the same on all nodes"),
-            ("two", true, "/key is not the same on all nodes"),
-            ("two", true, "sh: not a word of ours"),
+        let shared =
+            |what: &str, value: &str| Finding::Shared { what: what.to_owned(), value: value.to_owned() };
+        let note = Finding::Note("a note".to_owned());
+        let answer = |node: &str, reply| Answer { node: node.to_owned(), reply };
+        let answers = [
+            answer("one", Reply::Findings(vec![shared("conf", "1"), shared("key", "2"), note.clone()])),
+            answer("two", Reply::Findings(vec![shared("conf", "1"), shared("key", "3"), note.clone()])),
+            answer("three", Reply::Failed("no daemon".to_owned())),
         ];
-        assert_eq!(found, expected.map(|(nodes, is_fault, text)| (nodes.to_owned(), is_fault, text)));
+        let expected = [
+            (Finding::Fault("no daemon".to_owned()), vec!["three"]),
+            (note, vec!["one", "two"]),
+            (shared("key", "2"), vec!["one"]),
+            (shared("key", "3"), vec!["two"]),
+        ];
+        assert_eq!(merge_findings(&answers), expected.into());
     }
 }

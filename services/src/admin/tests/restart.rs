@@ -40,7 +40,7 @@ impl Ring {
             let restarts = out.effects.iter().any(|effect| matches!(effect, Effect::Restart));
             assert_eq!(restarts, out.leave);
             leaving.extend(restarts.then_some(number));
-            let delegates = out.effects.iter().any(|effect| matches!(effect, Effect::RestartUnderPacemaker));
+            let delegates = out.effects.iter().any(|effect| matches!(effect, Effect::RestartByAgent));
             delegated.extend(delegates.then_some(number));
             queue.extend(out.messages.into_iter().map(|message| (number, message.head)));
         };
@@ -112,9 +112,9 @@ fn a_member_that_must_not_stop_or_would_not_come_back_stays() {
 }
 
 #[test]
-fn a_member_under_pacemaker_leaves_its_restart_to_the_service_manager() {
+fn a_member_with_an_agent_leaves_its_restart_to_it() {
     let mut ring = Ring::new();
-    ring.member(2).set_supervisor(Supervisor::ManagerOfPacemaker);
+    ring.member(2).set_supervisor(Supervisor::Agent);
     let dlm = DlmUse::of(2, [(b"dlm:controld\0".as_slice(), 2)]);
     for dependents in [Dependents { trackers: 2, ..Dependents::default() }, Dependents { trackers: 1, dlm }] {
         ring.member(2).set_dependents(dependents);
@@ -128,7 +128,8 @@ fn a_member_under_pacemaker_leaves_its_restart_to_the_service_manager() {
     }
     assert_eq!(ring.delegated, [2, 2]);
     ring.member(2).set_dependents(Dependents::default());
-    assert_eq!(ring.restart(&[(1, 2)]).1, [2], "without pacemaker");
+    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Ok(()))], vec![]));
+    assert_eq!(ring.delegated, [2, 2, 2], "also without pacemaker");
 }
 
 #[test]

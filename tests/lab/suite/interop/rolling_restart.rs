@@ -30,9 +30,9 @@ fn resources_keep_running_and_the_maintenance_ends() {
     cluster.nodes.run(1, "crm_attribute --name maintenance-mode --update true");
     let daemon = cluster.nodes.run(1, DAEMON);
     cluster.nodes.run(3, "corosyncctl restart node1 >/dev/null 2>&1 & echo $! >/run/tool");
-    cluster.nodes.wait(1, &format!("[ -s {REQUEST} ] || [ $({DAEMON}) != {daemon} ]"));
+    cluster.nodes.wait(1, &format!("[ -e {STEP} ] || [ $({DAEMON}) != {daemon} ]"));
     cluster.nodes.run(3, "kill -KILL $(cat /run/tool) || true");
-    cluster.nodes.wait(1, &format!("[ ! -e {REQUEST} ]"));
+    cluster.nodes.wait(1, &format!("[ ! -e {STEP} ]"));
     assert_ne!(cluster.nodes.run(1, DAEMON), daemon);
     assert_eq!(cluster.nodes.run(1, "crm_attribute --name maintenance-mode --query --quiet"), "true");
     cluster.nodes.run(1, "crm_attribute --name maintenance-mode --delete");
@@ -80,11 +80,12 @@ fn the_maintenance_lasts_until_the_node_is_back() {
     cluster.check();
 
     // A refusal of the node's service reaches the tool.
-    cluster.nodes.run(1, "crm_attribute --name maintenance-mode --update off");
+    cluster.nodes.run(1, &format!("cibadmin --create --scope crm_config --xml-text '{FOREIGN_SET}'"));
     let report = cluster.nodes.run(1, "! corosyncctl restart node3");
-    assert!(report.contains("another setting of maintenance-mode"), "{report}");
+    assert!(report.contains("another restart or takeover"), "{report}");
+    cluster.nodes.run(1, &format!("cibadmin --delete --xml-text '{FOREIGN_SET}'"));
     cluster.check();
-    cluster.nodes.run(1, "crm_attribute --name maintenance-mode --delete && corosyncctl restart node3");
+    cluster.nodes.run(1, "corosyncctl restart node3");
 
     // The node loses its power in the middle.
     fail_restart(&cluster.nodes);
@@ -92,8 +93,8 @@ fn the_maintenance_lasts_until_the_node_is_back() {
     cluster.nodes.cut_power(2);
     cluster.nodes.run(1, IS_IN_MAINTENANCE);
     cluster.nodes.power_on(&[2]);
-    cluster.nodes.wait(2, &format!("[ ! -e {REQUEST} ]"));
-    cluster.nodes.run(1, "! cibadmin --query | grep corosync-restart");
+    cluster.nodes.wait(2, &format!("[ ! -e {STEP} ]"));
+    cluster.nodes.run(1, "! cibadmin --query | grep corosync-maintenance");
 }
 
 struct Cluster {
@@ -119,9 +120,9 @@ impl Cluster {
     /// Waits until no restart is under way. Then pacemaker must supervise the same processes as before.
     fn check(&self) {
         for node in ALL {
-            self.nodes.wait(node, &format!("[ ! -e {REQUEST} ]"));
+            self.nodes.wait(node, &format!("[ ! -e /var/lib/corosync/restart ] && [ ! -e {STEP} ]"));
         }
-        self.nodes.run(1, "! cibadmin --query | grep corosync-restart");
+        self.nodes.run(1, "! cibadmin --query | grep corosync-maintenance");
         self.nodes.wait(1, IS_SUPERVISED);
         assert_eq!(self.nodes.run_on(&ALL, PROCESSES), self.processes);
         self.nodes.run_on(&ALL, "[ ! -e /run/fenced ]");
@@ -133,7 +134,11 @@ const ALL: [NodeNumber; 3] = [1, 2, 3];
 /// The variable with the number of rolling restarts.
 const ROUNDS: &str = "RESTART_ROUNDS";
 
-const REQUEST: &str = "/var/lib/corosync/restart";
+/// It exists while a restart is under way.
+const STEP: &str = "/var/lib/corosync-agent/status/step";
+
+const FOREIGN_SET: &str = r#"<cluster_property_set id="corosync-maintenance">
+    <nvpair id="of-another-node" name="maintenance-mode" value="true"/></cluster_property_set>"#;
 
 const DAEMON: &str = "systemctl show --property MainPID --value corosync";
 
@@ -153,7 +158,7 @@ const IS_SUPERVISED: &str = r#"
 const REFUSE_START: &str = r#"
     touch /etc/refuse
     mkdir -p /etc/systemd/system/corosync.service.d
-    printf '[Service]\nRestart=no\nExecStartPre=/usr/bin/test ! -e /etc/refuse\n' >/etc/systemd/system/corosync.service.d/refuse.conf
+    printf '[Service]\nExecStartPre=/usr/bin/test ! -e /etc/refuse\n' >/etc/systemd/system/corosync.service.d/refuse.conf
     systemctl daemon-reload
 "#;
 

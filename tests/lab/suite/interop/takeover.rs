@@ -21,7 +21,6 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Machines;
     let mut tests = system_tests![
         [Machines(CLUSTER_PACKAGES)] a_cluster_migrates_and_rolls_back_while_a_resource_keeps_running,
-        [Machines(SBD_PACKAGES)] a_cluster_with_sbd_gets_corosync_rs_and_loses_it_again_without_restarting_a_resource,
         [Machines(DEVICE_PACKAGES)] two_nodes_with_a_qdevice_get_corosync_rs_and_lose_it_again_without_restarting_a_resource,
     ];
     // They take half an hour. `tests/run takeover` runs them.
@@ -70,19 +69,6 @@ fn a_cluster_migrates_and_rolls_back_while_a_resource_keeps_running() {
     assert_eq!(nodes.run(2, "crm_attribute --query --quiet --name dc-deadtime"), "2s");
     nodes.run(2, &format!("kill {process}"));
     nodes.wait(2, &format!("now=$({PROCESS}) && [ $now -ne 0 ] && [ $now -ne {process} ]"));
-}
-
-fn a_cluster_with_sbd_gets_corosync_rs_and_loses_it_again_without_restarting_a_resource() {
-    let cib = CIB.replace(
-        r#"name="stonith-enabled" value="false"/>"#,
-        r#"name="stonith-enabled" value="true"/><nvpair id="options-sbd" name="stonith-watchdog-timeout" value="20"/>"#,
-    );
-    let mut nodes = Containers::create_cluster(3, 0, &cib, SBD_PACKAGES);
-    for number in [1, 2, 3] {
-        nodes.prepare(number, ENABLE_SBD);
-    }
-    nodes.power_on(&[1, 2, 3]);
-    go_there_and_back(&nodes, &[1, 2, 3], "systemctl is-active sbd && pgrep -f 'sbd: watcher: Cluster'");
 }
 
 fn two_nodes_with_a_qdevice_get_corosync_rs_and_lose_it_again_without_restarting_a_resource() {
@@ -168,26 +154,15 @@ const OLD_DAEMON_ONLY: &str = r"
 const INSTALL: &str = "dpkg --install /opt/ours.deb";
 
 /// Whether corosync is selected, and nothing of a takeover is left.
-const IS_UNTOUCHED: &str = "! test -e /var/lib/corosync-takeover && test $(corosync-select) = corosync";
+const IS_UNTOUCHED: &str =
+    "! test -e /var/lib/corosync-agent/takeover.json && test $(corosync-select) = corosync";
 
-const SBD_PACKAGES: &[&str] = &["openssh-server", "openssh-client", "sbd"];
 const DEVICE_PACKAGES: &[&str] = &["openssh-server", "openssh-client", "corosync-qdevice", "corosync-qnetd"];
-
-/// sbd without a disk. There is no watchdog, but sbd resets the machine itself when it finds fault with the cluster.
-const ENABLE_SBD: &str = r"
-    sed -i 's|/dev/watchdog$|/dev/null|; s/^\(SBD_WATCHDOG_TIMEOUT\)=.*/\1=10/; s/^\(SBD_MOVE_TO_ROOT_CGROUP\)=.*/\1=no/' \
-        /etc/default/sbd
-    grep -qx SBD_WATCHDOG_DEV=/dev/null /etc/default/sbd
-    # The reset must hit the container, and never the host.
-    mkdir /etc/systemd/system/sbd.service.d
-    printf '[Service]\nExecStartPre=test ! -w /proc/sysrq-trigger\n' >/etc/systemd/system/sbd.service.d/host.conf
-    systemctl --quiet --root=/ enable sbd
-";
 
 /// Whether pacemaker runs on all nodes and supervises the resource, and no takeover is in progress.
 const IS_SUPERVISED: &str = r#"
     crm_mon -1 | grep -q "Online: \[ node1 node2 node3 \]" && crm_mon -1 | grep -q "work.*Started node2$" &&
-    ! crm_attribute --query --quiet --name corosync-takeover
+    ! cibadmin --query | grep corosync-maintenance
 "#;
 
 const CIB: &str = r#"<cib crm_feature_set="3.16.1" validate-with="pacemaker-3.9" epoch="1" num_updates="0" admin_epoch="0">

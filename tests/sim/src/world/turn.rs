@@ -377,10 +377,7 @@ impl World {
                 | Effect::RecordAgreement(_)
                 | Effect::Invite(..) => {}
                 // No simulated test stops a node by a command.
-                Effect::DropCheck(_)
-                | Effect::ReopenLogs
-                | Effect::Restart
-                | Effect::RestartUnderPacemaker => {}
+                Effect::DropCheck(_) | Effect::ReopenLogs | Effect::Restart | Effect::RestartByAgent => {}
                 // No simulated client collects histories, and events were handled above.
                 Effect::Asked(_) | Effect::Answers(_) | Effect::Event(..) => {}
                 Effect::Leaving => {}

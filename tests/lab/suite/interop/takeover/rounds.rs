@@ -106,7 +106,7 @@ fn change_daemon(nodes: &mut Containers, fault: Option<&Fault>) -> Change {
     }
     nodes.wait(2, IS_SUPERVISED);
     for node in [1, 2, 3] {
-        nodes.wait(node, "! test -e /var/lib/corosync-takeover");
+        nodes.wait(node, "! test -e /var/lib/corosync-agent/takeover.json");
     }
     let after = daemons(nodes);
     assert!(after.iter().all(|daemon| *daemon == after[0]), "{after:?}: {report}");
@@ -141,9 +141,9 @@ fn uptime() -> f64 {
 /// What `corosyncctl takeover` prints after each step.
 const STEPS: [&str; 7] = [
     "prepared",
-    "is selected",
     "maintenance mode",
     "in one ring",
+    "ready to switch",
     "has been stopped",
     "in one ring",
     "manages the resources again",

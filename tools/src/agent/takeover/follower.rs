@@ -1,0 +1,99 @@
+//! `corosync-takeover.service`: brings a takeover to an end if its leader is gone, also after a reboot.
+//!
+//! It knows one rule: the daemon with which there is quorum is the right one. So a node without quorum tries the other daemon
+//! after a while. Both daemons cannot have quorum at the same time, because each node votes with the one that it runs.
+
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
+use super::{Implementation, Reply, State, leader_lease, plan::Plan, ring};
+use crate::{Failure, agent::unit::PACEMAKER, pacemaker::HOW_TO_END, say};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Other nodes may still be switching on the leader's last request, or may still hear it. Quorum that has lasted so long is not
+/// about to end for that reason.
+const STABLE_AFTER: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+struct Follower {
+    had_quorum: bool,
+    /// When the leader was last heard, or the daemon or its quorum last changed.
+    since: Instant,
+}
+
+/// Returns when the takeover has ended on this node.
+pub(crate) fn finish_alone() -> Result<(), Failure> {
+    let mut follower = Follower { had_quorum: false, since: Instant::now() };
+    let mut last_reason = String::new();
+    while Plan::exists() {
+        if leader_lease::is_held() {
+            follower.since = Instant::now();
+        } else if let Err(Failure { message, .. }) = Plan::with(|plan| follower.step(plan))
+            && message != last_reason
+        {
+            say(&format!("waiting: {message}"));
+            last_reason = message;
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+impl Follower {
+    fn step(&mut self, plan: &mut Plan) -> Result<(), Failure> {
+        let state = ring::state()?;
+        let has_quorum = matches!(state, State::Quorate { .. });
+        if has_quorum != self.had_quorum {
+            self.had_quorum = has_quorum;
+            self.since = Instant::now();
+        }
+        match state {
+            State::Quorate { daemon, members } => {
+                let is_complete = daemon == plan.target && members.len() == plan.nodes;
+                self.conclude(plan, is_complete)
+            }
+            State::Waiting | State::Failed => self.try_other(plan),
+            State::Stopped => {
+                self.since = Instant::now();
+                Err(Failure::new("corosync is stopped: start it"))
+            }
+        }
+    }
+
+    fn conclude(&self, plan: &mut Plan, is_complete: bool) -> Result<(), Failure> {
+        let is_stable = is_complete || self.since.elapsed() >= STABLE_AFTER;
+        // If pacemaker has never stopped, or has started at a boot, this node has nothing left to decide.
+        if !is_stable && plan.may_switch() && !PACEMAKER.is_active()? {
+            return Ok(());
+        }
+        plan.resume()?;
+        plan.restore()?;
+        if let Reply::WouldHarm(harm) = plan.supervise()? {
+            return Err(Failure::new(format_args!(
+                "pacemaker stays in maintenance mode, because {harm}. {HOW_TO_END}"
+            )));
+        }
+        plan.finish()?;
+        say("the takeover has ended on this node");
+        Ok(())
+    }
+
+    fn try_other(&mut self, plan: &Plan) -> Result<(), Failure> {
+        let present = ring::selected()?;
+        // Nodes that change at different times have to meet, so they stay longer with one of the daemons.
+        let stay = match present {
+            Implementation::Corosync => Duration::from_secs(45),
+            Implementation::CorosyncRs => Duration::from_secs(15),
+        };
+        if !plan.may_switch() || self.since.elapsed() < stay {
+            return Err(Failure::new(format_args!("{present} has no quorum")));
+        }
+        say(&format!("trying {}", present.other()));
+        let result = plan.switch(present.other());
+        self.since = Instant::now();
+        result
+    }
+}

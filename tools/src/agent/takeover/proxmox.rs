@@ -1,0 +1,85 @@
+//! The HA manager of Proxmox VE. Armed nodes reset themselves when they have had no quorum for a minute.
+
+use std::{fs, path::Path, time::Duration};
+
+use crate::{
+    Failure,
+    agent::journal,
+    program::{poll, run},
+};
+
+#[derive(Debug)]
+pub(super) struct HaManager<'a> {
+    program: &'a str,
+    /// Exists while a takeover has disarmed it.
+    marker: &'a Path,
+}
+
+impl HaManager<'_> {
+    pub(super) fn of_this_machine() -> Self {
+        // Proxmox copies that directory to all nodes, so each of them can arm the manager again.
+        Self { program: "/usr/sbin/ha-manager", marker: Path::new("/etc/pve/corosync-takeover") }
+    }
+
+    /// Returns whether it was armed. Versions that cannot be disarmed do not show this state, and a minute is enough for a
+    /// takeover without failures.
+    pub(super) fn disarm(&self) -> Result<bool, Failure> {
+        if !Path::new(self.program).exists() || !self.shows("fencing armed")? {
+            return Ok(false);
+        }
+        fs::write(self.marker, "")?;
+        run(&[self.program, "crm-command", "disarm-ha", "freeze"])?;
+        poll(Duration::from_secs(60), || {
+            if self.shows("fencing disarmed")? {
+                Ok(true)
+            } else {
+                Err(Failure::new("the HA manager is still armed after 60 s"))
+            }
+        })
+    }
+
+    /// Returns whether a takeover had disarmed it.
+    pub(super) fn arm(&self) -> Result<bool, Failure> {
+        if !self.marker.exists() {
+            return Ok(false);
+        }
+        run(&[self.program, "crm-command", "arm-ha"])?;
+        journal::remove(self.marker)?;
+        Ok(true)
+    }
+
+    fn shows(&self, state: &str) -> Result<bool, Failure> {
+        Ok(run(&[self.program, "status"])?.lines().any(|line| line.starts_with(state)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::program::Program;
+
+    /// The answers of Proxmox VE 9.2.
+    const STAND_IN: &str = r#"#!/bin/sh
+        case $* in
+            status) cat "$0.state" ;;
+            "crm-command disarm-ha freeze") echo "fencing disarmed" >"$0.state" ;;
+            "crm-command arm-ha") echo "fencing armed" >"$0.state" ;;
+            *) exit 1 ;;
+        esac"#;
+
+    #[test]
+    fn the_ha_manager_is_disarmed_during_the_change_if_it_can_be() {
+        let directory = tempfile::tempdir().unwrap();
+        let program = directory.path().join("ha-manager").display().to_string();
+        // Another process writes it: a child of a concurrent test could inherit an open file, which cannot be executed.
+        Program::new(&["install", "/dev/stdin", &program]).input(STAND_IN).run().unwrap();
+        let manager = HaManager { program: &program, marker: &directory.path().join("marker") };
+
+        fs::write(format!("{program}.state"), "fencing armed").unwrap();
+        assert!(manager.disarm().unwrap() && manager.shows("fencing disarmed").unwrap());
+        assert!(manager.arm().unwrap() && manager.shows("fencing armed").unwrap());
+
+        fs::write(format!("{program}.state"), "quorum OK").unwrap();
+        assert!(!manager.disarm().unwrap() && !manager.arm().unwrap());
+    }
+}

@@ -1,0 +1,79 @@
+//! Asks the local daemon, with the calls that both implementations have.
+
+use std::{collections::BTreeSet, net::ToSocketAddrs as _, time::Duration};
+
+use corosync_client::quorum;
+
+use super::{Host, Implementation, State};
+use crate::{Failure, agent::unit::COROSYNC, local_daemon::Daemon, node_list, program::run};
+
+const ANSWER_SECONDS: u32 = 2;
+
+pub(super) fn daemon() -> Daemon {
+    Daemon::default().within(ANSWER_SECONDS)
+}
+
+/// The implementation that runs, whichever is selected.
+pub(super) fn running() -> Result<Option<Implementation>, Failure> {
+    Ok(named(&run(&["corosync-select", "--running"])?))
+}
+
+/// The implementation that the unit would start.
+pub(super) fn selected() -> Result<Implementation, Failure> {
+    named(&run(&["corosync-select"])?).ok_or_else(|| Failure::new("corosync-select names no daemon"))
+}
+
+fn named(name: &str) -> Option<Implementation> {
+    [Implementation::Corosync, Implementation::CorosyncRs].into_iter().find(|it| it.name() == name.trim())
+}
+
+pub(super) fn state() -> Result<State, Failure> {
+    Ok(match COROSYNC.property("ActiveState")?.as_str() {
+        "inactive" => State::Stopped,
+        "failed" => State::Failed,
+        "active" => match (running()?, quorate_members()) {
+            (Some(daemon), Some(members)) => State::Quorate { daemon, members },
+            _ => State::Waiting,
+        },
+        _ => State::Waiting,
+    })
+}
+
+/// `None` without quorum, or without an answer.
+fn quorate_members() -> Option<BTreeSet<u32>> {
+    let client = daemon().quorum().ok()?;
+    client.track_start(quorum::TrackFlags::CURRENT).ok()?;
+    loop {
+        match client.dispatch(Some(Duration::from_secs(ANSWER_SECONDS.into()))).ok()?? {
+            quorum::Event::Quorum { quorate: true, members, .. } => {
+                return Some(members.iter().copied().collect());
+            }
+            quorum::Event::Quorum { .. } => return None,
+            _ => {}
+        }
+    }
+}
+
+/// The node list, with this node first.
+pub(super) fn hosts() -> Result<Vec<Host>, Failure> {
+    if running()?.is_none() {
+        return Err(Failure::new(
+            "corosync is not running on this node; start it, or use a node that is in the cluster",
+        ));
+    }
+    let daemon = Daemon::default();
+    let local = daemon.cfg()?.local_get()?;
+    let mut hosts = Vec::new();
+    for (id, node) in node_list::nodes(&daemon.cmap()?)? {
+        let address = node.first_address().unwrap_or_default();
+        let name = node.name.as_deref().unwrap_or(address);
+        // SSH knows its hosts by their names, and the ring may have a network of its own.
+        let address = if (name, 0).to_socket_addrs().is_ok() { name } else { address };
+        hosts.push(Host { id, name: name.to_owned(), address: address.to_owned() });
+    }
+    hosts.sort_by_key(|host| host.id != local);
+    if hosts.first().is_none_or(|host| host.id != local) {
+        return Err(Failure::new("the node list has no nodeid for this node: give each node one"));
+    }
+    Ok(hosts)
+}

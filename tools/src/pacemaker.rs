@@ -1,0 +1,202 @@
+//! Pacemaker's maintenance mode, in which the daemon and pacemaker can stop while resources keep running. The takeover and the
+//! restart both use it.
+//!
+//! ```text
+//! prepare -> begin -> save -> (pacemaker stops and starts) -> restore -> try_end, until it has ended
+//! ```
+//!
+//! **The maintenance ends only if that harms nothing.** Every node that was online is online again, and the scheduler would
+//! stop, demote, move and fence nothing. So state that [`Snapshot`] does not know of costs an administrator's attention, but no
+//! resource.
+//!
+//! The maintenance is a property set of its own in the CIB. Only one owner at a time can create it, and deleting it ends no
+//! maintenance of an administrator. It covers the whole cluster: pacemaker forgets the resources of a node that restarts in
+//! single-node maintenance, and would start them on other nodes, too.
+
+mod cib;
+mod scheduler;
+mod snapshot;
+
+use std::{collections::BTreeSet, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::cib::Cib;
+use self::snapshot::Snapshot;
+use crate::{
+    Failure,
+    program::{Program, poll, run},
+};
+
+/// One node's record of a maintenance. Its caller stores it before [`begin`](Self::begin), and whenever it has changed.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Maintenance {
+    /// The id of the property, by which a node tells its maintenance from another one.
+    id: String,
+    /// The nodes that were online. Pacemaker takes the resources of a node that has left for stopped, so while one of these is
+    /// missing, it would start them a second time.
+    nodes: BTreeSet<String>,
+    /// `Some` from the stop of pacemaker until it has all of that back.
+    snapshot: Option<Snapshot>,
+}
+
+/// The result of an attempt to end the maintenance.
+#[derive(Debug)]
+pub(crate) enum Ending {
+    Ended,
+    /// Pacemaker is still starting or busy, or a node is missing.
+    Waits(String),
+    /// Pacemaker would do this.
+    WouldHarm(String),
+}
+
+/// The id of the property set.
+const SET: &str = "corosync-maintenance";
+
+/// What an administrator can do about a maintenance that does not end.
+pub(crate) const HOW_TO_END: &str = "The maintenance ends by itself when that is resolved. To end it anyway, power off any \
+    missing node, and run: cibadmin --delete --xml-text '<cluster_property_set id=\"corosync-maintenance\"/>'";
+
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
+impl Maintenance {
+    /// Waits until pacemaker is idle. It changes nothing.
+    pub(crate) fn prepare(owner: &str) -> Result<Self, Failure> {
+        let cib = idle_cib_soon()?;
+        Ok(Self { id: format!("{SET}-{owner}"), nodes: cib.online, snapshot: None })
+    }
+
+    /// Puts the cluster into maintenance mode. It may be in that mode after a failure, too.
+    pub(crate) fn begin(&self) -> Result<(), Failure> {
+        // A pacemaker that starts waits for dc-deadtime before it elects a controller. No latecomer is fenced in this mode.
+        let set = format!(
+            r#"<cluster_property_set id="{SET}" score="INFINITY">
+                 <nvpair id="{}" name="maintenance-mode" value="true"/>
+                 <nvpair id="{SET}-deadtime" name="dc-deadtime" value="2s"/>
+               </cluster_property_set>"#,
+            self.id
+        );
+        let cib = idle_cib_soon()?;
+        if cib.maintenance.is_none() {
+            run(&["cibadmin", "--create", "--scope", "crm_config", "--xml-text", &set])?;
+        } else if !self.is_in(&cib) {
+            return Err(Failure::new("another restart or takeover has not ended its maintenance yet"));
+        }
+        if cib.overrides_maintenance {
+            // pcs and crmsh leave this behind. It is the default, but it would take precedence.
+            let path = "//cluster_property_set[@id='cib-bootstrap-options']/nvpair[@name='maintenance-mode']";
+            run(&["cibadmin", "--delete", "--xpath", path])?;
+        }
+        idle_cib_soon()?;
+        self.confirm()
+    }
+
+    /// Succeeds if pacemaker can stop now without stopping a resource.
+    pub(crate) fn confirm(&self) -> Result<(), Failure> {
+        if !self.is_in(&Cib::read()?) {
+            return Err(Failure::new("pacemaker has left the maintenance mode in the meantime"));
+        }
+        let status = run(&["crm_mon", "--one-shot", "--output-as=xml"])?;
+        let status = cib::parse_xml(&status)?;
+        let options = status.descendants().find(|element| element.has_tag_name("cluster_options"));
+        if options.and_then(|options| options.attribute("maintenance-mode")) != Some("true") {
+            return Err(Failure::new(
+                "another setting of maintenance-mode in the CIB takes precedence: delete it",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Remembers what pacemaker forgets when it stops on this node.
+    pub(crate) fn save(&mut self) -> Result<(), Failure> {
+        let cib = Cib::read()?;
+        // A node that has come online before the maintenance began may have resources.
+        self.nodes.extend(cib.online.iter().cloned());
+        self.snapshot = Some(Snapshot::take(&cib, &local_name()?));
+        Ok(())
+    }
+
+    /// Whether [`restore`](Self::restore) has nothing left to do.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.snapshot.is_none()
+    }
+
+    /// Gives that back to pacemaker. Fails until the CIB has all of it.
+    pub(crate) fn restore(&mut self) -> Result<(), Failure> {
+        if let Some(snapshot) = &self.snapshot {
+            let cib = Cib::read().map_err(|_| Failure::new("pacemaker has not started on this node yet"))?;
+            snapshot.restore_attributes(&cib)?;
+            // After the end, an absent ticket is one that an administrator has removed.
+            if self.is_in(&cib) {
+                snapshot.restore_tickets(&cib)?;
+            }
+        }
+        self.snapshot = None;
+        Ok(())
+    }
+
+    /// Ends the maintenance if that harms nothing.
+    pub(crate) fn try_end(&self) -> Ending {
+        self.end().unwrap_or_else(|failure| Ending::Waits(failure.message))
+    }
+
+    fn end(&self) -> Result<Ending, Failure> {
+        let cib = idle_cib()?;
+        if !self.is_in(&cib) {
+            return Ok(Ending::Ended);
+        }
+        // With maintenance-mode=false, an administrator has ended it already.
+        if !cib.overrides_maintenance {
+            let missing: Vec<&str> = self.nodes.difference(&cib.online).map(String::as_str).collect();
+            if !missing.is_empty() {
+                let missing = missing.join(", ");
+                return Ok(Ending::Waits(format!(
+                    "pacemaker is not back on {missing}, where resources may still run"
+                )));
+            }
+            let harm = scheduler::harmful_actions(&cib.without_maintenance)?;
+            if !harm.is_empty() {
+                return Ok(Ending::WouldHarm(format!("it would {}", harm.join(", "))));
+            }
+        }
+        // Only from the version that the scheduler has seen: a node may have begun to leave since.
+        let path =
+            format!("{}/configuration/crm_config/cluster_property_set[@id='{SET}']", cib.version_xpath);
+        run(&["cibadmin", "--delete", "--xpath", &path])?;
+        if self.is_in(&Cib::read()?) {
+            return Ok(Ending::Waits("the CIB is still changing".to_owned()));
+        }
+        Ok(Ending::Ended)
+    }
+
+    fn is_in(&self, cib: &Cib) -> bool {
+        cib.maintenance.as_ref() == Some(&self.id)
+    }
+}
+
+/// The CIB at a moment when this node is a member of a quorate partition, and pacemaker has nothing to do.
+pub(crate) fn idle_cib() -> Result<Cib, Failure> {
+    // Read first: a node that has joined by now has also been probed when the controller is idle afterwards.
+    let before = Cib::read()?;
+    if !before.has_quorum || !before.online.contains(&local_name()?) {
+        return Err(Failure::new("pacemaker on this node has not joined a quorate cluster"));
+    }
+    let controller = before.controller.ok_or_else(|| Failure::new("pacemaker is electing its controller"))?;
+    let state = Program::new(&["crmadmin", "--status", &controller]).within(ANSWER_MAX).run()?;
+    let cib = Cib::read()?;
+    if !state.contains("S_IDLE") || cib.online != before.online {
+        return Err(Failure::new("pacemaker is busy: see crm_mon"));
+    }
+    Ok(cib)
+}
+
+fn idle_cib_soon() -> Result<Cib, Failure> {
+    poll(IDLE_MAX, idle_cib)
+}
+
+fn local_name() -> Result<String, Failure> {
+    Ok(Program::new(&["crm_node", "--name"]).within(ANSWER_MAX).run()?.trim().to_owned())
+}
+
+/// The controller does not answer during an election, nor afterwards.
+const ANSWER_MAX: Duration = Duration::from_secs(5);

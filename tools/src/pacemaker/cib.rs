@@ -1,0 +1,169 @@
+//! What the maintenance needs from pacemaker's configuration and status, the CIB.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use roxmltree::{Document, Node};
+
+use super::SET;
+use crate::{Failure, program::run};
+
+/// Values by name.
+pub(super) type Attributes = BTreeMap<String, String>;
+
+/// This node's copy at one moment.
+#[derive(Debug, Default)]
+pub(crate) struct Cib {
+    /// Matches the root element only as long as nothing has changed.
+    pub(super) version_xpath: String,
+    pub(super) has_quorum: bool,
+    /// The name of the designated controller.
+    pub(super) controller: Option<String>,
+    /// The cluster nodes on which pacemaker has joined, and is not shutting down.
+    pub(crate) online: BTreeSet<String>,
+    /// Remote and guest nodes.
+    pub(crate) remote: BTreeSet<String>,
+    /// The transient attributes of each node that are worth keeping.
+    pub(crate) attributes: BTreeMap<String, Attributes>,
+    /// The state of each ticket.
+    pub(super) tickets: BTreeMap<String, Attributes>,
+    /// The id of the maintenance that a restart or takeover has begun.
+    pub(crate) maintenance: Option<String>,
+    /// `cib-bootstrap-options` turns the maintenance mode off. That set comes before all others, whatever their score.
+    pub(super) overrides_maintenance: bool,
+    /// How long pacemaker waits for a node to reset itself, as it is written.
+    pub(crate) watchdog_timeout: Option<String>,
+    /// The whole text, as it will be after that maintenance.
+    pub(super) without_maintenance: String,
+}
+
+/// Pacemaker sets these itself at each start, or they ask it to stop or fence the node.
+const NOT_KEPT: [&str; 3] = ["#feature-set", "shutdown", "terminate"];
+
+impl Cib {
+    pub(crate) fn read() -> Result<Self, Failure> {
+        Self::parse(&run(&["cibadmin", "--query"])?)
+    }
+
+    fn parse(text: &str) -> Result<Self, Failure> {
+        let document = parse_xml(text)?;
+        let root = document.root_element();
+        let version =
+            ["admin_epoch", "epoch", "num_updates"].map(|name| format!("[@{name}='{}']", value(root, name)));
+        let mut cib = Self {
+            version_xpath: format!("/cib{}", version.concat()),
+            has_quorum: is_true(value(root, "have-quorum")),
+            without_maintenance: text.to_owned(),
+            ..Self::default()
+        };
+        for element in root.descendants() {
+            match element.tag_name().name() {
+                "cluster_property_set" => cib.add_properties(element),
+                "node_state" => cib.add_node(element, value(root, "dc-uuid")),
+                "ticket_state" => {
+                    let state = element.attributes().map(|it| (it.name().to_owned(), it.value().to_owned()));
+                    cib.tickets.insert(value(element, "id").to_owned(), state.collect());
+                }
+                _ => {}
+            }
+        }
+        Ok(cib)
+    }
+
+    fn add_properties(&mut self, set: Node<'_, '_>) {
+        for pair in set.children() {
+            match (value(set, "id"), value(pair, "name")) {
+                (SET, "maintenance-mode") if self.maintenance.is_none() => {
+                    self.maintenance = Some(value(pair, "id").to_owned());
+                    self.without_maintenance.replace_range(set.range(), "");
+                    // crm_attribute changes the property in the set where it finds it.
+                    self.overrides_maintenance |= !is_true(value(pair, "value"));
+                }
+                ("cib-bootstrap-options", "maintenance-mode") => {
+                    self.overrides_maintenance |= !is_true(value(pair, "value"));
+                }
+                (_, "stonith-watchdog-timeout" | "fencing-watchdog-timeout") => {
+                    self.watchdog_timeout = Some(value(pair, "value").to_owned());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn add_node(&mut self, state: Node<'_, '_>, controller_id: &str) {
+        let name = value(state, "uname").to_owned();
+        let pairs = state.descendants().filter(|element| element.has_tag_name("nvpair"));
+        let mut attributes: Attributes =
+            pairs.map(|pair| (value(pair, "name").to_owned(), value(pair, "value").to_owned())).collect();
+        let is_leaving = attributes.get("shutdown").is_some_and(|time| time != "0");
+        // Since pacemaker 2.1.7, this is the time at which its controller joined.
+        let is_running = !matches!(value(state, "crmd"), "" | "offline" | "0");
+        if is_true(value(state, "remote_node")) {
+            self.remote.insert(name.clone());
+        } else if value(state, "join") == "member" && is_running && !is_leaving {
+            self.online.insert(name.clone());
+        }
+        if value(state, "id") == controller_id {
+            self.controller = Some(name.clone());
+        }
+        attributes.retain(|name, value| !NOT_KEPT.contains(&name.as_str()) && !value.is_empty());
+        self.attributes.insert(name, attributes);
+    }
+}
+
+pub(super) fn parse_xml(text: &str) -> Result<Document<'_>, Failure> {
+    Document::parse(text)
+        .map_err(|error| Failure::new(format_args!("cannot read pacemaker's answer: {error}")))
+}
+
+/// An XML attribute; empty if it is absent.
+pub(super) fn value<'a>(element: Node<'a, '_>, name: &str) -> &'a str {
+    element.attribute(name).unwrap_or_default()
+}
+
+pub(super) fn is_true(value: &str) -> bool {
+    ["true", "on", "yes", "y", "1"].iter().any(|word| word.eq_ignore_ascii_case(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = r##"<cib admin_epoch="0" epoch="7" num_updates="12" have-quorum="1" dc-uuid="2">
+      <configuration><crm_config>
+        <cluster_property_set id="cib-bootstrap-options"><nvpair id="a" name="maintenance-mode" value="Off"/></cluster_property_set>
+        <cluster_property_set id="corosync-maintenance"><nvpair id="ours" name="maintenance-mode" value="true"/></cluster_property_set>
+      </crm_config></configuration>
+      <status>
+        <node_state id="1" uname="alpha" crmd="online" join="member"><transient_attributes><instance_attributes>
+          <nvpair name="site" value="a&amp;b"/><nvpair name="#feature-set" value="3"/><nvpair name="shutdown" value="0"/>
+        </instance_attributes></transient_attributes></node_state>
+        <node_state id="2" uname="beta" crmd="1798000000" join="member"/>
+        <node_state id="3" uname="leaving" crmd="online" join="member"><nvpair name="shutdown" value="1798000000"/></node_state>
+        <node_state id="4" uname="lost" crmd="0" join="member"/>
+        <node_state id="far" uname="far" remote_node="true"/>
+        <tickets><ticket_state id="site" granted="true"/></tickets>
+      </status></cib>"##;
+
+    #[test]
+    fn a_node_that_is_leaving_or_lost_is_not_online() {
+        let cib = Cib::parse(TEXT).unwrap();
+        assert_eq!(Vec::from_iter(cib.online), ["alpha", "beta"]);
+        assert_eq!(Vec::from_iter(cib.remote), ["far"]);
+        assert_eq!(cib.controller.as_deref(), Some("beta"));
+    }
+
+    #[test]
+    fn attributes_are_decoded_and_pacemakers_own_are_left_out() {
+        let cib = Cib::parse(TEXT).unwrap();
+        assert_eq!(cib.attributes["alpha"], [("site".to_owned(), "a&b".to_owned())].into());
+        assert_eq!(cib.tickets["site"]["granted"], "true");
+    }
+
+    #[test]
+    fn only_our_own_maintenance_is_taken_out() {
+        let cib = Cib::parse(TEXT).unwrap();
+        assert_eq!(cib.maintenance.as_deref(), Some("ours"));
+        let after = Cib::parse(&cib.without_maintenance).unwrap();
+        assert!(after.maintenance.is_none() && after.overrides_maintenance);
+    }
+}

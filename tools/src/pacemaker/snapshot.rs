@@ -1,0 +1,150 @@
+//! The part of the CIB's status that pacemaker forgets when it stops, and that no probe finds again.
+
+use std::{fs, time::Duration};
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::cib::{Attributes, Cib, is_true};
+use crate::{
+    Failure,
+    program::{Program, run},
+    say,
+};
+
+/// What one node has seen before its pacemaker stopped.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(super) struct Snapshot {
+    /// After a reboot, the resources that the snapshot describes are gone.
+    boot_id: String,
+    node: String,
+    /// The node's transient attributes, such as promotion scores and fail counts.
+    attributes: Attributes,
+    /// They are lost when pacemaker stops on all nodes together.
+    tickets: Vec<Ticket>,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+struct Ticket {
+    name: String,
+    state: Attributes,
+    /// The site that booth has named as its holder. `None` if booth does not manage it, or has not answered.
+    holder: Option<String>,
+}
+
+impl Snapshot {
+    pub(super) fn take(cib: &Cib, node: &str) -> Self {
+        let ticket = |(name, state): (&String, &Attributes)| Ticket {
+            name: name.clone(),
+            state: state.clone(),
+            holder: holder(name, state),
+        };
+        Self {
+            boot_id: boot_id(),
+            node: node.to_owned(),
+            attributes: cib.attributes.get(node).cloned().unwrap_or_default(),
+            tickets: cib.tickets.iter().map(ticket).collect(),
+        }
+    }
+
+    /// Sets the attributes that the CIB lacks. One that an agent has set since is newer. Fails until none is missing.
+    pub(super) fn restore_attributes(&self, cib: &Cib) -> Result<(), Failure> {
+        // Pacemaker erases a node's attributes when it joins.
+        if !cib.online.contains(&self.node) {
+            return Err(Failure::new("pacemaker on this node has not joined the cluster yet"));
+        }
+        if self.boot_id != boot_id() {
+            return Ok(());
+        }
+        let mut result = Ok(());
+        for (name, value) in &self.attributes {
+            if !cib.attributes[&self.node].contains_key(name) {
+                run(&["attrd_updater", &format!("--name={name}"), &format!("--update={value}")])?;
+                result = Err(Failure::new(format_args!("the node attribute {name} is not in the CIB yet")));
+            }
+        }
+        result
+    }
+
+    /// Adds what the CIB lacks of each ticket. What booth or an administrator has written since is newer.
+    pub(super) fn restore_tickets(&self, cib: &Cib) -> Result<(), Failure> {
+        if self.boot_id != boot_id() {
+            return Ok(());
+        }
+        for ticket in &self.tickets {
+            let present = cib.tickets.get(&ticket.name);
+            let mut missing = ticket.state.clone();
+            missing.retain(|name, _| present.is_none_or(|state| !state.contains_key(name)));
+            if missing.get("granted").is_some_and(|granted| is_true(granted))
+                && !ticket.is_still_held(Timestamp::now(), holder(&ticket.name, &ticket.state).as_deref())
+            {
+                say(&format!(
+                    "the ticket {} is not granted again: it has expired, or booth does not confirm it",
+                    ticket.name
+                ));
+                missing.remove("granted");
+            }
+            if !missing.is_empty() {
+                missing.insert("id".to_owned(), ticket.name.clone());
+                let xml = format!("<status><tickets><ticket_state{}/></tickets></status>", to_xml(&missing));
+                run(&["cibadmin", "--modify", "--scope", "status", "--xml-text", &xml])?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Ticket {
+    /// While pacemaker was stopped, booth could not tell it that the ticket has gone to another site. Granting it again would
+    /// let both sites run the resources.
+    fn is_still_held(&self, now: Timestamp, holder: Option<&str>) -> bool {
+        if self.holder.is_some() {
+            return self.holder.as_deref() == holder;
+        }
+        let expires = self.state.get("expires").and_then(|time| time.parse::<i64>().ok());
+        expires.is_none_or(|expires| now.as_second() < expires)
+    }
+}
+
+/// Asks booth which site holds a ticket.
+fn holder(ticket: &str, state: &Attributes) -> Option<String> {
+    // Only booth writes this attribute.
+    state.get("term")?;
+    let instance = state.get("booth-cfg-name").map_or("booth", String::as_str);
+    let list = Program::new(&["booth", "list", "-c", instance]).within(Duration::from_secs(5)).run().ok()?;
+    let start = format!("ticket: {ticket}, leader: ");
+    let rest = list.lines().find_map(|line| line.strip_prefix(&start))?;
+    rest.split([',', ' ']).next().map(str::to_owned)
+}
+
+fn to_xml(attributes: &Attributes) -> String {
+    let mut xml = String::new();
+    for (name, value) in attributes {
+        let value = value.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
+        xml += &format!(r#" {name}="{value}""#);
+    }
+    xml
+}
+
+fn boot_id() -> String {
+    fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ticket_that_may_have_gone_to_another_site_is_not_held() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let mut ticket = Ticket { name: "site".to_owned(), state: Attributes::new(), holder: None };
+        assert!(ticket.is_still_held(at(500), None), "it was granted by hand");
+
+        ticket.state.insert("expires".to_owned(), "100".to_owned());
+        assert!(ticket.is_still_held(at(99), None) && !ticket.is_still_held(at(100), None));
+
+        ticket.holder = Some("192.0.2.1".to_owned());
+        assert!(ticket.is_still_held(at(500), Some("192.0.2.1")), "booth has renewed it");
+        assert!(!ticket.is_still_held(at(99), Some("192.0.2.2")) && !ticket.is_still_held(at(99), None));
+    }
+}

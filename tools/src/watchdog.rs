@@ -1,0 +1,127 @@
+//! What would make the watchdog of sbd or Proxmox reset a healthy node, or reset a failed one too late.
+//!
+//! These checks read this machine's settings. Both programs need the same ones on all nodes.
+
+use std::{path::Path, time::Duration};
+
+use config::sbd::Sbd;
+use corosync_client::cmap::Value;
+use jiff::SignedDuration;
+
+use crate::{local_daemon::Daemon, pacemaker::Cib, program};
+
+/// Proxmox resets a node that has not renewed its lock for 60 s. It tries every 10 s, and that needs the ring.
+const PROXMOX_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// The sbd that watches this daemon, if it has no disk.
+pub(crate) fn diskless_sbd(daemon: &Daemon) -> Option<Sbd> {
+    if !daemon.is_the_systems() {
+        return None;
+    }
+    Sbd::of_this_machine().filter(|sbd| sbd.is_diskless)
+}
+
+/// The settings with which diskless sbd would not do its job at the next failure. Each text says what to do.
+pub(crate) fn hazards(daemon: &Daemon) -> Vec<String> {
+    let Some(sbd) = diskless_sbd(daemon) else { return Vec::new() };
+    let timeout = Cib::read().ok().and_then(|cib| cib.watchdog_timeout);
+    let too_short = timeout.and_then(|timeout| short_fencing_timeout(sbd, &timeout));
+    [too_short, automatic_restart(sbd), objection_to_leaving(daemon)].into_iter().flatten().collect()
+}
+
+/// Why no node of this cluster may stop, even in an orderly way.
+pub(crate) fn objection_to_leaving(daemon: &Daemon) -> Option<String> {
+    let sbd = diskless_sbd(daemon)?;
+    let two_node = daemon.cmap().ok()?.get("quorum.two_node").ok()?;
+    (two_node == Value::U8(1)).then(|| objection_to_two_node(sbd))
+}
+
+pub(crate) fn objection_to_two_node(sbd: Sbd) -> String {
+    format!(
+        "with quorum.two_node, diskless sbd resets a node {} s after the other one has gone: use an arbiter, or give sbd a disk",
+        sbd.watchdog.as_secs()
+    )
+}
+
+/// Why the ring must not wait so long for a paused node.
+pub(crate) fn objection_to_pause(daemon: &Daemon, pause: Duration) -> Option<String> {
+    // The node would also keep its membership for all that time if it were cut off, so sbd would not reset it when the others
+    // give up on it.
+    if let Some(sbd) = diskless_sbd(daemon) {
+        return Some(format!(
+            "diskless sbd needs a silent node to reset itself within {} s, also during a pause of {} s: stop corosync on that \
+             node instead",
+            sbd.reset_max().as_secs(),
+            pause.as_secs()
+        ));
+    }
+    (is_proxmox(daemon) && pause > PROXMOX_PAUSE_MAX).then(|| {
+        format!(
+            "no node can renew its HA lock during a pause of {} s, and Proxmox resets a node after 60 s without that: announce \
+             at most {} s",
+            pause.as_secs(),
+            PROXMOX_PAUSE_MAX.as_secs()
+        )
+    })
+}
+
+/// Proxmox keeps its own copy of the configuration.
+pub(crate) const PROXMOX_FILE: &str = "/etc/pve/corosync.conf";
+
+pub(crate) fn is_proxmox(daemon: &Daemon) -> bool {
+    daemon.is_the_systems() && Path::new(PROXMOX_FILE).exists()
+}
+
+/// Pacemaker accepts any value from sbd's own timeout on. corosync's slow failure detection often hides that this is too short.
+fn short_fencing_timeout(sbd: Sbd, setting: &str) -> Option<String> {
+    let setting = parse_time(setting)?;
+    // A negative value means twice sbd's timeout, and zero that pacemaker does not rely on the watchdog.
+    let timeout = if setting.is_negative() { 2 * sbd.watchdog } else { setting.unsigned_abs() };
+    if timeout.is_zero() || timeout >= sbd.reset_max() {
+        return None;
+    }
+    Some(format!(
+        "pacemaker takes a node for fenced after {} s, but with SBD_WATCHDOG_TIMEOUT={} its reset can take {} s: run \
+         crm_attribute --name stonith-watchdog-timeout --update {}",
+        timeout.as_secs(),
+        sbd.watchdog.as_secs(),
+        sbd.reset_max().as_secs(),
+        sbd.reset_max().max(2 * sbd.watchdog).as_secs()
+    ))
+}
+
+/// systemd restarts sbd together with the daemon, which ends its countdown.
+fn automatic_restart(sbd: Sbd) -> Option<String> {
+    let property =
+        |name| program::run(&["systemctl", "show", "--value", "--property", name, "corosync.service"]).ok();
+    let delay = parse_time(&property("RestartUSec")?)?.unsigned_abs();
+    (property("Restart")?.trim() != "no" && delay <= sbd.reset_max()).then(|| {
+        format!(
+            "systemd restarts a failed daemon after {delay:?}, which disarms sbd before its reset after up to {} s: remove \
+             Restart= with systemctl edit corosync",
+            sbd.reset_max().as_secs()
+        )
+    })
+}
+
+/// A time as pacemaker and systemd write it: seconds, or numbers with units.
+fn parse_time(text: &str) -> Option<SignedDuration> {
+    text.trim().parse().map(SignedDuration::from_secs).or_else(|_| text.trim().parse()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pacemaker_must_wait_for_the_watchdog_and_for_sbds_reaction() {
+        let is_short = |watchdog, setting| {
+            let sbd = Sbd { watchdog: Duration::from_secs(watchdog), is_diskless: true };
+            short_fencing_timeout(sbd, setting).is_some()
+        };
+        for setting in ["10", "10s", "1min 10s", "-1", "0"] {
+            assert!(!is_short(5, setting), "{setting}");
+        }
+        assert!(is_short(5, "9") && is_short(5, "6000ms") && is_short(60, "1min") && is_short(2, "-1"));
+    }
+}
