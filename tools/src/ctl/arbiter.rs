@@ -16,7 +16,7 @@ use super::{
     print,
     style::{Span, Text, Tone, heading, plain},
 };
-use crate::{Failure, local_daemon::Daemon, say};
+use crate::{Failure, local_daemon::Daemon, say, watchdog};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Arbiter {
@@ -79,6 +79,11 @@ pub(super) fn run(arbiter: &Arbiter, daemon: &Daemon, as_json: bool) -> Result<E
             if !as_json {
                 say(&leave);
                 warn_if_even(all.len());
+                if all.is_empty() && file.state.nodes.len() == 2 && watchdog::diskless_sbd(daemon).is_some() {
+                    say(
+                        "warning: if one node stops now, the other one may lose quorum, and diskless sbd then resets it",
+                    );
+                }
             }
             report(daemon, as_json, &format!("the arbiter {} was removed", removed.addresses[0]))
         }
@@ -221,6 +226,8 @@ fn listed(file: &File) -> Result<Vec<ListedArbiter>, Failure> {
 fn store(file: &mut File, all: &[ListedArbiter]) -> Result<(), Failure> {
     if all.is_empty() {
         file.text.unset(PREFERRED).map_err(refused)?;
+        // pcs and crmsh write it for any pair. It would now take effect, and let both sides of a partition have quorum.
+        file.text.unset("quorum.two_node").map_err(refused)?;
         return file.text.unset(ARBITERS).map_err(refused);
     }
     let words: Vec<String> = all.iter().map(ToString::to_string).collect();

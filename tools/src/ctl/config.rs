@@ -23,7 +23,7 @@ use super::{
     command::{self, Outcome, Report},
     print,
 };
-use crate::{Failure, local_daemon::Daemon, say};
+use crate::{Failure, local_daemon::Daemon, say, watchdog};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
@@ -266,10 +266,21 @@ impl File {
         if let Some(exit) = self.refuse_local(as_json) {
             return Ok(Some(exit));
         }
-        match daemon
+        if let Some(objection) = self.objection_of_sbd(daemon) {
+            super::complain(as_json, &format!("nothing has changed, because {objection}"));
+            return Ok(Some(Exit::Config));
+        }
+        let result = daemon
             .admin()
-            .run(&Command::ReplaceConfig { text: self.text.as_str().to_owned(), force: force.is_set })
-        {
+            .run(&Command::ReplaceConfig { text: self.text.as_str().to_owned(), force: force.is_set });
+        if result.is_ok() && watchdog::is_proxmox(daemon) {
+            say(&format!(
+                "Proxmox would undo this with its next change. Run: cp {} {}",
+                self.path.display(),
+                watchdog::PROXMOX_FILE
+            ));
+        }
+        match result {
             // The daemon of a removed node is stopping.
             Ok(()) if force.is_set && stays => command::await_quorum(daemon).map(|()| None),
             Ok(()) => Ok(None),
@@ -288,6 +299,18 @@ impl File {
                 .map(Some)
             }
         }
+    }
+
+    /// Whether the changes put `two_node` into effect under diskless sbd. The daemons accept that, because crmsh
+    /// sets it for a moment while it builds a cluster.
+    fn objection_of_sbd(&self, daemon: &Daemon) -> Option<String> {
+        let sbd = watchdog::diskless_sbd(daemon)?;
+        let has_two_node = |text: &ConfigText| {
+            let config = text.clone().check_as(self.state.node, self.directory());
+            config.is_ok_and(|config| config.quorum.is_some_and(|quorum| quorum.two_node))
+        };
+        (has_two_node(&self.text) && !has_two_node(&self.before))
+            .then(|| watchdog::objection_to_two_node(sbd))
     }
 
     /// The configuration in use, as this node reads it.

@@ -19,7 +19,7 @@ use super::{
     print,
     style::{Text, Tone, heading, plain},
 };
-use crate::{Failure, local_daemon::Daemon, say};
+use crate::{Failure, local_daemon::Daemon, say, watchdog};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Node {
@@ -253,6 +253,16 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
     if member.is_some() && file.state.view.members.len() == 1 {
         return Err(Failure::new(format_args!(
             "{name} is the only member here: stop its daemon instead, with `systemctl disable --now corosync`"
+        )));
+    }
+    // A removed member's daemon exits by itself, so systemd would leave sbd running there.
+    if member.is_some()
+        && let Some(sbd) = watchdog::diskless_sbd(daemon)
+    {
+        return Err(Failure::new(format_args!(
+            "diskless sbd would reset {name} {} s after its daemon has exited: run `systemctl disable --now pacemaker corosync` \
+             there first",
+            sbd.watchdog.as_secs()
         )));
     }
     file.removed = nodeid;

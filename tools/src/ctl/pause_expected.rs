@@ -1,5 +1,7 @@
 //! `corosyncctl pause-expected`: announces that a node will be paused, so that the others wait for it.
 
+use std::time::Duration;
+
 use clap::Args;
 use corosync_client::admin::{Command, PAUSE_SECONDS_MAX};
 
@@ -8,7 +10,7 @@ use super::{
     command::{self, Outcome, Report},
     node, what_if,
 };
-use crate::{Failure, local_daemon::Daemon};
+use crate::{Failure, local_daemon::Daemon, watchdog};
 
 #[derive(Args, Debug)]
 pub(crate) struct PauseExpected {
@@ -27,6 +29,11 @@ pub(super) fn run(pause: &PauseExpected, daemon: &Daemon, as_json: bool) -> Resu
     let (node, seconds) = (named.unwrap_or(state.node), pause.seconds);
     let label = state.label(node);
     let context = if seconds == 0 { "nothing has changed for" } else { "the others will not wait for" };
+    if seconds > 0
+        && let Some(objection) = watchdog::objection_to_pause(daemon, Duration::from_secs(seconds.into()))
+    {
+        return Err(Failure::new(format_args!("{context} {label}: {objection}")));
+    }
     command::run(daemon, &Command::ExpectPause { node, seconds }, &format!("{context} {label}: "))?;
     let text = match seconds {
         0 => format!("pause cancelled: the other nodes no longer wait for {label}"),
