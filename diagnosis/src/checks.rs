@@ -28,6 +28,14 @@ pub(crate) fn add(
     let mut checked = ring::members(timeline, local, findings);
     checked.extend(ring::quorum(timeline, local, findings));
     checked.extend(ring::pacemaker(timeline, local));
+    for hazard in &timeline.facts.sbd_hazards {
+        let problem = Problem::new(Cause::SbdSettings, [], hazard);
+        checked.push(
+            problem
+                .remedy(Configure, "see \"Fence with sbd\" in /usr/share/doc/corosync-rs/pacemaker.md")
+                .is(Critical),
+        );
+    }
     checked.extend(
         [config::files, config::keys, config::versions, host::machines, host::clocks]
             .iter()

@@ -14,11 +14,13 @@ pub struct Facts {
     pub no_daemon: Option<NoDaemon>,
     /// `None` if pacemaker was not asked, or is not running on this node.
     pub pacemaker: Option<Pacemaker>,
+    /// Settings of this node with which sbd would not do its job at the next failure. Each says what to do.
+    pub sbd_hazards: Vec<String>,
 }
 
 impl From<Members> for Facts {
     fn from(members: Members) -> Self {
-        Self { members, no_daemon: None, pacemaker: None }
+        Self { members, ..Self::default() }
     }
 }
 
@@ -46,6 +48,8 @@ pub struct Pacemaker {
     pub fences: bool,
     /// `maintenance-mode`: it leaves all resources alone.
     pub is_in_maintenance: bool,
+    /// A restart or takeover has begun that maintenance.
+    pub is_own_maintenance: bool,
     /// The number of failed actions.
     pub failures: usize,
 }

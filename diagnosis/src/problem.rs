@@ -318,6 +318,8 @@ causes! {
     Maintenance "maintenance"
     /// Resource actions have failed.
     FailedActions "failed_actions"
+    /// sbd would reset a healthy node, or reset a failed one too late.
+    SbdSettings "sbd_settings"
 }
 
 impl Cause {

@@ -221,7 +221,18 @@ pub(super) fn pacemaker(timeline: &Timeline<'_>, local: &NodeState) -> Vec<Findi
     check(!pacemaker.fences, Warning, Cause::NoFencing, text, Configure, remedy);
     let text = "pacemaker is in maintenance mode and does not manage resources";
     let remedy = "crm_attribute --name maintenance-mode --update false";
-    check(pacemaker.is_in_maintenance, Note, Cause::Maintenance, text, Configure, remedy);
+    check(
+        pacemaker.is_in_maintenance && !pacemaker.is_own_maintenance,
+        Note,
+        Cause::Maintenance,
+        text,
+        Configure,
+        remedy,
+    );
+    // Ending that one by hand could start the resources of an absent node a second time.
+    let text = "a restart or takeover keeps pacemaker in maintenance mode, so nothing fails over";
+    let remedy = "journalctl -u corosync-restart -u corosync-takeover on each node shows what it waits for";
+    check(pacemaker.is_own_maintenance, Warning, Cause::Maintenance, text, Investigate, remedy);
     let text = "pacemaker has failed resource actions; crm_mon -1 lists them";
     check(
         pacemaker.failures > 0,

@@ -15,7 +15,7 @@ use corosync_client::admin::{ClientError, Event, Members, NodeState};
 use diagnosis::Facts;
 use jiff::Timestamp;
 
-use crate::{Failure, local_daemon::Daemon};
+use crate::{Failure, local_daemon::Daemon, watchdog};
 
 /// How much is collected.
 #[derive(Clone, Copy, Debug)]
@@ -57,7 +57,9 @@ pub(super) fn gather(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure
             match client.members(Some(unix_ms(Timestamp::now()).saturating_sub(EVENTS_MS))) {
                 Ok(members) => {
                     let pacemaker = answer.recv_timeout(until.saturating_duration_since(Instant::now()));
-                    Ok(Facts { members, no_daemon: None, pacemaker: pacemaker.ok().flatten() })
+                    let mut sbd_hazards = watchdog::hazards(daemon);
+                    sbd_hazards.extend(objection_of_sbd(daemon, &members.local));
+                    Ok(Facts { members, no_daemon: None, pacemaker: pacemaker.ok().flatten(), sbd_hazards })
                 }
                 // It runs, and has refused.
                 Err(error @ ClientError::Daemon(_)) => Err(error.into()),
@@ -67,6 +69,11 @@ pub(super) fn gather(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure
             }
         }
     }
+}
+
+/// If the daemon has started with such a file, sbd does not start, and so neither does pacemaker.
+fn objection_of_sbd(daemon: &Daemon, local: &NodeState) -> Option<String> {
+    watchdog::diskless_sbd(daemon)?.objection_to(&config::load(Path::new(&local.host.config.file)).ok()?)
 }
 
 fn local(local: NodeState) -> Facts {

@@ -10,6 +10,8 @@ use std::{
 use diagnosis::{Pacemaker, PacemakerNode};
 use roxmltree::Document;
 
+use crate::pacemaker::Cib;
+
 /// Where Debian and Red Hat install it.
 const CRM_MON: &str = "/usr/sbin/crm_mon";
 
@@ -31,7 +33,10 @@ fn run() -> Option<Pacemaker> {
     let read = child.stdout.take()?.take(REPORT_BYTES_MAX).read_to_string(&mut report);
     let status = child.wait().ok()?;
     read.ok().filter(|_| status.success())?;
-    parse(&report)
+    let mut pacemaker = parse(&report)?;
+    pacemaker.is_own_maintenance =
+        pacemaker.is_in_maintenance && Cib::read().is_ok_and(|cib| cib.maintenance.is_some());
+    Some(pacemaker)
 }
 
 fn parse(report: &str) -> Option<Pacemaker> {
@@ -54,6 +59,7 @@ fn parse(report: &str) -> Option<Pacemaker> {
         has_quorum: first("current_dc", "with_quorum") == Some("true"),
         fences: first("cluster_options", "stonith-enabled") != Some("false"),
         is_in_maintenance: first("cluster_options", "maintenance-mode") == Some("true"),
+        is_own_maintenance: false,
         failures: all("failure").count(),
     })
 }
@@ -85,6 +91,7 @@ mod tests {
             has_quorum: true,
             fences: false,
             is_in_maintenance: false,
+            is_own_maintenance: false,
             failures: 1,
         };
         assert_eq!(parse(report), Some(expected));
