@@ -26,7 +26,7 @@ use self::{disk::SharedDisk, setup::SbdDisk};
 pub use self::{
     disk::Writer,
     fault::Fault,
-    setup::{Fencing, Setup, Topology},
+    setup::{CONFINE_SBD, Fencing, Setup, Topology},
 };
 use crate::{NodeNumber, containers::Containers};
 
@@ -119,6 +119,12 @@ impl Testbed {
     /// # Errors
     /// The first violation.
     pub fn fail_over(&mut self, fault: Fault) -> Result<Option<Failover>, Violation> {
+        if fault.is_symmetric(self.setup.topology) && self.writer().node == 1 {
+            // Node 1 is preferred, and two writers are possible only if the loser has the resource.
+            self.machines.run(1, "attrd_updater --name master-db --update 1");
+            self.wait("node2 writes", |testbed| testbed.writer().node == 2)?;
+            self.await_health()?;
+        }
         self.fail(self.writer().node, fault)
     }
 
@@ -145,11 +151,6 @@ impl Testbed {
             }),
             _ => None,
         })
-    }
-
-    /// Allows one of these nodes to be fenced or reset, until the next [`recover`](Self::recover).
-    pub fn suspect(&mut self, nodes: &[NodeNumber]) {
-        self.suspects = nodes.to_vec();
     }
 
     /// Ends all faults of the network, boots the nodes that are down, and waits until the cluster is healthy.

@@ -112,7 +112,8 @@ impl Setup {
             machines.run_on(&all, "echo SBD_DEVICE=/dev/sbd >>/etc/default/sbd");
         }
         if self.fencing != Fencing::Power {
-            machines.run_on(&all, ENABLE_SBD);
+            machines.run_on(&all, CONFINE_SBD);
+            machines.run_on(&all, "systemctl enable sbd");
         }
         machines.run_on(&nodes, "systemctl enable corosync pacemaker && systemctl start corosync pacemaker");
         if self.topology == Topology::Qdevice {
@@ -223,10 +224,9 @@ const INSTALL: &str = "
     dpkg --install /opt/ours.deb
 ";
 
-/// Debian's settings, with a watchdog timeout of 5 s, apart from what would reach the host: its watchdog, its control groups,
+/// A script that leaves sbd Debian's settings, with a watchdog timeout of 5 s, apart from what would reach the host: its watchdog, its control groups,
 /// a flush of its disks, and its sysrq.
-const ENABLE_SBD: &str = r"
+pub const CONFINE_SBD: &str = r"
     [ ! -w /proc/sysrq-trigger ] &&
-    printf '%s\n' SBD_WATCHDOG_DEV=/dev/null SBD_MOVE_TO_ROOT_CGROUP=no SBD_TIMEOUT_ACTION=noflush,reboot >>/etc/default/sbd &&
-    systemctl enable sbd
+    printf '%s\n' SBD_WATCHDOG_DEV=/dev/null SBD_MOVE_TO_ROOT_CGROUP=no SBD_TIMEOUT_ACTION=noflush,reboot >>/etc/default/sbd
 ";

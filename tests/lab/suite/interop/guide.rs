@@ -3,15 +3,17 @@
 //! A block that begins with `console` has commands as they are typed, after the name of the machine, and their answers:
 //! `alpha# corosyncctl status`. After `each#`, a command runs on all machines. In an answer, numbers are examples, `...` at the end
 //! of a word or of a line stands for the rest, and alone for any lines. `corosync-rs join` gets the last line of the last
-//! answer as its input. Comments such as `<!-- gamma# COMMAND -->` are what happens between the commands, and `<!-- EDITOR=COMMAND -->`
-//! types instead of the reader.
+//! answer as its input. No other command runs, apart from setting up the machines. Two comments do what a reader does without a
+//! command: `<!-- new machine: beta -->` replaces a machine, and `<!-- EDITOR=COMMAND -->` edits a file.
 
 use std::{
     process::{Child, Stdio},
     time::Instant,
 };
 
-use lab::{HANG, NodeNumber, containers::Containers, eventually, sandbox, system_tests};
+use lab::{
+    HANG, NodeNumber, containers::Containers, eventually, production::CONFINE_SBD, sandbox, system_tests,
+};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Machines;
@@ -38,19 +40,21 @@ fn the_commands_for_two_nodes_do_what_the_guide_says() {
     let allow = format!("mkdir -p /root/.ssh; echo '{}' >/root/.ssh/authorized_keys", key.trim());
     let serve = "ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key; systemctl start ssh";
     machines.run_on(&[1, 2, 3], &format!("{allow}; {serve}"));
+    // The machine has the files of this package, but its installation script has not run.
+    machines.run(3, "/var/lib/dpkg/info/corosync-qnetd.postinst configure; systemctl start corosync-qnetd");
     follow(include_str!("../../../../docs/guide/two-nodes.md"), machines, 2);
 }
 
 fn the_commands_for_a_virtual_ip_do_what_the_guide_says() {
-    follow(
-        include_str!("../../../../docs/guide/pacemaker.md"),
-        Containers::boot(3, 1, PACEMAKER_PACKAGES),
-        3,
-    );
+    let machines = Containers::boot(3, 1, PACEMAKER_PACKAGES);
+    machines.run_on(&[1, 2, 3], CONFINE_SBD);
+    follow(include_str!("../../../../docs/guide/pacemaker.md"), machines, 3);
 }
 
 const DEVICE_PACKAGES: &[&str] = &["corosync-qdevice", "corosync-qnetd", "openssh-client", "openssh-server"];
-const PACEMAKER_PACKAGES: &[&str] = &["pcs", "resource-agents"];
+const PACEMAKER_PACKAGES: &[&str] = &["pcs", "resource-agents", "sbd"];
+
+const ERASE: &str = "systemctl stop corosync && rm -rf /etc/corosync/* /var/lib/corosync/*";
 
 /// Types the commands of these pages. `each#` means the first `nodes` machines.
 fn follow(pages: &str, machines: Containers, nodes: NodeNumber) {
@@ -68,11 +72,11 @@ fn follow(pages: &str, machines: Containers, nodes: NodeNumber) {
                 (section, begin, commands) = (title, Instant::now(), 0);
             }
             Item::Editor(command) => reader.editor = command,
-            Item::Unseen(place, command) => reader.run(&place, &command, None),
+            Item::NewMachine(number) => drop(reader.machines.run(number, ERASE)),
             Item::Typed { place, command, answer } => {
                 commands += 1;
                 let command = complete(&command, &reader.said);
-                reader.run(&place, &command, Some(&answer));
+                reader.run(&place, &command, &answer);
             }
         }
     }
@@ -103,13 +107,8 @@ fn of_these_machines(guide: &str) -> String {
 #[derive(Debug, Eq, PartialEq)]
 enum Item {
     Section(String),
-    Typed {
-        place: String,
-        command: String,
-        answer: Vec<String>,
-    },
-    /// A command that the reader does not type, and where it runs.
-    Unseen(String, String),
+    Typed { place: String, command: String, answer: Vec<String> },
+    NewMachine(NodeNumber),
     Editor(String),
 }
 
@@ -138,11 +137,8 @@ fn items(guide: &str) -> Vec<Item> {
         } else if let Some(title) = line.strip_prefix("## ") {
             items.push(Item::Section(title.to_owned()));
         } else if let Some(comment) = line.strip_prefix("<!-- ").and_then(|line| line.strip_suffix(" -->")) {
-            items.extend(match (comment.strip_prefix("EDITOR="), prompt(comment)) {
-                (Some(command), _) => Some(Item::Editor(command.to_owned())),
-                (None, Some((place, command))) => Some(Item::Unseen(place.to_owned(), command.to_owned())),
-                (None, None) => None,
-            });
+            items.extend(comment.strip_prefix("EDITOR=").map(|command| Item::Editor(command.to_owned())));
+            items.extend(comment.strip_prefix("new machine: ").and_then(number).map(Item::NewMachine));
         }
     }
     // The time of the last section is printed, too.
@@ -183,7 +179,7 @@ struct Reader {
 impl Reader {
     /// Runs a command on one machine or on all, and compares what it says. The state of a cluster may need some seconds until it
     /// is as the guide shows it.
-    fn run(&mut self, place: &str, command: &str, answer: Option<&[String]>) {
+    fn run(&mut self, place: &str, command: &str, answer: &[String]) {
         let numbers: Vec<NodeNumber> = number(place).map_or_else(|| self.each.clone(), |number| vec![number]);
         let shows =
             ["status", "history", "key status", "arbiter list"].map(|word| format!("corosyncctl {word}"));
@@ -193,15 +189,13 @@ impl Reader {
         let mut last = Vec::new();
         let mut attempt = || {
             last = self.say(&numbers, command);
-            let is_right = |(succeeds, said): &(bool, String)| {
-                *succeeds && answer.is_none_or(|answer| is_shown(answer, said))
-            };
+            let is_right = |(succeeds, said): &(bool, String)| *succeeds && is_shown(answer, said);
             last.iter().all(is_right).then_some(())
         };
         let is_right = if is_repeatable { eventually(HANG, attempt).is_some() } else { attempt().is_some() };
         let said: Vec<String> = last.into_iter().map(|(_, said)| said).collect();
         if !is_right {
-            let wanted = answer.unwrap_or_default().join("\n");
+            let wanted = answer.join("\n");
             self.faults
                 .push(format!("{place}# {command}\n{}\n-- instead of:\n{wanted}", said.join("\n--\n")));
         }
