@@ -2,7 +2,6 @@
 
 use lab::sandbox::Test;
 
-mod arbiter;
 mod crmsh;
 mod debian;
 mod differential;
@@ -21,7 +20,6 @@ mod tools;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
-        arbiter::tests(),
         crmsh::tests(),
         debian::tests(),
         differential::tests(),

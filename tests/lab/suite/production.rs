@@ -10,10 +10,13 @@ use lab::{
     sandbox::{Need, Test},
 };
 
+mod changes;
 mod faults;
+mod maintenance;
+mod soak;
 
 pub(crate) fn tests() -> Vec<Test> {
-    [faults::tests()].concat()
+    [faults::tests(), maintenance::tests(), changes::tests(), soak::tests()].concat()
 }
 
 const MACHINES: Need = Need::Machines(PACKAGES);

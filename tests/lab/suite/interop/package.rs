@@ -18,6 +18,9 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Machines(RPM)] the_rpm_package_shadows_corosync_and_leaves_out_what_selinux_refuses,
         [Machines(&[])] an_installation_reports_configuration_errors_and_restarts_no_daemon,
         [Machines(&[])] the_unit_keeps_a_compromised_daemon_from_running_commands_as_root,
+        [Machines(&[])] root_is_not_misled_by_files_that_the_daemon_can_write,
+        [Machines(&[])] without_pacemaker_only_a_restored_snapshot_starts_the_daemon_again,
+        [Machines(&[])] commands_take_care_of_proxmox,
         [Machines(&[])] a_purge_of_the_only_daemon_leaves_the_key_and_nothing_else,
         [Machines(&[])] the_arbiter_runs_without_privileges_keeps_its_clusters_and_is_purged,
         [Machines(&[])] a_machine_has_no_package_of_the_host_that_the_test_does_not_declare,
@@ -88,8 +91,8 @@ fn the_package_works_without_corosync_and_stays_selected_when_that_is_installed(
     // corosync would read a file of another cluster.
     machine.configure();
     machine.run("sed -i 's/cluster_name: one/cluster_name: debian/' /etc/corosync/corosync.conf");
-    let check = "/usr/libexec/corosync-rs/takeover-agent check corosync 1";
-    assert!(machine.run(check).contains("fault corosync would read /etc/corosync/corosync.conf"));
+    let check = "corosyncctl takeover --back --check || true";
+    assert!(machine.run(check).contains("corosync would read /etc/corosync/corosync.conf"));
     machine.run("sed -i 's/cluster_name: debian/cluster_name: one/' /etc/corosync/corosync.conf");
     let report = machine.run(check);
     assert!(!report.contains("would read"), "{report}");
@@ -173,7 +176,8 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
         "test -S /var/lib/incus/unix.socket",
         "test -n \"$(find /run /var -type s ! -name notify ! -path '*/journal/socket' ! -name dev-log)\"",
         "ls /proc/*/root/run/systemd/private",
-        "mkdir -p /var/lib/corosync-takeover",
+        "touch /var/lib/corosync-agent/planted",
+        "touch /var/lib/corosync-agent/status/planted",
         "touch /usr/share/corosync-rs/planted",
         "echo >>/var/log/dpkg.log",
         "touch /etc/logrotate.d/planted",
@@ -221,6 +225,55 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
         machine.run("sh /opt/attack | xargs"),
         (0..ATTACKS.len()).map(|n| n.to_string()).collect::<Vec<_>>().join(" ")
     );
+}
+
+fn root_is_not_misled_by_files_that_the_daemon_can_write() {
+    let machine = Machine::boot(&[]);
+    machine.0.install_daemon();
+    machine.start_daemon();
+    machine.run("echo restarting >/var/lib/corosync/restart");
+    machine.0.wait(1, "! test -e /var/lib/corosync/restart && ! test -e /var/lib/corosync-agent/status/step");
+    machine.run("! systemctl is-active pacemaker && corosyncctl takeover --back --check");
+
+    // corosync appends the error, with the invalid value, to its log file.
+    machine.run(
+        r"touch /opt/script && cd /etc/corosync && sed -i 's/version: 2/&\ntransport: udpu/' corosync.conf &&
+          printf 'logging {\nto_logfile: yes\nlogfile: /opt/script\n}\n' >>corosync.conf",
+    );
+    machine.run("! corosyncctl takeover --back --check && ! test -s /opt/script");
+    machine.run("! $(corosync-select --original) -t && test -s /opt/script");
+}
+
+/// A stand-in for the daemon exits once with the given status.
+fn without_pacemaker_only_a_restored_snapshot_starts_the_daemon_again() {
+    let machine = Machine::boot(&[]);
+    machine.0.install_daemon();
+    let exit_with = |status: u8| {
+        machine.run(&format!(
+            r"cd /usr/libexec/corosync-rs && mv -n corosync real; rm -f /var/lib/corosync/exited
+              printf '#!/bin/sh\nif ! [ -e $STATE_DIRECTORY/exited ]; then : >$STATE_DIRECTORY/exited; exit {status}; fi\n' >corosync
+              echo exec $PWD/real -f >>corosync && chmod +x corosync && ! systemctl start corosync"
+        ));
+    };
+    for (runs, status) in (1..).zip([1, 33]) {
+        exit_with(status);
+        machine.0.wait(1, &format!("journalctl -u corosync-restart | grep -c Deactivated | grep -x {runs}"));
+        machine.run("systemctl is-failed corosync");
+    }
+    exit_with(32);
+    machine.0.wait(1, "corosync-quorumtool -s");
+}
+
+/// Only its copy of the configuration stands in for Proxmox.
+fn commands_take_care_of_proxmox() {
+    let machine = Machine::boot(&[]);
+    machine.0.install_daemon();
+    machine.start_daemon();
+    machine.run("mkdir /etc/pve && cp /etc/corosync/corosync.conf /etc/pve/");
+    let report = machine.run("corosyncctl config set totem.token 2000");
+    assert!(report.contains("cp /etc/corosync/corosync.conf /etc/pve/corosync.conf"), "{report}");
+    let refusal = machine.run("! corosyncctl pause-expected --for 1m");
+    assert!(refusal.contains("announce at most 30 s"), "{refusal}");
 }
 
 fn a_purge_of_the_only_daemon_leaves_the_key_and_nothing_else() {

@@ -129,7 +129,7 @@ impl Soak {
         match round {
             Round::Kill => self.amid_a_command(&others, |soak| {
                 soak.testbed.kill(mortal);
-                // As `RestartSec=` in the unit.
+                // As an administrator might.
                 soak.testbed.wait(Duration::from_secs(1));
                 soak.testbed.start_daemon(mortal);
             }),

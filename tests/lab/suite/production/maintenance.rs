@@ -1,0 +1,163 @@
+//! Takeovers, upgrades and restarts: the resource keeps its process, and no node is fenced or reset.
+
+use lab::{
+    Flavour,
+    production::{
+        Fault,
+        Fencing::{DisklessSbd, Power, SbdWithDisk},
+        Setup, Testbed,
+        Topology::{Qdevice, ThreeNodes, TwoNode},
+        Violation,
+    },
+    sandbox::Test,
+    system_tests,
+};
+
+use super::{MACHINES, on_testbed, rounds};
+
+pub(super) fn tests() -> Vec<Test> {
+    let mut tests = system_tests![
+        [MACHINES] three_nodes_with_diskless_sbd_migrate_upgrade_and_roll_back,
+        [MACHINES] a_takeover_keeps_a_ticket_of_booth,
+        [MACHINES] the_maintenance_lasts_as_long_as_its_end_would_stop_the_resource,
+    ];
+    if rounds().is_some() {
+        tests.extend(system_tests![
+            [MACHINES] a_pair_with_qdevice_and_diskless_sbd_migrates_upgrades_and_rolls_back,
+            [MACHINES] two_node_with_an_sbd_disk_migrates_upgrades_and_rolls_back,
+            [MACHINES] a_node_that_does_not_return_from_its_restart_keeps_the_resource,
+        ]);
+    }
+    tests
+}
+
+fn three_nodes_with_diskless_sbd_migrate_upgrade_and_roll_back() {
+    migrate_upgrade_and_roll_back(Setup::new(DisklessSbd, ThreeNodes));
+}
+
+fn a_pair_with_qdevice_and_diskless_sbd_migrates_upgrades_and_rolls_back() {
+    migrate_upgrade_and_roll_back(Setup::new(DisklessSbd, Qdevice));
+}
+
+fn two_node_with_an_sbd_disk_migrates_upgrades_and_rolls_back() {
+    migrate_upgrade_and_roll_back(Setup::new(SbdWithDisk, TwoNode));
+}
+
+fn migrate_upgrade_and_roll_back(setup: Setup) {
+    on_testbed(Setup { flavour: Flavour::Debian, ..setup }, |testbed| {
+        let nodes = testbed.nodes.clone();
+        testbed.machines.run_on(&nodes, r#"attrd_updater --name site --update 'a&b <"c">'"#);
+        // With this policy, a moment without quorum resets a node.
+        testbed.machines.run(1, "crm_attribute --name no-quorum-policy --update suicide");
+        testbed.operate(1, &format!("crm_ticket --ticket site --grant --force && {NEED_TICKET}"))?;
+
+        println!("{}", testbed.operate(1, "corosyncctl takeover")?);
+        testbed.machines.run_on(&nodes, "[ $(corosync-select --running) = corosync-rs ]");
+        testbed.machines.run_on(&nodes, "dpkg --install /opt/ours.deb");
+        println!("{}", testbed.operate(2, "corosyncctl restart --rolling")?);
+        testbed.machines.run_on(&nodes, "! readlink /proc/$(pidof -s corosync)/exe | grep deleted");
+        println!("{}", testbed.operate(2, "corosyncctl takeover --back")?);
+        testbed.machines.run_on(&nodes, "[ $(corosync-select --running) = corosync ]");
+
+        for value in
+            testbed.machines.run_on(&nodes, "crm_attribute --lifetime reboot --name site --query --quiet")
+        {
+            assert_eq!(value, r#"a&b <"c">"#);
+        }
+        testbed.outlast_watchdog()
+    });
+}
+
+/// Node 1 has this site's booth, and the third machine an arbitrator. The other site is down.
+fn a_takeover_keeps_a_ticket_of_booth() {
+    let setup = Setup { flavour: Flavour::Debian, has_spare: true, ..Setup::new(Power, TwoNode) };
+    on_testbed(setup, |testbed| {
+        let configuration = r"site=10.77.0.1\nsite=10.77.0.99\narbitrator=10.77.0.3\nticket=site\n";
+        testbed.machines.run_on(&[1, 2, 3], &format!("printf '{configuration}' >/etc/booth/booth.conf"));
+        testbed.machines.run_on(&[1, 3], "systemd-run boothd daemon -S");
+        testbed.await_condition(1, "booth list")?;
+        testbed.machines.run(1, "booth grant -F site");
+        testbed.await_condition(1, IS_GRANTED)?;
+        testbed.operate(1, NEED_TICKET)?;
+
+        println!("{}", testbed.operate(2, "corosyncctl takeover")?);
+        testbed.machines.run(2, IS_GRANTED);
+        // Failover works as before.
+        testbed.fail_over(Fault::PowerLoss).map(drop)
+    });
+}
+
+/// The scheduler is the judge, whatever the reason. Here, the resource is banned during the maintenance.
+fn the_maintenance_lasts_as_long_as_its_end_would_stop_the_resource() {
+    on_testbed(Setup { flavour: Flavour::Debian, ..Setup::new(Power, TwoNode) }, |testbed| {
+        let writer = testbed.writer();
+        let node = writer.node;
+        let other = 3 - node;
+        for command in ["corosyncctl takeover".to_owned(), format!("corosyncctl restart {other}")] {
+            // One pacemaker is held, so that the ban certainly comes during the maintenance.
+            testbed.machines.run(other, HOLD_PACEMAKER);
+            testbed.machines.run(node, &format!("({command}; echo status $?) >/run/report 2>&1 &"));
+            testbed.await_condition(node, "test -e /shared/held && cibadmin --query")?;
+            testbed.machines.run(node, &format!("crm_resource --ban --resource db-clone --node node{node}"));
+            testbed.machines.run(node, "rm /shared/held");
+            testbed.await_condition(node, "grep ^status /run/report")?;
+
+            let report = testbed.machines.run(node, "cat /run/report");
+            assert!(report.contains(&format!("it would demote db on node{node}, stop db")), "{report}");
+            assert!(report.ends_with("status 4"), "{report}");
+            testbed.machines.run(node, IS_IN_MAINTENANCE);
+            testbed.operate(node, "crm_resource --clear --resource db-clone")?;
+            await_agents(testbed)?;
+        }
+        assert_eq!(testbed.writer().first_write, writer.first_write);
+        Ok(())
+    });
+}
+
+/// Pacemaker takes the resource of that node for stopped, and would promote another one.
+fn a_node_that_does_not_return_from_its_restart_keeps_the_resource() {
+    on_testbed(Setup::new(DisklessSbd, ThreeNodes), |testbed| {
+        let writer = testbed.writer();
+        let node = writer.node;
+        let other = node % 3 + 1;
+        testbed.machines.run(node, "chmod a-x /usr/libexec/corosync-rs/corosync");
+        testbed.machines.run(other, &format!("corosyncctl restart {node} >/dev/null 2>&1 &"));
+        testbed.await_condition(node, "systemctl is-failed corosync")?;
+        testbed.machines.run(node, "systemctl kill --signal KILL corosync-restart");
+        testbed.outlast_watchdog()?;
+        testbed.machines.run(other, IS_IN_MAINTENANCE);
+
+        testbed.operate(node, "chmod a+x /usr/libexec/corosync-rs/corosync && systemctl start corosync")?;
+        assert_eq!(testbed.writer().first_write, writer.first_write);
+        await_agents(testbed)
+    });
+}
+
+fn await_agents(testbed: &mut Testbed) -> Result<(), Violation> {
+    for node in testbed.nodes.clone() {
+        testbed.await_condition(node, "! ls /var/lib/corosync-agent/*.json")?;
+    }
+    Ok(())
+}
+
+/// The node with the resource is fenced if the ticket is lost.
+const NEED_TICKET: &str = r#"cibadmin --create --scope constraints \
+    --xml-text '<rsc_ticket id="needs-site" rsc="db-clone" ticket="site" loss-policy="fence"/>'"#;
+
+const IS_GRANTED: &str = "crm_ticket --ticket site --get-attr granted | grep true";
+
+const IS_IN_MAINTENANCE: &str = r#"crm_mon -1 --output-as=xml | grep -q 'maintenance-mode="true"'"#;
+
+/// Makes each start of pacemaker create `/shared/held`, and wait until that is removed. It stands for a slow service that
+/// pacemaker's resources need.
+const HOLD_PACEMAKER: &str = r#"
+    cat >/run/systemd/system/hold.service <<'END'
+[Unit]
+Before=pacemaker.service
+After=corosync.service
+[Service]
+Type=oneshot
+ExecStart=sh -c 'touch /shared/held; while [ -e /shared/held ]; do sleep 0.1; done'
+END
+    systemctl add-wants --runtime pacemaker.service hold.service
+"#;

@@ -1,0 +1,115 @@
+//! Random faults and administration for `SOAK_MINUTES`, once with each kind of fencing. `SEED` repeats the sequence of rounds,
+//! though not their timing. The method is in `docs/reference/soak.md`.
+
+use std::{
+    env,
+    process::Stdio,
+    time::{Duration, Instant},
+};
+
+use lab::{
+    NodeNumber,
+    production::{Fault, Fencing, Setup, Testbed, Topology, Violation},
+    sandbox::Test,
+    system_tests,
+};
+
+use super::{MACHINES, on_testbed};
+
+pub(super) fn tests() -> Vec<Test> {
+    if number("SOAK_MINUTES").is_none() {
+        return Vec::new();
+    }
+    system_tests![
+        [MACHINES] power_fencing_outlasts_random_rounds,
+        [MACHINES] diskless_sbd_outlasts_random_rounds,
+        [MACHINES] sbd_with_a_disk_outlasts_random_rounds,
+    ]
+}
+
+fn power_fencing_outlasts_random_rounds() {
+    soak(Fencing::Power);
+}
+
+fn diskless_sbd_outlasts_random_rounds() {
+    soak(Fencing::DisklessSbd);
+}
+
+fn sbd_with_a_disk_outlasts_random_rounds() {
+    soak(Fencing::SbdWithDisk);
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Round {
+    /// Its node is fenced. All other rounds must leave the nodes and the resource alone.
+    Failure(Fault),
+    LinkLoss,
+    PacketLoss,
+    Command(&'static str),
+}
+
+const COMMANDS: [&str; 5] = [
+    "corosyncctl key rotate",
+    "corosyncctl config set totem.token $(shuf -n 1 -i 3000-4000)",
+    "daemon=$(pidof -s corosync); kill -STOP $daemon; sleep 2; kill -CONT $daemon",
+    "dpkg --install /opt/ours.deb && corosyncctl restart --rolling",
+    "corosyncctl takeover --back && corosyncctl takeover",
+];
+
+fn soak(fencing: Fencing) {
+    let seed = number("SEED").unwrap_or_else(|| fastrand::u32(..).into());
+    println!("SEED={seed}");
+    let mut random = fastrand::Rng::with_seed(seed);
+    on_testbed(Setup { links: 2, ..Setup::new(fencing, Topology::ThreeNodes) }, |testbed| {
+        let end = Instant::now() + Duration::from_secs(60 * number("SOAK_MINUTES").unwrap_or_default());
+        let mut deck = Vec::new();
+        while Instant::now() < end {
+            // Each round is played once before any is repeated.
+            if deck.is_empty() {
+                deck.extend([Round::LinkLoss, Round::PacketLoss]);
+                deck.extend(COMMANDS.map(Round::Command));
+                deck.extend(Fault::all(Topology::ThreeNodes).into_iter().map(Round::Failure));
+                random.shuffle(&mut deck);
+            }
+            let round = deck.pop().expect("it was filled");
+            let any = random.u8(1..=3);
+            let node = if random.bool() { testbed.writer().node } else { any };
+            println!("round: {fencing:?}: node{node}: {round:?}");
+            play(testbed, round, node, &mut random)?;
+        }
+        testbed.outlast_watchdog()
+    });
+}
+
+fn play(
+    testbed: &mut Testbed,
+    round: Round,
+    node: NodeNumber,
+    random: &mut fastrand::Rng,
+) -> Result<(), Violation> {
+    match round {
+        Round::Command(command) => return testbed.operate(node, command).map(drop),
+        Round::Failure(fault) => {
+            // The fault may interrupt this change, so any outcome of it is right.
+            let mut change = testbed.machines.command(node % 3 + 1, "corosyncctl key rotate");
+            let mut change = change.stdout(Stdio::null()).spawn().expect("run nsenter");
+            let result = testbed.fail(node, fault);
+            change.wait().expect("wait for a child");
+            return result.map(drop);
+        }
+        Round::LinkLoss => testbed.machines.network().lose_on(random.u8(..2), 100),
+        Round::PacketLoss => testbed.machines.network().lose(random.u8(1..=10)),
+    }
+    let writer = testbed.writer();
+    let end = Instant::now() + Duration::from_secs(random.u64(5..20));
+    testbed.wait("the end of the round", |_| Instant::now() >= end)?;
+    testbed.recover()?;
+    if testbed.writer().first_write != writer.first_write {
+        return Err(Violation::ResourceStopped);
+    }
+    Ok(())
+}
+
+fn number(variable: &str) -> Option<u64> {
+    env::var(variable).ok().map(|text| text.parse().expect(variable))
+}
