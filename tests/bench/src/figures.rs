@@ -56,7 +56,6 @@ pub(crate) struct FigureOptions {
 enum FigurePart {
     Matrix,
     Membership,
-    Pacemaker,
     Resources,
 }
 
@@ -120,7 +119,6 @@ impl FigurePart {
         match self {
             Self::Matrix => networks::matrix(&Matrix::whole(rounds, seconds)),
             Self::Membership => outages::membership(trials),
-            Self::Pacemaker => outages::pacemaker(trials),
             Self::Resources => traffic::resources(trials, duration),
         }
     }
@@ -133,7 +131,6 @@ impl FigurePart {
         match self {
             Self::Matrix => "Latency and throughput",
             Self::Membership => "Membership change after a failure",
-            Self::Pacemaker => "Pacemaker resource failover",
             Self::Resources => "CPU and memory",
         }
     }

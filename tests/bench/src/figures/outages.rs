@@ -1,19 +1,11 @@
-//! The figures of a node failure: the time until the survivors have the new membership, and until pacemaker has moved a resource.
+//! The figures of a node failure: the time until the survivors have the new membership.
 //!
 //! Each trial has a new cluster. A trial mostly waits for timeouts, so a few run at the same time. Their faults are staggered,
 //! and none is injected before all clusters have started, so that they rarely compete for the CPUs.
 
-use std::{
-    panic::resume_unwind,
-    thread,
-    time::{Duration, SystemTime},
-};
+use std::{panic::resume_unwind, thread, time::Duration};
 
-use lab::{
-    ClientOptions, Cluster, Flavour, HANG, NodeNumber, Spec, eventually, now_ns,
-    pacemaker::{Pacemaker, View, started_at},
-    trials::Summary,
-};
+use lab::{ClientOptions, Cluster, Flavour, NodeNumber, Spec, now_ns, trials::Summary};
 
 use super::pages::Section;
 use crate::units::time;
@@ -33,14 +25,12 @@ const OUTAGES: [(Outage, &str); 2] =
 struct Contender {
     name: &'static str,
     spec: Spec,
-    /// Additional lines of the `totem` section of `corosync.conf`.
-    totem: &'static str,
 }
 
 impl Contender {
     /// With default timeouts.
     fn new(name: &'static str, flavour: Flavour, hosts: bool) -> Self {
-        Self { name, spec: Spec { flavour, hosts, token_ms: None, ..Spec::default() }, totem: "" }
+        Self { name, spec: Spec { flavour, hosts, token_ms: None, ..Spec::default() } }
     }
 
     fn start(&self) -> Cluster {
@@ -48,10 +38,9 @@ impl Contender {
         // Several corosync daemons with real-time priority can starve a small host during a fault.
         let system = if self.spec.flavour == Flavour::Debian { "  sched_rr: no\n" } else { "" };
         for node in NODES {
-            cluster.node(node).edit_config(|text| {
-                text.replace("system {\n", &format!("system {{\n{system}"))
-                    .replace("totem {\n", &format!("totem {{\n{}", self.totem))
-            });
+            cluster
+                .node(node)
+                .edit_config(|text| text.replace("system {\n", &format!("system {{\n{system}")));
             cluster.start_node(node);
         }
         for node in NODES {
@@ -80,7 +69,7 @@ pub(super) fn membership(trials: usize) -> Section {
     let mut tuned = Contender::new("corosync with the timeouts of `corosync.toml`", Flavour::Debian, true);
     tuned.spec.token_ms = Some(our_token);
     let contenders = [fast, compatible, theirs, tuned];
-    let (mut section, medians) = compare("New membership", &contenders, |contender, outage| {
+    let (mut section, medians) = compare(&contenders, |contender, outage| {
         let prepare = || {
             let cluster = contender.start();
             let clients = cluster.clients(&ClientOptions::default());
@@ -113,37 +102,6 @@ pub(super) fn membership(trials: usize) -> Section {
     section
 }
 
-pub(super) fn pacemaker(trials: usize) -> Section {
-    // Nodes with private files, which pacemaker needs, always have a `corosync.conf`.
-    let fast = Contender::new("this daemon, `failure_detection: fast`", Flavour::Ours, true);
-    let fast = Contender { totem: "  failure_detection: fast\n", ..fast };
-    let [compatible, theirs] = with_the_same_file();
-    let (mut section, _) = compare("Resource failover", &[fast, compatible, theirs], |contender, outage| {
-        let prepare = || {
-            let cluster = contender.start();
-            let pacemaker = Pacemaker::start(&cluster);
-            // Polling `crm_mon` takes CPU time from the starting daemons, and pacemaker waits this long for its election anyway.
-            thread::sleep(Duration::from_secs(5));
-            let victim = View::wait_settled(&cluster, &NODES);
-            thread::sleep(SETTLE);
-            (pacemaker, cluster, victim)
-        };
-        overlap(trials, Duration::from_millis(2_530), prepare, |_, (_, cluster, victim)| {
-            let (failed_at, survivors) = (SystemTime::now(), survivors(*victim));
-            outage.inject(cluster, *victim);
-            let started = eventually(HANG, || survivors.iter().find_map(|&node| started_at(cluster, node)));
-            started
-                .expect("the resource moves")
-                .duration_since(failed_at)
-                .expect("it moves after the failure")
-        })
-    });
-    section.note =
-        "Resource failover is that of a Pacemaker `Dummy` resource, and does not include fencing.\n"
-            .to_owned();
-    section
-}
-
 /// This daemon and corosync with a `corosync.conf` that has no timeouts.
 fn with_the_same_file() -> [Contender; 2] {
     [
@@ -155,7 +113,6 @@ fn with_the_same_file() -> [Contender; 2] {
 /// Measures each outage with each contender. The README gets the first three: this daemon with fast failure detection, and
 /// those of [`with_the_same_file`]. Also returns the medians, by outage and contender.
 fn compare(
-    what: &str,
     contenders: &[Contender],
     measure: impl Fn(&Contender, Outage) -> Vec<Duration>,
 ) -> (Section, [Vec<String>; 2]) {
@@ -173,7 +130,7 @@ fn compare(
         }
         for (ours, settings) in medians.iter().zip(["fast failure detection", "the same `corosync.conf`"]) {
             section.rows.push([
-                format!("{what} after {label}, {settings}"),
+                format!("New membership after {label}, {settings}"),
                 ours.clone(),
                 medians[2].clone(),
             ]);
