@@ -1,10 +1,12 @@
 //! The sockets for claims to arbiters. They have ephemeral ports, because only the node begins an exchange.
 
 use std::{
+    io,
     net::{IpAddr, SocketAddr, UdpSocket},
     os::fd::{AsFd, BorrowedFd},
 };
 
+use nix::sys::socket::{setsockopt, sockopt::UdpGroSegment};
 use protocol::{arbiter::DATAGRAM_BYTES_MAX, links::Addresses};
 use quinn_udp::{Transmit, UdpSockRef, UdpSocketState};
 use tracing::debug;
@@ -24,10 +26,9 @@ impl ArbiterSockets {
     pub(crate) fn send(&mut self, destination: SocketAddr, contents: &[u8], links: &Addresses) {
         let slot = &mut self.0[usize::from(destination.is_ipv6())];
         if slot.is_none() {
-            let opened = bind_udp_for(destination).and_then(|socket| {
-                UdpSocketState::new(UdpSockRef::from(&socket)).map(|state| (socket, state))
-            });
-            *slot = opened.inspect_err(|error| debug!(%error, "cannot open a socket for the arbiter")).ok();
+            *slot = open(destination)
+                .inspect_err(|error| debug!(%error, "cannot open a socket for the arbiter"))
+                .ok();
         }
         let Some((socket, state)) = slot else { return };
         let is_usable = |ip: &IpAddr| ip.is_ipv6() == destination.is_ipv6() && !ip.is_unspecified();
@@ -54,5 +55,46 @@ impl ArbiterSockets {
                 deliver(&buffer[..length]);
             }
         }
+    }
+}
+
+fn open(destination: SocketAddr) -> io::Result<(UdpSocket, UdpSocketState)> {
+    let socket = bind_udp_for(destination)?;
+    let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
+    // That has turned receive offload on, if the kernel has it. The answers to the copies of a claim arrive back to back,
+    // so one read would return them joined, and their tag would not match.
+    if state.gro_segments() > 1 {
+        setsockopt(&socket, UdpGroSegment, &false)?;
+    }
+    Ok((socket, state))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use nix::sys::socket::sockopt::UdpGsoSegment;
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+    use super::*;
+
+    #[test]
+    fn answers_that_arrive_as_one_packet_are_delivered_one_by_one() {
+        let arbiter = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there");
+        let mut sockets = ArbiterSockets::default();
+        sockets.send(arbiter.local_addr().expect("bound"), b"claim", &Addresses::default());
+        let (_, node) = arbiter.recv_from(&mut [0; 16]).expect("the claim arrives");
+        // Loopback carries a batch in one piece, as if a network card had merged it.
+        setsockopt(&arbiter, UdpGsoSegment, &3).expect("a socket option");
+        arbiter.send_to(b"onetwo", node).expect("sent");
+
+        let mut answers: Vec<Vec<u8>> = Vec::new();
+        while answers.concat() != b"onetwo" {
+            let socket = sockets.descriptors().next().expect("the claim has opened it");
+            let limit = Timespec { tv_sec: 60, tv_nsec: 0 };
+            assert_eq!(poll(&mut [PollFd::new(&socket, PollFlags::IN)], Some(&limit)), Ok(1));
+            sockets.receive(|answer| answers.push(answer.to_vec()));
+        }
+        assert_eq!(answers, [b"one", b"two"]);
     }
 }
