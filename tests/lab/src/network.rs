@@ -3,6 +3,7 @@
 //!
 //! Faults are nftables rules on the bridges, where every frame between two nodes passes once for each receiver. For
 //! delays, a [`Relay`] is inserted between a node and the bridge, or replaces the bridge. Rates are limited with `tc tbf`.
+//! In tests, the nodes' interfaces have receive offload.
 
 use std::{
     fs::{self, File},
@@ -17,7 +18,7 @@ use std::{
 
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
-use crate::{NodeNumber, PORT, relay::Relay, sandbox::run};
+use crate::{NodeNumber, PORT, relay::Relay, runner, sandbox::run};
 
 /// A network namespace. It ends with this value and its last process.
 #[derive(Debug)]
@@ -400,7 +401,26 @@ fn plug(switch: &Namespace, number: NodeNumber, links: LinkNumber) -> Namespace 
     }
     node.enter(|| ip(&inside));
     switch.enter(|| ip(&outside));
+    // Benchmarks measure latencies that are shorter than the wait for further packets.
+    if runner::is_test() {
+        for link in 0..links {
+            enable_receive_offload(switch, &port(link, number), &node, &format!("eth{link}"));
+        }
+    }
     node
+}
+
+/// Lets a node's interface merge the datagrams of one sender (GRO), as network cards do and a plain veth does not.
+fn enable_receive_offload(switch: &Namespace, port: &str, node: &Namespace, interface: &str) {
+    // A veth bypasses GRO as long as its peer offloads TCP segmentation.
+    switch.enter(|| run(Command::new("ethtool").args(["--features", port, "tso", "off"])));
+    // Only sysfs has the timeout, and it shows the interfaces of the namespace that has mounted it.
+    let script = format!(
+        "mount -t sysfs sysfs /sys\n\
+         echo {GRO_FLUSH_NS} >/sys/class/net/{interface}/gro_flush_timeout\n\
+         ethtool --features {interface} gro on\n"
+    );
+    node.enter(|| run(Command::new("unshare").args(["--mount", "sh", "-ec", &script])));
 }
 
 /// The interface at a bridge to which a node is connected.
@@ -439,6 +459,8 @@ fn feed(command: &mut Command, input: &str) {
     assert!(output.status.success(), "{command:?}: {errors}\n{input}");
 }
 
+/// How long an interface waits for a datagram to merge. It stands for a network card's interrupt moderation.
+const GRO_FLUSH_NS: u32 = 100_000;
 /// The column of `/proc/net/dev` with the sent bytes, after the name of the interface.
 const SENT_BYTES_COLUMN: usize = 8;
 /// The last byte of the address that belongs to no node.

@@ -110,6 +110,11 @@ fn run_inside(tests: &[Test]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
+/// Whether this process runs a test, and not a benchmark.
+pub(crate) fn is_test() -> bool {
+    env::var_os(TEST_VARIABLE).is_some()
+}
+
 /// The name of the test that this process runs.
 pub(crate) fn running_test() -> String {
     env::var(TEST_VARIABLE).unwrap_or_else(|_| "bench".to_owned())

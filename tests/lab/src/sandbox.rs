@@ -192,7 +192,11 @@ impl Need {
 impl Test {
     /// Why this machine cannot run the test, if it cannot.
     pub(crate) fn missing(&self) -> Option<String> {
-        let missing: Vec<_> = self.needs.iter().filter_map(|need| need.missing()).collect();
+        let mut missing: Vec<_> = self.needs.iter().filter_map(|need| need.missing()).collect();
+        // Every network of a test needs it.
+        if !which("ethtool") {
+            missing.push("ethtool".to_owned());
+        }
         (!missing.is_empty()).then(|| format!("not installed: {}", missing.join(" ")))
     }
 }
