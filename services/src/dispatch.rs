@@ -20,7 +20,7 @@ use protocol::{
     ring::{Configuration, Delivery},
     wire::Stake,
 };
-use tracing::{debug, trace};
+use tracing::{debug, trace, warn};
 use votes::Change;
 
 use crate::{
@@ -388,9 +388,7 @@ impl Services {
         out: &mut Outbox,
     ) {
         match request {
-            Request::Cfg(CfgRequest::KillNode { nodeid, reason }) => {
-                self.admin.kill(client, nodeid, reason, out);
-            }
+            Request::Cfg(CfgRequest::KillNode { nodeid, reason }) => self.kill(client, nodeid, reason, out),
             Request::Cfg(CfgRequest::ReloadConfig) => self.admin.reload(now, Some(client), out),
             Request::Cfg(request) => {
                 self.cfg.set_dlm_use(self.cpg.dlm_use());
@@ -428,6 +426,26 @@ impl Services {
             },
             Request::Unknown => out.reply(client, Reply::Refused(CsError::NotSupported)),
         }
+    }
+
+    /// After a merge, `dlm_controld` kills the other side if it believes that its own side had quorum. It concludes that from
+    /// the times at which it has read two connections, quorum and cpg. After a pause it finds events on both, and may read
+    /// them in the wrong order, whenever they were sent. This daemon knows which side had quorum.
+    fn kill(&self, client: ClientId, nodeid: u32, reason: String, out: &mut Outbox) {
+        if self.is_incumbent(nodeid) && self.cpg.dlm_use().is_kill_after_merge(nodeid, &reason) {
+            warn!(
+                node = nodeid,
+                "node kill by dlm_controld refused: that node had quorum while this one was away"
+            );
+            out.reply(client, Reply::Refused(CsError::Access));
+            return;
+        }
+        self.admin.kill(client, nodeid, reason, out);
+    }
+
+    /// See [`Votequorum::is_incumbent`].
+    pub(crate) fn is_incumbent(&self, node: u32) -> bool {
+        self.votequorum.as_ref().is_some_and(|votes| votes.is_incumbent(node))
     }
 
     fn group_status(&self, now: Instant, group: &GroupName) -> GroupStatus {

@@ -37,6 +37,12 @@ impl DlmUse {
         this
     }
 
+    /// Whether a kill of this node, with this reason, is `dlm_controld`'s way to end a merge of two partitions that both have
+    /// lock state. It also kills a node whose `dlm_controld` has died.
+    pub(crate) fn is_kill_after_merge(&self, target: u32, reason: &str) -> bool {
+        reason == "dlm_controld" && self.nodes.contains(&target)
+    }
+
     /// Why the node's daemon must not stop, and what to do.
     pub fn objection_to_stop(&self) -> Option<String> {
         if self.lockspaces.is_empty() {
@@ -117,6 +123,14 @@ mod tests {
     fn addresses(hosts: [u8; 2]) -> Addresses {
         let links = LinkId::all().zip(hosts).filter(|(_, host)| *host != 0);
         links.map(|(link, host)| (link, SocketAddr::from(([10, 0, 0, host], 5405)))).collect()
+    }
+
+    #[test]
+    fn a_kill_by_an_administrator_or_of_a_dead_dlm_controld_is_not_about_a_merge() {
+        let dlm = DlmUse::of(1, MEMBERS);
+        assert!(dlm.is_kill_after_merge(2, "dlm_controld"));
+        assert!(!dlm.is_kill_after_merge(2, "maintenance"));
+        assert!(!dlm.is_kill_after_merge(3, "dlm_controld"));
     }
 
     #[test]

@@ -90,6 +90,8 @@ pub(crate) struct Votequorum {
     /// What the members have sent in this sync so far, and when it arrived.
     staged: BTreeMap<NodeId, (SyncPart, Instant)>,
     holders: LeaseHolders,
+    /// The members that had quorum when this node joined them without, and that have stayed with it since.
+    incumbents: BTreeSet<NodeId>,
     roster: Roster,
     clients: Trackers,
     /// When `last_man_standing` lowers the expected votes, unless the configuration changes before.
@@ -177,6 +179,7 @@ impl Votequorum {
                 current: false,
             },
             staged: BTreeMap::new(),
+            incumbents: BTreeSet::new(),
             holders: LeaseHolders::default(),
             roster: Roster::new(this),
             clients: Trackers::default(),
@@ -409,6 +412,12 @@ impl Votequorum {
                 && completion.survivors.iter().all(|member| member.node != *node)
         });
         let was_cut_off = self.was_cut_off(now, &completion.survivors, has_missed_views);
+        let has_stayed = |node: &NodeId| completion.survivors.iter().any(|member| member.node == *node);
+        self.incumbents.retain(has_stayed);
+        if was_cut_off || !self.node.own().quorate {
+            let quorate = staged.iter().filter(|(_, (part, _))| part.vote_report.quorate);
+            self.incumbents.extend(quorate.map(|(node, _)| *node).filter(|node| !has_stayed(node)));
+        }
         self.roster
             .set_devices(staged.iter().filter_map(|(node, (part, _))| Some((*node, part.device.clone()?))));
         let before = self.node.own().known.decided.clone();
@@ -423,9 +432,6 @@ impl Votequorum {
         {
             let notification = self.lease.revoke();
             self.notify(notification, out);
-            if has_missed_views {
-                self.lease.begin_gap(now);
-            }
         }
         // corosync-qdevice needs the members before it votes.
         self.configuration.is_named_early =
@@ -627,6 +633,11 @@ impl Votequorum {
     /// Whether the arbiters report that another partition has their vote.
     pub(crate) fn has_rival(&self, now: Instant) -> bool {
         self.arbitration.arbiters().is_some_and(|arbiters| arbiters.have_rival(now))
+    }
+
+    /// Whether this member had quorum, and this node had none, when the two last came together.
+    pub(crate) fn is_incumbent(&self, node: u32) -> bool {
+        NodeId::new(node).is_some_and(|node| self.incumbents.contains(&node))
     }
 
     /// How often quorum has been forced.

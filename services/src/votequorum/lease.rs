@@ -63,14 +63,8 @@ pub(crate) struct QuorumLease {
     needs_arbiters: bool,
     /// Until then the arbiters keep other partitions from having quorum, whatever `expires` says.
     backing: Instant,
-    /// Quorum is not announced before this time.
-    gap_until: Option<Instant>,
     length: Duration,
 }
-
-/// How long a node stays without quorum after a merge that its clients have not seen coming. dlm_controld kills the other side
-/// unless it has handled the change of its groups before quorum returns, and it reads the quorum service first.
-const MERGE_GAP: Duration = Duration::from_millis(200);
 
 /// The length of a lease, with a margin for clock drift.
 pub(crate) fn with_margin(lease: Duration) -> Duration {
@@ -125,7 +119,6 @@ impl QuorumLease {
             is_backed: false,
             needs_arbiters: false,
             backing: Instant::ZERO,
-            gap_until: None,
             length,
         }
     }
@@ -175,7 +168,6 @@ impl QuorumLease {
         ring: RingWatch,
         confirmed: Option<Instant>,
     ) -> Option<Notification> {
-        self.gap_until.take_if(|until| *until <= now);
         if ring.operational {
             self.up = true;
             return self.renew(
@@ -205,7 +197,7 @@ impl QuorumLease {
             let stands = expires.is_none_or(|at| now < at.max(self.backing));
             if self.announced {
                 self.expires = expires;
-            } else if stands && self.decision == LeaseDecision::Quorate && self.gap_until.is_none() {
+            } else if stands && self.decision == LeaseDecision::Quorate {
                 (self.announced, self.expires) = (true, expires);
                 return Some(Notification { quorate: true });
             }
@@ -263,7 +255,6 @@ impl QuorumLease {
 
     /// Handles the timers that have expired.
     pub(crate) fn handle_timeout(&mut self, now: Instant) -> Option<Notification> {
-        self.gap_until.take_if(|until| *until <= now);
         self.end_at().filter(|at| *at <= now).and_then(|_| self.revoke())
     }
 
@@ -273,18 +264,13 @@ impl QuorumLease {
         std::mem::take(&mut self.announced).then_some(Notification { quorate: false })
     }
 
-    /// The next view names nodes as having left and joined, and they may have continued without this one.
-    pub(crate) fn begin_gap(&mut self, now: Instant) {
-        self.gap_until = Some(now + MERGE_GAP);
-    }
-
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.end_at().into_iter().chain(self.gap_until).min()
+        self.end_at()
     }
 
     fn tell(&mut self, now: Instant, quorate: bool) -> Notification {
         self.decision = if quorate { LeaseDecision::Quorate } else { LeaseDecision::Inquorate };
-        self.announced = quorate && self.gap_until.is_none() && (!self.needs_arbiters || now < self.backing);
+        self.announced = quorate && (!self.needs_arbiters || now < self.backing);
         self.expires = (self.announced && self.needs_arbiters).then_some(Instant::ZERO);
         Notification { quorate: self.announced }
     }

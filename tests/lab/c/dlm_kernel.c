@@ -10,6 +10,7 @@
 #include <fnmatch.h>
 #include <limits.h>
 #include <stdarg.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -121,4 +122,12 @@ int bind(int socket, __CONST_SOCKADDR_ARG address, socklen_t length) {
     struct sockaddr_un uevents = {.sun_family = AF_UNIX};
     snprintf(uevents.sun_path, sizeof uevents.sun_path, "%s/uevents", root);
     return REAL(bind)(socket, &uevents, sizeof uevents);
+}
+
+/* If the file $DLM_ROOT/stall exists, dlm_controld loses the CPU once before it reads a group. Its clock counts seconds. */
+int cpg_dispatch(uint64_t handle, int flags) {
+    char stall[PATH_MAX];
+    snprintf(stall, sizeof stall, "%s/stall", root);
+    if (unlinkat(AT_FDCWD, stall, 0) == 0) sleep(1);
+    return REAL(cpg_dispatch)(handle, flags);
 }

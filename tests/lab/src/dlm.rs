@@ -77,6 +77,21 @@ impl Dlm {
         assert_eq!(eventually(HANG, stops), Some(Ended::Exit(0)), "dlm_controld stops on node {node}");
     }
 
+    /// Pauses `dlm_controld`.
+    pub fn pause(&self, node: NodeNumber) {
+        self.daemons[&node].signal(Signal::STOP);
+    }
+
+    /// Resumes `dlm_controld`.
+    pub fn resume(&self, node: NodeNumber) {
+        self.daemons[&node].signal(Signal::CONT);
+    }
+
+    /// Makes `dlm_controld` stall for a second before it next reads a process group. It reads the quorum service first.
+    pub fn stall_before_groups(&self, node: NodeNumber) {
+        write(&self.root(node).join("stall"), "");
+    }
+
     /// The node's kernel creates a lockspace, as for a mount.
     pub fn join(&self, node: NodeNumber, lockspace: &str) {
         for attribute in ["control", "event_done", "id", "nodir"] {

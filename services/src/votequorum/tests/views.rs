@@ -71,10 +71,28 @@ fn a_node_that_was_cut_off_hears_so_before_the_merged_view() {
     cluster.settle();
     assert_eq!(
         cluster.told(quorum),
-        ["6 0 1.4 [1, 2, 3]", "7 1.c [1, 2, 3] [1, 2] [1, 2]", "6 0 1.c [1, 2, 3]"]
+        ["6 0 1.4 [1, 2, 3]", "7 1.c [1, 2, 3] [1, 2] [1, 2]", "6 1 1.c [1, 2, 3]"]
     );
-    cluster.pass(milliseconds(200));
-    assert_eq!(cluster.told(quorum), ["6 1 1.c [1, 2, 3]"], "clients have had time to handle the view");
+}
+
+#[test]
+fn the_side_that_had_quorum_at_the_last_merge_is_incumbent() {
+    let mut cluster = Cluster::of(options(3));
+    let mut merge_after = |sides: &[&[u32]]| {
+        for side in sides {
+            cluster.form(side);
+            cluster.settle();
+        }
+        cluster.form(&[1, 2, 3]);
+        cluster.settle();
+        [1, 2, 3].map(|node| {
+            let services = &cluster.nodes[&node].services;
+            (1..=3).filter(|other| services.is_incumbent(*other)).collect::<Vec<_>>()
+        })
+    };
+    assert_eq!(merge_after(&[&[1, 2]]), [vec![], vec![], vec![1, 2]], "node 3 was paused");
+    assert_eq!(merge_after(&[&[1], &[2, 3]]), [vec![2, 3], vec![], vec![2]], "node 1 was cut off");
+    assert!(merge_after(&[&[1], &[2], &[3]]).iter().all(Vec::is_empty), "no side had quorum");
 }
 
 #[test]

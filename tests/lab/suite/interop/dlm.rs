@@ -4,7 +4,7 @@
 use std::{fs, thread, time::Duration};
 
 use lab::{
-    Cluster, Ended, Flavour, Network, NodeNumber, Spec, assert_in_some_trial,
+    Cluster, Ended, Flavour, Network, NodeNumber, Spec,
     dlm::Dlm,
     sandbox::{self, Need},
     system_tests,
@@ -20,6 +20,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DLM] a_minority_stops_and_is_killed_when_it_returns,
         [DLM] a_pause_within_token_and_consensus_changes_nothing,
         [DLM] after_a_long_pause_only_the_paused_node_is_killed,
+        [DLM] a_dlm_controld_that_resumes_after_its_daemon_kills_nobody,
         [DLM] commands_that_would_break_the_dlm_are_refused,
         [DLM] rrp_mode_selects_the_protocol_of_the_dlm,
     ]
@@ -197,28 +198,53 @@ fn a_pause_within_token_and_consensus_changes_nothing() {
 
 /// After a merge, `dlm_controld` kills the other side if it has had quorum since before it lost that side.
 fn after_a_long_pause_only_the_paused_node_is_killed() {
-    // On a busy machine, it can fall so far behind that it sees the return of quorum before the loss.
-    assert_in_some_trial(|| {
-        let mut nodes = Nodes::three(SHORT);
-        let before = nodes.dlm.log(3).len();
-        nodes.cluster.node_mut(3).pause();
-        nodes.wait_lost(3, 0);
-        nodes.cluster.node_mut(3).resume();
-        nodes.dlm.wait("a kill", || ALL.iter().any(|&node| !nodes.cluster.node_mut(node).runs()));
-        let log = nodes.dlm.log(3).split_off(before);
-        let first = log.lines().find(|line| line.contains("cluster quorum "));
-        assert!(first.is_none_or(|line| line.contains("cluster quorum 0")), "node 3 kept quorum: {log}");
-        if log.contains("tell corosync to remove") {
-            return Err(format!("the paused node kills others: {log}"));
+    let mut nodes = Nodes::three(SHORT);
+    let before = nodes.dlm.log(3).len();
+    nodes.cluster.node_mut(3).pause();
+    nodes.wait_lost(3, 0);
+    nodes.cluster.node_mut(3).resume();
+    assert_only_node_3_is_killed(&mut nodes);
+    let log = nodes.dlm.log(3).split_off(before);
+    let first = log.lines().find(|line| line.contains("cluster quorum "));
+    assert!(first.is_none_or(|line| line.contains("cluster quorum 0")), "node 3 kept quorum: {log}");
+}
+
+/// It reads the return of quorum a second before the loss of the other nodes, and takes itself for the majority.
+fn a_dlm_controld_that_resumes_after_its_daemon_kills_nobody() {
+    let mut nodes = Nodes::three(SHORT);
+    nodes.dlm.pause(3);
+    nodes.cluster.node_mut(3).pause();
+    nodes.wait_lost(3, 0);
+    nodes.cluster.node_mut(3).resume();
+    // The others announce their state, and wait for that of node 3. They are paused so that they lose the race to kill.
+    for node in [1, 2] {
+        nodes.dlm.wait("the merge", || nodes.dlm.log(node).contains("daemon joined 3 needs fencing"));
+        nodes.dlm.pause(node);
+    }
+    let has_quorum = || nodes.cluster.run_on(3, "/usr/sbin/corosync-quorumtool", ["-s"]).status.success();
+    nodes.dlm.wait("quorum on node 3", has_quorum);
+
+    nodes.dlm.stall_before_groups(3);
+    nodes.dlm.resume(3);
+    let has_tried_both = || nodes.dlm.log(3).matches("tell corosync to remove").count() >= 2;
+    nodes.dlm.wait("the attempts to kill nodes 1 and 2", has_tried_both);
+    nodes.dlm.resume(1);
+    nodes.dlm.resume(2);
+    assert_only_node_3_is_killed(&mut nodes);
+}
+
+fn assert_only_node_3_is_killed(nodes: &mut Nodes) {
+    let has_lost_it_twice = |node| nodes.dlm.log(node).matches("remove nodeid 3 reason").count() == 2;
+    nodes.dlm.wait("the second loss of node 3", || {
+        for node in [1, 2] {
+            assert!(nodes.cluster.node_mut(node).runs(), "node {node} was killed, although it had quorum");
         }
-        nodes.cluster.node_mut(3).wait_end();
-        let has_lost_it_twice = |node| nodes.dlm.log(node).matches("remove nodeid 3 reason").count() == 2;
-        nodes.dlm.wait("the second loss of node 3", || has_lost_it_twice(1) && has_lost_it_twice(2));
-        nodes.dlm.confirm_fencing(SPACE, &[1, 2]);
-        nodes.assert_alive(&[1, 2]);
-        assert_eq!(nodes.dlm.fenced(), [3]);
-        Ok(())
+        has_lost_it_twice(1) && has_lost_it_twice(2)
     });
+    nodes.cluster.node_mut(3).wait_end();
+    nodes.dlm.confirm_fencing(SPACE, &[1, 2]);
+    nodes.assert_alive(&[1, 2]);
+    assert_eq!(nodes.dlm.fenced(), [3]);
 }
 
 fn commands_that_would_break_the_dlm_are_refused() {
