@@ -1,8 +1,8 @@
 //! Runs the same configuration and the same fault on Debian's corosync and on our daemon, side by side, and compares
 //! what their clients are told. Nothing is read from logs.
 //!
-//! corosync's reaction depends on the phase of its timers, and a busy machine disturbs both daemons. So a case in which
-//! corosync does better is repeated on new clusters, and only what our daemon does again in every trial counts.
+//! A symptom that is about safety counts at first sight. Times and the other symptoms depend on the phase of each daemon's
+//! timers. If the first trial shows one of those, the case runs on new clusters again, and the majority of trials decides.
 
 mod case;
 mod record;
@@ -22,7 +22,7 @@ use crate::{ATTEMPTS, Flavour, sandbox};
 pub struct Comparison {
     /// The case.
     pub case: Case,
-    /// In what our daemon was worse than corosync in the first trial, and no better in the others.
+    /// In what our daemon was worse than corosync in most trials, or in any trial if that is decisive.
     pub worse: BTreeSet<Symptom>,
     /// In what it was worse in some trials only.
     pub sporadic: BTreeSet<Symptom>,
@@ -66,16 +66,25 @@ pub fn run(
 
 impl Comparison {
     fn new(case: Case, slack: Duration, is_accepted: impl Fn(Symptom) -> bool) -> Self {
-        let mut last = Trial::run(case, slack, 1);
-        let (mut worse, mut seen, mut trials) = (last.worse.clone(), last.worse.clone(), 1);
-        while trials < ATTEMPTS && !worse.iter().all(|&symptom| is_accepted(symptom)) {
-            trials += 1;
-            last = Trial::run(case, slack, trials);
-            // That corosync can do without a symptom is known from the first trial, even if it has it in this one.
-            worse = &worse & &(&last.worse | &last.ours.symptoms(slack));
-            seen = &seen | &last.worse;
+        let mut trials = vec![Trial::run(case, slack, 1)];
+        let is_suspect = !trials[0].worse.iter().all(|&symptom| is_accepted(symptom));
+        let has_failed = |trial: &Trial| trial.decisive().any(|symptom| !is_accepted(symptom));
+        while is_suspect && trials.len() < ATTEMPTS && !trials.iter().any(has_failed) {
+            trials.push(Trial::run(case, slack, trials.len() + 1));
         }
-        Self { case, sporadic: &seen - &worse, worse, trials, last }
+        let seen: BTreeSet<Symptom> = trials.iter().flat_map(|trial| &trial.worse).copied().collect();
+        let mut worse: BTreeSet<Symptom> = trials.iter().flat_map(Trial::decisive).collect();
+        for symptom in &seen {
+            let times_worse = trials.iter().filter(|trial| trial.worse.contains(symptom)).count();
+            // One trial has shown that corosync can do without it, even if corosync has it in the others.
+            let is_constant = trials.iter().all(|trial| trial.ours.symptoms(slack).contains(symptom));
+            if 2 * times_worse > trials.len() || is_constant {
+                worse.insert(*symptom);
+            }
+        }
+        let count = trials.len();
+        let last = trials.pop().expect("there is a first trial");
+        Self { case, sporadic: &seen - &worse, worse, trials: count, last }
     }
 
     /// The times from the fault until all other nodes had a quorate view without the victim, in the last trial: ours,
@@ -136,6 +145,11 @@ impl Trial {
         let trial = Self { ours: our_record, theirs: their_record, worse };
         keep(case, number, &format!("worse: {:?}\n{trial}\n{}", trial.worse, ours.logs()));
         trial
+    }
+
+    /// In what our daemon was worse, beyond what chance can explain.
+    fn decisive(&self) -> impl Iterator<Item = Symptom> {
+        self.worse.iter().copied().filter(|&symptom| self.ours.is_decisive(symptom))
     }
 }
 

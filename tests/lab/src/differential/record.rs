@@ -71,6 +71,30 @@ impl Record {
         worse
     }
 
+    /// Whether this symptom fails the case, whatever other trials show.
+    pub(super) fn is_decisive(&self, symptom: Symptom) -> bool {
+        match symptom {
+            Symptom::BystanderEvicted
+            | Symptom::QuorumGap
+            | Symptom::ViewsOutOfStep
+            | Symptom::DepartureNotListed
+            | Symptom::QuorateWhileEvicted
+            | Symptom::NoRecovery => true,
+            Symptom::VictimEvicted | Symptom::VictimEvictedAgain => self.has_ended_in_time(),
+            Symptom::VictimIsolated | Symptom::NewRing | Symptom::LateFailover | Symptom::LateRecovery => {
+                false
+            }
+        }
+    }
+
+    /// Whether the disruptions, as measured, were too short for an eviction in any phase of corosync's timers.
+    fn has_ended_in_time(&self) -> bool {
+        let Fault::Transient { times, .. } = self.case.fault else { return false };
+        // The breaks between disruptions are as long as these.
+        let each = Duration::from_nanos(self.ended_ns - self.began_ns) / (2 * times - 1);
+        each < self.case.configuration.patience() - self.case.configuration.token() / 4
+    }
+
     /// The symptoms that need no comparison.
     pub(super) fn symptoms(&self, slack: Duration) -> BTreeSet<Symptom> {
         let (victim, evictions) = (self.case.victim, self.evictions(self.case.victim));

@@ -45,6 +45,14 @@ fn an_evicted_node_must_hear_that_it_has_no_quorum() {
 }
 
 #[test]
+fn one_eviction_decides_unless_the_disruption_was_long_enough_for_it() {
+    let lasting = |seconds| Record { ended_ns: seconds * SECOND, ..record(OUTAGE, vec![], vec![]) };
+    assert!(lasting(4).is_decisive(VictimEvicted));
+    assert!(!lasting(8).is_decisive(VictimEvicted));
+    assert!(lasting(8).is_decisive(BystanderEvicted));
+}
+
+#[test]
 fn times_are_compared() {
     let failover = |fault, second| record(fault, view(second, &[1, 2], &[3]), vec![]);
     assert_eq!(worse(&failover(Fault::PowerLoss, 8), &failover(Fault::PowerLoss, 8)), []);
