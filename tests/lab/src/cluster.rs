@@ -116,12 +116,7 @@ impl Cluster {
     /// half of their token timeout.
     #[must_use]
     pub fn longest_pause(&self) -> Duration {
-        let pause = |line: &str| {
-            let (_, rest) = line.split_once("was not scheduled for ")?;
-            rest.split(' ').next()?.parse::<u64>().ok()
-        };
-        let longest = |node: &Node| node.log().lines().filter_map(pause).max();
-        Duration::from_millis(self.nodes.iter().filter_map(longest).max().unwrap_or_default())
+        self.nodes.iter().map(Node::longest_pause).max().unwrap_or_default()
     }
 
     /// The specification of the cluster.
@@ -344,6 +339,16 @@ impl Node {
     #[must_use]
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.log_path()).unwrap_or_default()).into_owned()
+    }
+
+    /// [`Cluster::longest_pause`] of this node alone.
+    #[must_use]
+    pub fn longest_pause(&self) -> Duration {
+        let pause = |line: &str| {
+            let (_, rest) = line.split_once("was not scheduled for ")?;
+            rest.split(' ').next()?.parse::<u64>().ok()
+        };
+        Duration::from_millis(self.log().lines().filter_map(pause).max().unwrap_or_default())
     }
 
     /// Waits until the daemon has logged `text`.

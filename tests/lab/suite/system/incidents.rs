@@ -79,7 +79,10 @@ fn play_with(prepare: impl Fn(&mut Cluster), incident: impl Fn(&mut Scene)) {
         scene.wait_whole();
         incident(&mut scene);
         scene.check_all();
-        (scene.false_statements.take(), scene.cluster.longest_pause())
+        // A pause that belongs to the incident is no reason to play it again.
+        let others = ALL.into_iter().filter(|&number| !scene.faults.contains(&("paused", number)));
+        let pause = others.map(|number| scene.cluster.node(number).longest_pause()).max();
+        (scene.false_statements.take(), pause.unwrap_or_default())
     });
 }
 
