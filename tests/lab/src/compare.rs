@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, fmt::Write as _, path::Path};
 
-use crate::{Client, ClientOptions, Cluster, Flavour, Spec};
+use crate::{Client, ClientOptions, Cluster, Flavour, HANG, Spec, eventually};
 
 /// The result of one command with each of the two daemons: its output, each line of its errors, and its exit status.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ fn run_all(flavour: Flavour, program: &Path, commands: &[&[&str]]) -> Vec<String
     let groups: &[&str] =
         if program.ends_with("corosync-cpgtool") { &["one", "group\u{1}two"] } else { &["one"] };
     // The clients are returned when the three nodes have formed one ring.
-    let clients: Vec<Client> = groups
+    let mut clients: Vec<Client> = groups
         .iter()
         .flat_map(|&group| {
             cluster.clients(&ClientOptions { group: group.into(), ..ClientOptions::default() })
@@ -48,6 +48,7 @@ fn run_all(flavour: Flavour, program: &Path, commands: &[&[&str]]) -> Vec<String
         cluster.watch(2, 1, false).wait_quorum(0, true, &[1, 2, 3]);
     }
     let texts = commands.iter().map(|arguments| {
+        wait_applied(&cluster, &mut clients[1]);
         let output = cluster.run_on(2, program, *arguments);
         let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
         for line in String::from_utf8_lossy(&output.stderr).lines() {
@@ -63,6 +64,17 @@ fn run_all(flavour: Flavour, program: &Path, commands: &[&[&str]]) -> Vec<String
         text
     });
     texts.collect()
+}
+
+/// Waits until the earlier commands have taken effect on node 2, where `client` runs. A change of votes, for example, is
+/// acknowledged before the ring has ordered it.
+fn wait_applied(cluster: &Cluster, client: &mut Client) {
+    client.command("send 1");
+    client.drain();
+    if cluster.spec().flavour == Flavour::Ours {
+        let decided = eventually(HANG, || cluster.has_decided(2).then_some(()));
+        assert!(decided.is_some(), "the votes are still changing:\n{}", cluster.node(2).log());
+    }
 }
 
 /// Replaces a number with a name, but not digits that are part of a longer number.
@@ -84,9 +96,9 @@ fn replace_number(text: &str, number: u32, name: &str) -> String {
 
 /// Compares all lines after `mask`, except for lines that contain one of `except`.
 ///
-/// # Errors
-/// The differences.
-pub fn compare(pairs: &[Pair], mask: impl Fn(&str) -> String, except: &[&str]) -> Result<(), String> {
+/// # Panics
+/// If they differ.
+pub fn assert_same_lines(pairs: &[Pair], mask: impl Fn(&str) -> String, except: &[&str]) {
     let mut report = String::new();
     for pair in pairs {
         let masked = |text: &str| {
@@ -105,34 +117,27 @@ pub fn compare(pairs: &[Pair], mask: impl Fn(&str) -> String, except: &[&str]) -
             }
         }
     }
-    if report.is_empty() { Ok(()) } else { Err(format!("- corosync, + ours:{report}")) }
+    assert!(report.is_empty(), "- corosync, + ours:{report}");
 }
 
 /// Compares the lines after `mask`, in any order. A line that contains one of `absent` may be missing with our daemon;
 /// one that contains one of `extra` may be additional.
 ///
-/// # Errors
-/// The differences.
-pub fn compare_sets(
-    pairs: &[Pair],
-    mask: impl Fn(&str) -> String,
-    absent: &[&str],
-    extra: &[&str],
-) -> Result<(), String> {
+/// # Panics
+/// If they differ.
+pub fn assert_same_sets(pairs: &[Pair], mask: impl Fn(&str) -> String, absent: &[&str], extra: &[&str]) {
     let contains = |line: &str, parts: &[&str]| parts.iter().any(|part| line.contains(part));
     for pair in pairs {
         let lines = |text: &str| text.lines().map(&mask).collect::<BTreeSet<_>>();
         let (ours, theirs) = (lines(&pair.ours), lines(&pair.theirs));
         let missing: Vec<_> = theirs.difference(&ours).filter(|line| !contains(line, absent)).collect();
         let additional: Vec<_> = ours.difference(&theirs).filter(|line| !contains(line, extra)).collect();
-        if !missing.is_empty() || !additional.is_empty() {
-            let command = &pair.command;
-            return Err(format!(
-                "{command}: only with corosync {missing:#?}\nonly with ours {additional:#?}"
-            ));
-        }
+        assert!(
+            missing.is_empty() && additional.is_empty(),
+            "{}: only with corosync {missing:#?}\nonly with ours {additional:#?}",
+            pair.command
+        );
     }
-    Ok(())
 }
 
 #[cfg(test)]

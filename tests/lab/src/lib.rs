@@ -102,7 +102,8 @@ pub fn eventually<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Op
 /// Asserts that nothing happens in a trial. The trial returns what has happened, and [`Cluster::longest_pause`].
 ///
 /// If a daemon did not run for longer than `pause`, which the trial itself may cause, the machine was paused or was
-/// too busy. Then what has happened proves nothing, and the trial is repeated.
+/// too busy. Then what has happened proves nothing, and the trial is repeated. So a trial returns only what a pause may
+/// rightly cause, such as a new ring. It asserts safety itself.
 ///
 /// # Panics
 /// If something happens although all daemons run, or in each of [`ATTEMPTS`] trials.
@@ -117,17 +118,15 @@ pub fn assert_stable<T: Debug>(pause: Duration, mut trial: impl FnMut() -> (Vec<
     }
 }
 
-/// Asserts that one of [`ATTEMPTS`] trials succeeds. For what a busy machine can only make worse: a time, or the output
-/// of a command that shows an effect before it is there.
+/// The median of some times; of an even number, the upper one. A busy machine can delay any single trial, but not most.
 ///
 /// # Panics
-/// With the last error, if all trials fail.
-pub fn assert_in_some_trial(mut trial: impl FnMut() -> Result<(), String>) {
-    for attempt in 1..=ATTEMPTS {
-        let Err(error) = trial() else { return };
-        assert!(attempt < ATTEMPTS, "{error}");
-        println!("the trial is repeated, because of this error: {error}");
-    }
+/// If there are none.
+#[must_use]
+pub fn median(times: &[Duration]) -> Duration {
+    let mut sorted = times.to_vec();
+    sorted.sort_unstable();
+    sorted[sorted.len() / 2]
 }
 
 /// The most trials that one assertion takes.

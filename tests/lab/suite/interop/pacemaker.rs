@@ -8,7 +8,7 @@ use std::{
 };
 
 use lab::{
-    Cluster, Ended, NodeNumber, Spec, assert_in_some_trial, eventually, now_ns,
+    Cluster, Ended, NodeNumber, Spec, eventually, median, now_ns,
     pacemaker::{Pacemaker, View, running_on, started_at},
     sandbox, system_tests,
     trials::Summary,
@@ -27,7 +27,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 /// With default settings, corosync needs more than 7 s to form a new membership, however fast the machine is. So with
 /// `DEBIAN_COROSYNC=1`, this test fails.
 fn a_resource_fails_over_within_five_seconds() {
-    assert_in_some_trial(|| {
+    let failovers = [(); 3].map(|()| {
         let mut cluster = new_cluster();
         let _pacemaker = Pacemaker::start(&cluster);
         let victim = View::wait_settled(&cluster, &ALL);
@@ -38,12 +38,9 @@ fn a_resource_fails_over_within_five_seconds() {
         let started_at = started_at(&cluster, target).expect("the resource runs there");
         let failover = started_at.duration_since(killed_at).expect("it was started after the kill");
         println!("the resource runs on node {target} {failover:.1?} after kill -9 on node {victim}");
-        if failover < Duration::from_secs(5) {
-            Ok(())
-        } else {
-            Err(format!("the failover took {failover:.1?}"))
-        }
+        failover
     });
+    assert!(median(&failovers) < Duration::from_secs(5), "the failovers took {failovers:.1?}");
 }
 
 fn a_resource_moves_when_its_nodes_daemon_dies() {

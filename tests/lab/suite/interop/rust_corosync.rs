@@ -2,8 +2,7 @@
 //! with our daemon and with Debian's corosync.
 
 use lab::{
-    assert_in_some_trial,
-    compare::{compare, run_both},
+    compare::{assert_same_lines, run_both},
     sandbox, system_tests,
 };
 
@@ -15,5 +14,5 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 fn rust_corosync_sees_no_difference_to_corosync() {
-    assert_in_some_trial(|| compare(&run_both(sandbox::rust_corosync(), &[&[]]), str::to_owned, &[]));
+    assert_same_lines(&run_both(sandbox::rust_corosync(), &[&[]]), str::to_owned, &[]);
 }

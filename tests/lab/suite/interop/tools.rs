@@ -5,8 +5,7 @@
 //! with the reason.
 
 use lab::{
-    assert_in_some_trial,
-    compare::{compare, compare_sets, run_both},
+    compare::{assert_same_lines, assert_same_sets, run_both},
     sandbox, system_tests,
 };
 
@@ -47,10 +46,8 @@ fn quorumtool_prints_what_it_prints_with_corosync() {
         &["-s"],
         &["-f"],
     ];
-    assert_in_some_trial(|| {
-        let pairs = run_both("/usr/sbin/corosync-quorumtool", commands);
-        compare(&pairs, |line| mask_after(line, &["Date:", "Ring ID:"]), &[])
-    });
+    let pairs = run_both("/usr/sbin/corosync-quorumtool", commands);
+    assert_same_lines(&pairs, |line| mask_after(line, &["Date:", "Ring ID:"]), &[]);
 }
 
 fn cfgtool_prints_what_it_prints_with_corosync() {
@@ -67,10 +64,8 @@ fn cfgtool_prints_what_it_prints_with_corosync() {
         &["-R"],
         &["-k", "9"],
     ];
-    assert_in_some_trial(|| {
-        let pairs = run_both("/usr/sbin/corosync-cfgtool", commands);
-        compare(&pairs, |line| mask_after(line, &["mtu:"]), &[])
-    });
+    let pairs = run_both("/usr/sbin/corosync-cfgtool", commands);
+    assert_same_lines(&pairs, |line| mask_after(line, &["mtu:"]), &[]);
 }
 
 fn cpgtool_prints_what_it_prints_with_corosync() {
@@ -81,13 +76,12 @@ fn cpgtool_prints_what_it_prints_with_corosync() {
         lines.sort_unstable();
         lines.join("\n")
     };
-    assert_in_some_trial(|| {
-        let mut pairs = run_both("/usr/sbin/corosync-cpgtool", commands);
-        for pair in &mut pairs {
-            (pair.ours, pair.theirs) = (sort(&pair.ours), sort(&pair.theirs));
-        }
-        compare(&pairs, str::to_owned, &[])
-    });
+    let mut pairs = run_both("/usr/sbin/corosync-cpgtool", commands);
+    for pair in &mut pairs {
+        pair.ours = sort(&pair.ours);
+        pair.theirs = sort(&pair.theirs);
+    }
+    assert_same_lines(&pairs, str::to_owned, &[]);
 }
 
 fn cmapctl_gets_sets_and_deletes_as_with_corosync() {
@@ -138,10 +132,8 @@ fn cmapctl_gets_sets_and_deletes_as_with_corosync() {
         &["runtime.votequorum."],
         &["internal_configuration."],
     ];
-    assert_in_some_trial(|| {
-        let pairs = run_both("/usr/sbin/corosync-cmapctl", commands);
-        compare(&pairs, |line| mask_after(line, &["totem.keyfile"]), &OTHER_SERVICES)
-    });
+    let pairs = run_both("/usr/sbin/corosync-cmapctl", commands);
+    assert_same_lines(&pairs, |line| mask_after(line, &["totem.keyfile"]), &OTHER_SERVICES);
 }
 
 fn cmapctl_lists_the_keys_that_it_lists_with_corosync() {
@@ -155,17 +147,14 @@ fn cmapctl_lists_the_keys_that_it_lists_with_corosync() {
         "runtime.config.file",
         "logging.debug",
     ];
-    assert_in_some_trial(|| {
-        compare_sets(&run_both("/usr/sbin/corosync-cmapctl", &[&[]]), mask_value, &ABSENT_KEYS, &extra)
-    });
+    assert_same_sets(&run_both("/usr/sbin/corosync-cmapctl", &[&[]]), mask_value, &ABSENT_KEYS, &extra);
 }
 
 fn cmapctl_lists_the_statistics_that_it_lists_with_corosync() {
-    let extra = [".quality", "_lost_percent", ".in_use", ".state_seconds"];
-    assert_in_some_trial(|| {
-        let pairs = run_both("/usr/sbin/corosync-cmapctl", &[&["-m", "stats"]]);
-        compare_sets(&pairs, mask_client, &ABSENT_STATISTICS, &extra)
-    });
+    // Either daemon has `schedmiss` only if the machine has kept it waiting.
+    let extra = [".quality", "_lost_percent", ".in_use", ".state_seconds", "stats.schedmiss."];
+    let pairs = run_both("/usr/sbin/corosync-cmapctl", &[&["-m", "stats"]]);
+    assert_same_sets(&pairs, mask_client, &ABSENT_STATISTICS, &extra);
 }
 
 /// Masks everything after one of these words.

@@ -7,8 +7,8 @@ use std::{
 };
 
 use lab::{
-    ClientOptions, Cluster, Ended, Flavour, HANG, NodeNumber, Spec, StateFault, assert_in_some_trial,
-    eventually, sandbox, system_tests,
+    ClientOptions, Cluster, Ended, Flavour, HANG, NodeNumber, Spec, StateFault, eventually, median, sandbox,
+    system_tests,
 };
 use serde_json::Value;
 
@@ -137,11 +137,6 @@ fn the_members_and_what_they_send_are_shown() {
 }
 
 fn the_round_trip_of_bench_rises_with_the_network_delay() {
-    // A busy machine can make the first measurement the slower one.
-    assert_in_some_trial(compare_round_trips);
-}
-
-fn compare_round_trips() -> Result<(), String> {
     // So short that the token stays at a single sender, which then gets its agreed messages without the network.
     const DELAY: Duration = Duration::from_millis(2);
     let cluster = Cluster::start(ours());
@@ -153,12 +148,19 @@ fn compare_round_trips() -> Result<(), String> {
         assert_eq!(code, Some(0), "{results:#}");
         Duration::from_micros(results["round_trip_median_us"].as_u64().expect("a time"))
     };
-    let direct = round_trip();
-    cluster.network().delay(3, DELAY);
-    let delayed = round_trip();
-    println!("round trip: {direct:?}, and {delayed:?} with a delay of {DELAY:?} each way");
-    assert!(delayed >= 2 * DELAY, "the round trip does not include the way to node 3 and back");
-    if delayed > direct { Ok(()) } else { Err("the delay does not raise the round trip".to_owned()) }
+    // In turns, so that other work on the machine slows both kinds down.
+    let mut direct = Vec::new();
+    let mut delayed = Vec::new();
+    for _ in 0..3 {
+        direct.push(round_trip());
+        cluster.network().delay(3, DELAY);
+        delayed.push(round_trip());
+        cluster.network().heal();
+    }
+    println!("round trips: {direct:?}, and {delayed:?} with a delay of {DELAY:?} each way");
+    let includes_delay = delayed.iter().all(|time| *time >= 2 * DELAY);
+    assert!(includes_delay, "the round trip does not include the way to node 3 and back");
+    assert!(median(&delayed) > median(&direct), "the delay does not raise the round trip");
 }
 
 fn bench_stops_when_other_clients_send() {

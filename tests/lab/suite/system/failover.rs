@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lab::{
-    Event, Flavour, assert_stable, sandbox, system_tests,
+    Event, Flavour, assert_stable, median, sandbox, system_tests,
     trials::{Nuisance, PAUSE, Summary, Trials},
 };
 
@@ -25,7 +25,7 @@ fn a_killed_daemon_is_replaced_and_comes_back() {
     let kills = [1, 2, 3, 1, 2].map(|victim| trials.kill(victim));
     println!("from kill -9 to the new configuration, {}", Summary::new(&kills.map(|kill| kill.replaced)));
     // Half of the failure timeout: the crash notice has made the others act.
-    assert_fastest(&kills.map(|kill| kill.replaced), Duration::from_millis(500));
+    assert_median(&kills.map(|kill| kill.replaced), Duration::from_millis(500));
     // Debian's corosync does not say when it knows.
     if let Some(known) = kills.iter().map(|kill| kill.known).collect::<Option<Vec<_>>>() {
         println!("from kill -9 until all others know, {}", Summary::new(&known));
@@ -38,13 +38,12 @@ fn a_node_that_is_cut_off_is_replaced_and_merges_back() {
     println!("from the cut to the new configuration, {}", Summary::new(&cuts.map(|cut| cut.replaced)));
     println!("from the end of the cut to the whole group, {}", Summary::new(&cuts.map(|cut| cut.healed)));
     // corosync's default token timeout, after which it only starts to form a new ring.
-    assert_fastest(&cuts.map(|cut| cut.replaced), Duration::from_secs(3));
+    assert_median(&cuts.map(|cut| cut.replaced), Duration::from_secs(3));
 }
 
-/// Checks the fastest trial, because a busy machine can delay any single one.
-fn assert_fastest(times: &[Duration], bound: Duration) {
-    let holds = Flavour::under_test() == Flavour::Debian || times.iter().any(|time| *time < bound);
-    assert!(holds, "no trial was faster than {bound:?}: {times:?}");
+fn assert_median(times: &[Duration], bound: Duration) {
+    let holds = Flavour::under_test() == Flavour::Debian || median(times) < bound;
+    assert!(holds, "the median is not below {bound:?}: {times:?}");
 }
 
 fn losing_a_tenth_of_all_packets_changes_no_membership() {

@@ -11,7 +11,7 @@ use std::{
 
 use lab::{
     Client, ClientOptions, Cluster, Datagram, Ended, Event, Flavour, HANG, Injector, Network, NodeNumber,
-    PORT, Spec, assert_in_some_trial, eventually, joins::Joins, record, sandbox, settle, system_tests,
+    PORT, Spec, eventually, joins::Joins, median, record, sandbox, settle, system_tests,
 };
 use rustix::process::Signal;
 
@@ -120,16 +120,18 @@ fn a_recording_of_the_ring_means_nothing_to_a_restarted_node() {
 }
 
 fn forged_first_packets_from_a_nodes_address_do_not_keep_it_out() {
-    assert_in_some_trial(join_among_forgeries);
-}
-
-fn join_among_forgeries() -> Result<(), String> {
-    let mut joins = Joins::new();
-    let usual = joins.join();
-    let (took, rate) = joins.join_among_forgeries();
-    let times = format!("joins in {took:?} during {rate:.0} packets a second, and in {usual:?} without them");
-    println!("{times}");
-    if took < usual * 2 + Duration::from_secs(1) { Ok(()) } else { Err(times) }
+    let mut usual = Vec::new();
+    let mut flooded = Vec::new();
+    for _ in 0..3 {
+        // A new cluster, because flap damping could delay a node that is lost again and again.
+        let mut joins = Joins::new();
+        usual.push(joins.join());
+        let (took, rate) = joins.join_among_forgeries();
+        println!("joins in {took:?} during {rate:.0} packets a second");
+        flooded.push(took);
+    }
+    let limit = median(&usual) * 2 + Duration::from_secs(1);
+    assert!(median(&flooded) < limit, "joins in {flooded:?} among forgeries, and in {usual:?} without them");
 }
 
 fn a_node_with_the_wrong_key_stays_alone() {

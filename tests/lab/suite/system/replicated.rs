@@ -277,7 +277,9 @@ fn a_newcomer_joins_a_large_map_while_writers_go_on() {
             (first..first + 1000).map(|key| writers[0].put(key.to_le_bytes(), [key as u8; 1000])).collect();
         puts.into_iter().try_for_each(|put| put.wait()).expect("writes");
     }
-    lab::assert_in_some_trial(|| {
+    let mut pauses = Vec::new();
+    let mut transfers = Vec::new();
+    for _ in 0..3 {
         let is_done = AtomicBool::new(false);
         let write = |(writer, key): (&Map, &str)| {
             let (mut longest, mut count) = (Duration::ZERO, 0_u32);
@@ -302,10 +304,11 @@ fn a_newcomer_joins_a_large_map_while_writers_go_on() {
         assert_eq!(newcomer.get("two").wait().ok(), Some(Some(results[1].1.to_le_bytes().into())));
         assert!(newcomer.list("").wait().expect("a read") == writers[0].list("").wait().expect("a read"));
         let (pause, writes) = (results[0].0.max(results[1].0), results[0].1 + results[1].1);
-        let story = format!("100 MB in {transfer:?}; meanwhile {writes} writes, the longest took {pause:?}");
-        println!("{story}");
-        if pause < transfer / 10 { Ok(()) } else { Err(story) }
-    });
+        println!("100 MB in {transfer:?}; meanwhile {writes} writes, the longest took {pause:?}");
+        pauses.push(pause);
+        transfers.push(transfer);
+    }
+    assert!(lab::median(&pauses) < lab::median(&transfers) / 10, "writes waited {pauses:?} in {transfers:?}");
 }
 
 /// A `replicated-client`.

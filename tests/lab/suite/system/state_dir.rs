@@ -2,9 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 
-use lab::{
-    Client, ClientOptions, Cluster, Event, Spec, StateFault, assert_in_some_trial, sandbox, system_tests,
-};
+use lab::{Client, ClientOptions, Cluster, Event, Spec, StateFault, median, sandbox, system_tests};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Libcpg;
@@ -37,11 +35,13 @@ fn membership_changes_are_quick_while_a_state_directory_hangs() {
 }
 
 fn changes_are_quick_during(fault: StateFault, reason: &str) {
-    assert_in_some_trial(|| {
-        let took = time_changes(fault, reason);
-        println!("{fault:?}: changes took {took:?}");
-        if took.iter().all(|took| *took < CHANGE_MAX) { Ok(()) } else { Err(format!("{fault:?}: {took:?}")) }
-    });
+    let runs = [(); 3].map(|()| time_changes(fault, reason));
+    println!("{fault:?}: changes took {runs:?}");
+    // Each change has its own median, because a daemon might wait for its disk only in the first one.
+    for change in 0..CHANGES {
+        let took = runs.each_ref().map(|run| run[change]);
+        assert!(median(&took) < CHANGE_MAX, "{fault:?}: change {change} took {took:?}");
+    }
 }
 
 /// Node 2 ends and starts repeatedly while node 3 cannot store anything. All nodes must keep running, including node 3.
