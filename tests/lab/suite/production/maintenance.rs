@@ -1,9 +1,8 @@
 //! Takeovers, upgrades and restarts: the resource keeps its process, and no node is fenced or reset.
 
 use lab::{
-    Flavour,
+    Flavour, compile,
     production::{
-        Fault,
         Fencing::{DisklessSbd, Power, SbdWithDisk},
         Setup, Testbed,
         Topology::{Qdevice, ThreeNodes, TwoNode},
@@ -72,18 +71,30 @@ fn migrate_upgrade_and_roll_back(setup: Setup) {
 fn a_takeover_keeps_a_ticket_of_booth() {
     let setup = Setup { flavour: Flavour::Debian, has_spare: true, ..Setup::new(Power, TwoNode) };
     on_testbed(setup, |testbed| {
-        let configuration = r"site=10.77.0.1\nsite=10.77.0.99\narbitrator=10.77.0.3\nticket=site\n";
+        let library = compile("netlink_done", &["-shared", "-fPIC"]);
+        testbed.machines.copy(&library, 1, "/shared/netlink_done.so");
+        testbed.machines.run_on(&[1, 2, 3], WRAP_BOOTH);
+        let configuration = r"site=10.77.0.1\nsite=10.77.9.1\narbitrator=10.77.0.3\nticket=site\n";
         testbed.machines.run_on(&[1, 2, 3], &format!("printf '{configuration}' >/etc/booth/booth.conf"));
-        testbed.machines.run_on(&[1, 3], "systemd-run boothd daemon -S");
-        testbed.await_condition(1, "booth list")?;
+        testbed.machines.run_on(&[1, 3], "systemd-run booth daemon -S");
+        testbed.await_condition(1, "timeout 5 booth list")?;
         testbed.machines.run(1, "booth grant -F site");
         testbed.await_condition(1, IS_GRANTED)?;
         testbed.operate(1, NEED_TICKET)?;
 
         println!("{}", testbed.operate(2, "corosyncctl takeover")?);
         testbed.machines.run(2, IS_GRANTED);
-        // Failover works as before.
-        testbed.fail_over(Fault::PowerLoss).map(drop)
+
+        // booth gives the ticket up while no pacemaker runs that it could tell. Another site may have it from then on.
+        testbed.machines.run_on(&[1, 2], HOLD_PACEMAKER);
+        testbed.machines.run(2, "(corosyncctl takeover --back; echo status $?) >/run/report 2>&1 &");
+        testbed.await_condition(1, "test -e /shared/held")?;
+        testbed.machines.run(1, "booth revoke site");
+        testbed.await_condition(2, "rm -f /shared/held; grep ^status /run/report")?;
+        let report = testbed.machines.run(2, "cat /run/report");
+        assert!(report.contains("it would fence node") && report.ends_with("status 4"), "{report}");
+        testbed.machines.run(2, &format!("! {IS_GRANTED}"));
+        testbed.operate(1, "booth grant -F site").map(drop)
     });
 }
 
@@ -143,6 +154,11 @@ fn await_agents(testbed: &mut Testbed) -> Result<(), Violation> {
 /// The node with the resource is fenced if the ticket is lost.
 const NEED_TICKET: &str = r#"cibadmin --create --scope constraints \
     --xml-text '<rsc_ticket id="needs-site" rsc="db-clone" ticket="site" loss-policy="fence"/>'"#;
+
+/// Lets Debian 12's booth run on the host's kernel.
+const WRAP_BOOTH: &str = r#"
+    cd /usr/sbin && rm booth && printf '#!/bin/sh\nLD_PRELOAD=/shared/netlink_done.so exec boothd "$@"\n' >booth && chmod +x booth
+"#;
 
 const IS_GRANTED: &str = "crm_ticket --ticket site --get-attr granted | grep true";
 
