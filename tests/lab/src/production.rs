@@ -121,7 +121,7 @@ impl Testbed {
     pub fn fail_over(&mut self, fault: Fault) -> Result<Option<Failover>, Violation> {
         if fault.is_symmetric(self.setup.topology) && self.writer().node == 1 {
             // Node 1 is preferred, and two writers are possible only if the loser has the resource.
-            self.machines.run(1, "attrd_updater --name master-db --update 1");
+            self.machines.run(2, "attrd_updater --name master-db --update 1000");
             self.wait("node2 writes", |testbed| testbed.writer().node == 2)?;
             self.await_health()?;
         }
