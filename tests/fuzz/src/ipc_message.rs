@@ -29,13 +29,15 @@ pub fn run(bytes: &[u8]) {
             }
         }
         (_, Service::Cpg) => {
-            let asked = &cpg_requests()[usize::from(to) % 13];
+            let requests = cpg_requests();
+            let asked = &requests[usize::from(to) % requests.len()];
             if let Ok(reply) = Reply::decode(asked, message) {
                 let _ = encoded(&reply);
             }
         }
         (_, Service::Cmap) => {
-            let asked = &cmap_requests()[usize::from(to) % 10];
+            let requests = cmap_requests();
+            let asked = &requests[usize::from(to) % requests.len()];
             if let Ok(reply) = Reply::decode_cmap(asked, message) {
                 assert_eq!(Reply::decode_cmap(asked, encoded(&reply)), Ok(reply));
             }
@@ -59,7 +61,8 @@ pub fn run(bytes: &[u8]) {
             }
         }
         (_, Service::Cfg) => {
-            let asked = &cfg_requests()[usize::from(to) % 16];
+            let requests = cfg_requests();
+            let asked = &requests[usize::from(to) % requests.len()];
             if let Ok(reply) = Reply::decode_cfg(asked, message) {
                 let _ = encoded(&reply);
             }
