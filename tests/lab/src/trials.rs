@@ -135,13 +135,15 @@ impl Trials {
         if self.cluster.spec().flavour == Flavour::Debian {
             return None;
         }
+        // Events have whole milliseconds, and the others may know within the millisecond of the kill.
+        let killed = killed.as_millis() as f64 / 1e3;
         let event = format!("corosync_last_event_timestamp_seconds{{kind=\"peer_down\",node=\"{victim}\",");
         let after = |node: &u32| {
             eventually(HANG, || {
                 let text = self.cluster.metrics(number(*node));
                 let samples = text.lines().filter(|line| line.starts_with(&event));
                 let times = samples.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
-                times.reduce(f64::max).map(|time| time - killed.as_secs_f64()).filter(|after| *after >= 0.0)
+                times.reduce(f64::max).map(|time| time - killed).filter(|after| *after >= 0.0)
             })
         };
         let times: Option<Vec<f64>> = others.iter().map(after).collect();
