@@ -216,7 +216,8 @@ fn random() {
         |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
     let (from, count): (u64, u64) = (number("FROM", 0), number("SEEDS", 40));
     let fails = |value: &u64| {
-        let repeat = format!("FROM={value} SEEDS=1 tests/run arbitration");
+        let repeat =
+            format!("FROM={value} SEEDS=1 cargo test --workspace --test simulator -- arbiter::random");
         panic::catch_unwind(|| arbitration::run(Seed { value: *value, repeat })).is_err()
     };
     let failed: Vec<u64> = thread::scope(|scope| {
