@@ -197,7 +197,8 @@ fn a_node_whose_clock_missed_its_pause_hears_of_the_gap_before_the_merged_view()
         world.members_at("a").len() == 3
     });
     world.run_for(FORMING);
-    assert!(world.members_at("c").len() == 3 && !world.is_quorate("c"), "clients handle the view first");
+    assert_eq!(world.members_at("c").len(), 3);
+    assert_eq!(losses(&world, &["c"]), 1, "clients that have the merged view have heard of the gap");
     world.run_until_quorate(&ALL, Duration::from_secs(5));
     assert_eq!((losses(&world, &REST), losses(&world, &["c"])), (0, 1));
     world.finish();
