@@ -6,7 +6,8 @@
 //! ```
 //!
 //! **The maintenance ends only if that harms nothing.** Every node that was online is online again, and the scheduler would
-//! stop, demote, move and fence nothing. So state that [`Snapshot`] does not know of costs an administrator's attention, but no
+//! stop, demote, move and fence nothing, and start only what a probe has found dead.
+//! So state that [`Snapshot`] does not know of costs an administrator's attention, but no
 //! resource.
 //!
 //! The maintenance is a property set of its own in the CIB. Only one owner at a time can create it, and deleting it ends no
@@ -22,7 +23,7 @@ use std::{collections::BTreeSet, time::Duration};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::cib::Cib;
-use self::snapshot::Snapshot;
+use self::{scheduler::Placement, snapshot::Snapshot};
 use crate::{
     Failure,
     program::{Program, poll, run},
@@ -36,6 +37,8 @@ pub(crate) struct Maintenance {
     /// The nodes that were online. Pacemaker takes the resources of a node that has left for stopped, so while one of these is
     /// missing, it would start them a second time.
     nodes: BTreeSet<String>,
+    /// Where resources were running.
+    placement: Placement,
     /// `Some` from the stop of pacemaker until it has all of that back.
     snapshot: Option<Snapshot>,
 }
@@ -63,7 +66,15 @@ impl Maintenance {
     /// Waits until pacemaker is idle. It changes nothing.
     pub(crate) fn prepare(owner: &str) -> Result<Self, Failure> {
         let cib = idle_cib_soon()?;
-        Ok(Self { id: format!("{SET}-{owner}"), nodes: cib.online, snapshot: None })
+        if let Some(objection) = cib.objection_to_maintenance() {
+            return Err(Failure::new(objection));
+        }
+        Ok(Self {
+            id: format!("{SET}-{owner}"),
+            nodes: cib.online,
+            placement: scheduler::placement()?,
+            snapshot: None,
+        })
     }
 
     /// Puts the cluster into maintenance mode. It may be in that mode after a failure, too.
@@ -112,6 +123,7 @@ impl Maintenance {
         let cib = Cib::read()?;
         // A node that has come online before the maintenance began may have resources.
         self.nodes.extend(cib.online.iter().cloned());
+        self.placement = scheduler::placement()?;
         self.snapshot = Some(Snapshot::take(&cib, &local_name()?));
         Ok(())
     }
@@ -154,7 +166,7 @@ impl Maintenance {
                     "pacemaker is not back on {missing}, where resources may still run"
                 )));
             }
-            let harm = scheduler::harmful_actions(&cib.without_maintenance)?;
+            let harm = scheduler::harmful_actions(&cib, &self.placement)?;
             if !harm.is_empty() {
                 return Ok(Ending::WouldHarm(format!("it would {}", harm.join(", "))));
             }

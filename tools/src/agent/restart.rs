@@ -15,7 +15,7 @@ use super::{
 use crate::{
     Failure,
     local_daemon::Daemon,
-    pacemaker::{Cib, Ending, HOW_TO_END, Maintenance},
+    pacemaker::{Ending, HOW_TO_END, Maintenance},
     program, say, watchdog,
 };
 
@@ -84,11 +84,6 @@ fn restart() -> Result<(), Failure> {
 
     set_step("waiting for pacemaker to be idle");
     let maintenance = Maintenance::prepare(&format!("node-{}", state.node))?;
-    if !Cib::read()?.remote.is_empty() {
-        return Err(Failure::new(
-            "its connections to remote or guest nodes would end: put the node in standby, and run systemctl restart corosync",
-        ));
-    }
     let mut restart = Restart { maintenance, owes_pacemaker: false };
     journal::store(JOURNAL, &restart)?;
     set_step("beginning pacemaker's maintenance");

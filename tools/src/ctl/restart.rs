@@ -180,7 +180,7 @@ fn would_end_quorum(local: &NodeState, node: u32) -> Failure {
     };
     let text = format!(
         "the cluster would have no quorum without {}{remedy}. If downtime is acceptable, run `systemctl restart corosync` \
-         on node {node} instead",
+         on node {node} instead. Diskless sbd resets nodes that lose quorum",
         local.label(node)
     );
     Failure::with_code(text, Exit::NotQuorate as u8)

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roxmltree::{Document, Node};
 
-use super::SET;
+use super::{
+    SET,
+    scheduler::{Placement, resource_name},
+};
 use crate::{Failure, program::run};
 
 /// Values by name.
@@ -21,9 +24,11 @@ pub(crate) struct Cib {
     /// The cluster nodes on which pacemaker has joined, and is not shutting down.
     pub(crate) online: BTreeSet<String>,
     /// Remote and guest nodes.
-    pub(crate) remote: BTreeSet<String>,
+    pub(super) remote: BTreeSet<String>,
     /// The transient attributes of each node that are worth keeping.
-    pub(crate) attributes: BTreeMap<String, Attributes>,
+    pub(super) attributes: BTreeMap<String, Attributes>,
+    /// Where pacemaker knows the state of each resource.
+    pub(super) probed: Placement,
     /// The state of each ticket.
     pub(super) tickets: BTreeMap<String, Attributes>,
     /// The id of the maintenance that a restart or takeover has begun.
@@ -42,6 +47,14 @@ const NOT_KEPT: [&str; 3] = ["#feature-set", "shutdown", "terminate"];
 impl Cib {
     pub(crate) fn read() -> Result<Self, Failure> {
         Self::parse(&run(&["cibadmin", "--query"])?)
+    }
+
+    /// Pacemaker reconnects to such nodes only after the maintenance, so the scheduler could not tell what its end would do.
+    pub(crate) fn objection_to_maintenance(&self) -> Option<String> {
+        let node = self.remote.first()?;
+        Some(format!(
+            "pacemaker's connection to the remote or guest node {node} would end: restart or migrate such a cluster by hand"
+        ))
     }
 
     fn parse(text: &str) -> Result<Self, Failure> {
@@ -104,6 +117,9 @@ impl Cib {
         }
         if value(state, "id") == controller_id {
             self.controller = Some(name.clone());
+        }
+        for resource in state.descendants().filter(|element| element.has_tag_name("lrm_resource")) {
+            self.probed.entry(resource_name(resource).to_owned()).or_default().insert(name.clone());
         }
         attributes.retain(|name, value| !NOT_KEPT.contains(&name.as_str()) && !value.is_empty());
         self.attributes.insert(name, attributes);

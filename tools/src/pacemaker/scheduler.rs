@@ -1,34 +1,65 @@
 //! Asks pacemaker's scheduler what it would do with a CIB.
 
-use std::{collections::BTreeSet, fs};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+};
 
 use roxmltree::Node;
 
-use super::cib::{parse_xml, value};
-use crate::{Failure, program::Program};
+use super::cib::{Cib, parse_xml, value};
+use crate::{
+    Failure,
+    program::{Program, run},
+};
 
-/// What would interrupt a service, such as `stop db on alpha`.
-pub(super) fn harmful_actions(cib: &str) -> Result<Vec<String>, Failure> {
+/// Nodes by resource. The instances of a clone count as one resource.
+pub(super) type Placement = BTreeMap<String, BTreeSet<String>>;
+
+/// Where resources run without a failure.
+pub(super) fn placement() -> Result<Placement, Failure> {
+    let status = run(&["crm_mon", "--one-shot", "--output-as=xml"])?;
+    let mut placement = Placement::new();
+    for resource in parse_xml(&status)?.descendants() {
+        if resource.has_tag_name("resource") && value(resource, "failed") != "true" {
+            for node in resource.children().filter(|child| child.has_tag_name("node")) {
+                placement
+                    .entry(resource_name(resource).to_owned())
+                    .or_default()
+                    .insert(value(node, "name").to_owned());
+            }
+        }
+    }
+    Ok(placement)
+}
+
+/// Without the number of a clone's instance.
+pub(super) fn resource_name<'a>(resource: Node<'a, '_>) -> &'a str {
+    value(resource, "id").split(':').next().unwrap_or_default()
+}
+
+/// What would interrupt a service or run it twice after the maintenance, such as `stop db on alpha`.
+pub(super) fn harmful_actions(cib: &Cib, before: &Placement) -> Result<Vec<String>, Failure> {
     let failed = |error| Failure::new(format_args!("cannot get the scheduler's plan through /run: {error}"));
     // The plan has the resources' passwords. Only the file's owner can read it.
     let graph = tempfile::NamedTempFile::with_prefix_in("corosync-maintenance.", "/run").map_err(failed)?;
     let path = graph.path().to_string_lossy();
     Program::new(&["crm_simulate", "--xml-pipe", "--run", "--quiet", "--save-graph", &path])
-        .input(cib)
+        .input(&cib.without_maintenance)
         .run()?;
-    harm_in(&fs::read_to_string(graph.path()).map_err(failed)?)
+    harm_in(&fs::read_to_string(graph.path()).map_err(failed)?, before, &cib.probed)
 }
 
-fn harm_in(graph: &str) -> Result<Vec<String>, Failure> {
+fn harm_in(graph: &str, before: &Placement, probed: &Placement) -> Result<Vec<String>, Failure> {
     let graph = parse_xml(graph)?;
     // The same elements also stand below `trigger`, as the conditions of other actions.
     let sets = graph.descendants().filter(|element| element.has_tag_name("action_set"));
-    let harm: BTreeSet<String> = sets.flat_map(|set| set.children()).filter_map(harm_of).collect();
+    let harm: BTreeSet<String> =
+        sets.flat_map(|set| set.children()).filter_map(|action| harm_of(action, before, probed)).collect();
     Ok(Vec::from_iter(harm))
 }
 
-/// A start is no harm: all nodes have been probed, so the resource runs nowhere.
-fn harm_of(action: Node<'_, '_>) -> Option<String> {
+fn harm_of(action: Node<'_, '_>, before: &Placement, probed: &Placement) -> Option<String> {
     let child = |name: &str| action.children().find(|child| child.has_tag_name(name));
     let node = value(action, "on_node");
     let verb = match value(action, "operation") {
@@ -37,6 +68,8 @@ fn harm_of(action: Node<'_, '_>) -> Option<String> {
                 child("attributes").is_some_and(|it| value(it, "CRM_meta_stonith_action") == "on");
             return if is_unfencing { None } else { Some(format!("fence {node}")) };
         }
+        "start" => "start",
+        "promote" => "promote",
         "stop" => "stop",
         "demote" => "demote",
         "migrate_to" => "migrate",
@@ -48,7 +81,25 @@ fn harm_of(action: Node<'_, '_>) -> Option<String> {
     if value(resource, "class") == "stonith" {
         return None;
     }
-    Some(format!("{verb} {} on {node}", value(resource, "id")))
+    let name = resource_name(resource);
+    if matches!(verb, "start" | "promote") {
+        return objection_to_start(name, before, probed)
+            .map(|why| format!("{verb} {name} on {node} ({why})"));
+    }
+    Some(format!("{verb} {name} on {node}"))
+}
+
+/// A start or promotion is harmless only if the resource was running, and pacemaker has looked for it there since.
+fn objection_to_start(resource: &str, before: &Placement, probed: &Placement) -> Option<String> {
+    let Some(nodes) = before.get(resource) else {
+        // With on-fail=stop, only a failed action kept it down, and pacemaker forgets those when it stops.
+        return Some("it was stopped or had failed".to_owned());
+    };
+    let unprobed =
+        nodes.iter().find(|node| probed.get(resource).is_none_or(|nodes| !nodes.contains(*node)))?;
+    Some(format!(
+        "it may still run on {unprobed}: let enable-startup-probes and resource-discovery allow a probe there"
+    ))
 }
 
 #[cfg(test)]
@@ -77,8 +128,20 @@ mod tests {
             on_node("on", "alpha"),
             on_node("reboot", "beta"),
         ];
-        let harm = harm_in(&format!("<graph><action_set>{}</action_set></graph>", actions.concat())).unwrap();
+        let graph = format!("<graph><action_set>{}</action_set></graph>", actions.concat());
+        let harm = harm_in(&graph, &web_on("beta"), &web_on("beta")).unwrap();
         assert_eq!(harm, ["demote db on alpha", "fence beta", "migrate vm on alpha", "stop ip on alpha"]);
-        assert!(harm_in("").is_err(), "no plan is not an empty plan");
+        assert!(harm_in("", &web_on("beta"), &web_on("beta")).is_err(), "no plan is not an empty plan");
+    }
+
+    #[test]
+    fn a_resource_starts_only_if_it_was_running_and_has_been_probed_there() {
+        assert!(objection_to_start("web", &web_on("beta"), &web_on("alpha")).is_some());
+        assert!(objection_to_start("web", &web_on("beta"), &Placement::new()).is_some());
+        assert!(objection_to_start("web", &Placement::new(), &web_on("beta")).is_some());
+    }
+
+    fn web_on(node: &str) -> Placement {
+        [("web".to_owned(), [node.to_owned()].into())].into()
     }
 }

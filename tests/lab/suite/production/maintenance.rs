@@ -120,6 +120,11 @@ fn the_maintenance_lasts_as_long_as_its_end_would_stop_the_resource() {
             testbed.operate(node, "crm_resource --clear --resource db-clone")?;
             await_agents(testbed)?;
         }
+        // Without a probe, pacemaker would take the resource for stopped, and promote the other instance.
+        testbed.operate(node, "crm_attribute --name enable-startup-probes --update false")?;
+        let report = testbed.machines.run(other, &format!("! corosyncctl restart {node}"));
+        assert!(report.contains(&format!("it may still run on node{node}")), "{report}");
+        testbed.operate(node, "crm_attribute --name enable-startup-probes --delete")?;
         assert_eq!(testbed.writer().first_write, writer.first_write);
         Ok(())
     });

@@ -65,12 +65,7 @@ impl Checks {
                 pacemaker::HOW_TO_END
             ));
         }
-        // Pacemaker connects to them only after the maintenance, so the scheduler could not warn of the consequences.
-        for node in &cib.remote {
-            if let Some(name) = cib.attributes[node].keys().find(|name| !name.starts_with('#')) {
-                self.fault(format!("the remote node {node} would lose its transient attribute {name}: make it permanent or delete it"));
-            }
-        }
+        self.findings.extend(cib.objection_to_maintenance().map(Finding::Fault));
         Ok(())
     }
 
