@@ -54,6 +54,10 @@ fn taken_up() -> String {
 fn every_default_in_the_example_file_is_a_legal_value() {
     // The quorum device, which is commented out in the example, has a vote as well.
     let text = taken_up().replace("\nexpected_votes = 3\n", "\nexpected_votes = 4\n");
+    // Arbiters cannot stand beside it, so their example is read alone.
+    let arbiters = text.lines().find(|line| line.starts_with("arbiters = ")).expect("it has the key");
+    crate::arbiters::parse(arbiters.split('"').nth(1).expect("a string")).expect("a legal value");
+    let text = text.replace(arbiters, "");
     let config = parse(&text).unwrap_or_else(|problems| panic!("{problems}"));
     let defaults = good("[[nodelist.node]]\nnodeid = 3\nring0_addr = \"192.0.2.3\"\n");
     assert_eq!(config.executive.ring, defaults.executive.ring);
