@@ -150,7 +150,7 @@ impl Plan {
             Some(Ending::Waits(reason)) => return Err(Failure::new(reason)),
             Some(Ending::WouldHarm(harm)) => return Ok(Reply::WouldHarm(harm)),
             Some(Ending::Ended) => {
-                done.push("the maintenance has ended: pacemaker manages the resources again".to_owned())
+                done.push("the maintenance has ended: pacemaker manages the resources again".to_owned());
             }
             None => {}
         }
