@@ -48,9 +48,26 @@ impl Invitation {
 
     /// The name is made one word of at most 64 printable ASCII characters, because it appears in logs and on command lines.
     pub fn new(cluster: &str, key: ArbiterKey) -> Self {
-        let printable = |letter: char| if letter.is_ascii_graphic() { letter } else { '_' };
-        let cluster = if cluster.is_empty() { "unnamed" } else { cluster };
-        Self { cluster: cluster.chars().take(NAME_BYTES_MAX).map(printable).collect(), key }
+        let printable = |letter: char| {
+            if letter.is_ascii_graphic() {
+                letter
+            } else {
+                '_'
+            }
+        };
+        let cluster = if cluster.is_empty() {
+            "unnamed"
+        } else {
+            cluster
+        };
+        Self {
+            cluster: cluster
+                .chars()
+                .take(NAME_BYTES_MAX)
+                .map(printable)
+                .collect(),
+            key,
+        }
     }
 
     /// The name of the cluster. Several clusters may have the same.
@@ -87,7 +104,10 @@ impl Invitation {
             [..FORMAT, ..] => Err(ForNode),
             [FORMAT, rest @ ..] => {
                 let (secret, name) = rest.split_first_chunk().ok_or(Damaged)?;
-                Ok(Self::new(&String::from_utf8_lossy(name), ArbiterKey::new(Zeroizing::new(*secret))))
+                Ok(Self::new(
+                    &String::from_utf8_lossy(name),
+                    ArbiterKey::new(Zeroizing::new(*secret)),
+                ))
             }
             _ => Err(Later),
         }
@@ -97,6 +117,10 @@ impl Invitation {
 /// Without padding, and without the look-alikes l, o, 0 and 1.
 fn base32() -> Encoding {
     let mut specification = Specification::new();
-    specification.symbols.push_str("abcdefghijkmnpqrstuvwxyz23456789");
-    specification.encoding().expect("the alphabet has 32 distinct symbols")
+    specification
+        .symbols
+        .push_str("abcdefghijkmnpqrstuvwxyz23456789");
+    specification
+        .encoding()
+        .expect("the alphabet has 32 distinct symbols")
 }

@@ -51,7 +51,9 @@ impl Arbiter {
                     log: Throttle::default(),
                 }
             };
-            self.clusters.entry(key).or_insert_with(|| former.remove(&key).unwrap_or_else(start));
+            self.clusters
+                .entry(key)
+                .or_insert_with(|| former.remove(&key).unwrap_or_else(start));
         }
         for (key, cluster) in former {
             info!(cluster = cluster.invitation.cluster(), %key, "no longer serving a cluster");
@@ -60,7 +62,12 @@ impl Arbiter {
 
     /// The answer to a datagram, which is never longer than that. Only an authentic claim gets one, and it affects only its own
     /// cluster. `from` is for the log.
-    pub fn handle_datagram(&mut self, now: Instant, from: SocketAddr, datagram: &[u8]) -> Option<Vec<u8>> {
+    pub fn handle_datagram(
+        &mut self,
+        now: Instant,
+        from: SocketAddr,
+        datagram: &[u8],
+    ) -> Option<Vec<u8>> {
         if let Some((key, version)) = ArbiterKeyId::of_later(datagram) {
             let cluster = self.clusters.get(&key)?.invitation.cluster();
             let suppressed = self.strangers.admit(now, ())?;

@@ -28,7 +28,12 @@ struct Options {
     command: Command,
 
     /// The directory for the invitations.
-    #[arg(long, global = true, value_name = "DIRECTORY", default_value = "/var/lib/corosync-arbiter")]
+    #[arg(
+        long,
+        global = true,
+        value_name = "DIRECTORY",
+        default_value = "/var/lib/corosync-arbiter"
+    )]
     state_dir: PathBuf,
 }
 
@@ -57,7 +62,9 @@ fn main() -> ExitCode {
     let Options { command, state_dir } = Options::parse();
     // A failed write cannot be reported anywhere.
     match run(command, Store(state_dir)) {
-        Ok(text) => io::stdout().write_all(text.as_bytes()).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
+        Ok(text) => io::stdout()
+            .write_all(text.as_bytes())
+            .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
         Err(error) => {
             let _ = writeln!(io::stderr(), "corosync-arbiter: {error}");
             ExitCode::FAILURE
@@ -68,19 +75,30 @@ fn main() -> ExitCode {
 /// Returns the output.
 fn run(command: Command, store: Store) -> Result<String, String> {
     let failed = |error: io::Error| {
-        let hint = if error.kind() == io::ErrorKind::PermissionDenied { "; run this as root" } else { "" };
+        let hint = if error.kind() == io::ErrorKind::PermissionDenied {
+            "; run this as root"
+        } else {
+            ""
+        };
         format!("cannot use {}: {error}{hint}", store.0.display())
     };
     let row = |it: &Invitation| format!("{}  {}\n", it.key.id(), it.cluster());
     match command {
         Command::Join => {
             let known = store.read().map_err(failed)?.invitations;
-            let line = read_hidden().map_err(|error| format!("cannot read the invitation: {error}"))?;
+            let line =
+                read_hidden().map_err(|error| format!("cannot read the invitation: {error}"))?;
             let new = Invitation::from_text(str::from_utf8(&line).unwrap_or_default());
             let new = new.map_err(|error| error.to_string())?;
             store.add(&new).map_err(failed)?;
-            let mut text = format!("This machine is now an arbiter of the cluster \"{}\".\n", new.cluster());
-            for other in known.iter().filter(|it| it.cluster() == new.cluster() && **it != new) {
+            let mut text = format!(
+                "This machine is now an arbiter of the cluster \"{}\".\n",
+                new.cluster()
+            );
+            for other in known
+                .iter()
+                .filter(|it| it.cluster() == new.cluster() && **it != new)
+            {
                 let id = other.key.id();
                 text += &format!(
                     "It has another key for that name. If that is obsolete: corosync-arbiter leave {id}\n"
@@ -93,14 +111,19 @@ fn run(command: Command, store: Store) -> Result<String, String> {
         }
         Command::List => {
             let stored = store.read().map_err(failed)?;
-            let errors = stored.errors.iter().map(|error| format!("unusable: {error}\n"));
+            let errors = stored
+                .errors
+                .iter()
+                .map(|error| format!("unusable: {error}\n"));
             Ok(stored.invitations.iter().map(row).chain(errors).collect())
         }
         Command::Leave { name } => {
             let mut found = store.read().map_err(failed)?.invitations;
             found.retain(|it| it.cluster() == name || it.key.id().to_string() == name);
             match &found[..] {
-                [] => Err(format!("there is no cluster {name:?}: `corosync-arbiter list` shows all")),
+                [] => Err(format!(
+                    "there is no cluster {name:?}: `corosync-arbiter list` shows all"
+                )),
                 [one] => {
                     store.remove(one).map_err(failed)?;
                     Ok(format!(
@@ -116,7 +139,10 @@ fn run(command: Command, store: Store) -> Result<String, String> {
             }
         }
         Command::Serve { listen } => {
-            let log = tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).with_target(false);
+            let log = tracing_subscriber::fmt()
+                .with_writer(io::stderr)
+                .with_ansi(false)
+                .with_target(false);
             // The journal has its own time stamps.
             if env::var_os("JOURNAL_STREAM").is_some() {
                 log.without_time().init();
@@ -137,7 +163,10 @@ fn read_hidden() -> io::Result<Zeroizing<Vec<u8>>> {
         tcsetattr(input, OptionalActions::Now, &silent)?;
         let _ = write!(io::stderr(), "Invitation (input is hidden): ");
     }
-    let (mut line, mut byte) = (Zeroizing::new(Vec::with_capacity(Invitation::TEXT_BYTES_MAX)), [0]);
+    let (mut line, mut byte) = (
+        Zeroizing::new(Vec::with_capacity(Invitation::TEXT_BYTES_MAX)),
+        [0],
+    );
     let end = loop {
         match rustix::io::read(input, &mut byte) {
             Ok(1) if byte != *b"\n" && line.len() < Invitation::TEXT_BYTES_MAX => line.extend(byte),

@@ -35,36 +35,50 @@ struct Service {
 
 impl Service {
     fn with<T>(&self, act: impl FnOnce(&mut Arbiter, Instant) -> T) -> T {
-        let mut arbiter = self.arbiter.lock().expect("no thread panics with this lock");
+        let mut arbiter = self
+            .arbiter
+            .lock()
+            .expect("no thread panics with this lock");
         act(&mut arbiter, Instant::from_nanos(0) + self.origin.elapsed())
     }
 
     fn serve(&self, invitations: &[Invitation]) -> Result<(), String> {
-        let instance = getrandom::u64().map_err(|error| format!("cannot get a random number: {error}"))?;
+        let instance =
+            getrandom::u64().map_err(|error| format!("cannot get a random number: {error}"))?;
         self.with(|arbiter, now| arbiter.serve(now, instance, invitations));
         Ok(())
     }
 }
 
 pub(crate) fn run(store: Store, listen: Option<SocketAddr>) -> Result<Infallible, String> {
-    let text = Zeroizing::new(env::var_os(VARIABLE).unwrap_or_default().to_string_lossy().into_owned());
+    let text = Zeroizing::new(
+        env::var_os(VARIABLE)
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned(),
+    );
     let given: Result<Vec<_>, _> = text.split_whitespace().map(Invitation::from_text).collect();
     let given = given.map_err(|error| format!("{VARIABLE}: {error}"))?;
     let directory = store.0.display();
-    let lock = store.lock().map_err(|error| format!("cannot use {directory}: {error}"))?;
-    let _lock = lock.ok_or_else(|| format!("another corosync-arbiter already serves {directory}"))?;
+    let lock = store
+        .lock()
+        .map_err(|error| format!("cannot use {directory}: {error}"))?;
+    let _lock =
+        lock.ok_or_else(|| format!("another corosync-arbiter already serves {directory}"))?;
     let socket = match listen {
         Some(address) => bind(address),
         // The kernel may have no IPv6.
-        None => {
-            bind((Ipv6Addr::UNSPECIFIED, PORT).into()).or_else(|_| bind((Ipv4Addr::UNSPECIFIED, PORT).into()))
-        }
+        None => bind((Ipv6Addr::UNSPECIFIED, PORT).into())
+            .or_else(|_| bind((Ipv4Addr::UNSPECIFIED, PORT).into())),
     };
     let port = listen.map_or_else(|| format!("UDP port {PORT}"), |address| address.to_string());
     let socket = socket.map_err(|error| format!("cannot listen on {port}: {error}"))?;
     info!(version = env!("CARGO_PKG_VERSION"), "listening on {port}");
 
-    let service = Arc::new(Service { arbiter: Mutex::default(), origin: time::Instant::now() });
+    let service = Arc::new(Service {
+        arbiter: Mutex::default(),
+        origin: time::Instant::now(),
+    });
     service.serve(&given)?;
     let watched = Arc::clone(&service);
     thread::Builder::new()
@@ -112,18 +126,38 @@ fn answer(socket: &UdpSocket, service: &Service) -> io::Result<Infallible> {
     // The kernel may merge the datagrams of one sender.
     let (mut buffer, mut received) = (vec![0; 1 << 16], [RecvMeta::default()]);
     loop {
-        if state.recv(socket.into(), &mut [IoSliceMut::new(&mut buffer)], &mut received).is_err() {
+        if state
+            .recv(
+                socket.into(),
+                &mut [IoSliceMut::new(&mut buffer)],
+                &mut received,
+            )
+            .is_err()
+        {
             match poll(&mut [PollFd::new(socket, PollFlags::IN)], None) {
                 Ok(_) | Err(rustix::io::Errno::INTR) => continue,
                 Err(error) => return Err(error.into()),
             }
         }
-        let RecvMeta { addr: destination, len, stride, dst_ip: src_ip, .. } = received[0];
+        let RecvMeta {
+            addr: destination,
+            len,
+            stride,
+            dst_ip: src_ip,
+            ..
+        } = received[0];
         let from = SocketAddr::new(destination.ip().to_canonical(), destination.port());
         for datagram in buffer[..len].chunks(stride.max(1)) {
-            if let Some(contents) = &service.with(|arbiter, now| arbiter.handle_datagram(now, from, datagram))
+            if let Some(contents) =
+                &service.with(|arbiter, now| arbiter.handle_datagram(now, from, datagram))
             {
-                let answer = Transmit { destination, ecn: None, contents, segment_size: None, src_ip };
+                let answer = Transmit {
+                    destination,
+                    ecn: None,
+                    contents,
+                    segment_size: None,
+                    src_ip,
+                };
                 // The node asks again.
                 let _ = state.try_send(socket.into(), &answer);
             }

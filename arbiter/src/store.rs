@@ -35,14 +35,19 @@ impl Store {
         };
         for entry in entries {
             let path = entry?.path();
-            if path.extension().is_some_and(|extension| extension == EXTENSION) {
+            if path
+                .extension()
+                .is_some_and(|extension| extension == EXTENSION)
+            {
                 match read_file(&path) {
                     Ok(invitation) => stored.invitations.push(invitation),
                     Err(error) => stored.errors.push(format!("{}: {error}", path.display())),
                 }
             }
         }
-        stored.invitations.sort_by_key(|it| (it.cluster().to_owned(), it.key.id()));
+        stored
+            .invitations
+            .sort_by_key(|it| (it.cluster().to_owned(), it.key.id()));
         Ok(stored)
     }
 
@@ -53,7 +58,11 @@ impl Store {
         let draft = path.with_extension("new");
         let _ = fs::remove_file(&draft);
         // The directory belongs to the service, so root must not follow a link in it.
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
+        let mut file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&draft)?;
         if rustix::process::geteuid().is_root() {
             let owner = directory.metadata()?;
             fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
@@ -85,11 +94,15 @@ impl Store {
     }
 
     pub(crate) fn is_served(&self) -> bool {
-        File::open(&self.0).is_ok_and(|it| matches!(it.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
+        File::open(&self.0)
+            .is_ok_and(|it| matches!(it.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
     }
 
     fn open(&self) -> io::Result<File> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0)?;
         File::open(&self.0)
     }
 
@@ -100,7 +113,9 @@ impl Store {
 
 fn read_file(path: &Path) -> io::Result<Invitation> {
     let mut text = Zeroizing::new(String::with_capacity(2 * Invitation::TEXT_BYTES_MAX));
-    File::open(path)?.take(Invitation::TEXT_BYTES_MAX as u64 + 1).read_to_string(&mut text)?;
+    File::open(path)?
+        .take(Invitation::TEXT_BYTES_MAX as u64 + 1)
+        .read_to_string(&mut text)?;
     Invitation::from_text(&text).map_err(io::Error::other)
 }
 
@@ -116,10 +131,19 @@ mod tests {
         let store = Store(directory.path().join("state"));
         let invitation = Invitation::new("../shop", ArbiterKey::new(Zeroizing::new([1; 32])));
         store.add(&invitation).expect("stored");
-        assert_eq!(fs::metadata(store.path(&invitation)).expect("a file").mode() & 0o777, 0o600);
+        assert_eq!(
+            fs::metadata(store.path(&invitation))
+                .expect("a file")
+                .mode()
+                & 0o777,
+            0o600
+        );
         fs::write(store.0.join("other.invitation"), "nonsense").expect("written");
         let stored = store.read().expect("readable");
-        assert_eq!((&stored.invitations[..], stored.errors.len()), (std::slice::from_ref(&invitation), 1));
+        assert_eq!(
+            (&stored.invitations[..], stored.errors.len()),
+            (std::slice::from_ref(&invitation), 1)
+        );
         store.remove(&invitation).expect("removed");
         assert!(store.read().expect("readable").invitations.is_empty());
     }

@@ -49,8 +49,13 @@ impl ListedArbiter {
     }
 
     pub(crate) fn settings(&self, protection: &Protection) -> ArbiterSettings {
-        let secret = protection.key().map_or(&[][..], |key| &key.0[..key.0.len().min(KEY_LASTING_BYTES)]);
-        ArbiterSettings { key: ArbiterKey::derive(secret, &self.salt), addresses: self.addresses.clone() }
+        let secret = protection
+            .key()
+            .map_or(&[][..], |key| &key.0[..key.0.len().min(KEY_LASTING_BYTES)]);
+        ArbiterSettings {
+            key: ArbiterKey::derive(secret, &self.salt),
+            addresses: self.addresses.clone(),
+        }
     }
 }
 
@@ -67,7 +72,13 @@ impl FromStr for ListedArbiter {
     fn from_str(word: &str) -> Result<Self, String> {
         let parsed = word.split_once('@').and_then(|(salt, addresses)| {
             let salt = HEX.decode(salt.as_bytes()).ok()?.try_into().ok()?;
-            Some(Self { salt, addresses: addresses.split(',').map(parse_address).collect::<Option<_>>()? })
+            Some(Self {
+                salt,
+                addresses: addresses
+                    .split(',')
+                    .map(parse_address)
+                    .collect::<Option<_>>()?,
+            })
         });
         parsed.filter(|arbiter| arbiter.addresses.len() <= ADDRESSES_MAX).ok_or_else(|| {
             format!(
@@ -84,13 +95,23 @@ impl FromStr for ListedArbiter {
 /// # Errors
 /// A message if a word is malformed, there are too many, or a salt or an address occurs twice.
 pub fn parse(text: &str) -> Result<Vec<ListedArbiter>, String> {
-    let arbiters: Vec<ListedArbiter> = text.split(SEPARATOR).map(str::parse).collect::<Result<_, _>>()?;
+    let arbiters: Vec<ListedArbiter> = text
+        .split(SEPARATOR)
+        .map(str::parse)
+        .collect::<Result<_, _>>()?;
     let (mut salts, mut addresses) = (BTreeSet::new(), BTreeSet::new());
     for arbiter in &arbiters {
         if !salts.insert(arbiter.salt) {
-            return Err(format!("the arbiter {} is listed twice", HEX.encode(&arbiter.salt)));
+            return Err(format!(
+                "the arbiter {} is listed twice",
+                HEX.encode(&arbiter.salt)
+            ));
         }
-        if let Some(address) = arbiter.addresses.iter().find(|address| !addresses.insert(**address)) {
+        if let Some(address) = arbiter
+            .addresses
+            .iter()
+            .find(|address| !addresses.insert(**address))
+        {
             return Err(format!("the arbiter address {address} is listed twice"));
         }
     }
@@ -105,19 +126,32 @@ pub fn parse(text: &str) -> Result<Vec<ListedArbiter>, String> {
 
 /// Parses the IP address of one machine, with or without a port.
 pub fn parse_address(text: &str) -> Option<SocketAddr> {
-    let address: SocketAddr =
-        text.parse().ok().or_else(|| Some((text.parse::<IpAddr>().ok()?, PORT).into()))?;
+    let address: SocketAddr = text
+        .parse()
+        .ok()
+        .or_else(|| Some((text.parse::<IpAddr>().ok()?, PORT).into()))?;
     let ip = address.ip().to_canonical();
-    let address = if ip.is_ipv4() { (ip, address.port()).into() } else { address };
+    let address = if ip.is_ipv4() {
+        (ip, address.port()).into()
+    } else {
+        address
+    };
     (!ip.is_unspecified() && !ip.is_multicast() && address.port() != 0).then_some(address)
 }
 
 /// The value for [`votes::Rules::arbiters`]. It includes the addresses, because another machine may answer at another one.
 pub(crate) fn id(arbiters: &[ListedArbiter]) -> u64 {
-    let words: BTreeSet<String> = arbiters.iter().map(|arbiter| format!("{arbiter} ")).collect();
+    let words: BTreeSet<String> = arbiters
+        .iter()
+        .map(|arbiter| format!("{arbiter} "))
+        .collect();
     let mut hasher = fnv::FnvHasher::default();
     words.iter().for_each(|word| hasher.write(word.as_bytes()));
-    if arbiters.is_empty() { 0 } else { hasher.finish().max(1) }
+    if arbiters.is_empty() {
+        0
+    } else {
+        hasher.finish().max(1)
+    }
 }
 
 #[cfg(test)]
@@ -128,10 +162,15 @@ mod tests {
 
     #[test]
     fn a_list_is_read_back_and_its_order_does_not_matter() {
-        let (one, two) =
-            (format!("{SALT}@192.0.2.3,[2001:db8::3]:7"), format!("{}@192.0.2.4", "0".repeat(32)));
+        let (one, two) = (
+            format!("{SALT}@192.0.2.3,[2001:db8::3]:7"),
+            format!("{}@192.0.2.4", "0".repeat(32)),
+        );
         let list = parse(&format!("{one};{two}")).unwrap();
-        assert_eq!(list[0].to_string(), format!("{SALT}@192.0.2.3:5404,[2001:db8::3]:7"));
+        assert_eq!(
+            list[0].to_string(),
+            format!("{SALT}@192.0.2.3:5404,[2001:db8::3]:7")
+        );
         assert_eq!(id(&list), id(&parse(&format!("{two};{one}")).unwrap()));
         assert_ne!(id(&list), id(&parse(&format!("{one};{two}0")).unwrap()));
     }
@@ -139,9 +178,13 @@ mod tests {
     #[test]
     fn mistakes_are_refused() {
         let twice = format!("{SALT}@192.0.2.3;{SALT}@192.0.2.4");
-        let addresses =
-            ["", "gamma", "0.0.0.0", "192.0.2.3:0", "192.0.2.3,192.0.2.3"].map(|it| format!("{SALT}@{it}"));
-        for text in addresses.iter().map(String::as_str).chain([SALT, "12@192.0.2.3", &twice]) {
+        let addresses = ["", "gamma", "0.0.0.0", "192.0.2.3:0", "192.0.2.3,192.0.2.3"]
+            .map(|it| format!("{SALT}@{it}"));
+        for text in addresses
+            .iter()
+            .map(String::as_str)
+            .chain([SALT, "12@192.0.2.3", &twice])
+        {
             assert!(parse(text).is_err(), "{text}");
         }
     }

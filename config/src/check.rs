@@ -36,7 +36,8 @@ use crate::{
         tree::Dialect,
     },
     settings::{
-        ClusterSettings, Config, FileChoice, IpcSettings, IpcTransport, ObserveSettings, SystemSettings,
+        ClusterSettings, Config, FileChoice, IpcSettings, IpcTransport, ObserveSettings,
+        SystemSettings,
     },
 };
 
@@ -61,7 +62,12 @@ pub(crate) fn check(
         return None;
     }
     let totem = document.once("totem");
-    let timers = Timers::check(&totem, detection(document), document.repeated("nodelist.node").len(), report);
+    let timers = Timers::check(
+        &totem,
+        detection(document),
+        document.repeated("nodelist.node").len(),
+        report,
+    );
     let window = Window::check(&totem, report);
     let interfaces = Interfaces::read(document, report);
     let cluster = nodelist::check(document, &interfaces, host, report);
@@ -69,13 +75,16 @@ pub(crate) fn check(
     let protection = protection(&totem, is_local, directory, host, report);
     let ipc = ipc(document, uidgid_files, host, report);
     let logging = logging::check(document, directory, report);
-    let quorum = cluster.as_ref().and_then(|cluster| quorum::check(document, cluster, report));
+    let quorum = cluster
+        .as_ref()
+        .and_then(|cluster| quorum::check(document, cluster, report));
     let system = document.once("system");
     let observe = observe(&system, report);
     let system = SystemSettings {
         state_dir: absolute(directory, &system.text("state_dir").value),
         sched_rr: system.boolean("sched_rr").value,
-        sched_rr_priority: i32::try_from(system.integer("sched_rr_priority").value).expect("at most 99"),
+        sched_rr_priority: i32::try_from(system.integer("sched_rr_priority").value)
+            .expect("at most 99"),
         nice: nice(&system, report),
     };
 
@@ -87,7 +96,11 @@ pub(crate) fn check(
     let ring = ring(&timers, &window, &links);
     let device = quorum.as_ref().and_then(|quorum| quorum.device.as_ref());
     let arbiters = device.map_or_else(ArbiterList::default, |device| ArbiterList {
-        arbiters: device.arbiters.iter().map(|arbiter| arbiter.settings(&links.protection)).collect(),
+        arbiters: device
+            .arbiters
+            .iter()
+            .map(|arbiter| arbiter.settings(&links.protection))
+            .collect(),
         preferred: device.prefer,
     });
     let mut config = Config {
@@ -130,7 +143,11 @@ pub(crate) fn detection(document: &Document) -> FailureDetection {
     } else {
         document.dialect == Dialect::Conf
     };
-    if is_compatible { FailureDetection::Compatible } else { FailureDetection::Fast }
+    if is_compatible {
+        FailureDetection::Compatible
+    } else {
+        FailureDetection::Fast
+    }
 }
 
 /// The timers of the section `totem`.
@@ -147,7 +164,12 @@ struct Timers {
 }
 
 impl Timers {
-    fn check(totem: &Found, detection: FailureDetection, nodes: usize, report: &mut Report) -> Self {
+    fn check(
+        totem: &Found,
+        detection: FailureDetection,
+        nodes: usize,
+        report: &mut Report,
+    ) -> Self {
         let token = effective_token(totem, detection, nodes);
         let retransmits = totem.integer("token_retransmits_before_loss_const");
         let token_retransmit = totem.integer("token_retransmit");
@@ -157,7 +179,11 @@ impl Timers {
             &[&retransmits, &token],
         );
         // corosync computes its hold time in the same way, but without a maximum.
-        let retransmit_there = if token_retransmit.is_given() { token_retransmit.value } else { usual.value };
+        let retransmit_there = if token_retransmit.is_given() {
+            token_retransmit.value
+        } else {
+            usual.value
+        };
         let token_retransmit = below(token_retransmit, usual, &token, report);
         let hold = totem.integer("hold");
         let usual = hold.derived(
@@ -168,13 +194,30 @@ impl Timers {
             "computed from token_retransmit".to_owned(),
             &[&token_retransmit],
         );
-        let hold_there = if hold.is_given() { hold.value } else { retransmit_there * 8 / 10 };
+        let hold_there = if hold.is_given() {
+            hold.value
+        } else {
+            retransmit_there * 8 / 10
+        };
         let hold = below(hold, usual, &token_retransmit, report);
         let consensus = totem.integer("consensus");
-        let least = consensus.derived((token.value * 12).div_ceil(10), "1.2 * token".to_owned(), &[&token]);
-        let consensus_there = if consensus.is_given() { consensus.value } else { least.value };
+        let least = consensus.derived(
+            (token.value * 12).div_ceil(10),
+            "1.2 * token".to_owned(),
+            &[&token],
+        );
+        let consensus_there = if consensus.is_given() {
+            consensus.value
+        } else {
+            least.value
+        };
         let consensus = at_least(consensus, least, &token, report);
-        let join = below(totem.integer("join"), default(totem, "join"), &consensus, report);
+        let join = below(
+            totem.integer("join"),
+            default(totem, "join"),
+            &consensus,
+            report,
+        );
         if join.value >= consensus.value && !join.is_invalid() && !consensus.is_invalid() {
             let message = format!("{}, but must be less than {consensus}", join.statement());
             complain(&join, &consensus, &message, report);
@@ -186,7 +229,9 @@ impl Timers {
             // corosync counts from the last visit of the token, which may be a hold time before the node fell silent. So only
             // this much is certain there. Here, the time counts from the end of a hold.
             FailureDetection::Compatible => (
-                (token.value + consensus_there).saturating_sub(hold_there + hold.value / 2).max(token.value),
+                (token.value + consensus_there)
+                    .saturating_sub(hold_there + hold.value / 2)
+                    .max(token.value),
                 "computed from token and consensus",
             ),
         };
@@ -195,12 +240,28 @@ impl Timers {
             how.to_owned(),
             &[&base, &heartbeat],
         );
-        if peer_timeout.value < 3 * heartbeat.value && !peer_timeout.is_invalid() && !heartbeat.is_invalid() {
-            let message = format!("{}, but must not be less than 3 * {heartbeat}", peer_timeout.statement());
+        if peer_timeout.value < 3 * heartbeat.value
+            && !peer_timeout.is_invalid()
+            && !heartbeat.is_invalid()
+        {
+            let message = format!(
+                "{}, but must not be less than 3 * {heartbeat}",
+                peer_timeout.statement()
+            );
             complain(&peer_timeout, &heartbeat, &message, report);
         }
         let merge = totem.integer("merge");
-        Self { detection, token, token_retransmit, hold, join, consensus, merge, heartbeat, peer_timeout }
+        Self {
+            detection,
+            token,
+            token_retransmit,
+            hold,
+            join,
+            consensus,
+            merge,
+            heartbeat,
+            peer_timeout,
+        }
     }
 }
 
@@ -217,8 +278,11 @@ fn below(
         None if given.is_given() || given.is_invalid() => given,
         None => usual,
         Some(location) => {
-            let message =
-                format!("{}, but must be less than {limit}: using {} ms", given.statement(), usual.value);
+            let message = format!(
+                "{}, but must be less than {limit}: using {} ms",
+                given.statement(),
+                usual.value
+            );
             report.note(location, message);
             usual
         }
@@ -233,11 +297,18 @@ fn at_least(
     token: &Setting<u64>,
     report: &mut Report,
 ) -> Setting<u64> {
-    if given.is_invalid() || given.is_given() && (given.value >= least.value || least.is_invalid()) {
+    if given.is_invalid() || given.is_given() && (given.value >= least.value || least.is_invalid())
+    {
         return given;
     }
     if let Some(location) = given.location() {
-        report.note(location, format!("{} is raised to {} ms: 1.2 * {token}", given.name, least.value));
+        report.note(
+            location,
+            format!(
+                "{} is raised to {} ms: 1.2 * {token}",
+                given.name, least.value
+            ),
+        );
     }
     least
 }
@@ -253,12 +324,17 @@ fn effective_token(totem: &Found, detection: FailureDetection, nodes: usize) -> 
         FailureDetection::Fast => totem.integer(name),
         FailureDetection::Compatible => totem.integer_as_in_corosync(name),
     });
-    let above_two = u64::try_from(nodes.min(nodelist::NODES_MAX)).unwrap_or(0).saturating_sub(2);
+    let above_two = u64::try_from(nodes.min(nodelist::NODES_MAX))
+        .unwrap_or(0)
+        .saturating_sub(2);
     if above_two == 0 || coefficient.value == 0 {
         return token;
     }
     let value = token.value + above_two * coefficient.value;
-    let how = format!("{} ms + {above_two} * {} ms for {nodes} nodes", token.value, coefficient.value);
+    let how = format!(
+        "{} ms + {above_two} * {} ms for {nodes} nodes",
+        token.value, coefficient.value
+    );
     token.derived(value, how, &[&token, &coefficient])
 }
 
@@ -279,10 +355,19 @@ impl Window {
             max_messages
         } else {
             if let Some(location) = max_messages.location() {
-                report
-                    .note(location, format!("{}, but is limited to {window_size}", max_messages.statement()));
+                report.note(
+                    location,
+                    format!(
+                        "{}, but is limited to {window_size}",
+                        max_messages.statement()
+                    ),
+                );
             }
-            max_messages.derived(window_size.value, "at most window_size".to_owned(), &[&window_size])
+            max_messages.derived(
+                window_size.value,
+                "at most window_size".to_owned(),
+                &[&window_size],
+            )
         };
         Self {
             window_size,
@@ -304,7 +389,10 @@ fn complain(subject: &Setting<u64>, other: &Setting<u64>, message: &str, report:
 
 /// Whether all nodes run on this machine, so that no packet leaves it.
 fn is_local(cluster: &ClusterSettings) -> bool {
-    let mut addresses = cluster.nodes.iter().flat_map(|node| node.addresses.iter().chain(node.bound.iter()));
+    let mut addresses = cluster
+        .nodes
+        .iter()
+        .flat_map(|node| node.addresses.iter().chain(node.bound.iter()));
     addresses.all(|(_, address)| address.ip().is_loopback())
 }
 
@@ -321,23 +409,41 @@ fn protection(
     if cipher.is_invalid() || hash.is_invalid() || cleartext.is_invalid() {
         return None;
     }
-    let location = hash.location().or(cipher.location()).unwrap_or(&totem.location);
+    let location = hash
+        .location()
+        .or(cipher.location())
+        .unwrap_or(&totem.location);
     let encrypted = cipher.value != "none";
     let hashed = hash.value != "none";
     if !encrypted && !hashed {
         return unprotected(location, &cleartext, is_local, report);
     }
     if let (Some(location), "aes128" | "aes192") = (cipher.location(), cipher.value.as_str()) {
-        report.note(location, format!("crypto_cipher {} is treated as aes256 (AES-256-GCM)", cipher.value));
+        report.note(
+            location,
+            format!(
+                "crypto_cipher {} is treated as aes256 (AES-256-GCM)",
+                cipher.value
+            ),
+        );
     }
     if let (Some(location), true, false) = (hash.location(), encrypted, hashed) {
-        report.note(location, "crypto_hash \"none\" has no effect: crypto_cipher always authenticates");
+        report.note(
+            location,
+            "crypto_hash \"none\" has no effect: crypto_cipher always authenticates",
+        );
     }
     if let (Some(location), false, true) = (hash.location(), encrypted, hash.value != "sha256") {
-        report.note(location, format!("crypto_hash {} is treated as sha256", hash.value));
+        report.note(
+            location,
+            format!("crypto_hash {} is treated as sha256", hash.value),
+        );
     }
     if let (true, Some(location)) = (cleartext.value, cleartext.location()) {
-        report.warning(location, "insecure_cleartext has no effect: packets are protected; remove it");
+        report.warning(
+            location,
+            "insecure_cleartext has no effect: packets are protected; remove it",
+        );
     }
     if !encrypted {
         report.warning(location, "packets are authenticated, but not encrypted");
@@ -369,7 +475,8 @@ fn key(
     match host.key(&path) {
         Ok(file) => {
             if let Some(mode) = file.group_mode {
-                let message = format!("the key file {name} is accessible to its group (mode {mode:04o})");
+                let message =
+                    format!("the key file {name} is accessible to its group (mode {mode:04o})");
                 report.warning(location, message);
             }
             Some(Some(file.key))
@@ -386,11 +493,17 @@ fn key(
                 return Some(None);
             }
             let hint = "create one with corosync-keygen and copy it to all nodes";
-            report.error(location, format!("the key file {name} cannot be used: {error}; {hint}"));
+            report.error(
+                location,
+                format!("the key file {name} cannot be used: {error}; {hint}"),
+            );
             None
         }
         Err(error) => {
-            report.error(location, format!("the key file {name} cannot be used: {error}"));
+            report.error(
+                location,
+                format!("the key file {name} cannot be used: {error}"),
+            );
             None
         }
     }
@@ -418,8 +531,7 @@ fn unprotected(
     report: &mut Report,
 ) -> Option<Protection> {
     if cleartext.value {
-        let message =
-            "cluster traffic is not authenticated: any machine that can send packets to a node can join it";
+        let message = "cluster traffic is not authenticated: any machine that can send packets to a node can join it";
         report.warning(cleartext.location().unwrap_or(location), message);
     } else if is_local {
         let message = format!(
@@ -451,7 +563,10 @@ fn links(
         protection,
         cluster_name: cluster.name.clone(),
         peers: peers
-            .map(|peer| PeerSettings { node: peer.node, addresses: peer.addresses.clone() })
+            .map(|peer| PeerSettings {
+                node: peer.node,
+                addresses: peer.addresses.clone(),
+            })
             .collect(),
         netmtu: u16::try_from(totem.integer("netmtu").value).ok()?,
         heartbeat: duration(&timers.heartbeat),
@@ -502,7 +617,10 @@ fn observe(system: &Found, report: &mut Report) -> ObserveSettings {
             "metrics_address must be an IP address with a port, for example \"127.0.0.1:9664\"",
         );
     }
-    ObserveSettings { history_bytes: system.integer("history_bytes").value, metrics_address }
+    ObserveSettings {
+        history_bytes: system.integer("history_bytes").value,
+        metrics_address,
+    }
 }
 
 /// The nice value of `system.priority`. As in corosync, a number outside the range counts as its nearer end.
@@ -515,7 +633,10 @@ fn nice(system: &Found, report: &mut Report) -> i32 {
         number => number.parse().ok(),
     };
     if let (Some(location), None) = (priority.location(), nice) {
-        report.error(location, "priority must be \"max\", \"min\" or a nice value from -20 to 19");
+        report.error(
+            location,
+            "priority must be \"max\", \"min\" or a nice value from -20 to 19",
+        );
     }
     nice.unwrap_or(0).clamp(-20, 19)
 }
@@ -535,12 +656,22 @@ fn ipc(
     let instance = system.text("ipc_instance");
     let plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '_' || letter == '.';
     if let (Some(location), false) = (instance.location(), instance.value.chars().all(plain)) {
-        report.error(location, "ipc_instance must consist of letters, digits, \"_\" and \".\"");
+        report.error(
+            location,
+            "ipc_instance must consist of letters, digits, \"_\" and \".\"",
+        );
     }
     let (mut uids, mut gids) = (BTreeMap::new(), BTreeMap::new());
-    for section in [document].into_iter().chain(uidgid_files).flat_map(|file| file.repeated("uidgid")) {
+    for section in [document]
+        .into_iter()
+        .chain(uidgid_files)
+        .flat_map(|file| file.repeated("uidgid"))
+    {
         if !section.has("uid") && !section.has("gid") {
-            report.warning(&section.location, "[[uidgid]] has no effect without `uid` or `gid`");
+            report.warning(
+                &section.location,
+                "[[uidgid]] has no effect without `uid` or `gid`",
+            );
         }
         // An invalid access level has already been reported.
         let right = Right::from_name(&section.text("may").value).unwrap_or(Right::Read);
@@ -554,7 +685,12 @@ fn ipc(
         }
     }
     let instance = Some(instance.value).filter(|name| !name.is_empty());
-    Some(IpcSettings { transport, instance, uids, gids })
+    Some(IpcSettings {
+        transport,
+        instance,
+        uids,
+        gids,
+    })
 }
 
 /// A user or group id. `None` if the section has none, or after an error was reported.
@@ -573,8 +709,14 @@ fn account(
     };
     match look_up(name) {
         Ok(Some(number)) => return Some(number),
-        Ok(None) => report.error(location, format!("there is no {kind} {} on this machine", quoted(name))),
-        Err(error) => report.error(location, format!("cannot look up {kind} {}: {error}", quoted(name))),
+        Ok(None) => report.error(
+            location,
+            format!("there is no {kind} {} on this machine", quoted(name)),
+        ),
+        Err(error) => report.error(
+            location,
+            format!("cannot look up {kind} {}: {error}", quoted(name)),
+        ),
     }
     None
 }

@@ -51,7 +51,10 @@ pub(crate) fn after_reload(
         map.extend(running.iter().find(|(other, _)| *other == name).cloned());
     }
     if !keys.is_empty() {
-        map.insert(RESTART_NEEDED.to_owned(), TypedValue::String(keys.join(", ")));
+        map.insert(
+            RESTART_NEEDED.to_owned(),
+            TypedValue::String(keys.join(", ")),
+        );
     }
     map.into_iter().collect()
 }
@@ -62,7 +65,9 @@ fn prefix(found: &Found, index: usize) -> String {
     match (path, found.section.shape) {
         ("", _) => String::new(),
         (_, Shape::Once) => format!("{path}."),
-        ("logging.logger_subsys", _) => format!("{path}.{}.", map_name(&found.text("subsys").value)),
+        ("logging.logger_subsys", _) => {
+            format!("{path}.{}.", map_name(&found.text("subsys").value))
+        }
         ("totem.interface", _) => format!("{path}.{}.", found.integer("linknumber").value),
         _ => format!("{path}.{index}."),
     }
@@ -71,7 +76,13 @@ fn prefix(found: &Found, index: usize) -> String {
 /// Converts a name to a valid part of a cmap key: characters other than letters, digits and `-` become `_`.
 fn map_name(name: &str) -> String {
     name.chars()
-        .map(|letter| if letter.is_ascii_alphanumeric() || letter == '-' { letter } else { '_' })
+        .map(|letter| {
+            if letter.is_ascii_alphanumeric() || letter == '-' {
+                letter
+            } else {
+                '_'
+            }
+        })
         .collect()
 }
 
@@ -106,15 +117,24 @@ impl Entries {
     /// Adds entries that clients expect even if the file does not have them.
     fn fixed(&mut self, config: &Config) {
         let nodes = &config.cluster.nodes;
-        if let Some(at) = nodes.iter().position(|node| node.node == config.cluster.local.node) {
-            self.number("nodelist.local_node_pos", u32::try_from(at).unwrap_or(u32::MAX));
+        if let Some(at) = nodes
+            .iter()
+            .position(|node| node.node == config.cluster.local.node)
+        {
+            self.number(
+                "nodelist.local_node_pos",
+                u32::try_from(at).unwrap_or(u32::MAX),
+            );
         }
         for (index, node) in nodes.iter().enumerate() {
             // The file may leave it out.
             self.number(&format!("nodelist.node.{index}.nodeid"), node.node.get());
         }
         // corosync-qdevice would use its own default.
-        if let Some(device) = config.quorum.as_ref().and_then(|quorum| quorum.device.as_ref())
+        if let Some(device) = config
+            .quorum
+            .as_ref()
+            .and_then(|quorum| quorum.device.as_ref())
             && device.arbiters.is_empty()
             && device.timeout != votes::DeviceSettings::TIMEOUT
         {
@@ -126,14 +146,18 @@ impl Entries {
         // pcs and crmsh write two_node for any pair, and sbd does not notice when the key is deleted. As long as it believes in
         // two_node, it resets the survivor of a failure.
         if !config.executive.arbiters.arbiters.is_empty() {
-            self.map.insert("quorum.two_node".to_owned(), TypedValue::U8(0));
+            self.map
+                .insert("quorum.two_node".to_owned(), TypedValue::U8(0));
         }
         self.number("totem.version", 2);
         // Always `knet`, regardless of the file: clients then use the calls for the status of nodes and links, which
         // this daemon supports.
         self.text("totem.transport", "knet");
         for (link, address) in config.cluster.local.addresses.iter() {
-            self.text(&format!("totem.interface.{link}.bindnetaddr"), &address.ip().to_string());
+            self.text(
+                &format!("totem.interface.{link}.bindnetaddr"),
+                &address.ip().to_string(),
+            );
         }
         self.text(
             "logging.debug",
@@ -143,15 +167,21 @@ impl Entries {
                 LogLevel::Info | LogLevel::Warn | LogLevel::Error => "off",
             },
         );
-        self.text("system.state_dir", &config.system.state_dir.to_string_lossy());
+        self.text(
+            "system.state_dir",
+            &config.system.state_dir.to_string_lossy(),
+        );
         for (kind, rights) in [("uid", &config.ipc.uids), ("gid", &config.ipc.gids)] {
             for (number, right) in rights {
                 let value = match right {
                     // corosync's value; it has no other access level.
                     Right::Use => TypedValue::U8(1),
-                    Right::Read | Right::Manage | Right::Own => TypedValue::String(right.name().to_owned()),
+                    Right::Read | Right::Manage | Right::Own => {
+                        TypedValue::String(right.name().to_owned())
+                    }
                 };
-                self.map.insert(format!("uidgid.config.{kind}.{number}"), value);
+                self.map
+                    .insert(format!("uidgid.config.{kind}.{number}"), value);
             }
         }
     }
@@ -166,7 +196,10 @@ impl Entries {
         for (name, value) in [
             ("token", milliseconds(ring.token_timeout)),
             ("token_retransmit", milliseconds(ring.token_retransmit)),
-            ("token_retransmits_before_loss_const", u32::try_from(retransmits).unwrap_or(u32::MAX)),
+            (
+                "token_retransmits_before_loss_const",
+                u32::try_from(retransmits).unwrap_or(u32::MAX),
+            ),
             ("hold", milliseconds(ring.token_hold)),
             ("join", milliseconds(ring.join)),
             ("consensus", milliseconds(ring.consensus)),
@@ -186,7 +219,8 @@ impl Entries {
     }
 
     fn text(&mut self, name: &str, value: &str) {
-        self.map.insert(name.to_owned(), TypedValue::String(value.to_owned()));
+        self.map
+            .insert(name.to_owned(), TypedValue::String(value.to_owned()));
     }
 }
 

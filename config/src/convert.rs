@@ -69,16 +69,32 @@ pub enum Fate {
 /// Prints one line, for example `corosync.conf:3:5: changed: logging.to_stderr: "no" becomes false`.
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { location, key, before, fate } = self;
+        let Self {
+            location,
+            key,
+            before,
+            fate,
+        } = self;
         match fate {
-            Fate::Respelt(value) => write!(f, "{location}: changed: {key}: {before} becomes {value}"),
+            Fate::Respelt(value) => {
+                write!(f, "{location}: changed: {key}: {before} becomes {value}")
+            }
             Fate::Renamed { key: new, value } => {
-                write!(f, "{location}: changed: {key}: {before} becomes {new} = {value}")
+                write!(
+                    f,
+                    "{location}: changed: {key}: {before} becomes {new} = {value}"
+                )
             }
             Fate::Dropped(reason) => {
-                write!(f, "{location}: dropped: {key}: {before} has no effect here: {reason}")
+                write!(
+                    f,
+                    "{location}: dropped: {key}: {before} has no effect here: {reason}"
+                )
             }
-            Fate::Added => write!(f, "{location}: added: {key} = {before}: the default of a corosync.conf"),
+            Fate::Added => write!(
+                f,
+                "{location}: added: {key} = {before}: the default of a corosync.conf"
+            ),
             Fate::OtherDefault(value) => {
                 write!(
                     f,
@@ -104,12 +120,30 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
     old.table(&parsed.tree, Some(&keys::ROOT), "", None);
     let mut changes = old.changes;
     let mut totem = document.once("totem");
-    if let Some(added) = totem.section.key(DETECTION).filter(|key| !totem.has(key.name)) {
+    if let Some(added) = totem
+        .section
+        .key(DETECTION)
+        .filter(|key| !totem.has(key.name))
+    {
         // Otherwise the conversion would make the cluster evict nodes sooner.
-        let (location, text) = (document.start.clone(), FailureDetection::Compatible.name().to_owned());
+        let (location, text) = (
+            document.start.clone(),
+            FailureDetection::Compatible.name().to_owned(),
+        );
         let (key, before) = (format!("totem.{DETECTION}"), quoted_toml(&text));
-        changes.push(Change { location: location.clone(), key, before, fate: Fate::Added });
-        totem.insert(added, Entry::Valid { location, value: Value::Text(text) });
+        changes.push(Change {
+            location: location.clone(),
+            key,
+            before,
+            fate: Fate::Added,
+        });
+        totem.insert(
+            added,
+            Entry::Valid {
+                location,
+                value: Value::Text(text),
+            },
+        );
     }
     changes.extend(other_defaults(&document).map(|(key, theirs, ours)| Change {
         location: document.start.clone(),
@@ -117,7 +151,10 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
         before: theirs.to_owned(),
         fate: Fate::OtherDefault(ours.to_owned()),
     }));
-    Ok(Conversion { text: written(&document, &totem, file_name), changes })
+    Ok(Conversion {
+        text: written(&document, &totem, file_name),
+        changes,
+    })
 }
 
 /// The replacement text for the old file after conversion: comments that say which file is in use. `kept` is the name
@@ -149,7 +186,11 @@ impl OldFile {
     ) {
         for item in &table.items {
             let name = item.alias.unwrap_or(&item.name);
-            let key = if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
+            let key = if path.is_empty() {
+                name.to_owned()
+            } else {
+                format!("{path}.{name}")
+            };
             match &item.content {
                 Content::Table(inner) => {
                     let section = section.and_then(|section| section.section(&item.name));
@@ -167,7 +208,12 @@ impl OldFile {
                         (None, None) => Some(Fate::Dropped("the key is unknown")),
                     };
                     let (location, before) = (item.location.clone(), quoted(before));
-                    self.changes.extend(fate.map(|fate| Change { location, key, before, fate }));
+                    self.changes.extend(fate.map(|fate| Change {
+                        location,
+                        key,
+                        before,
+                        fate,
+                    }));
                 }
                 Content::Scalar(Scalar::Typed(_), _) | Content::List(..) | Content::Broken => {}
             }
@@ -177,17 +223,25 @@ impl OldFile {
 
 /// Whether only other programs read this key.
 fn is_for_others(section: Option<&Section>, name: &str) -> bool {
-    section.and_then(|section| section.others).is_some_and(|prefix| name.starts_with(prefix))
+    section
+        .and_then(|section| section.others)
+        .is_some_and(|prefix| name.starts_with(prefix))
 }
 
 /// The change of a supported key; `None` if it is copied unchanged.
 fn changed(key: &Key, renamed: bool, path: &str, before: &str) -> Option<Fate> {
-    let Some(value) = crate::parser::scalar::convert(key, Scalar::Text(before)).ok()?.value else {
+    let Some(value) = crate::parser::scalar::convert(key, Scalar::Text(before))
+        .ok()?
+        .value
+    else {
         return Some(Fate::Dropped("the value selects the default"));
     };
     let after = toml_value(key, &value);
     if renamed {
-        return Some(Fate::Renamed { key: format!("{path}.{}", key.name), value: after });
+        return Some(Fate::Renamed {
+            key: format!("{path}.{}", key.name),
+            value: after,
+        });
     }
     let same = after == before || after == quoted_toml(before);
     (!same).then_some(Fate::Respelt(after))
@@ -202,22 +256,36 @@ fn reason(support: Support) -> Option<&'static str> {
 }
 
 /// Keys that the file does not have and whose defaults differ: full name, corosync's default, and the default here.
-fn other_defaults(document: &Document) -> impl Iterator<Item = (String, &'static str, &'static str)> {
-    let sections = keys::ROOT.all().into_iter().filter(|section| section.shape == Shape::Once);
+fn other_defaults(
+    document: &Document,
+) -> impl Iterator<Item = (String, &'static str, &'static str)> {
+    let sections = keys::ROOT
+        .all()
+        .into_iter()
+        .filter(|section| section.shape == Shape::Once);
     let is_compatible = check::detection(document) == FailureDetection::Compatible;
     let differs = move |key: &&Key| !(is_compatible && check::TOKEN_KEYS.contains(&key.name));
     sections.flat_map(move |section| {
         let found = document.once(section.path);
-        let keys = section.keys.iter().filter(differs).filter(move |key| !found.has(key.name));
+        let keys = section
+            .keys
+            .iter()
+            .filter(differs)
+            .filter(move |key| !found.has(key.name));
         keys.filter_map(move |key| {
-            Some((format!("{}.{}", section.path, key.name), key.elsewhere?, key.example()))
+            Some((
+                format!("{}.{}", section.path, key.name),
+                key.elsewhere?,
+                key.example(),
+            ))
         })
     })
 }
 
 /// One line about all keys that are unset and whose default differs from corosync's. `None` if there are none.
 pub(crate) fn defaults_note(document: &Document) -> Option<String> {
-    let listed = other_defaults(document).map(|(key, theirs, ours)| format!("{key} {ours} ({theirs})"));
+    let listed =
+        other_defaults(document).map(|(key, theirs, ours)| format!("{key} {ours} ({theirs})"));
     let listed: Vec<String> = listed.collect();
     (!listed.is_empty()).then(|| {
         format!(
@@ -229,15 +297,23 @@ pub(crate) fn defaults_note(document: &Document) -> Option<String> {
 
 /// The text of the new file.
 fn written(document: &Document, totem: &Found, file_name: &str) -> String {
-    let name: String = file_name.chars().filter(|character| !character.is_control()).collect();
-    let mut out = format!("# Converted from {}. See corosync.toml(5).\n", quoted(&name));
+    let name: String = file_name
+        .chars()
+        .filter(|character| !character.is_control())
+        .collect();
+    let mut out = format!(
+        "# Converted from {}. See corosync.toml(5).\n",
+        quoted(&name)
+    );
     for section in keys::ROOT.all() {
         let found = if section.path == "totem" {
             std::slice::from_ref(totem)
         } else {
             document.repeated(section.path)
         };
-        found.iter().for_each(|found| section_written(found, &mut out));
+        found
+            .iter()
+            .for_each(|found| section_written(found, &mut out));
     }
     out
 }
@@ -253,8 +329,15 @@ fn section_written(found: &Found, out: &mut String) {
         };
         lines.insert(location, line);
     }
-    for other in found.others.iter().filter(|other| is_for_others(Some(section), &other.name)) {
-        lines.insert(&other.location, format!("{} = {}", toml_name(&other.name), toml_text(&other.text)));
+    for other in found
+        .others
+        .iter()
+        .filter(|other| is_for_others(Some(section), &other.name))
+    {
+        lines.insert(
+            &other.location,
+            format!("{} = {}", toml_name(&other.name), toml_text(&other.text)),
+        );
     }
     // Top-level keys need no header, nor does a section that contains only other sections.
     let says_something = !lines.is_empty() || section.shape == Shape::Repeated;
@@ -274,7 +357,9 @@ pub(crate) fn toml_value(key: &Key, value: &Value) -> String {
         (_, Value::Boolean(truth)) => truth.to_string(),
         (_, Value::Account(Account::Number(number))) => number.to_string(),
         (_, Value::Account(Account::Name(name))) => quoted_toml(name),
-        (Kind::TieBreaker, Value::Text(text)) if text.starts_with(|first: char| first.is_ascii_digit()) => {
+        (Kind::TieBreaker, Value::Text(text))
+            if text.starts_with(|first: char| first.is_ascii_digit()) =>
+        {
             format!("[{}]", text.replace(' ', ", "))
         }
         (Kind::Any, Value::Text(text)) => toml_text(text),
@@ -291,8 +376,14 @@ pub(crate) fn toml_text(text: &str) -> String {
 }
 
 pub(crate) fn toml_name(name: &str) -> String {
-    let bare = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-');
-    if bare { name.to_owned() } else { quoted_toml(name) }
+    let bare = name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-');
+    if bare {
+        name.to_owned()
+    } else {
+        quoted_toml(name)
+    }
 }
 
 /// A TOML basic string. Values of a configuration contain no control characters, so only two characters need escapes.

@@ -86,7 +86,11 @@ impl fmt::Display for Diagnostics {
             write!(f, "{end_of_line}{diagnostic}")?;
         }
         if let (Some(last), 1..) = (self.list.last(), self.left_out) {
-            write!(f, "\n{}: and {} more problems", last.location, self.left_out)?;
+            write!(
+                f,
+                "\n{}: and {} more problems",
+                last.location, self.left_out
+            )?;
         }
         Ok(())
     }
@@ -113,7 +117,10 @@ impl Report {
     /// Adds an error. Ignored on a line with a syntax error, because it is probably a consequence of it.
     pub(crate) fn error(&mut self, location: &Location, message: impl Into<String>) {
         self.errors += 1;
-        if !self.broken_lines.contains(&(location.file.clone(), location.line)) {
+        if !self
+            .broken_lines
+            .contains(&(location.file.clone(), location.line))
+        {
             self.push(location, Severity::Error, message.into());
         }
     }
@@ -128,10 +135,17 @@ impl Report {
     /// only if the error is listed.
     pub(crate) fn syntax_error(&mut self, location: &Location, message: impl FnOnce() -> String) {
         self.errors += 1;
-        if !self.broken_lines.insert((location.file.clone(), location.line)) {
+        if !self
+            .broken_lines
+            .insert((location.file.clone(), location.line))
+        {
             return;
         }
-        let message = if self.is_full() { String::new() } else { message() };
+        let message = if self.is_full() {
+            String::new()
+        } else {
+            message()
+        };
         self.push(location, Severity::Error, message);
     }
 
@@ -165,18 +179,31 @@ impl Report {
         if self.is_full() {
             self.left_out += 1;
             // When the list is full, an error replaces a warning or note.
-            let lesser = self.list.iter().rposition(|diagnostic| diagnostic.severity != Severity::Error);
-            let Some(index) = lesser.filter(|_| severity == Severity::Error) else { return };
+            let lesser = self
+                .list
+                .iter()
+                .rposition(|diagnostic| diagnostic.severity != Severity::Error);
+            let Some(index) = lesser.filter(|_| severity == Severity::Error) else {
+                return;
+            };
             self.list.remove(index);
         }
-        self.list.push(Diagnostic { location: location.clone(), severity, message: printable(message) });
+        self.list.push(Diagnostic {
+            location: location.clone(),
+            severity,
+            message: printable(message),
+        });
     }
 }
 
 impl From<Report> for Diagnostics {
     fn from(mut report: Report) -> Self {
         report.list.sort();
-        Self { list: report.list, left_out: report.left_out, may_pass: report.passing == report.errors }
+        Self {
+            list: report.list,
+            left_out: report.left_out,
+            may_pass: report.passing == report.errors,
+        }
     }
 }
 
@@ -210,7 +237,11 @@ mod tests {
     use super::*;
 
     fn location(line: usize, column: usize) -> Location {
-        Location { file: "f".into(), line, column }
+        Location {
+            file: "f".into(),
+            line,
+            column,
+        }
     }
 
     #[test]
@@ -220,7 +251,10 @@ mod tests {
         report.warning(&location(2, 7), "b");
         report.error(&location(2, 5), "a\n\x1b[31m");
         let printed = Diagnostics::from(report).to_string();
-        assert_eq!(printed, "f:2:5: a\\n\\u{1b}[31m\nf:2:7: warning: b\nf:3:1: c");
+        assert_eq!(
+            printed,
+            "f:2:5: a\\n\\u{1b}[31m\nf:2:7: warning: b\nf:3:1: c"
+        );
     }
 
     #[test]

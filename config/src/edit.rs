@@ -73,7 +73,9 @@ pub fn check_key(key: &str) -> Result<(), EditError> {
 /// # Errors
 /// See [`EditError`].
 pub fn check_node_name(name: &str) -> Result<(), EditError> {
-    if name.is_empty() || name.contains(|letter: char| letter.is_whitespace() || letter.is_control()) {
+    if name.is_empty()
+        || name.contains(|letter: char| letter.is_whitespace() || letter.is_control())
+    {
         return Err(EditError::Value(format!(
             "{} cannot be a node name: use one word, such as its host name",
             quoted(name)
@@ -132,13 +134,19 @@ impl ConfigText {
     pub fn new(text: &str, file: &Path) -> Result<Self, EditError> {
         let mut text = text.to_owned();
         if text.len() > FILE_BYTES_MAX {
-            return Err(EditError::Value(format!("the text has more than {FILE_BYTES_MAX} bytes")));
+            return Err(EditError::Value(format!(
+                "the text has more than {FILE_BYTES_MAX} bytes"
+            )));
         }
         if !text.is_empty() && !text.ends_with('\n') {
             text.push('\n');
         }
         let dialect = dialect_of(file, &text);
-        let this = Self { text, dialect, file_name: file.to_string_lossy().into_owned() };
+        let this = Self {
+            text,
+            dialect,
+            file_name: file.to_string_lossy().into_owned(),
+        };
         this.statements(&this.text).map_err(EditError::Syntax)?;
         Ok(this)
     }
@@ -152,7 +160,9 @@ impl ConfigText {
     pub fn get(&self, key: &str) -> Option<String> {
         let statements = self.statements(&self.text).unwrap_or_default();
         // In corosync.conf, the last one wins.
-        let found = statements.into_iter().rfind(|(name, index, _)| name == key && *index == 0);
+        let found = statements
+            .into_iter()
+            .rfind(|(name, index, _)| name == key && *index == 0);
         found.map(|(.., value)| value)
     }
 
@@ -175,8 +185,9 @@ impl ConfigText {
             let text = outline::without(&self.text, &self.parts(), &[key.to_owned()].into());
             let inside = format!("{key}.");
             let mut edited = self.clone();
-            edited
-                .accept(text, key, |statements| statements.retain(|(name, ..)| !name.starts_with(&inside)))?;
+            edited.accept(text, key, |statements| {
+                statements.retain(|(name, ..)| !name.starts_with(&inside))
+            })?;
             if edited.parts().iter().any(|part| part.path == key) {
                 return Err(EditError::Layout(key.to_owned()));
             }
@@ -189,7 +200,9 @@ impl ConfigText {
 
     /// `totem.config_version`; 0 without one.
     pub fn version(&self) -> u64 {
-        self.get(VERSION).and_then(|version| version.parse().ok()).unwrap_or(0)
+        self.get(VERSION)
+            .and_then(|version| version.parse().ok())
+            .unwrap_or(0)
     }
 
     /// Raises the version above `last`, and above its present value. All distributed files have different versions.
@@ -237,10 +250,16 @@ impl ConfigText {
     /// # Errors
     /// As for [`parse`](crate::parse).
     pub fn check_as(&mut self, nodeid: u32, directory: &Path) -> Result<Config, Diagnostics> {
-        let host = Impatient { host: &ThisHost, until: Instant::now() + LOOKUPS_MAX };
+        let host = Impatient {
+            host: &ThisHost,
+            until: Instant::now() + LOOKUPS_MAX,
+        };
         let parse = |text: &str| crate::parse_on(&host, text, &self.file_name, directory);
         let found = parse(&self.text);
-        if found.as_ref().is_ok_and(|config| config.cluster.local.node.get() == nodeid) {
+        if found
+            .as_ref()
+            .is_ok_and(|config| config.cluster.local.node.get() == nodeid)
+        {
             return found;
         }
         let mut numbered = self.clone();
@@ -266,12 +285,15 @@ impl ConfigText {
     ) -> io::Result<Result<Config, Diagnostics>> {
         let (mut trial, scratch) = (self.clone(), directory.join(SCRATCH_FILE));
         if let Some(key) = key {
-            trial.set("totem.keyfile", SCRATCH_FILE).map_err(io::Error::other)?;
+            trial
+                .set("totem.keyfile", SCRATCH_FILE)
+                .map_err(io::Error::other)?;
             keyfile::create(&scratch, key, &[])?;
         }
         let checked = trial.check_as(nodeid, directory);
         let _ = fs::remove_file(&scratch);
-        self.set_local_nodeid(trial.get("system.local_nodeid").as_deref()).map_err(io::Error::other)?;
+        self.set_local_nodeid(trial.get("system.local_nodeid").as_deref())
+            .map_err(io::Error::other)?;
         Ok(checked)
     }
 
@@ -281,16 +303,31 @@ impl ConfigText {
     /// See [`EditError`].
     pub fn use_directory(&mut self, has_key: bool) -> Result<(), EditError> {
         self.set("system.state_dir", "state")?;
-        if has_key { self.set("totem.keyfile", keyfile::NAME) } else { Ok(()) }
+        if has_key {
+            self.set("totem.keyfile", keyfile::NAME)
+        } else {
+            Ok(())
+        }
     }
 
     /// The node list, in the order of the file.
     pub fn nodes(&self) -> Vec<ListedNode> {
         let mut nodes = Vec::new();
         for (name, index, value) in self.statements(&self.text).unwrap_or_default() {
-            let Some(key) = name.strip_prefix(NODE).and_then(|rest| rest.strip_prefix('.')) else { continue };
+            let Some(key) = name
+                .strip_prefix(NODE)
+                .and_then(|rest| rest.strip_prefix('.'))
+            else {
+                continue;
+            };
             if nodes.len() <= index {
-                nodes.resize(index + 1, ListedNode { votes: 1, ..ListedNode::default() });
+                nodes.resize(
+                    index + 1,
+                    ListedNode {
+                        votes: 1,
+                        ..ListedNode::default()
+                    },
+                );
             }
             let node = &mut nodes[index];
             match key {
@@ -313,12 +350,18 @@ impl ConfigText {
         let address = |text: &String| {
             let ip = text.parse::<IpAddr>().ok();
             // A node without a name is named after its address, which can be a host name.
-            *text == node.name || node.addresses.iter().any(|(_, address)| Some(address.ip()) == ip)
+            *text == node.name
+                || node
+                    .addresses
+                    .iter()
+                    .any(|(_, address)| Some(address.ip()) == ip)
         };
         self.nodes().iter().any(|listed| match listed.nodeid {
             Some(nodeid) => nodeid == node.node.get(),
             // Its id is computed from its address.
-            None => listed.name.as_ref() == Some(&node.name) || listed.addresses.values().any(address),
+            None => {
+                listed.name.as_ref() == Some(&node.name) || listed.addresses.values().any(address)
+            }
         })
     }
 
@@ -328,9 +371,16 @@ impl ConfigText {
     /// See [`EditError`].
     pub fn add_node(&mut self, node: &ListedNode) -> Result<(), EditError> {
         let mut keys: Vec<(String, String)> = Vec::new();
-        keys.extend(node.nodeid.map(|nodeid| ("nodeid".to_owned(), nodeid.to_string())));
+        keys.extend(
+            node.nodeid
+                .map(|nodeid| ("nodeid".to_owned(), nodeid.to_string())),
+        );
         keys.extend(node.name.clone().map(|name| ("name".to_owned(), name)));
-        keys.extend(node.addresses.iter().map(|(link, address)| (address_key(*link), address.clone())));
+        keys.extend(
+            node.addresses
+                .iter()
+                .map(|(link, address)| (address_key(*link), address.clone())),
+        );
         keys.extend((node.votes != 1).then(|| ("quorum_votes".to_owned(), node.votes.to_string())));
         let section = section(NODE);
         let mut lines = Vec::new();
@@ -338,10 +388,18 @@ impl ConfigText {
             lines.push(self.line(name, &self.written(section, name, value)?));
         }
         let parts = self.parts();
-        let last = parts.iter().rfind(|part| part.path == NODE).filter(|part| part.end.is_some());
-        let Some(last) = last else { return Err(EditError::Layout("the node list".to_owned())) };
+        let last = parts
+            .iter()
+            .rfind(|part| part.path == NODE)
+            .filter(|part| part.end.is_some());
+        let Some(last) = last else {
+            return Err(EditError::Layout("the node list".to_owned()));
+        };
         let block = last.like(self.dialect, "node", &lines);
-        let (at, index) = (last.lines.end, parts.iter().filter(|part| part.path == NODE).count());
+        let (at, index) = (
+            last.lines.end,
+            parts.iter().filter(|part| part.path == NODE).count(),
+        );
         let mut text = self.text.clone();
         text.insert_str(at, &block);
         self.accept(text, "the node list", |statements| {
@@ -358,10 +416,20 @@ impl ConfigText {
     pub fn remove_node(&mut self, index: usize) -> Result<(), EditError> {
         let votes = self.nodes().get(index).map_or(0, |node| node.votes);
         let parts = self.parts();
-        let part = parts.iter().filter(|part| part.path == NODE).nth(index).filter(|part| part.end.is_some());
-        let Some(part) = part else { return Err(EditError::Layout("the node list".to_owned())) };
+        let part = parts
+            .iter()
+            .filter(|part| part.path == NODE)
+            .nth(index)
+            .filter(|part| part.end.is_some());
+        let Some(part) = part else {
+            return Err(EditError::Layout("the node list".to_owned()));
+        };
         // Comments above the first node are often about the whole list.
-        let start = if index == 0 { part.lines.start } else { self.comments_above(part.lines.start) };
+        let start = if index == 0 {
+            part.lines.start
+        } else {
+            self.comments_above(part.lines.start)
+        };
         let mut end = part.lines.end;
         let before = &self.text[..start];
         if (before.is_empty() || before.ends_with("\n\n")) && self.text[end..].starts_with('\n') {
@@ -388,9 +456,16 @@ impl ConfigText {
     ///
     /// # Errors
     /// See [`EditError`].
-    pub fn change_node(&mut self, index: usize, name: &str, value: Option<&str>) -> Result<(), EditError> {
+    pub fn change_node(
+        &mut self,
+        index: usize,
+        name: &str,
+        value: Option<&str>,
+    ) -> Result<(), EditError> {
         let section = section(NODE);
-        let written = value.map(|value| self.written(section, name, value)).transpose()?;
+        let written = value
+            .map(|value| self.written(section, name, value))
+            .transpose()?;
         self.put(NODE, index, name, written.as_deref())
     }
 
@@ -399,9 +474,15 @@ impl ConfigText {
     pub fn links(&self, index: Option<usize>, count: usize) -> Vec<u8> {
         let nodes = self.nodes();
         let own = index.and_then(|index| nodes.get(index)).into_iter();
-        let used: BTreeSet<u8> = nodes.iter().flat_map(|node| node.addresses.keys().copied()).collect();
+        let used: BTreeSet<u8> = nodes
+            .iter()
+            .flat_map(|node| node.addresses.keys().copied())
+            .collect();
         let mut links: Vec<u8> = Vec::new();
-        for link in own.flat_map(|node| node.addresses.keys().copied()).chain(used.iter().copied()).chain(0..)
+        for link in own
+            .flat_map(|node| node.addresses.keys().copied())
+            .chain(used.iter().copied())
+            .chain(0..)
         {
             if links.len() == count {
                 break;
@@ -419,22 +500,37 @@ impl ConfigText {
     /// # Errors
     /// See [`EditError`].
     pub fn move_node(&mut self, index: usize, addresses: &[String]) -> Result<(), EditError> {
-        for (link, address) in self.links(Some(index), addresses.len()).into_iter().zip(addresses) {
+        for (link, address) in self
+            .links(Some(index), addresses.len())
+            .into_iter()
+            .zip(addresses)
+        {
             self.change_node(index, &address_key(link), Some(address))?;
         }
         Ok(())
     }
 
     fn change_expected(&mut self, votes: i64) -> Result<(), EditError> {
-        let Some(expected) = self.get(EXPECTED_VOTES).and_then(|expected| expected.parse::<i64>().ok())
+        let Some(expected) = self
+            .get(EXPECTED_VOTES)
+            .and_then(|expected| expected.parse::<i64>().ok())
         else {
             return Ok(());
         };
-        self.set(EXPECTED_VOTES, &expected.saturating_add(votes).max(1).to_string())
+        self.set(
+            EXPECTED_VOTES,
+            &expected.saturating_add(votes).max(1).to_string(),
+        )
     }
 
     /// Puts `name = written` into the section at this index, or removes the key.
-    fn put(&mut self, path: &str, index: usize, name: &str, written: Option<&str>) -> Result<(), EditError> {
+    fn put(
+        &mut self,
+        path: &str,
+        index: usize,
+        name: &str,
+        written: Option<&str>,
+    ) -> Result<(), EditError> {
         let full_name = full_name(path, name);
         let unclear = || EditError::Layout(full_name.clone());
         let parts = self.parts();
@@ -443,7 +539,9 @@ impl ConfigText {
             let part = of_path().nth(index).ok_or_else(unclear)?;
             part.entry(name).map(|entry| (part, entry))
         } else {
-            of_path().rev().find_map(|part| Some((part, part.entry(name)?)))
+            of_path()
+                .rev()
+                .find_map(|part| Some((part, part.entry(name)?)))
         };
         let mut text = self.text.clone();
         match (found, written) {
@@ -454,7 +552,11 @@ impl ConfigText {
                 text.replace_range(entry.lines.clone(), "");
             }
             (None, Some(written)) => {
-                let part = if is_repeated(path) { of_path().nth(index) } else { of_path().next() };
+                let part = if is_repeated(path) {
+                    of_path().nth(index)
+                } else {
+                    of_path().next()
+                };
                 let line = self.line(name, written);
                 match part {
                     Some(part) => {
@@ -466,11 +568,15 @@ impl ConfigText {
             }
         }
         let is_meant = |(other, at, _): &Statement| *other == full_name && *at == index;
-        let is_there = self.statements(&text).is_ok_and(|statements| statements.iter().any(is_meant));
+        let is_there = self
+            .statements(&text)
+            .is_ok_and(|statements| statements.iter().any(is_meant));
         if is_there != written.is_some() {
             return Err(unclear());
         }
-        self.accept(text, &full_name, |statements| statements.retain(|statement| !is_meant(statement)))
+        self.accept(text, &full_name, |statements| {
+            statements.retain(|statement| !is_meant(statement))
+        })
     }
 
     /// Accepts a new text, if it differs from the old one only in what `without` removes.
@@ -481,7 +587,9 @@ impl ConfigText {
         without: impl Fn(&mut Vec<Statement>),
     ) -> Result<(), EditError> {
         let mut old = self.statements(&self.text).map_err(EditError::Syntax)?;
-        let Ok(mut new) = self.statements(&text) else { return Err(EditError::Layout(what.to_owned())) };
+        let Ok(mut new) = self.statements(&text) else {
+            return Err(EditError::Layout(what.to_owned()));
+        };
         for statements in [&mut old, &mut new] {
             without(statements);
             // A new section can change the order.
@@ -497,7 +605,9 @@ impl ConfigText {
     /// All statements in a text, in parser order.
     fn statements(&self, text: &str) -> Result<Vec<Statement>, Diagnostics> {
         let mut statements = Vec::new();
-        self.with_tree(text, |tree| flatten(tree, ("", 0), &mut BTreeMap::new(), &mut statements))?;
+        self.with_tree(text, |tree| {
+            flatten(tree, ("", 0), &mut BTreeMap::new(), &mut statements)
+        })?;
         Ok(statements)
     }
 
@@ -505,10 +615,16 @@ impl ConfigText {
     fn with_tree(&self, text: &str, read: impl FnOnce(&Table<'_>)) -> Result<(), Diagnostics> {
         let mut report = Report::default();
         match self.dialect {
-            Dialect::Toml => read(&toml_syntax::Parsed::new(text, &self.file_name, &mut report).tree()),
+            Dialect::Toml => {
+                read(&toml_syntax::Parsed::new(text, &self.file_name, &mut report).tree())
+            }
             Dialect::Conf => read(&conf_syntax::parse(text, &self.file_name, &mut report).tree),
         }
-        if report.has_errors() { Err(Diagnostics::from(report)) } else { Ok(()) }
+        if report.has_errors() {
+            Err(Diagnostics::from(report))
+        } else {
+            Ok(())
+        }
     }
 
     fn parts(&self) -> Vec<Part> {
@@ -531,7 +647,11 @@ impl ConfigText {
         let Some(key) = section.key(name) else {
             // Only other programs read it.
             let text = free_text(name, Scalar::Text(text)).map_err(EditError::Value)?;
-            return Ok(if self.dialect == Dialect::Toml { toml_text(&text) } else { text });
+            return Ok(if self.dialect == Dialect::Toml {
+                toml_text(&text)
+            } else {
+                text
+            });
         };
         let value = from_text(key, text).map_err(EditError::Value)?;
         Ok(match self.dialect {
@@ -556,25 +676,40 @@ impl ConfigText {
 /// The section and the name of a key that the table of keys has, or that other programs read.
 fn home(key: &str) -> Result<(&'static Section, &str), EditError> {
     if is_section(key) {
-        return Err(EditError::Value(format!("{} is a section: name one of its keys", quoted(key))));
+        return Err(EditError::Value(format!(
+            "{} is a section: name one of its keys",
+            quoted(key)
+        )));
     }
     let (path, name) = key.rsplit_once('.').unwrap_or(("", key));
     let sections = keys::ROOT.all();
     let unknown = |hint: Option<String>| EditError::Unknown {
         key: quoted(key),
-        hint: hint.map(|hint| format!("; did you mean {hint}?")).unwrap_or_default(),
+        hint: hint
+            .map(|hint| format!("; did you mean {hint}?"))
+            .unwrap_or_default(),
     };
-    let Some(section) = sections.iter().copied().find(|section| section.path == path) else {
+    let Some(section) = sections
+        .iter()
+        .copied()
+        .find(|section| section.path == path)
+    else {
         return Err(unknown(None));
     };
-    let is_for_others = section.others.is_some_and(|prefix| !name.is_empty() && name.starts_with(prefix));
+    let is_for_others = section
+        .others
+        .is_some_and(|prefix| !name.is_empty() && name.starts_with(prefix));
     if section.key(name).is_none() && !is_for_others {
         let full = |section: &Section, name: &str| full_name(section.path, name);
         let elsewhere = || {
             let home = sections.iter().find(|section| section.key(name).is_some());
             home.map(|section| full(section, name))
         };
-        return Err(unknown(similar(name, section).map(|name| full(section, name)).or_else(elsewhere)));
+        return Err(unknown(
+            similar(name, section)
+                .map(|name| full(section, name))
+                .or_else(elsewhere),
+        ));
     }
     if is_repeated(path) {
         return Err(EditError::Repeated(section.header()));
@@ -587,16 +722,26 @@ fn is_section(path: &str) -> bool {
 }
 
 fn full_name(path: &str, name: &str) -> String {
-    if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
+    if path.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{path}.{name}")
+    }
 }
 
 fn section(path: &str) -> &'static Section {
-    let section = keys::ROOT.all().into_iter().find(|section| section.path == path);
+    let section = keys::ROOT
+        .all()
+        .into_iter()
+        .find(|section| section.path == path);
     section.expect("the table of keys has every section that is asked for")
 }
 
 fn is_repeated(path: &str) -> bool {
-    keys::ROOT.all().iter().any(|section| section.path == path && section.shape == Shape::Repeated)
+    keys::ROOT
+        .all()
+        .iter()
+        .any(|section| section.path == path && section.shape == Shape::Repeated)
 }
 
 fn address_key(link: u8) -> String {
@@ -605,7 +750,10 @@ fn address_key(link: u8) -> String {
 
 /// The link to which a key like `ring0_addr` belongs.
 fn link_of(key: &str) -> Option<u8> {
-    key.strip_prefix("ring")?.strip_suffix("_addr")?.parse().ok()
+    key.strip_prefix("ring")?
+        .strip_suffix("_addr")?
+        .parse()
+        .ok()
 }
 
 /// A value in the syntax of corosync.conf, as corosync itself expects it.
@@ -656,8 +804,10 @@ fn flatten(
 fn said(scalar: Scalar<'_>) -> String {
     match scalar {
         Scalar::Typed(DeValue::Array(list)) => {
-            let texts: Vec<String> =
-                list.iter().map(|element| said(Scalar::Typed(element.get_ref()))).collect();
+            let texts: Vec<String> = list
+                .iter()
+                .map(|element| said(Scalar::Typed(element.get_ref())))
+                .collect();
             texts.join(" ")
         }
         Scalar::Typed(DeValue::Datetime(date)) => date.to_string(),

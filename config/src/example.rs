@@ -16,9 +16,14 @@ pub fn example() -> String {
          default value or, if there is none, an example. The daemon checks the whole file before it uses any of \
          it. `corosync -t` only checks it. Times are in milliseconds.",
     );
-    comment(&mut out, "Generated from config/src/keys; a test compares the two.");
+    comment(
+        &mut out,
+        "Generated from config/src/keys; a test compares the two.",
+    );
     for section in ROOT.all() {
-        if section.support == Support::Now && section.keys.iter().any(|key| key.support == Support::Now) {
+        if section.support == Support::Now
+            && section.keys.iter().any(|key| key.support == Support::Now)
+        {
             write_section(&mut out, section);
         }
     }
@@ -30,9 +35,17 @@ fn write_section(out: &mut String, section: &Section) {
     comment(out, section.doc);
     // The node list is the only section that every file needs.
     let nodes = section.path == "nodelist.node";
-    let off = if nodes || (section.shape == Shape::Once && !is_optional(section)) { "" } else { "#" };
+    let off = if nodes || (section.shape == Shape::Once && !is_optional(section)) {
+        ""
+    } else {
+        "#"
+    };
     line(out, &format!("{off}{}", section.header()));
-    for key in section.keys.iter().filter(|key| key.support == Support::Now) {
+    for key in section
+        .keys
+        .iter()
+        .filter(|key| key.support == Support::Now)
+    {
         out.push('\n');
         comment(out, &format!("{} {}", key.doc, facts(key)));
         // Must be active in the example: without a provider, a network partition would cause split brain.
@@ -44,7 +57,10 @@ fn write_section(out: &mut String, section: &Section) {
     if nodes {
         for number in 2..=3 {
             line(out, &format!("\n{}", section.header()));
-            line(out, &format!("nodeid = {number}\nring0_addr = \"192.0.2.{number}\""));
+            line(
+                out,
+                &format!("nodeid = {number}\nring0_addr = \"192.0.2.{number}\""),
+            );
         }
     }
 }
@@ -58,9 +74,13 @@ fn is_required(key: &Key) -> bool {
 fn is_optional(section: &Section) -> bool {
     let around = |outer: &&Section| {
         let inside = section.path.strip_prefix(outer.path);
-        outer.shape == Shape::Once && inside.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        outer.shape == Shape::Once
+            && inside.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
     };
-    ROOT.all().into_iter().filter(around).any(|outer| outer.keys.iter().any(is_required))
+    ROOT.all()
+        .into_iter()
+        .filter(around)
+        .any(|outer| outer.keys.iter().any(is_required))
 }
 
 /// Describes the accepted values and the default of a key.
@@ -70,7 +90,10 @@ pub(crate) fn facts(key: &Key) -> String {
         Kind::Integer { min, max, unit } => format!("From {min} to {max}{}.", unit.suffix()),
         Kind::Boolean => "True or false.".to_owned(),
         Kind::Choice(choices) => {
-            let list: Vec<String> = choices.iter().map(|choice| format!("\"{choice}\"")).collect();
+            let list: Vec<String> = choices
+                .iter()
+                .map(|choice| format!("\"{choice}\""))
+                .collect();
             format!("One of {}.", list.join(", "))
         }
         Kind::Text { bytes_max } => format!("A string of at most {bytes_max} bytes."),

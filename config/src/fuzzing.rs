@@ -56,6 +56,9 @@ impl Host for Nowhere {
     }
 
     fn key(&self, _path: &Path) -> Result<KeyFile, KeyFileError> {
-        Ok(KeyFile { key: ClusterKey(Zeroizing::new(vec![1; 32])), group_mode: None })
+        Ok(KeyFile {
+            key: ClusterKey(Zeroizing::new(vec![1; 32])),
+            group_mode: None,
+        })
     }
 }

@@ -43,7 +43,10 @@ impl Host for ThisHost {
     }
 
     fn host_name(&self) -> String {
-        rustix::system::uname().nodename().to_string_lossy().into_owned()
+        rustix::system::uname()
+            .nodename()
+            .to_string_lossy()
+            .into_owned()
     }
 
     fn user(&self, name: &str) -> io::Result<Option<u32>> {
@@ -108,9 +111,13 @@ fn has_interface(address: IpAddr) -> bool {
     if address.is_loopback() {
         return true;
     }
-    let Ok(mut interfaces) = getifaddrs() else { return true };
+    let Ok(mut interfaces) = getifaddrs() else {
+        return true;
+    };
     interfaces.any(|interface| {
-        let Some(found) = interface.address else { return false };
+        let Some(found) = interface.address else {
+            return false;
+        };
         let v4 = found.as_sockaddr_in().map(|found| IpAddr::V4(found.ip()));
         v4.or_else(|| found.as_sockaddr_in6().map(|found| IpAddr::V6(found.ip()))) == Some(address)
     })
@@ -123,10 +130,18 @@ mod tests {
     #[test]
     fn no_name_is_looked_up_after_the_time_for_a_text_has_passed() {
         let text = "[[nodelist.node]]\nnodeid = 1\nring0_addr = \"localhost\"\n";
-        let host = Impatient { host: &ThisHost, until: Instant::now() };
-        let problems =
-            crate::parse_on(&host, text, "corosync.toml", Path::new("/nonexistent")).expect_err("too late");
-        assert!(problems.to_string().contains("cannot be resolved: earlier names took 20 s"), "{problems}");
+        let host = Impatient {
+            host: &ThisHost,
+            until: Instant::now(),
+        };
+        let problems = crate::parse_on(&host, text, "corosync.toml", Path::new("/nonexistent"))
+            .expect_err("too late");
+        assert!(
+            problems
+                .to_string()
+                .contains("cannot be resolved: earlier names took 20 s"),
+            "{problems}"
+        );
     }
 
     #[test]

@@ -28,7 +28,9 @@ pub struct InvitationLine {
 
 impl std::fmt::Debug for InvitationLine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("InvitationLine").field("addresses", &self.addresses).finish_non_exhaustive()
+        f.debug_struct("InvitationLine")
+            .field("addresses", &self.addresses)
+            .finish_non_exhaustive()
     }
 }
 
@@ -41,7 +43,9 @@ pub enum InvitationError {
     )]
     Damaged,
     /// It was created by a later version.
-    #[error("this invitation comes from a later version of corosync: install that version here, too")]
+    #[error(
+        "this invitation comes from a later version of corosync: install that version here, too"
+    )]
     Later,
 }
 
@@ -77,7 +81,8 @@ impl InvitationLine {
             return Err(damaged);
         }
         let (base32, text) = (base32(), text.trim().as_bytes());
-        let mut bytes = Zeroizing::new(vec![0; base32.decode_len(text.len()).map_err(|_| damaged)?]);
+        let mut bytes =
+            Zeroizing::new(vec![0; base32.decode_len(text.len()).map_err(|_| damaged)?]);
         base32.decode_mut(text, &mut bytes).map_err(|_| damaged)?;
         let (content, sum) = bytes.split_last_chunk::<2>().ok_or(damaged)?;
         if check(content) != *sum {
@@ -88,8 +93,13 @@ impl InvitationLine {
             return Err(InvitationError::Later);
         }
         let (secret, rest) = rest.split_first_chunk::<16>().ok_or(damaged)?;
-        let addresses = addresses(rest).filter(|addresses| !addresses.is_empty()).ok_or(damaged)?;
-        Ok(Self { secret: Zeroizing::new(*secret), addresses })
+        let addresses = addresses(rest)
+            .filter(|addresses| !addresses.is_empty())
+            .ok_or(damaged)?;
+        Ok(Self {
+            secret: Zeroizing::new(*secret),
+            addresses,
+        })
     }
 }
 
@@ -97,8 +107,12 @@ fn addresses(mut bytes: &[u8]) -> Option<Vec<(u8, SocketAddr)>> {
     let mut addresses = Vec::new();
     while let [link, family, rest @ ..] = bytes {
         let (ip, rest): (IpAddr, &[u8]) = match family {
-            4 => rest.split_first_chunk::<4>().map(|(ip, rest)| ((*ip).into(), rest))?,
-            6 => rest.split_first_chunk::<16>().map(|(ip, rest)| ((*ip).into(), rest))?,
+            4 => rest
+                .split_first_chunk::<4>()
+                .map(|(ip, rest)| ((*ip).into(), rest))?,
+            6 => rest
+                .split_first_chunk::<16>()
+                .map(|(ip, rest)| ((*ip).into(), rest))?,
             _ => return None,
         };
         let (port, rest) = rest.split_first_chunk::<2>()?;
@@ -114,13 +128,20 @@ fn base32() -> Encoding {
     let letters = SYMBOLS.trim_end_matches(|symbol: char| symbol.is_ascii_digit());
     let mut specification = Specification::new();
     specification.symbols.push_str(SYMBOLS);
-    specification.translate = Translate { from: letters.to_ascii_uppercase(), to: letters.to_owned() };
-    specification.encoding().expect("the alphabet has 32 distinct symbols")
+    specification.translate = Translate {
+        from: letters.to_ascii_uppercase(),
+        to: letters.to_owned(),
+    };
+    specification
+        .encoding()
+        .expect("the alphabet has 32 distinct symbols")
 }
 
 /// The CRC-16 that is also known as CCITT-FALSE.
 fn check(bytes: &[u8]) -> [u8; 2] {
-    Crc::<u16>::new(&CRC_16_IBM_3740).checksum(bytes).to_be_bytes()
+    Crc::<u16>::new(&CRC_16_IBM_3740)
+        .checksum(bytes)
+        .to_be_bytes()
 }
 
 #[cfg(test)]
@@ -131,19 +152,35 @@ mod tests {
         let addresses = [(0, "192.0.2.1:5405"), (1, "[2001:db8::1]:5406")];
         InvitationLine {
             secret: Zeroizing::new([0x5a; 16]),
-            addresses: addresses.map(|(link, address)| (link, address.parse().expect("an address"))).to_vec(),
+            addresses: addresses
+                .map(|(link, address)| (link, address.parse().expect("an address")))
+                .to_vec(),
         }
     }
 
     #[test]
     fn a_line_comes_back_whole_and_does_not_print_its_secret() {
         let text = line().to_text();
-        assert_eq!(text, "afpfwyu4mjpfwyu4mjpfwyu4mjpaabgaaabacfi7aedcaaipzaaaaaaaaaaaaaaaaaaacfi8fv9s");
-        assert!(text.bytes().all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit()), "{text}");
+        assert_eq!(
+            text,
+            "afpfwyu4mjpfwyu4mjpfwyu4mjpaabgaaabacfi7aedcaaipzaaaaaaaaaaaaaaaaaaacfi8fv9s"
+        );
+        assert!(
+            text.bytes()
+                .all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit()),
+            "{text}"
+        );
         assert_eq!(InvitationLine::from_text(&text), Ok(line()));
-        assert_eq!(InvitationLine::from_text(&format!(" {}\n", text.to_uppercase())), Ok(line()));
+        assert_eq!(
+            InvitationLine::from_text(&format!(" {}\n", text.to_uppercase())),
+            Ok(line())
+        );
         assert!(!format!("{:?}", line()).contains("90"), "0x5a is 90");
-        assert_eq!(check(b"123456789"), 0x29b1_u16.to_be_bytes(), "the usual test of this check");
+        assert_eq!(
+            check(b"123456789"),
+            0x29b1_u16.to_be_bytes(),
+            "the usual test of this check"
+        );
     }
 
     #[test]
@@ -151,14 +188,26 @@ mod tests {
         let text = line().to_text();
         for place in 0..text.len() {
             let mut wrong = text.clone();
-            let other = if text[place..].starts_with('a') { "b" } else { "a" };
+            let other = if text[place..].starts_with('a') {
+                "b"
+            } else {
+                "a"
+            };
             wrong.replace_range(place..place + 1, other);
             let read = InvitationLine::from_text(&wrong);
             assert!(read.is_err(), "{place}: {read:?}");
-            assert_eq!(InvitationLine::from_text(&text[..place]), Err(InvitationError::Damaged), "{place}");
+            assert_eq!(
+                InvitationLine::from_text(&text[..place]),
+                Err(InvitationError::Damaged),
+                "{place}"
+            );
         }
         for text in ["", "a", "l0", &"a".repeat(10_000)] {
-            assert_eq!(InvitationLine::from_text(text), Err(InvitationError::Damaged), "{text}");
+            assert_eq!(
+                InvitationLine::from_text(text),
+                Err(InvitationError::Damaged),
+                "{text}"
+            );
         }
     }
 }

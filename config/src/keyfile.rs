@@ -56,7 +56,9 @@ pub enum KeyFileError {
         mode: u32,
     },
     /// Its owner is neither root nor the user that runs the daemon.
-    #[error("it belongs to user {uid}, but must belong to root or to the user that runs this process")]
+    #[error(
+        "it belongs to user {uid}, but must belong to root or to the user that runs this process"
+    )]
     ForeignOwner {
         /// User id of the owner.
         uid: u32,
@@ -88,14 +90,20 @@ pub fn read(path: &Path) -> Result<KeyFile, KeyFileError> {
         return Err(KeyFileError::ForeignOwner { uid });
     }
     let key = read_key(&mut file)?;
-    Ok(KeyFile { key: ClusterKey(key), group_mode: (mode & 0o070 != 0).then_some(mode) })
+    Ok(KeyFile {
+        key: ClusterKey(key),
+        group_mode: (mode & 0o070 != 0).then_some(mode),
+    })
 }
 
 /// Opens a file for reading. `None` if it is not a regular file. Does not block on a FIFO.
 pub(crate) fn open_regular(path: &Path) -> io::Result<Option<File>> {
     let flags = rustix::fs::OFlags::NONBLOCK | rustix::fs::OFlags::NOCTTY;
     let flags = i32::try_from(flags.bits()).unwrap_or_default();
-    let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
+    let file = OpenOptions::new()
+        .read(true)
+        .custom_flags(flags)
+        .open(path)?;
     let regular = file.metadata()?.is_file();
     Ok(regular.then_some(file))
 }
@@ -136,7 +144,9 @@ static CHANGES: Mutex<()> = Mutex::new(());
 pub fn offer(path: &Path, present: (&ClusterKey, Fingerprint), wrapped: &[u8]) -> io::Result<()> {
     let _changes = CHANGES.lock().unwrap_or_else(PoisonError::into_inner);
     let (key, fingerprint) = present;
-    if stored(path).and_then(|last| Fingerprint::of_wrapped(&last)) == Some(fingerprint) && !has(path, key) {
+    if stored(path).and_then(|last| Fingerprint::of_wrapped(&last)) == Some(fingerprint)
+        && !has(path, key)
+    {
         // The last change has not reached the key file yet.
         write(path, &key.0, KEY_MODE)?;
     }
@@ -166,7 +176,11 @@ pub fn create(path: &Path, key: &ClusterKey, pending: &[u8]) -> io::Result<()> {
 pub fn stored(path: &Path) -> Option<Vec<u8>> {
     const WRAPPED_BYTES_MAX: u64 = 2 * KEY_BYTES_MAX as u64;
     let mut wrapped = Vec::new();
-    open_regular(&offered(path)).ok()??.take(WRAPPED_BYTES_MAX).read_to_end(&mut wrapped).ok()?;
+    open_regular(&offered(path))
+        .ok()??
+        .take(WRAPPED_BYTES_MAX)
+        .read_to_end(&mut wrapped)
+        .ok()?;
     Some(wrapped)
 }
 
@@ -188,7 +202,8 @@ pub fn install(path: &Path, (key, fingerprint): (&ClusterKey, Fingerprint)) -> i
 /// Whether a file contains this key.
 fn has(path: &Path, key: &ClusterKey) -> bool {
     let file = open_regular(path).ok().flatten();
-    file.and_then(|mut file| read_key(&mut file).ok()).is_some_and(|stored| stored == key.0)
+    file.and_then(|mut file| read_key(&mut file).ok())
+        .is_some_and(|stored| stored == key.0)
 }
 
 /// The permissions of a key file.
@@ -201,7 +216,11 @@ pub(crate) fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o400).open(&temporary)?;
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o400)
+        .open(&temporary)?;
     file.write_all(bytes)?;
     // Override the daemon's umask.
     file.set_permissions(fs::Permissions::from_mode(mode))?;
@@ -219,7 +238,9 @@ pub(crate) fn with_ending(path: &Path, ending: &str) -> PathBuf {
 
 /// Syncs the directory that contains `path`.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let directory = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
 
@@ -249,12 +270,18 @@ mod tests {
         let file = read(&key_file(&directory, 256, 0o400)).expect("a good key");
         assert_eq!(*file.key.0, vec![7; 256]);
         assert_eq!(file.group_mode, None);
-        assert_eq!(format!("{file:?}"), "KeyFile { key: ClusterKey(..), group_mode: None }");
+        assert_eq!(
+            format!("{file:?}"),
+            "KeyFile { key: ClusterKey(..), group_mode: None }"
+        );
     }
 
     /// A key with its fingerprint, and the same as [`offer`] gets it. The key is not encrypted here.
     fn new_key(byte: u8) -> ((ClusterKey, Fingerprint), Vec<u8>) {
-        let (key, fingerprint) = (ClusterKey(Zeroizing::new(vec![byte; 256])), Fingerprint(byte.into()));
+        let (key, fingerprint) = (
+            ClusterKey(Zeroizing::new(vec![byte; 256])),
+            Fingerprint(byte.into()),
+        );
         let wrapped = [&fingerprint.0.to_be_bytes()[..], &key.0].concat();
         ((key, fingerprint), wrapped)
     }
@@ -266,7 +293,9 @@ mod tests {
         let content = || read(&path).expect("a good key").key.0.to_vec();
         let names = || {
             let files = fs::read_dir(directory.path()).expect("the directory is ours");
-            files.map(|file| file.expect("a file").file_name()).collect::<std::collections::BTreeSet<_>>()
+            files
+                .map(|file| file.expect("a file").file_name())
+                .collect::<std::collections::BTreeSet<_>>()
         };
         let ((present, of_present), _) = new_key(7);
         // The first change does not get further than this.
@@ -280,8 +309,15 @@ mod tests {
         for _ in 0..2 {
             install(&path, (&key, fingerprint)).expect("replaced");
             assert_eq!(content(), [2; 256]);
-            assert_eq!(fs::metadata(&path).expect("it exists").mode() & 0o7777, 0o400);
-            assert_eq!(names(), [OsString::from("authkey")].into(), "the old key is gone");
+            assert_eq!(
+                fs::metadata(&path).expect("it exists").mode() & 0o7777,
+                0o400
+            );
+            assert_eq!(
+                names(),
+                [OsString::from("authkey")].into(),
+                "the old key is gone"
+            );
         }
         let nowhere = directory.path().join("missing/authkey");
         offer(&nowhere, (&key, fingerprint), b"wrapped").expect_err("no such directory");
@@ -305,13 +341,23 @@ mod tests {
     #[test]
     fn sizes_outside_the_limits_are_refused() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        for (bytes, good) in
-            [(0, false), (31, false), (32, true), (4096, true), (4097, false), (100_000, false)]
-        {
+        for (bytes, good) in [
+            (0, false),
+            (31, false),
+            (32, true),
+            (4096, true),
+            (4097, false),
+            (100_000, false),
+        ] {
             let result = read(&key_file(&directory, bytes, 0o600));
             assert_eq!(result.is_ok(), good, "{bytes} bytes: {result:?}");
             if let Err(error) = result {
-                assert!(error.to_string().starts_with(&format!("it has {bytes} bytes")), "{error}");
+                assert!(
+                    error
+                        .to_string()
+                        .starts_with(&format!("it has {bytes} bytes")),
+                    "{error}"
+                );
             }
         }
     }
@@ -320,7 +366,10 @@ mod tests {
     fn a_key_that_all_users_can_read_is_refused_and_one_for_its_group_is_noted() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let exposed = read(&key_file(&directory, 64, 0o604));
-        assert!(matches!(exposed, Err(KeyFileError::Exposed { mode: 0o604 })), "{exposed:?}");
+        assert!(
+            matches!(exposed, Err(KeyFileError::Exposed { mode: 0o604 })),
+            "{exposed:?}"
+        );
         let shared = read(&key_file(&directory, 64, 0o640)).expect("usable");
         assert_eq!(shared.group_mode, Some(0o640));
     }
@@ -328,12 +377,27 @@ mod tests {
     #[test]
     fn what_is_no_file_is_refused_without_waiting() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        assert!(matches!(read(directory.path()), Err(KeyFileError::NotRegular)));
-        assert!(matches!(read(Path::new("/dev/zero")), Err(KeyFileError::NotRegular)));
+        assert!(matches!(
+            read(directory.path()),
+            Err(KeyFileError::NotRegular)
+        ));
+        assert!(matches!(
+            read(Path::new("/dev/zero")),
+            Err(KeyFileError::NotRegular)
+        ));
         let pipe = directory.path().join("pipe");
-        rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, 0o600.into(), 0)
-            .expect("the directory is ours");
+        rustix::fs::mknodat(
+            rustix::fs::CWD,
+            &pipe,
+            rustix::fs::FileType::Fifo,
+            0o600.into(),
+            0,
+        )
+        .expect("the directory is ours");
         assert!(matches!(read(&pipe), Err(KeyFileError::NotRegular)));
-        assert!(matches!(read(&directory.path().join("none")), Err(KeyFileError::Io(_))));
+        assert!(matches!(
+            read(&directory.path().join("none")),
+            Err(KeyFileError::Io(_))
+        ));
     }
 }

@@ -70,7 +70,10 @@ impl Section {
 
     /// An empty section that can occur more than once.
     const fn repeated(path: &'static str) -> Self {
-        Self { shape: Shape::Repeated, ..Self::once(path) }
+        Self {
+            shape: Shape::Repeated,
+            ..Self::once(path)
+        }
     }
 
     /// Finds a key of this section by name.
@@ -80,7 +83,10 @@ impl Section {
 
     /// Finds a subsection by the last part of its path.
     pub fn section(&self, name: &str) -> Option<&'static Section> {
-        self.sections.iter().copied().find(|section| section.name() == name)
+        self.sections
+            .iter()
+            .copied()
+            .find(|section| section.name() == name)
     }
 
     /// This section and all subsections, in the order of the table.
@@ -134,19 +140,31 @@ pub struct Key {
 
 impl Key {
     const fn or(self, value: &'static str) -> Self {
-        Self { fallback: Fallback::Default(value), ..self }
+        Self {
+            fallback: Fallback::Default(value),
+            ..self
+        }
     }
 
     const fn required(self, example: &'static str) -> Self {
-        Self { fallback: Fallback::Required(example), ..self }
+        Self {
+            fallback: Fallback::Required(example),
+            ..self
+        }
     }
 
     const fn derived(self, how: &'static str, example: &'static str) -> Self {
-        Self { fallback: Fallback::Derived(how, example), ..self }
+        Self {
+            fallback: Fallback::Derived(how, example),
+            ..self
+        }
     }
 
     const fn absent(self, meaning: &'static str, example: &'static str) -> Self {
-        Self { fallback: Fallback::Absent(meaning, example), ..self }
+        Self {
+            fallback: Fallback::Absent(meaning, example),
+            ..self
+        }
     }
 
     /// Sets the cmap type, if it differs from the default for the kind.
@@ -156,46 +174,73 @@ impl Key {
 
     /// Sets corosync's default, if it differs.
     const fn theirs(self, elsewhere: &'static str) -> Self {
-        Self { elsewhere: Some(elsewhere), ..self }
+        Self {
+            elsewhere: Some(elsewhere),
+            ..self
+        }
     }
 
     const fn ours(self) -> Self {
-        Self { origin: Origin::New, ..self }
+        Self {
+            origin: Origin::New,
+            ..self
+        }
     }
 
     /// A reload can change it.
     const fn reloads(self) -> Self {
-        Self { reload: Reloadable::Always, ..self }
+        Self {
+            reload: Reloadable::Always,
+            ..self
+        }
     }
 
     /// A reload can change it for the other nodes of the list.
     const fn reloads_for_others(self) -> Self {
-        Self { reload: Reloadable::ForOthers, ..self }
+        Self {
+            reload: Reloadable::ForOthers,
+            ..self
+        }
     }
 
     /// A reload is refused if it would change it. `remedy`: what to do instead.
     const fn never_reloads(self, remedy: &'static str) -> Self {
-        Self { reload: Reloadable::Never(remedy), ..self }
+        Self {
+            reload: Reloadable::Never(remedy),
+            ..self
+        }
     }
 
     /// All nodes must have the same value.
     const fn common(self) -> Self {
-        Self { common: true, ..self }
+        Self {
+            common: true,
+            ..self
+        }
     }
 
     /// Only root of a machine may change it there, although its kind is harmless.
     const fn local(self) -> Self {
-        Self { changed_by: ChangedBy::Root, ..self }
+        Self {
+            changed_by: ChangedBy::Root,
+            ..self
+        }
     }
 
     /// Any member may change it, although it is free text.
     const fn shared(self) -> Self {
-        Self { changed_by: ChangedBy::Member, ..self }
+        Self {
+            changed_by: ChangedBy::Member,
+            ..self
+        }
     }
 
     /// corosync accepts any number; see [`Key::any_number`].
     const fn any_number(self) -> Self {
-        Self { any_number: true, ..self }
+        Self {
+            any_number: true,
+            ..self
+        }
     }
 
     const fn doc(self, doc: &'static str) -> Self {
@@ -364,21 +409,27 @@ pub enum Support {
 /// The key with this full name, for example `totem.token`.
 pub fn find(full_name: &str) -> Option<&'static Key> {
     let (path, name) = full_name.rsplit_once('.')?;
-    ROOT.all().into_iter().find(|section| section.path == path)?.key(name)
+    ROOT.all()
+        .into_iter()
+        .find(|section| section.path == path)?
+        .key(name)
 }
 
 /// The top level of the configuration file.
 pub static ROOT: Section = Section {
     keys: &[no_effect("compatibility", OLD)],
     sections: &[
-        &TOTEM, &NODELIST, &QUORUM, &UIDGID, &LOGGING, &SYSTEM, &RESOURCES, &NOZZLE, &PLOAD, &SERVICE,
-        &AISEXEC, &AMF,
+        &TOTEM, &NODELIST, &QUORUM, &UIDGID, &LOGGING, &SYSTEM, &RESOURCES, &NOZZLE, &PLOAD,
+        &SERVICE, &AISEXEC, &AMF,
     ],
     ..Section::once("")
 };
 
 /// The top level of the files in the directory `uidgid.d`.
-pub static UIDGID_ROOT: Section = Section { sections: &[&UIDGID], ..Section::once("") };
+pub static UIDGID_ROOT: Section = Section {
+    sections: &[&UIDGID],
+    ..Section::once("")
+};
 
 static RESOURCES: Section = moot(
     "resources",
@@ -387,7 +438,10 @@ static RESOURCES: Section = moot(
          the unit file)",
     ),
 );
-static NOZZLE: Section = moot("nozzle", Support::Missing("nozzle network devices are not supported"));
+static NOZZLE: Section = moot(
+    "nozzle",
+    Support::Missing("nozzle network devices are not supported"),
+);
 static PLOAD: Section = moot("pload", Support::Moot("there is no load generator"));
 
 const OLD: &str = "corosync removed it in version 2";
@@ -406,10 +460,25 @@ mod tests {
         for section in ROOT.all() {
             let mut names = BTreeSet::new();
             for key in section.keys {
-                assert!(names.insert(key.name), "{}.{} is there twice", section.path, key.name);
+                assert!(
+                    names.insert(key.name),
+                    "{}.{} is there twice",
+                    section.path,
+                    key.name
+                );
                 if key.support == Support::Now {
-                    assert!(key.doc.ends_with('.'), "{}.{} has no sentence", section.path, key.name);
-                    assert!(!key.example().is_empty(), "{}.{} has no example", section.path, key.name);
+                    assert!(
+                        key.doc.ends_with('.'),
+                        "{}.{} has no sentence",
+                        section.path,
+                        key.name
+                    );
+                    assert!(
+                        !key.example().is_empty(),
+                        "{}.{} has no example",
+                        section.path,
+                        key.name
+                    );
                 }
             }
             for inner in section.sections {

@@ -39,8 +39,8 @@ pub use delta::{Delta, Refusal, reload};
 pub use diagnostic::{Diagnostic, Diagnostics, Location, Severity};
 pub use settings::{
     ClusterSettings, Config, DeviceSettings, FileChoice, IpcSettings, IpcTransport, LogLevel,
-    LoggingSettings, NodeSettings, ObserveSettings, QuorumSettings, Subsystem, SystemSettings, TieBreaker,
-    Timestamp, TypedValue,
+    LoggingSettings, NodeSettings, ObserveSettings, QuorumSettings, Subsystem, SystemSettings,
+    TieBreaker, Timestamp, TypedValue,
 };
 
 use diagnostic::Report;
@@ -64,14 +64,24 @@ pub fn load(path: &Path) -> Result<Config, Diagnostics> {
     let file_name = path.to_string_lossy();
     let text = read_text(path).map_err(|error| unreadable(&file_name, &error))?;
     let mut config = parse(&text, &file_name, path.parent().unwrap_or(Path::new(".")))?;
-    if path.metadata().is_ok_and(|metadata| metadata.mode() & 0o002 != 0) {
-        let warning =
-            Diagnostic { location: start_of(path), severity: Severity::Warning, message: EXPOSED.to_owned() };
+    if path
+        .metadata()
+        .is_ok_and(|metadata| metadata.mode() & 0o002 != 0)
+    {
+        let warning = Diagnostic {
+            location: start_of(path),
+            severity: Severity::Warning,
+            message: EXPOSED.to_owned(),
+        };
         config.warnings.push(warning);
     }
     if let Some(other) = newer_conf(path) {
         let message = format!("{OTHER_FILE}; {WHAT_TO_DO}");
-        config.warnings.push(Diagnostic { location: start_of(&other), severity: Severity::Warning, message });
+        config.warnings.push(Diagnostic {
+            location: start_of(&other),
+            severity: Severity::Warning,
+            message,
+        });
     }
     Ok(config)
 }
@@ -96,7 +106,8 @@ pub fn load_for_reload(path: &Path, choice: FileChoice) -> Result<Config, Diagno
 /// chose `path`.
 pub fn next_file(path: &Path, choice: FileChoice) -> Option<PathBuf> {
     let next = path.with_file_name(NATIVE);
-    let is_read = choice == FileChoice::Found && path.file_name()? == CONF && next.symlink_metadata().is_ok();
+    let is_read =
+        choice == FileChoice::Found && path.file_name()? == CONF && next.symlink_metadata().is_ok();
     is_read.then_some(next)
 }
 
@@ -114,12 +125,16 @@ pub fn conflicting_file(path: &Path, choice: FileChoice) -> Option<Diagnostics> 
         );
     } else {
         let other = newer_conf(path).filter(|_| choice == FileChoice::Found)?;
-        report.error(&start_of(&other), format!("{OTHER_FILE}: nothing is reloaded; {WHAT_TO_DO}"));
+        report.error(
+            &start_of(&other),
+            format!("{OTHER_FILE}: nothing is reloaded; {WHAT_TO_DO}"),
+        );
     }
     Some(Diagnostics::from(report))
 }
 
-const OTHER_FILE: &str = "this file was changed after corosync.toml, but only corosync.toml is read";
+const OTHER_FILE: &str =
+    "this file was changed after corosync.toml, but only corosync.toml is read";
 const WHAT_TO_DO: &str = "make the change in corosync.toml, which `corosyncctl convert` can regenerate, or remove one \
                           of the two files";
 
@@ -130,17 +145,26 @@ fn newer_conf(path: &Path) -> Option<PathBuf> {
         return None;
     }
     let conf = path.with_file_name(CONF);
-    let changed = |path: &Path| path.metadata().and_then(|metadata| metadata.modified()).ok();
+    let changed = |path: &Path| {
+        path.metadata()
+            .and_then(|metadata| metadata.modified())
+            .ok()
+    };
     let is_newer = changed(&conf)? > changed(path)?;
     (is_newer && !conf_syntax::is_only_comments(&read_text(&conf).ok()?)).then_some(conf)
 }
 
 fn start_of(path: &Path) -> Location {
-    Location { file: path.to_string_lossy().into(), line: 1, column: 1 }
+    Location {
+        file: path.to_string_lossy().into(),
+        line: 1,
+        column: 1,
+    }
 }
 
 /// The warning about a world-writable file.
-const EXPOSED: &str = "this file is world-writable, so any user can grant themselves access: chmod o-w";
+const EXPOSED: &str =
+    "this file is world-writable, so any user can grant themselves access: chmod o-w";
 
 /// The corosync version whose files and interfaces this project is compatible with.
 pub const COROSYNC_VERSION: &str = "3.1.10";
@@ -158,9 +182,15 @@ const CONF: &str = "corosync.conf";
 pub fn find(directory: &Path) -> PathBuf {
     let (native, conf) = (directory.join(NATIVE), directory.join(CONF));
     // A file that exists but cannot be read is not skipped, so that the error is reported.
-    let missing =
-        |path: &Path| path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-    if missing(&native) && !missing(&conf) { conf } else { native }
+    let missing = |path: &Path| {
+        path.symlink_metadata()
+            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    };
+    if missing(&native) && !missing(&conf) {
+        conf
+    } else {
+        native
+    }
 }
 
 fn unreadable(file_name: &str, error: &io::Error) -> Diagnostics {
@@ -172,7 +202,10 @@ fn unreadable(file_name: &str, error: &io::Error) -> Diagnostics {
         }
         _ => "",
     };
-    report.error(&start, format!("cannot read the configuration: {error}{hint}"));
+    report.error(
+        &start,
+        format!("cannot read the configuration: {error}{hint}"),
+    );
     Diagnostics::from(report)
 }
 
@@ -185,7 +218,12 @@ pub fn parse(text: &str, file_name: &str, directory: &Path) -> Result<Config, Di
     parse_on(&ThisHost, text, file_name, directory)
 }
 
-fn parse_on(host: &dyn Host, text: &str, file_name: &str, directory: &Path) -> Result<Config, Diagnostics> {
+fn parse_on(
+    host: &dyn Host,
+    text: &str,
+    file_name: &str,
+    directory: &Path,
+) -> Result<Config, Diagnostics> {
     let mut report = Report::default();
     let dialect = dialect_of(Path::new(file_name), text);
     let document = Document::read(text, dialect, file_name, &keys::ROOT, &mut report);
@@ -200,7 +238,11 @@ fn parse_on(host: &dyn Host, text: &str, file_name: &str, directory: &Path) -> R
     let Some(config) = config.filter(|_| !report.has_errors()) else {
         return Err(Diagnostics::from(report));
     };
-    Ok(Config { warnings: report.warnings(), text: text.into(), ..config })
+    Ok(Config {
+        warnings: report.warnings(),
+        text: text.into(),
+        ..config
+    })
 }
 
 /// The text with a replacement for each byte that is not UTF-8, except for the non-breaking space of Latin-1: corosync reads
@@ -209,7 +251,13 @@ fn text_in_any_set(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
-        let replaced = |byte: &u8| if *byte == 0xA0 { ' ' } else { char::REPLACEMENT_CHARACTER };
+        let replaced = |byte: &u8| {
+            if *byte == 0xA0 {
+                ' '
+            } else {
+                char::REPLACEMENT_CHARACTER
+            }
+        };
         text.extend(chunk.invalid().iter().map(replaced));
     }
     text
@@ -219,9 +267,11 @@ fn text_in_any_set(bytes: &[u8]) -> String {
 /// must be UTF-8.
 fn read_text(path: &Path) -> io::Result<String> {
     let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
-    let file = keyfile::open_regular(path)?.ok_or_else(|| invalid("it is not a regular file".to_owned()))?;
+    let file = keyfile::open_regular(path)?
+        .ok_or_else(|| invalid("it is not a regular file".to_owned()))?;
     let mut bytes = Vec::new();
-    file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    file.take(FILE_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes)?;
     if bytes.len() > FILE_BYTES_MAX {
         return Err(invalid(format!("it has more than {FILE_BYTES_MAX} bytes")));
     }
@@ -230,7 +280,10 @@ fn read_text(path: &Path) -> io::Result<String> {
         let text = text_in_any_set(error.as_bytes());
         match dialect_of(path, &text) {
             Dialect::Conf => Ok(text),
-            Dialect::Toml => Err(invalid(format!("it is not UTF-8 text: byte {} is wrong", offset + 1))),
+            Dialect::Toml => Err(invalid(format!(
+                "it is not UTF-8 text: byte {} is wrong",
+                offset + 1
+            ))),
         }
     })
 }

@@ -25,18 +25,25 @@ pub fn manual() -> String {
     }
     page.raw(".SH RELOAD");
     page.text(RELOAD);
-    page.keys("Can be changed by a reload", |key| key.reload == Reloadable::Always);
-    page.keys("Can be changed by a reload while the node concerned is stopped", |key| {
-        key.reload == Reloadable::ForOthers
+    page.keys("Can be changed by a reload", |key| {
+        key.reload == Reloadable::Always
     });
-    page.keys("Take effect when the node restarts", |key| key.reload == Reloadable::AtRestart);
+    page.keys(
+        "Can be changed by a reload while the node concerned is stopped",
+        |key| key.reload == Reloadable::ForOthers,
+    );
+    page.keys("Take effect when the node restarts", |key| {
+        key.reload == Reloadable::AtRestart
+    });
     page.keys("Cannot be changed by a reload, which is refused", |key| {
         matches!(key.reload, Reloadable::Never(_))
     });
     page.keys("Must be the same on all nodes", |key| key.common);
     page.raw(".SH LOCAL SETTINGS");
     page.text(LOCAL);
-    page.keys("Only root on this machine can change", |key| key.changed_by == ChangedBy::Root);
+    page.keys("Only root on this machine can change", |key| {
+        key.changed_by == ChangedBy::Root
+    });
     page.without_effect();
     page.raw(".SH EXAMPLE");
     page.raw(".nf");
@@ -105,8 +112,15 @@ fn names(reason: impl Fn(Support) -> Option<&'static str>) -> BTreeMap<&'static 
         }
         for key in section.keys {
             if let Some(reason) = reason(key.support) {
-                let path = if section.path.is_empty() { String::new() } else { format!("{}.", section.path) };
-                names.entry(reason).or_default().push(format!("{path}{}", key.name));
+                let path = if section.path.is_empty() {
+                    String::new()
+                } else {
+                    format!("{}.", section.path)
+                };
+                names
+                    .entry(reason)
+                    .or_default()
+                    .push(format!("{path}{}", key.name));
             }
         }
     }
@@ -134,7 +148,11 @@ impl Page {
     fn section(&mut self, section: &Section) {
         self.raw(&format!(".SH \"{}\"", escaped(&section.header())));
         self.text(section.doc);
-        for key in section.keys.iter().filter(|key| key.support == Support::Now) {
+        for key in section
+            .keys
+            .iter()
+            .filter(|key| key.support == Support::Now)
+        {
             self.key(key);
         }
     }
@@ -143,8 +161,12 @@ impl Page {
     fn keys(&mut self, title: &str, belongs: impl Fn(&Key) -> bool) {
         self.raw(&format!(".TP\n{title}"));
         let names = ROOT.all().into_iter().flat_map(|section| {
-            let keys = section.keys.iter().filter(|key| key.support == Support::Now && belongs(key));
-            keys.map(|key| format!("{}.{}", section.path, key.name)).collect::<Vec<String>>()
+            let keys = section
+                .keys
+                .iter()
+                .filter(|key| key.support == Support::Now && belongs(key));
+            keys.map(|key| format!("{}.{}", section.path, key.name))
+                .collect::<Vec<String>>()
         });
         let names: Vec<String> = names.collect();
         self.text(&format!("{}.", names.join(", ")));
@@ -208,7 +230,10 @@ impl Page {
                 "the same in the syntax of corosync.conf(5); read if there is no corosync.toml",
             ),
             ("/etc/corosync/authkey", "the shared key of the cluster"),
-            ("/etc/corosync/uidgid.d/*", "further uidgid sections, in TOML if the name ends in .toml"),
+            (
+                "/etc/corosync/uidgid.d/*",
+                "further uidgid sections, in TOML if the name ends in .toml",
+            ),
             ("/var/lib/corosync", "the state directory"),
         ] {
             self.raw(".TP");
@@ -220,5 +245,9 @@ impl Page {
 
 fn escaped(text: &str) -> String {
     let text = text.replace('\\', "\\e").replace('-', "\\-");
-    if text.starts_with(['.', '\'']) { format!("\\&{text}") } else { text }
+    if text.starts_with(['.', '\'']) {
+        format!("\\&{text}")
+    } else {
+        text
+    }
 }

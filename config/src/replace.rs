@@ -104,15 +104,23 @@ pub fn record(path: &Path, digest: u64, line: &str) -> io::Result<()> {
     let _changes = CHANGES.lock().unwrap_or_else(PoisonError::into_inner);
     let (path, key) = (records(path), format!("{digest:016x} "));
     let before = crate::text_of(&path).unwrap_or_default();
-    let others = before.lines().filter(|line| !line.starts_with(&key)).take(LINES_MAX - 1);
+    let others = before
+        .lines()
+        .filter(|line| !line.starts_with(&key))
+        .take(LINES_MAX - 1);
     let text = others.fold(format!("{key}{line}\n"), |text, line| text + line + "\n");
     write(&path, text.as_bytes(), MODE)
 }
 
 /// What [`record`] has stored about the text with this digest.
 pub fn recorded(path: &Path, digest: u64) -> Option<String> {
-    let (text, key) = (crate::text_of(&records(path)).ok()?, format!("{digest:016x} "));
-    text.lines().find_map(|line| line.strip_prefix(&key)).map(str::to_owned)
+    let (text, key) = (
+        crate::text_of(&records(path)).ok()?,
+        format!("{digest:016x} "),
+    );
+    text.lines()
+        .find_map(|line| line.strip_prefix(&key))
+        .map(str::to_owned)
 }
 
 fn records(path: &Path) -> PathBuf {
@@ -137,16 +145,23 @@ pub fn retire(path: &Path, cluster_name: &str) -> io::Result<()> {
 
 /// Whether a directory has no configuration, only comments in its place, or the sample that Debian's corosync package starts.
 pub fn is_vacant(directory: &Path) -> bool {
-    [NATIVE, crate::CONF].into_iter().all(|name| match crate::read_text(&directory.join(name)) {
-        Ok(text) => crate::parser::conf_syntax::is_only_comments(&text) || is_sample(&text, name),
-        Err(error) => error.kind() == io::ErrorKind::NotFound,
-    })
+    [NATIVE, crate::CONF]
+        .into_iter()
+        .all(|name| match crate::read_text(&directory.join(name)) {
+            Ok(text) => {
+                crate::parser::conf_syntax::is_only_comments(&text) || is_sample(&text, name)
+            }
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        })
 }
 
 /// The sample is a cluster named "debian" whose only node is on loopback.
 fn is_sample(text: &str, name: &str) -> bool {
     ConfigText::new(text, Path::new(name)).is_ok_and(|text| {
-        let addresses = text.nodes().into_iter().flat_map(|node| node.addresses.into_values());
+        let addresses = text
+            .nodes()
+            .into_iter()
+            .flat_map(|node| node.addresses.into_values());
         text.get("totem.cluster_name").as_deref() == Some("debian") && addresses.eq(["127.0.0.1"])
     })
 }
@@ -192,11 +207,17 @@ mod tests {
         store(&path, "second").expect("stored");
         assert_eq!(text_of(&path), "first");
         install(&path).expect("replaced");
-        assert_eq!((text_of(&path), text_of(&old(&path))), ("second".to_owned(), "first".to_owned()));
+        assert_eq!(
+            (text_of(&path), text_of(&old(&path))),
+            ("second".to_owned(), "first".to_owned())
+        );
         assert!(install(&path).is_err(), "there is nothing to put in place");
         assert_eq!(text_of(&path), "second");
         replace(&path, "third").expect("replaced");
-        assert_eq!((text_of(&path), text_of(&old(&path))), ("third".to_owned(), "second".to_owned()));
+        assert_eq!(
+            (text_of(&path), text_of(&old(&path))),
+            ("third".to_owned(), "second".to_owned())
+        );
         assert_eq!(mode(&path), 0o640);
     }
 
@@ -207,7 +228,8 @@ mod tests {
         fs::write(&path, "first").expect("the directory is ours");
         store(&path, "second").expect("stored");
         // The directory cannot be opened, except by root. So it cannot be put on stable storage.
-        let set_mode = |mode| fs::set_permissions(directory.path(), fs::Permissions::from_mode(mode));
+        let set_mode =
+            |mode| fs::set_permissions(directory.path(), fs::Permissions::from_mode(mode));
         set_mode(0o300).expect("the directory is ours");
         let installed = install(&path);
         set_mode(0o700).expect("the directory is ours");
@@ -218,12 +240,18 @@ mod tests {
     #[test]
     fn a_link_stays_one_and_its_target_changes() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let (link, file) = (directory.path().join("corosync.toml"), directory.path().join("shared.toml"));
+        let (link, file) = (
+            directory.path().join("corosync.toml"),
+            directory.path().join("shared.toml"),
+        );
         fs::write(&file, "first").expect("the directory is ours");
         std::os::unix::fs::symlink(&file, &link).expect("the directory is ours");
         replace(&link, "second").expect("replaced");
         assert!(link.is_symlink());
-        assert_eq!((text_of(&file), text_of(&old(&file))), ("second".to_owned(), "first".to_owned()));
+        assert_eq!(
+            (text_of(&file), text_of(&old(&file))),
+            ("second".to_owned(), "first".to_owned())
+        );
     }
 
     #[test]
@@ -241,10 +269,13 @@ mod tests {
 
     #[test]
     fn the_sample_cluster_counts_as_none_until_it_has_a_real_address_or_name() {
-        let sample =
-            "totem {\ncluster_name: debian\n}\nnodelist {\nnode {\nnodeid: 1\nring0_addr: 127.0.0.1\n}\n}\n";
+        let sample = "totem {\ncluster_name: debian\n}\nnodelist {\nnode {\nnodeid: 1\nring0_addr: 127.0.0.1\n}\n}\n";
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let texts = [sample.to_owned(), sample.replace("127.", "10."), sample.replace("debian", "shop")];
+        let texts = [
+            sample.to_owned(),
+            sample.replace("127.", "10."),
+            sample.replace("debian", "shop"),
+        ];
         let are_vacant = texts.map(|text| {
             fs::write(directory.path().join(crate::CONF), text).expect("the directory is ours");
             is_vacant(directory.path())

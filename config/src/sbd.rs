@@ -26,18 +26,30 @@ impl Sbd {
         if !Path::new("/run/systemd/notify").exists() || !Path::new(ENABLED).is_symlink() {
             return None;
         }
-        FILES.iter().find_map(|path| crate::text_of(Path::new(path)).ok()).map(|text| Self::parse(&text))
+        FILES
+            .iter()
+            .find_map(|path| crate::text_of(Path::new(path)).ok())
+            .map(|text| Self::parse(&text))
     }
 
     fn parse(text: &str) -> Self {
         let value = |name: &str| {
-            let last = text.lines().rev().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix('='));
+            let last = text
+                .lines()
+                .rev()
+                .find_map(|line| line.trim().strip_prefix(name)?.strip_prefix('='));
             last.unwrap_or_default().trim_matches(['"', '\'', ' '])
         };
-        let seconds = value("SBD_WATCHDOG_TIMEOUT").trim_end_matches('s').parse::<u32>();
-        let has_option = value("SBD_OPTS").split_whitespace().any(|word| word.starts_with("-d"));
+        let seconds = value("SBD_WATCHDOG_TIMEOUT")
+            .trim_end_matches('s')
+            .parse::<u32>();
+        let has_option = value("SBD_OPTS")
+            .split_whitespace()
+            .any(|word| word.starts_with("-d"));
         Self {
-            watchdog: seconds.map_or(DEFAULT_WATCHDOG, |seconds| Duration::from_secs(seconds.into())),
+            watchdog: seconds.map_or(DEFAULT_WATCHDOG, |seconds| {
+                Duration::from_secs(seconds.into())
+            }),
             is_diskless: value("SBD_DEVICE").is_empty() && !has_option,
         }
     }
@@ -72,10 +84,27 @@ mod tests {
 
     #[test]
     fn the_last_assignment_counts_and_a_comment_does_not() {
-        let sbd = Sbd::parse("#SBD_DEVICE=/dev/sdb\nSBD_WATCHDOG_TIMEOUT=5\nSBD_WATCHDOG_TIMEOUT=\"15\"\n");
-        assert_eq!(sbd, Sbd { watchdog: Duration::from_secs(15), is_diskless: true });
-        assert_eq!(Sbd::parse("SBD_DEVICE=\"\""), Sbd { watchdog: DEFAULT_WATCHDOG, is_diskless: true });
-        for text in ["SBD_DEVICE=\"/dev/sdb;/dev/sdc\"", "SBD_OPTS=\"-n alpha -d /dev/sdb\""] {
+        let sbd = Sbd::parse(
+            "#SBD_DEVICE=/dev/sdb\nSBD_WATCHDOG_TIMEOUT=5\nSBD_WATCHDOG_TIMEOUT=\"15\"\n",
+        );
+        assert_eq!(
+            sbd,
+            Sbd {
+                watchdog: Duration::from_secs(15),
+                is_diskless: true
+            }
+        );
+        assert_eq!(
+            Sbd::parse("SBD_DEVICE=\"\""),
+            Sbd {
+                watchdog: DEFAULT_WATCHDOG,
+                is_diskless: true
+            }
+        );
+        for text in [
+            "SBD_DEVICE=\"/dev/sdb;/dev/sdc\"",
+            "SBD_OPTS=\"-n alpha -d /dev/sdb\"",
+        ] {
             assert!(!Sbd::parse(text).is_diskless, "{text}");
         }
     }

@@ -10,10 +10,15 @@ const SELECT: &str = "/usr/sbin/corosync-select";
 /// # Errors
 /// If `corosync-select` fails. It has then printed the reason.
 pub fn select_this_daemon() -> io::Result<()> {
-    match Command::new(SELECT).args(["--force", "corosync-rs"]).status() {
+    match Command::new(SELECT)
+        .args(["--force", "corosync-rs"])
+        .status()
+    {
         Ok(status) if status.success() => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Ok(status) => Err(io::Error::other(format!("`{SELECT} --force corosync-rs` failed: {status}"))),
+        Ok(status) => Err(io::Error::other(format!(
+            "`{SELECT} --force corosync-rs` failed: {status}"
+        ))),
         Err(error) => Err(io::Error::other(format!("cannot run {SELECT}: {error}"))),
     }
 }

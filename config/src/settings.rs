@@ -81,7 +81,10 @@ impl Config {
 
     /// `totem.config_version`: increases with each change that `corosyncctl` makes. 0 without one.
     pub fn version(&self) -> u64 {
-        let version = self.entries.iter().find(|(name, _)| name == "totem.config_version");
+        let version = self
+            .entries
+            .iter()
+            .find(|(name, _)| name == "totem.config_version");
         match version {
             Some((_, TypedValue::U64(version))) => *version,
             _ => 0,
@@ -94,7 +97,9 @@ impl Config {
     /// those that clients rely on are included. `runtime.config.totem.*` are the values in use, and
     /// `config.restart_needed` names the keys whose values in the file take effect only when the node restarts.
     pub fn cmap_entries(&self) -> impl Iterator<Item = (&str, &TypedValue)> {
-        self.entries.iter().map(|(name, value)| (name.as_str(), value))
+        self.entries
+            .iter()
+            .map(|(name, value)| (name.as_str(), value))
     }
 
     /// Uses this cluster key in place of the one in the key file. Does nothing if the cluster has no key.

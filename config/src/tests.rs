@@ -37,7 +37,11 @@ struct FakeHost {
 
 impl Default for FakeHost {
     fn default() -> Self {
-        Self { addresses: vec![address(1)], name: "alpha.example.org", key: Ok(0o400) }
+        Self {
+            addresses: vec![address(1)],
+            name: "alpha.example.org",
+            key: Ok(0o400),
+        }
     }
 }
 
@@ -49,7 +53,10 @@ impl Host for FakeHost {
             "both" => vec![address(3), IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, 3])],
             _ => return Err(io::Error::new(io::ErrorKind::NotFound, "no such host")),
         };
-        Ok(found.into_iter().map(|address| SocketAddr::new(address, port)).collect())
+        Ok(found
+            .into_iter()
+            .map(|address| SocketAddr::new(address, port))
+            .collect())
     }
 
     fn is_local(&self, address: SocketAddr) -> bool {
@@ -71,7 +78,10 @@ impl Host for FakeHost {
     fn key(&self, _path: &Path) -> Result<KeyFile, KeyFileError> {
         let mode = self.key.map_err(io::Error::from)?;
         let key = ClusterKey(Zeroizing::new(vec![1; 256]));
-        Ok(KeyFile { key, group_mode: (mode & 0o070 != 0).then_some(mode) })
+        Ok(KeyFile {
+            key,
+            group_mode: (mode & 0o070 != 0).then_some(mode),
+        })
     }
 }
 
@@ -113,7 +123,11 @@ fn problems(more: &str) -> Vec<String> {
 
 /// The warnings and notes about [`NODES`] followed by `more`.
 fn warnings(more: &str) -> Vec<String> {
-    good(more).warnings.iter().map(ToString::to_string).collect()
+    good(more)
+        .warnings
+        .iter()
+        .map(ToString::to_string)
+        .collect()
 }
 
 fn lines(result: Result<Config, Diagnostics>) -> Vec<String> {
@@ -141,20 +155,42 @@ nodelist {
 
 /// Parses a text as corosync.conf on the simulated machine.
 fn as_conf(text: &str) -> Result<Config, Diagnostics> {
-    parse_on(&FakeHost::default(), text, "c.conf", Path::new("/nonexistent"))
+    parse_on(
+        &FakeHost::default(),
+        text,
+        "c.conf",
+        Path::new("/nonexistent"),
+    )
 }
 
 /// All settings for the parts of a node, as text.
 fn settings(config: &Config) -> String {
-    let Config { executive, cluster, quorum, ipc, logging, system, observe, .. } = config;
-    format!("{executive:#?} {cluster:#?} {quorum:#?} {ipc:#?} {logging:#?} {system:#?} {observe:#?}")
+    let Config {
+        executive,
+        cluster,
+        quorum,
+        ipc,
+        logging,
+        system,
+        observe,
+        ..
+    } = config;
+    format!(
+        "{executive:#?} {cluster:#?} {quorum:#?} {ipc:#?} {logging:#?} {system:#?} {observe:#?}"
+    )
 }
 
 /// Checks that two configurations are equal, except for keys without an effect.
 fn assert_same(before: &Config, after: &Config) {
     assert_eq!(settings(before), settings(after));
     // A conversion adds this key, because its default depends on the syntax.
-    for (key, value) in after.cmap_entries().filter(|(key, _)| *key != "totem.failure_detection") {
-        assert!(before.cmap_entries().any(|entry| entry == (key, value)), "{key} = {value:?} is new");
+    for (key, value) in after
+        .cmap_entries()
+        .filter(|(key, _)| *key != "totem.failure_detection")
+    {
+        assert!(
+            before.cmap_entries().any(|entry| entry == (key, value)),
+            "{key} = {value:?} is new"
+        );
     }
 }

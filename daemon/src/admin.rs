@@ -68,7 +68,10 @@ pub(crate) struct Tasks(Runtime);
 
 impl Tasks {
     pub(crate) fn new() -> io::Result<Self> {
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map(Self)
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map(Self)
     }
 }
 
@@ -102,9 +105,17 @@ impl Admin {
     /// If a thread cannot be started. A socket that cannot be bound is tried again.
     pub(crate) fn start(tasks: Tasks, config: &Config, history: HistoryWriter) -> io::Result<Self> {
         let (caller, calls) = mpsc::channel(CALLS_MAX);
-        let (routes, access, handle) =
-            (Routes::new(Loop(caller), history), Arc::default(), tasks.0.handle().clone());
-        server::start_local(tasks, config.ipc.instance.as_deref(), routes.clone(), Arc::clone(&access))?;
+        let (routes, access, handle) = (
+            Routes::new(Loop(caller), history),
+            Arc::default(),
+            tasks.0.handle().clone(),
+        );
+        server::start_local(
+            tasks,
+            config.ipc.instance.as_deref(),
+            routes.clone(),
+            Arc::clone(&access),
+        )?;
         if let Some(address) = config.observe.metrics_address {
             server::start_network(address, routes.clone())?;
         }
@@ -121,18 +132,26 @@ impl Admin {
 
     /// Sets which users may connect.
     pub(crate) fn authorise(&self, access: &Access) {
-        self.access.lock().unwrap_or_else(PoisonError::into_inner).clone_from(access);
+        self.access
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone_from(access);
     }
 
     /// The next request of a task.
     pub(crate) fn poll_call(&mut self, cx: &mut Context<'_>) -> Poll<Call> {
-        self.calls.poll_recv(cx).map(|call| call.expect("the routes have a sender"))
+        self.calls
+            .poll_recv(cx)
+            .map(|call| call.expect("the routes have a sender"))
     }
 
     /// Registers a command. `None`: there are too many, and its client is told so.
     pub(crate) fn begin(&mut self, outcome: Outcome) -> Option<CommandId> {
         if self.commands.len() >= COMMANDS_MAX {
-            drop(outcome.send(Err(Error::new(ErrorKind::Busy, "too many commands are in progress"))));
+            drop(outcome.send(Err(Error::new(
+                ErrorKind::Busy,
+                "too many commands are in progress",
+            ))));
             return None;
         }
         self.last_command.0 += 1;
@@ -142,7 +161,11 @@ impl Admin {
 
     /// Reports the outcome of a command to its client.
     pub(crate) fn conclude(&mut self, command: CommandId, outcome: Result<(), Error>) {
-        drop(self.commands.remove(&command).map(|client| client.send(outcome)));
+        drop(
+            self.commands
+                .remove(&command)
+                .map(|client| client.send(outcome)),
+        );
     }
 
     /// Waits until the outcomes so far are sent: that of a restart or a removal comes just before the daemon exits. Call this
@@ -159,7 +182,8 @@ impl Admin {
 
     /// Completes this node's state as a member has asked. [`Call::Answer`] follows.
     pub(crate) fn answer(&self, asked: Asked, state: NodeState) {
-        self.tasks.spawn(self.routes.members.clone().answer(asked, state));
+        self.tasks
+            .spawn(self.routes.members.clone().answer(asked, state));
     }
 }
 
@@ -172,11 +196,15 @@ impl Loop {
     async fn call<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Result<T, Error> {
         let (reply, replied) = oneshot::channel();
         drop(self.0.send(call(reply)).await);
-        replied.await.map_err(|_| Error::new(ErrorKind::Busy, "the daemon is stopping"))
+        replied
+            .await
+            .map_err(|_| Error::new(ErrorKind::Busy, "the daemon is stopping"))
     }
 
     async fn state(&self) -> Result<(NodeState, EventCounts), Error> {
-        timeout(LOOP_MAX, self.call(Call::State)).await.unwrap_or_else(|_| Err(stalled()))
+        timeout(LOOP_MAX, self.call(Call::State))
+            .await
+            .unwrap_or_else(|_| Err(stalled()))
     }
 }
 

@@ -38,7 +38,9 @@ pub(crate) fn start(config_file: Option<&Path>, pid_file: &Path) -> ExitCode {
     match try_start(config_file, pid_file) {
         Ok(status) => status.into(),
         Err(error) => {
-            tell(format_args!("corosync: cannot start the daemon in the background: {error}"));
+            tell(format_args!(
+                "corosync: cannot start the daemon in the background: {error}"
+            ));
             Exit::System.into()
         }
     }
@@ -51,7 +53,11 @@ fn try_start(config_file: Option<&Path>, pid_file: &Path) -> io::Result<u8> {
         command.arg("-c").arg(config_file);
     }
     // So that the caller's working directory can be unmounted later.
-    command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    command
+        .current_dir("/")
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped());
     exit_status(command.spawn()?)
 }
 
@@ -64,7 +70,9 @@ fn exit_status(mut daemon: Child) -> io::Result<u8> {
     }
     // The daemon was killed, or has panicked.
     let status = daemon.wait()?.code();
-    Ok(status.and_then(|code| u8::try_from(code).ok()).unwrap_or(Exit::System as u8))
+    Ok(status
+        .and_then(|code| u8::try_from(code).ok())
+        .unwrap_or(Exit::System as u8))
 }
 
 /// Forwards the daemon's output until it has started or failed. Returns the exit status, or `None` if the daemon exited
@@ -103,14 +111,22 @@ enum Mode {
 impl Launch {
     /// The start of a daemon in the foreground.
     pub(crate) fn in_foreground(pid_file: Option<PathBuf>) -> Self {
-        Self { mode: Mode::Foreground, pid_file, has_succeeded: false }
+        Self {
+            mode: Mode::Foreground,
+            pid_file,
+            has_succeeded: false,
+        }
     }
 
     /// The start of the process that [`start`] has created.
     pub(crate) fn in_background(pid_file: Option<PathBuf>) -> Self {
         // This fails only for a process group leader. Signals from the caller's terminal then reach the daemon.
         let _ = setsid();
-        Self { mode: Mode::Awaited, pid_file, has_succeeded: false }
+        Self {
+            mode: Mode::Awaited,
+            pid_file,
+            has_succeeded: false,
+        }
     }
 
     pub(crate) fn is_in_background(&self) -> bool {
@@ -134,7 +150,10 @@ impl Launch {
             && let Err(error) = write_pid(file)
         {
             warn!(file = %file.display(), %error, "cannot write the PID file");
-            self.explain(&format!("cannot write the PID file {}: {error}", file.display()));
+            self.explain(&format!(
+                "cannot write the PID file {}: {error}",
+                file.display()
+            ));
         }
         self.release(Exit::Done);
     }
@@ -162,7 +181,12 @@ impl Launch {
 }
 
 fn write_pid(file: &Path) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o644).open(file)?;
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o644)
+        .open(file)?;
     writeln!(file, "{}", std::process::id())
 }
 
@@ -179,7 +203,10 @@ mod tests {
     #[test]
     fn the_caller_gets_what_the_daemon_says_and_then_its_status() {
         assert_eq!(forwarded(b"\0\0"), (Some(0), String::new()));
-        assert_eq!(forwarded(b"no such file\n\0\x08later"), (Some(8), "no such file\n".to_owned()));
+        assert_eq!(
+            forwarded(b"no such file\n\0\x08later"),
+            (Some(8), "no such file\n".to_owned())
+        );
         assert_eq!(forwarded(b"panicked\n"), (None, "panicked\n".to_owned()));
         assert_eq!(forwarded(b"killed\0"), (None, "killed".to_owned()));
     }
@@ -198,6 +225,9 @@ mod tests {
 
         fs::write(&file, "of another daemon\n").expect("written");
         Launch::in_foreground(Some(file.clone())).end(Exit::Running);
-        assert!(file.exists(), "a daemon that did not start leaves the file of the one that runs");
+        assert!(
+            file.exists(),
+            "a daemon that did not start leaves the file of the one that runs"
+        );
     }
 }

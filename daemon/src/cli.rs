@@ -17,7 +17,11 @@ use services::event::{NodeEvent, StopCause};
 /// daemon's exit status if it fails. A started daemon serves local clients, but may still be waiting for this node's
 /// address or for other nodes.
 #[derive(Debug, Parser)]
-#[command(name = "corosync", disable_version_flag = true, args_conflicts_with_subcommands = true)]
+#[command(
+    name = "corosync",
+    disable_version_flag = true,
+    args_conflicts_with_subcommands = true
+)]
 // The unit file and the administrator may both set an option. As in corosync, the last one wins.
 #[command(args_override_self = true)]
 #[command(after_help = EXIT_STATUS)]
@@ -96,8 +100,13 @@ impl Cli {
     /// The configuration file to use, and how it was chosen.
     #[expect(clippy::disallowed_methods, reason = "runs before the loop")]
     pub(crate) fn config_file(&self) -> (PathBuf, FileChoice) {
-        let variable = || std::env::var_os("COROSYNC_MAIN_CONFIG_FILE").filter(|name| !name.is_empty());
-        match self.config.clone().or_else(|| variable().map(PathBuf::from)) {
+        let variable =
+            || std::env::var_os("COROSYNC_MAIN_CONFIG_FILE").filter(|name| !name.is_empty());
+        match self
+            .config
+            .clone()
+            .or_else(|| variable().map(PathBuf::from))
+        {
             Some(named) => (named, FileChoice::Named),
             None => (config::find(CONFIG_DIR.as_ref()), FileChoice::Found),
         }
@@ -167,7 +176,10 @@ impl Exit {
             Self::Running => StopCause::PortTaken,
             Self::Failed | Self::Config | Self::Ipc | Self::System => StopCause::Failed,
         };
-        NodeEvent::Stopped { cause, status: self as u8 }
+        NodeEvent::Stopped {
+            cause,
+            status: self as u8,
+        }
     }
 }
 

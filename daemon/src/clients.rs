@@ -8,7 +8,9 @@ use std::{
 use config::{IpcSettings, IpcTransport};
 use ipc::{
     message::{ClientId, Event, ProcessName, Reply, ServerStats, Service},
-    server::{AccessRules, BindError, Credentials, Input, Limits, Server, ServerSettings, Transport},
+    server::{
+        AccessRules, BindError, Credentials, Input, Limits, Server, ServerSettings, Transport,
+    },
 };
 use services::{
     Executive,
@@ -48,7 +50,12 @@ const REQUESTS_TIMED: u32 = 8;
 
 impl Turn {
     fn new(began: Instant) -> Self {
-        Self { began, requests: 0, events: 0, leaves_events: false }
+        Self {
+            began,
+            requests: 0,
+            events: 0,
+            leaves_events: false,
+        }
     }
 
     /// Counts a request. Returns whether it should be the last one.
@@ -69,7 +76,13 @@ impl Clients {
     /// If another daemon uses the socket names, for example a running corosync, or a socket cannot be created. If another
     /// user's process has taken a name, the server waits for it and serves the other services.
     pub(crate) fn bind(settings: &IpcSettings, votequorum: bool) -> Result<Self, BindError> {
-        let mut services = vec![Service::Cfg, Service::Cmap, Service::Cpg, Service::Evs, Service::Quorum];
+        let mut services = vec![
+            Service::Cfg,
+            Service::Cmap,
+            Service::Cpg,
+            Service::Evs,
+            Service::Quorum,
+        ];
         services.extend(votequorum.then_some(Service::Votequorum));
         let server = Server::bind(ServerSettings {
             services,
@@ -81,7 +94,11 @@ impl Clients {
             rules: AccessRules::default(),
             limits: Limits::default(),
         })?;
-        Ok(Self { server, unflushed: false, turn: Turn::new(Instant::now()) })
+        Ok(Self {
+            server,
+            unflushed: false,
+            turn: Turn::new(Instant::now()),
+        })
     }
 
     /// Accepts new connections, or refuses them with `CS_ERR_TRY_AGAIN`.
@@ -97,7 +114,11 @@ impl Clients {
 
     /// Appends pending client requests to `inputs`, at most a fixed number per call.
     pub(crate) fn poll(&mut self, inputs: &mut Vec<Input>) -> Pending {
-        if self.server.poll(inputs) { Pending::More } else { Pending::Drained }
+        if self.server.poll(inputs) {
+            Pending::More
+        } else {
+            Pending::Drained
+        }
     }
 
     /// Sends events left over from earlier turns. Returns whether some still remain; if so, this turn should not read
@@ -172,7 +193,8 @@ impl Clients {
 
     /// Sets what one client may send at present, in addition to the global limit.
     pub(crate) fn set_client_flow_control(&mut self, client: ClientId, flow_control: FlowControl) {
-        self.server.set_client_flow_control(client, flow_control as u32);
+        self.server
+            .set_client_flow_control(client, flow_control as u32);
         self.unflushed = true;
     }
 
@@ -193,8 +215,17 @@ impl AsFd for Clients {
 
 /// Logs a request that the client's user is not permitted to make.
 pub(crate) fn log_denial(denial: Denial, clients: &Clients) {
-    let Denial { client, process: ClientProcess { pid, uid, gid }, call, has, needs, suppressed } = denial;
-    let name = client.and_then(|client| clients.process(client)).map_or("", |(_, name)| name.as_str());
+    let Denial {
+        client,
+        process: ClientProcess { pid, uid, gid },
+        call,
+        has,
+        needs,
+        suppressed,
+    } = denial;
+    let name = client
+        .and_then(|client| clients.process(client))
+        .map_or("", |(_, name)| name.as_str());
     if needs == Right::Own {
         warn!(process = ?name, pid, uid, gid, call, suppressed, "request refused: only root may do this");
         return;
@@ -215,9 +246,17 @@ pub(crate) fn log_denial(denial: Denial, clients: &Clients) {
 /// Passes a client's connect, request or disconnect to the node.
 pub(crate) fn submit(node: &mut Executive, now: protocol::Instant, input: Input) {
     match input {
-        Input::Joined { client, service, credentials } => {
+        Input::Joined {
+            client,
+            service,
+            credentials,
+        } => {
             let Credentials { pid, uid, gid } = credentials;
-            node.handle_client(now, client, ClientChange::Joined(service, ClientProcess { pid, uid, gid }));
+            node.handle_client(
+                now,
+                client,
+                ClientChange::Joined(service, ClientProcess { pid, uid, gid }),
+            );
         }
         Input::Request { client, request } => node.handle_request(now, client, request),
         // The server has logged the cause.
@@ -235,7 +274,10 @@ mod tests {
         let mut turn = Turn::new(began);
         assert!((0..1_000).all(|_| !turn.is_full(|| began + TURN_TIME_MAX / 2)));
         assert!((0..REQUESTS_TIMED).any(|_| turn.is_full(|| began + TURN_TIME_MAX)));
-        let mut turn = Turn { events: TURN_EVENTS_MAX, ..Turn::new(began) };
+        let mut turn = Turn {
+            events: TURN_EVENTS_MAX,
+            ..Turn::new(began)
+        };
         assert!(turn.is_full(|| began));
     }
 }

@@ -30,18 +30,30 @@ impl Clock {
         let sources = std::fs::read_to_string(CLOCK_SOURCES).unwrap_or_default();
         let is_steady = sources.split_whitespace().any(|source| source == "tsc");
         let detector = (is_steady && sys::ticks().is_some()).then(PauseDetector::default);
-        Self { missed: Duration::ZERO, detector }
+        Self {
+            missed: Duration::ZERO,
+            detector,
+        }
     }
 
     /// The current time. Logs a warning if a pause was detected since the last call.
     pub(crate) fn now(&mut self) -> Instant {
-        let Some(detector) = &mut self.detector else { return boot_time() + self.missed };
+        let Some(detector) = &mut self.detector else {
+            return boot_time() + self.missed;
+        };
         let ticks = || sys::ticks().unwrap_or_default();
         let (before, time, after) = (ticks(), boot_time(), ticks());
-        let pause = detector.look(Reading { before, time, after });
+        let pause = detector.look(Reading {
+            before,
+            time,
+            after,
+        });
         if pause > Duration::ZERO {
             self.missed += pause;
-            warn!(pause_ms = pause.as_millis(), "this machine was paused and its clock did not advance");
+            warn!(
+                pause_ms = pause.as_millis(),
+                "this machine was paused and its clock did not advance"
+            );
         }
         time + self.missed
     }
@@ -60,7 +72,9 @@ fn boot_time() -> Instant {
 
 /// Wall-clock time since the Unix epoch. For display only, because the wall clock can be set.
 pub(crate) fn unix_time() -> Duration {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+    SystemTime::now()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default()
 }
 
 /// The same in milliseconds.
@@ -141,7 +155,12 @@ impl PauseDetector {
     /// Discards the measured rate and starts a new measurement.
     fn start(&mut self, reading: Reading) {
         let mismatches = self.mismatches;
-        *self = Self { last: Some(reading), began: Some(reading), mismatches, ..Self::default() };
+        *self = Self {
+            last: Some(reading),
+            began: Some(reading),
+            mismatches,
+            ..Self::default()
+        };
     }
 
     fn measure(&mut self, reading: Reading) {
@@ -150,8 +169,15 @@ impl PauseDetector {
         if time < MEASURED_MIN || self.mismatches >= MISMATCHES_MAX {
             return;
         }
-        let now = Rate { ticks: reading.before.saturating_sub(began.before), time };
-        if self.measured.replace(now).is_some_and(|before| before.agrees_with(now)) {
+        let now = Rate {
+            ticks: reading.before.saturating_sub(began.before),
+            time,
+        };
+        if self
+            .measured
+            .replace(now)
+            .is_some_and(|before| before.agrees_with(now))
+        {
             self.rate = Some(now);
         }
         self.began = Some(reading);
@@ -161,8 +187,8 @@ impl PauseDetector {
 impl Rate {
     /// Converts a difference of two counter values to time.
     fn time(self, from: u64, to: u64) -> Duration {
-        let nanos =
-            u128::from(to.saturating_sub(from)) * self.time.as_nanos() / u128::from(self.ticks.max(1));
+        let nanos = u128::from(to.saturating_sub(from)) * self.time.as_nanos()
+            / u128::from(self.ticks.max(1));
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
@@ -195,7 +221,11 @@ mod tests {
             self.time += Duration::from_millis(ms);
             self.ticks = self.ticks.wrapping_add(ticks);
             let time = Instant::ZERO + self.time;
-            self.detector.look(Reading { before: self.ticks, time, after: self.ticks + 100 })
+            self.detector.look(Reading {
+                before: self.ticks,
+                time,
+                after: self.ticks + 100,
+            })
         }
 
         fn running() -> Self {
@@ -212,7 +242,10 @@ mod tests {
         let mut machine = Machine::running();
         for pause in [70, 2_000, 86_400_000] {
             let found = machine.step(50, (pause + 50) * TICKS_PER_MS);
-            assert!(found.abs_diff(Duration::from_millis(pause)) < Duration::from_millis(1), "{found:?}");
+            assert!(
+                found.abs_diff(Duration::from_millis(pause)) < Duration::from_millis(1),
+                "{found:?}"
+            );
             assert_eq!(machine.run(1_000), Duration::ZERO);
         }
     }
@@ -232,7 +265,9 @@ mod tests {
     fn a_clock_that_is_slewed_makes_no_pause() {
         let mut machine = Machine::running();
         for slewed in [46, 54, 46, 50, 54] {
-            let found: Duration = (0..100).map(|_| machine.step(slewed, 50 * TICKS_PER_MS)).sum();
+            let found: Duration = (0..100)
+                .map(|_| machine.step(slewed, 50 * TICKS_PER_MS))
+                .sum();
             assert_eq!(found, Duration::ZERO, "{slewed}");
         }
     }
@@ -244,7 +279,10 @@ mod tests {
             let found: Duration = (0..100).map(|_| machine.step(50, 50 * ticks)).sum();
             assert!(found < Duration::from_millis(50), "{found:?}");
             let found = machine.step(50, 1_050 * ticks);
-            assert!(found.abs_diff(Duration::from_secs(1)) < Duration::from_millis(1), "{found:?}");
+            assert!(
+                found.abs_diff(Duration::from_secs(1)) < Duration::from_millis(1),
+                "{found:?}"
+            );
         }
     }
 
@@ -276,7 +314,10 @@ mod tests {
         // Otherwise this machine was really paused during the test.
         if clock.missed == Duration::ZERO {
             let margin = Duration::from_millis(100);
-            assert!(took + margin > least && took < most + margin, "{took:?}, not {least:?} to {most:?}");
+            assert!(
+                took + margin > least && took < most + margin,
+                "{took:?}, not {least:?} to {most:?}"
+            );
         }
     }
 }

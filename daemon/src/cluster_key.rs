@@ -25,8 +25,11 @@ pub(crate) fn salt() -> Salt {
 /// Random bytes for a sender key or an ephemeral key. The time-stamp counter is mixed in as for a salt.
 pub(crate) fn entropy() -> Key {
     let mut key = Key::default();
-    getrandom::fill(&mut *key).expect("the kernel has given random numbers before, for the boot id");
-    key.iter_mut().zip(sys::ticks().unwrap_or_default().to_le_bytes()).for_each(|(byte, tick)| *byte ^= tick);
+    getrandom::fill(&mut *key)
+        .expect("the kernel has given random numbers before, for the boot id");
+    key.iter_mut()
+        .zip(sys::ticks().unwrap_or_default().to_le_bytes())
+        .for_each(|(byte, tick)| *byte ^= tick);
     key
 }
 
@@ -34,8 +37,13 @@ pub(crate) fn entropy() -> Key {
 pub(crate) fn draw(running: &Config) -> Option<Bytes> {
     let present = running.executive.links.protection.key()?;
     let mut key = ClusterKey(vec![0; KEY_BYTES].into());
-    key.0.iter_mut().zip(present.0.iter()).take(KEY_LASTING_BYTES).for_each(|(new, old)| *new = *old);
-    let wrapped = getrandom::fill(&mut key.0[KEY_LASTING_BYTES..]).and_then(|()| wrap(running, &key));
+    key.0
+        .iter_mut()
+        .zip(present.0.iter())
+        .take(KEY_LASTING_BYTES)
+        .for_each(|(new, old)| *new = *old);
+    let wrapped =
+        getrandom::fill(&mut key.0[KEY_LASTING_BYTES..]).and_then(|()| wrap(running, &key));
     wrapped
         .inspect_err(|error| error!(%error, "cannot get random numbers for a new cluster key"))
         .ok()
@@ -75,7 +83,12 @@ pub(crate) fn receive(running: &Config, wrapped: &[u8]) -> Result<ClusterKey, St
     wrap(running, &key)
         .map_err(io::Error::other)
         .and_then(|wrapped| keyfile::offer(file, (own, present.fingerprint()), &wrapped))
-        .map_err(|error| format!("cannot store the new cluster key next to {}: {error}", file.display()))?;
+        .map_err(|error| {
+            format!(
+                "cannot store the new cluster key next to {}: {error}",
+                file.display()
+            )
+        })?;
     Ok(key)
 }
 
@@ -92,7 +105,10 @@ pub(crate) fn stored(running: &Config) -> Option<ClusterKey> {
 /// If the file cannot be replaced. That is logged.
 #[expect(clippy::disallowed_methods, reason = "runs on a thread of the reload")]
 pub(crate) fn install(running: &Config) -> io::Result<()> {
-    let (key, file) = (running.executive.links.protection.key(), running.key_file.display());
+    let (key, file) = (
+        running.executive.links.protection.key(),
+        running.key_file.display(),
+    );
     key.map_or(Ok(()), |key| keyfile::install(&running.key_file, (key, present(running).fingerprint())))
         .inspect(|_| info!(%file, "wrote the new cluster key to the key file"))
         .inspect_err(|error| {
@@ -120,7 +136,10 @@ fn fingerprint(running: &Config, key: &ClusterKey) -> Fingerprint {
 
 /// The secret derived from another key in this cluster. Neither fingerprints nor encrypted keys depend on the cipher.
 fn secret(running: &Config, key: ClusterKey) -> ClusterSecret {
-    ClusterSecret::new(&Protection::Aes256Gcm(key), &running.executive.links.cluster_name)
+    ClusterSecret::new(
+        &Protection::Aes256Gcm(key),
+        &running.executive.links.cluster_name,
+    )
 }
 
 #[cfg(test)]
@@ -132,12 +151,16 @@ mod tests {
     /// The configuration of a node with this key, in a directory of its own.
     fn node(key: u8) -> (tempfile::TempDir, Config) {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let (file, key_file) = (directory.path().join("corosync.toml"), directory.path().join("authkey"));
+        let (file, key_file) = (
+            directory.path().join("corosync.toml"),
+            directory.path().join("authkey"),
+        );
         let text = "[totem]\ncluster_name = \"test\"\nkeyfile = \"authkey\"\n[[nodelist.node]]\nnodeid = 1\n\
                     ring0_addr = \"127.0.0.1\"\n";
         fs::write(&file, text).expect("the directory is ours");
         fs::write(&key_file, [key; 64]).expect("the directory is ours");
-        fs::set_permissions(&key_file, fs::Permissions::from_mode(0o400)).expect("the file is ours");
+        fs::set_permissions(&key_file, fs::Permissions::from_mode(0o400))
+            .expect("the file is ours");
         let config = config::load(&file).expect("a good file");
         (directory, config)
     }
@@ -150,7 +173,10 @@ mod tests {
         assert_eq!(key.0.len(), KEY_BYTES);
         assert_eq!(receive(&there, &wrapped).expect("the same key").0, key.0);
         assert_eq!(stored(&there).expect("it is stored").0, key.0);
-        assert_eq!(*keyfile::read(&there.key_file).expect("the old key").key.0, vec![1; 64]);
+        assert_eq!(
+            *keyfile::read(&there.key_file).expect("the old key").key.0,
+            vec![1; 64]
+        );
         let refused = receive(&other, &wrapped).expect_err("another key");
         assert!(refused.contains("use different keys"), "{refused}");
 
@@ -159,13 +185,31 @@ mod tests {
         changed.set_key(key.clone());
         let next = draw(&changed).expect("the cluster has a key");
         let next_key = receive(&changed, &next).expect("its own key");
-        assert_eq!(keyfile::read(&changed.key_file).expect("the first new key").key.0, key.0);
-        assert_eq!(receive(&there, &next).expect("the stored key opens it").0, next_key.0);
+        assert_eq!(
+            keyfile::read(&changed.key_file)
+                .expect("the first new key")
+                .key
+                .0,
+            key.0
+        );
+        assert_eq!(
+            receive(&there, &next).expect("the stored key opens it").0,
+            next_key.0
+        );
         assert_eq!(stored(&there).expect("it is stored").0, next_key.0);
         changed.set_key(next_key.clone());
-        assert_eq!(receive(&changed, &next).expect("it has this key already").0, next_key.0);
+        assert_eq!(
+            receive(&changed, &next).expect("it has this key already").0,
+            next_key.0
+        );
         install(&changed).expect("replaced");
-        assert_eq!(keyfile::read(&changed.key_file).expect("the second new key").key.0, next_key.0);
+        assert_eq!(
+            keyfile::read(&changed.key_file)
+                .expect("the second new key")
+                .key
+                .0,
+            next_key.0
+        );
 
         // An administrator replaces the key file, which invalidates the stored key.
         let mut replaced = there;

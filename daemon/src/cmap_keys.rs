@@ -18,7 +18,11 @@ pub(crate) fn of(config: &Config) -> Vec<(Key, Value)> {
         }
     };
     let file: Value = config.file.to_string_lossy().as_ref().into();
-    config.cmap_entries().filter_map(entry).chain([(FILE, file)]).collect()
+    config
+        .cmap_entries()
+        .filter_map(entry)
+        .chain([(FILE, file)])
+        .collect()
 }
 
 fn typed(value: &TypedValue) -> Value {

@@ -41,7 +41,11 @@ use crate::{cli::Exit, sys};
 const NAME: &str = "crash-notifier";
 
 /// The delay before each copy of a notice. If all are lost, the other nodes wait for the peer timeout.
-const COPIES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(2), Duration::from_millis(8)];
+const COPIES: [Duration; 3] = [
+    Duration::ZERO,
+    Duration::from_millis(2),
+    Duration::from_millis(8),
+];
 
 /// The longest message to the crash notifier, in bytes: 127 peers with eight IPv6 addresses each.
 const MESSAGE_BYTES_MAX: usize = 1 << 16;
@@ -69,16 +73,25 @@ impl CrashNotifier {
     pub(crate) fn start() -> Self {
         let (sockets, started) = mpsc::channel(1);
         let supervise = move || supervise(start, &sockets);
-        if let Err(error) = thread::Builder::new().name("crash-notifier".to_owned()).spawn(supervise) {
+        if let Err(error) = thread::Builder::new()
+            .name("crash-notifier".to_owned())
+            .spawn(supervise)
+        {
             warn!(%error, "cannot start the crash notifier: the other nodes will take longer to detect a crash of this \
                 daemon");
         }
-        Self { socket: None, wants_notice: false, started }
+        Self {
+            socket: None,
+            wants_notice: false,
+            started,
+        }
     }
 
     /// Adopts a newly started process. Returns whether there is one.
     pub(crate) fn poll_started(&mut self, cx: &mut Context<'_>) -> bool {
-        let Poll::Ready(Some(socket)) = self.started.poll_recv(cx) else { return false };
+        let Poll::Ready(Some(socket)) = self.started.poll_recv(cx) else {
+            return false;
+        };
         (self.socket, self.wants_notice) = (Some(socket), true);
         true
     }
@@ -139,16 +152,32 @@ fn supervise(start: impl Fn() -> io::Result<(Child, OwnedFd)>, sockets: &mpsc::S
 
 /// The restart delay for a process that ran this long. `last` is the previous delay.
 fn next_pause(last: Duration, ran: Duration) -> Duration {
-    if ran >= PAUSE_MAX { PAUSE_FIRST } else { (last * 2).clamp(PAUSE_FIRST, PAUSE_MAX) }
+    if ran >= PAUSE_MAX {
+        PAUSE_FIRST
+    } else {
+        (last * 2).clamp(PAUSE_FIRST, PAUSE_MAX)
+    }
 }
 
 fn start() -> io::Result<(Child, OwnedFd)> {
-    let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+    let (ours, theirs) = socketpair(
+        AddressFamily::UNIX,
+        SocketType::SEQPACKET,
+        SocketFlags::CLOEXEC,
+        None,
+    )?;
     // This binary, even if an upgrade has replaced the file.
     let mut command = Command::new("/proc/self/exe");
     // The daemon's PID is there only for `ps`.
-    command.arg0(NAME).arg(std::process::id().to_string()).env_clear().current_dir("/");
-    command.stdin(theirs).stdout(Stdio::null()).stderr(Stdio::null());
+    command
+        .arg0(NAME)
+        .arg(std::process::id().to_string())
+        .env_clear()
+        .current_dir("/");
+    command
+        .stdin(theirs)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
     Ok((command.spawn()?, ours))
 }
 
@@ -195,7 +224,10 @@ fn last_message(socket: impl AsFd) -> Vec<u8> {
 fn parse(message: &[u8]) -> Option<(Vec<SocketAddr>, &[u8])> {
     let end = message.iter().position(|byte| *byte == END)?;
     let to = str::from_utf8(&message[..end]).ok()?.split_whitespace();
-    Some((to.filter_map(|address| address.parse().ok()).collect(), &message[end + 1..]))
+    Some((
+        to.filter_map(|address| address.parse().ok()).collect(),
+        &message[end + 1..],
+    ))
 }
 
 /// Sends the datagram several times. Errors do not matter, because nothing else can be done.
@@ -225,15 +257,25 @@ mod tests {
 
     #[test]
     fn the_last_notice_reaches_all_when_the_socket_closes() {
-        let peers =
-            [0; 2].map(|_| std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there"));
-        let to: Vec<LinkAddress> =
-            peers.iter().map(|peer| peer.local_addr().expect("bound").into()).collect();
-        let (ours, theirs) =
-            socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
-                .expect("a pair");
+        let peers = [0; 2].map(|_| {
+            std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there")
+        });
+        let to: Vec<LinkAddress> = peers
+            .iter()
+            .map(|peer| peer.local_addr().expect("bound").into())
+            .collect();
+        let (ours, theirs) = socketpair(
+            AddressFamily::UNIX,
+            SocketType::SEQPACKET,
+            SocketFlags::CLOEXEC,
+            None,
+        )
+        .expect("a pair");
         for datagram in [b"old".to_vec(), b"new\0\0".to_vec()] {
-            let message = message(&CrashNotice { datagram, to: to.clone() });
+            let message = message(&CrashNotice {
+                datagram,
+                to: to.clone(),
+            });
             send(&ours, &message, SendFlags::empty()).expect("there is room");
         }
         drop(ours);
@@ -252,16 +294,30 @@ mod tests {
     #[test]
     fn a_crash_notifier_that_ends_is_started_again_and_wants_a_notice() {
         fn start() -> io::Result<(Child, OwnedFd)> {
-            let (ours, _) =
-                socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+            let (ours, _) = socketpair(
+                AddressFamily::UNIX,
+                SocketType::SEQPACKET,
+                SocketFlags::CLOEXEC,
+                None,
+            )?;
             Ok((Command::new("true").spawn()?, ours))
         }
         let (sockets, started) = mpsc::channel(1);
         let thread = thread::spawn(move || supervise(start, &sockets));
-        let mut crash_notifier = CrashNotifier { socket: None, wants_notice: false, started };
-        let notice = CrashNotice { datagram: vec![7], to: Vec::new() };
+        let mut crash_notifier = CrashNotifier {
+            socket: None,
+            wants_notice: false,
+            started,
+        };
+        let notice = CrashNotice {
+            datagram: vec![7],
+            to: Vec::new(),
+        };
         for _ in 0..3 {
-            let socket = crash_notifier.started.blocking_recv().expect("it is started again");
+            let socket = crash_notifier
+                .started
+                .blocking_recv()
+                .expect("it is started again");
             (crash_notifier.socket, crash_notifier.wants_notice) = (Some(socket), true);
             // The process at the other end is gone, which must not affect the loop.
             crash_notifier.keep(&notice);
@@ -278,7 +334,10 @@ mod tests {
             pause = next_pause(pause, Duration::from_secs(1));
             pauses.push(pause.as_millis());
         }
-        assert_eq!((pauses[0], pauses[1], pauses[2], pauses[13]), (100, 200, 400, 300_000));
+        assert_eq!(
+            (pauses[0], pauses[1], pauses[2], pauses[13]),
+            (100, 200, 400, 300_000)
+        );
         assert_eq!(next_pause(pause, PAUSE_MAX), PAUSE_FIRST);
     }
 
@@ -293,7 +352,10 @@ mod tests {
         let longest = "[1111:2222:3333:4444:5555:6666:7777:8888%4294967295]:65535";
         let address: SocketAddr = longest.parse().expect("an address");
         assert_eq!(address.to_string(), longest);
-        let notice = CrashNotice { datagram: vec![7; 100], to: vec![address.into(); 127 * 8] };
+        let notice = CrashNotice {
+            datagram: vec![7; 100],
+            to: vec![address.into(); 127 * 8],
+        };
         assert!(message(&notice).len() <= MESSAGE_BYTES_MAX);
     }
 }

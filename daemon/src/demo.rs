@@ -2,7 +2,11 @@
 //!
 //! The clients run in this process. At the end, even after an error or a signal, the daemons are stopped and the files removed.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a command of its own")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "a command of its own"
+)]
 
 mod member;
 mod steps;
@@ -38,7 +42,10 @@ enum DemoError {
     #[error("cannot set up the cluster: {0}")]
     Setup(#[from] io::Error),
     #[error("node {node}: {error}")]
-    Client { node: u32, error: corosync_client::Error },
+    Client {
+        node: u32,
+        error: corosync_client::Error,
+    },
     #[error("timed out after {limit:?} waiting for {what}")]
     Timeout { what: String, limit: Duration },
     #[error("{0}")]
@@ -52,20 +59,26 @@ enum DemoError {
 /// Runs the demo with this many nodes.
 pub(crate) fn run(nodes: u8) -> Exit {
     let timeline = Timeline::start();
-    let cluster =
-        match LocalCluster::prepare(format!("demo_{}_", std::process::id()), nodes, Topology::Direct) {
-            Ok(cluster) => Arc::new(Mutex::new(cluster)),
-            Err(failed) => {
-                timeline.failed(&DemoError::from(failed).to_string());
-                return Exit::Failed;
-            }
-        };
+    let cluster = match LocalCluster::prepare(
+        format!("demo_{}_", std::process::id()),
+        nodes,
+        Topology::Direct,
+    ) {
+        Ok(cluster) => Arc::new(Mutex::new(cluster)),
+        Err(failed) => {
+            timeline.failed(&DemoError::from(failed).to_string());
+            return Exit::Failed;
+        }
+    };
     let outcome = play(&cluster, &timeline);
     let mut cluster = cluster.lock().unwrap_or_else(PoisonError::into_inner);
     if let Err(failed) = &outcome {
         timeline.failed(&failed.to_string());
         if !matches!(failed, DemoError::Interrupted) {
-            cluster.nodes().into_iter().for_each(|node| timeline.log(node, &cluster.log(node, LOG_LINES)));
+            cluster
+                .nodes()
+                .into_iter()
+                .for_each(|node| timeline.log(node, &cluster.log(node, LOG_LINES)));
         }
     }
     cluster.close();
@@ -80,7 +93,9 @@ pub(crate) fn run(nodes: u8) -> Exit {
 
 /// Runs the demo in a separate thread, so that a signal or the time limit can interrupt it.
 fn play(cluster: &Arc<Mutex<LocalCluster>>, timeline: &Timeline) -> Result<(), DemoError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     runtime.block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;

@@ -3,7 +3,11 @@
 //! The [`supervisor`] owns the daemons, and serves one request at a time on a socket. The [`console`] is its client, both at the
 //! prompt and in `corosync dev COMMAND`. It does all the waiting, so the supervisor is always ready for the next command or signal.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a command of its own")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "a command of its own"
+)]
 
 mod console;
 mod supervisor;
@@ -99,7 +103,13 @@ struct Node {
 }
 
 /// Starts a cluster, or sends a command to one.
-pub(crate) fn run(Options { nodes, name, action }: Options) -> Exit {
+pub(crate) fn run(
+    Options {
+        nodes,
+        name,
+        action,
+    }: Options,
+) -> Exit {
     let result = match action {
         None => supervisor::run(&name, nodes),
         Some(action) => Console::new(&name).execute(&action),
@@ -122,7 +132,9 @@ fn socket_address(name: &str) -> io::Result<SocketAddr> {
 fn check_user(stream: &UnixStream) -> io::Result<()> {
     match getsockopt(stream, PeerCredentials)?.uid() {
         uid if uid == rustix::process::geteuid().as_raw() => Ok(()),
-        uid => Err(io::Error::other(format!("the cluster belongs to user {uid}; choose another --name"))),
+        uid => Err(io::Error::other(format!(
+            "the cluster belongs to user {uid}; choose another --name"
+        ))),
     }
 }
 
@@ -132,7 +144,9 @@ fn say(line: impl std::fmt::Display) {
 }
 
 fn parse_name(name: &str) -> Result<String, &'static str> {
-    let is_plain = name.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
+    let is_plain = name
+        .chars()
+        .all(|character| character.is_ascii_alphanumeric() || character == '_');
     if is_plain && (1..=30).contains(&name.len()) {
         Ok(name.to_owned())
     } else {

@@ -43,7 +43,8 @@ use services::Executive;
 use tracing::{info, trace};
 
 use self::{
-    executor::Executor, intake::Intake, service_status::ServiceStatus, signals::SignalRequest, wait::Woken,
+    executor::Executor, intake::Intake, service_status::ServiceStatus, signals::SignalRequest,
+    wait::Woken,
 };
 pub(crate) use self::{
     executor::Handles, network::Network, signals::Signals, startup::Startup, wakeup::Wakeup,
@@ -87,7 +88,15 @@ impl<'a> Driver<'a> {
         wakeup: Arc<Wakeup>,
     ) -> Self {
         let executor = Executor::new(node, handles, ServiceStatus::new(manager, clock.now()));
-        Self { executor, clock, startup, intake: Intake::default(), signals, wakeup, deferred: 0 }
+        Self {
+            executor,
+            clock,
+            startup,
+            intake: Intake::default(),
+            signals,
+            wakeup,
+            deferred: 0,
+        }
     }
 
     /// Runs the loop until the node has left the ring or the daemon must exit.
@@ -119,14 +128,28 @@ impl<'a> Driver<'a> {
                 self.next_due(now).map(|at| at.since(now))
             }
         };
-        let Handles { clients, network, .. } = &mut self.executor.io;
+        let Handles {
+            clients, network, ..
+        } = &mut self.executor.io;
         let clients = (!self.intake.readiness.is_paused()).then(|| clients.as_fd());
-        wait::wait(self.signals.as_fd(), self.wakeup.as_fd(), clients, network, timeout)
+        wait::wait(
+            self.signals.as_fd(),
+            self.wakeup.as_fd(),
+            clients,
+            network,
+            timeout,
+        )
     }
 
     /// When the loop must wake up even if no source has input.
     fn next_due(&self, now: Instant) -> Option<Instant> {
-        let Executor { node, io, service, shutdown, .. } = &self.executor;
+        let Executor {
+            node,
+            io,
+            service,
+            shutdown,
+            ..
+        } = &self.executor;
         let timers = [
             node.poll_timeout().map(|(at, _)| at),
             service.watchdog_due(),
@@ -144,13 +167,17 @@ impl<'a> Driver<'a> {
         self.executor.io.observer.set_time(now);
         if woken.threads {
             self.wakeup.reset();
-            self.executor.take_results(now, &Waker::from(Arc::clone(&self.wakeup)));
+            self.executor
+                .take_results(now, &Waker::from(Arc::clone(&self.wakeup)));
         }
         self.startup.advance(now, &mut self.executor);
         let is_behind = self.executor.io.clients.catch_up();
         // Clients' messages are read first, so that they go out with a token that has arrived. If a timer is due,
         // this process may have been paused: then the datagrams that arrived in the meantime are read first.
-        let (due, asked) = (self.is_due(now), woken.clients || self.intake.readiness.wants_poll());
+        let (due, asked) = (
+            self.is_due(now),
+            woken.clients || self.intake.readiness.wants_poll(),
+        );
         let mut requests = Pending::Drained;
         if asked && !due {
             requests = self.intake.take_requests(now, &mut self.executor);
@@ -165,7 +192,9 @@ impl<'a> Driver<'a> {
         self.take_errors(now, datagrams);
         if woken.arbiters {
             let Executor { node, io, .. } = &mut self.executor;
-            io.network.arbiters.receive(|datagram| node.handle_arbiter_datagram(now, datagram));
+            io.network
+                .arbiters
+                .receive(|datagram| node.handle_arbiter_datagram(now, datagram));
             self.executor.carry_out(now);
         }
         if asked && due {
@@ -177,10 +206,15 @@ impl<'a> Driver<'a> {
             }
         }
         self.on_time(now, datagrams);
-        self.intake.readiness.end_turn(now, self.executor.node.is_streaming());
-        let Handles { clients, network, .. } = &mut self.executor.io;
+        self.intake
+            .readiness
+            .end_turn(now, self.executor.node.is_streaming());
+        let Handles {
+            clients, network, ..
+        } = &mut self.executor.io;
         clients.flush();
-        let has_more = requests == Pending::More || clients.is_behind() || network.endpoint.has_reports();
+        let has_more =
+            requests == Pending::More || clients.is_behind() || network.endpoint.has_reports();
         if has_more { Pending::More } else { datagrams }
     }
 
@@ -188,7 +222,9 @@ impl<'a> Driver<'a> {
     fn take_datagrams(&mut self, now: Instant) -> Pending {
         self.executor.submit_host_stats(now);
         let Executor { node, io, .. } = &mut self.executor;
-        let left = io.network.receive(|batch| node.handle_datagrams(now, batch));
+        let left = io
+            .network
+            .receive(|batch| node.handle_datagrams(now, batch));
         self.executor.carry_out(now);
         left
     }
@@ -206,7 +242,9 @@ impl<'a> Driver<'a> {
             trace!(peer = %peer.address, reason = ?report.reason, "datagram was not delivered");
             match report.reason {
                 Reason::PortClosed => node.handle_unreachable(now, peer, report.quoted()),
-                Reason::PacketTooBig { mtu } => node.handle_packet_too_big(now, peer, mtu, report.quoted()),
+                Reason::PacketTooBig { mtu } => {
+                    node.handle_packet_too_big(now, peer, mtu, report.quoted())
+                }
                 Reason::Interface { mtu } => node.handle_interface_mtu(now, peer, mtu),
             }
             self.executor.carry_out(now);
@@ -217,7 +255,9 @@ impl<'a> Driver<'a> {
         let executor = &mut self.executor;
         match request {
             SignalRequest::Reload => {
-                info!("SIGHUP received: reopening the log and reloading the configuration on all nodes");
+                info!(
+                    "SIGHUP received: reopening the log and reloading the configuration on all nodes"
+                );
                 executor.io.log.reopen();
                 executor.node.reload(now);
                 executor.carry_out(now);
@@ -236,7 +276,10 @@ impl<'a> Driver<'a> {
 
     /// Whether a timer of the node is due.
     fn is_due(&self, now: Instant) -> bool {
-        self.executor.node.poll_timeout().is_some_and(|(at, _)| at <= now)
+        self.executor
+            .node
+            .poll_timeout()
+            .is_some_and(|(at, _)| at <= now)
     }
 
     /// Handles the timers that are due: the node's, the watchdog, and the deadline for leaving the ring.

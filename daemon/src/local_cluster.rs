@@ -3,7 +3,11 @@
 //! They run from this binary on loopback addresses, with a fresh key, and need no privileges. All their files are in one
 //! temporary directory. If this process is killed, the kernel kills the daemons, and the next cluster removes the directory.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "for commands of their own")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "for commands of their own"
+)]
 
 mod relay;
 
@@ -55,16 +59,33 @@ impl LocalCluster {
     /// Creates a temporary directory with a key and a configuration for each node. No daemon runs yet.
     pub(crate) fn prepare(name: String, size: u8, topology: Topology) -> io::Result<Self> {
         remove_abandoned();
-        let directory = std::path::absolute(env::temp_dir())?.join(format!("{PREFIX}{}", process::id()));
-        fs::DirBuilder::new().mode(0o700).create(&directory).map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot create {}: {error}", directory.display()))
-        })?;
+        let directory =
+            std::path::absolute(env::temp_dir())?.join(format!("{PREFIX}{}", process::id()));
+        fs::DirBuilder::new()
+            .mode(0o700)
+            .create(&directory)
+            .map_err(|error| {
+                io::Error::new(
+                    error.kind(),
+                    format!("cannot create {}: {error}", directory.display()),
+                )
+            })?;
         let lock = Some(File::open(&directory)?);
         // From here on, `Drop` removes the directory after any error.
-        let mut cluster =
-            Self { name, size: size.into(), directory, lock, daemons: BTreeMap::new(), port: 0, relay: None };
+        let mut cluster = Self {
+            name,
+            size: size.into(),
+            directory,
+            lock,
+            daemons: BTreeMap::new(),
+            port: 0,
+            relay: None,
+        };
         cluster.lock.iter().try_for_each(File::lock)?;
-        let own = cluster.nodes().into_iter().map(|node| cluster_address(topology, node));
+        let own = cluster
+            .nodes()
+            .into_iter()
+            .map(|node| cluster_address(topology, node));
         let mut addresses: Vec<_> = own.collect();
         if topology == Topology::Partitionable {
             addresses.extend(cluster.nodes().into_iter().map(relay::public_address));
@@ -114,12 +135,18 @@ impl LocalCluster {
             return Err(io::ErrorKind::Interrupted.into());
         }
         self.kill(node);
-        let log = fs::OpenOptions::new().append(true).create(true).open(self.log_file(node))?;
+        let log = fs::OpenOptions::new()
+            .append(true)
+            .create(true)
+            .open(self.log_file(node))?;
         // A build may have replaced the file since. The link still works then, but gives the process a meaningless name.
         let binary = env::current_exe().ok().filter(|binary| binary.exists());
         let mut command = Command::new(binary.unwrap_or_else(|| "/proc/self/exe".into()));
         command.arg("-f").arg("-c").arg(self.config_file(node));
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(log);
         for inherited in ["NOTIFY_SOCKET", "WATCHDOG_USEC", "JOURNAL_STREAM"] {
             command.env_remove(inherited);
         }
@@ -151,7 +178,10 @@ impl LocalCluster {
             self.signal(node, Signal::CONT);
         }
         for &node in nodes {
-            while self.pid(node).is_some() && self.ended(node).is_none() && Instant::now() < deadline {
+            while self.pid(node).is_some()
+                && self.ended(node).is_none()
+                && Instant::now() < deadline
+            {
                 thread::sleep(POLL_INTERVAL);
             }
             self.kill(node);
@@ -167,13 +197,18 @@ impl LocalCluster {
 
     /// The relay of a [partitionable](Topology::Partitionable) cluster.
     pub(crate) fn relay(&self) -> &Relay {
-        self.relay.as_ref().expect("only a partitionable cluster is asked")
+        self.relay
+            .as_ref()
+            .expect("only a partitionable cluster is asked")
     }
 
     /// The last lines that a node's daemon has logged.
     pub(crate) fn log(&self, node: u32, lines: usize) -> Vec<String> {
         let log = fs::read_to_string(self.log_file(node)).unwrap_or_default();
-        log.lines().skip(log.lines().count().saturating_sub(lines)).map(str::to_owned).collect()
+        log.lines()
+            .skip(log.lines().count().saturating_sub(lines))
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Stops all daemons and removes all files. No further daemon can start.
@@ -188,7 +223,9 @@ impl LocalCluster {
         let mut key = [0; 256];
         getrandom::fill(&mut key).map_err(io::Error::other)?;
         for node in self.nodes() {
-            fs::DirBuilder::new().mode(0o700).create(self.directory_of(node))?;
+            fs::DirBuilder::new()
+                .mode(0o700)
+                .create(self.directory_of(node))?;
             write_private(&self.directory_of(node).join("authkey"), &key)?;
             write_private(&self.config_file(node), self.configuration(node).as_bytes())?;
         }
@@ -209,7 +246,10 @@ impl LocalCluster {
         for node in self.nodes() {
             text += &format!("\n[[nodelist.node]]\nnodeid = {node}\n");
             text += &match self.relay {
-                None => format!("ring0_addr = \"{}\"\n", cluster_address(Topology::Direct, node)),
+                None => format!(
+                    "ring0_addr = \"{}\"\n",
+                    cluster_address(Topology::Direct, node)
+                ),
                 Some(_) => format!(
                     "ring0_addr = \"{}\"\nring0_bind = \"{}\"\n",
                     relay::public_address(node),
@@ -252,15 +292,26 @@ fn loopback(subnet: u8, node: u32) -> Ipv4Addr {
 /// does, which then logs an error.
 fn bind_all(addresses: &[Ipv4Addr]) -> io::Result<Vec<UdpSocket>> {
     let attempt = || {
-        let port = bind_udp((Ipv4Addr::LOCALHOST, 0).into())?.local_addr()?.port();
-        addresses.iter().map(|&address| bind_udp(SocketAddr::from((address, port)))).collect()
+        let port = bind_udp((Ipv4Addr::LOCALHOST, 0).into())?
+            .local_addr()?
+            .port();
+        addresses
+            .iter()
+            .map(|&address| bind_udp(SocketAddr::from((address, port))))
+            .collect()
     };
-    (0..100).fold(attempt(), |result: io::Result<_>, _| result.or_else(|_| attempt()))
+    (0..100).fold(attempt(), |result: io::Result<_>, _| {
+        result.or_else(|_| attempt())
+    })
 }
 
 /// Removes this user's directories of clusters whose process was killed. A directory is locked before it gets its first node.
 fn remove_abandoned() {
-    for entry in fs::read_dir(env::temp_dir()).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(env::temp_dir())
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
         let is_own = |about: fs::Metadata| about.is_dir() && about.uid() == geteuid().as_raw();
         if entry.file_name().to_string_lossy().starts_with(PREFIX)
             && entry.metadata().is_ok_and(is_own)
@@ -273,7 +324,12 @@ fn remove_abandoned() {
 }
 
 fn write_private(file: &Path, bytes: &[u8]) -> io::Result<()> {
-    fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?.write_all(bytes)
+    fs::OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(file)?
+        .write_all(bytes)
 }
 
 /// The name of a cluster's directory, before the process id.

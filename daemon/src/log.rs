@@ -27,7 +27,10 @@ pub(crate) use self::journal::message_id;
 #[cfg(test)]
 pub(crate) fn journal_entries(events: impl FnOnce()) -> Vec<String> {
     let text = format::tests::logged(format::Prefix::Journal { facility: 3 }, events);
-    text.split("PRIORITY=").skip(1).map(|entry| format!("PRIORITY={entry}")).collect()
+    text.split("PRIORITY=")
+        .skip(1)
+        .map(|entry| format!("PRIORITY={entry}"))
+        .collect()
 }
 
 /// Overrides the configured level; directives as in `RUST_LOG`, for example `debug` or
@@ -61,9 +64,15 @@ impl Log {
     pub(crate) fn start(settings: &LoggingSettings) -> Result<Self, LogError> {
         let (destinations, outputs, failures) = Destinations::start(settings)?;
         let (filter, level) = reload::Layer::new(filter(settings.level, &settings.subsystems));
-        tracing_subscriber::registry().with(filter).with(outputs).try_init()?;
+        tracing_subscriber::registry()
+            .with(filter)
+            .with(outputs)
+            .try_init()?;
         failures.iter().for_each(OpenFailure::log);
-        Ok(Self { level, destinations: Arc::new(destinations) })
+        Ok(Self {
+            level,
+            destinations: Arc::new(destinations),
+        })
     }
 
     /// Changes the log settings at runtime. If a new destination cannot be opened, the others are still used.
@@ -97,10 +106,13 @@ pub(crate) fn in_background(mut settings: LoggingSettings) -> LoggingSettings {
 }
 
 fn filter(level: LogLevel, subsystems: &BTreeMap<Subsystem, LogLevel>) -> EnvFilter {
-    let overriding = std::env::var(LOG_ENV).ok().filter(|directives| !directives.is_empty());
+    let overriding = std::env::var(LOG_ENV)
+        .ok()
+        .filter(|directives| !directives.is_empty());
     let directives = || {
-        let parts =
-            subsystems.iter().map(|(subsystem, level)| format!(",{}={}", module(*subsystem), least(*level)));
+        let parts = subsystems
+            .iter()
+            .map(|(subsystem, level)| format!(",{}={}", module(*subsystem), least(*level)));
         format!("{}{}", least(level), parts.collect::<String>())
     };
     EnvFilter::builder().parse_lossy(overriding.unwrap_or_else(directives))
@@ -154,8 +166,14 @@ mod tests {
         use Subsystem::{Cfg, Cmap, Cpg, Evs, Knet, Quorum, Sync, Votequorum};
         let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         for subsystem in [Knet, Sync, Cpg, Cfg, Cmap, Evs, Quorum, Votequorum] {
-            let (package, path) = module(subsystem).split_once("::").expect("a module of a crate");
-            let file = top.join(package).join("src").join(path.replace("::", "/")).with_extension("rs");
+            let (package, path) = module(subsystem)
+                .split_once("::")
+                .expect("a module of a crate");
+            let file = top
+                .join(package)
+                .join("src")
+                .join(path.replace("::", "/"))
+                .with_extension("rs");
             assert!(file.exists(), "{subsystem:?}: {}", file.display());
         }
     }
@@ -171,11 +189,21 @@ mod tests {
         let is_logged = |subsystem| {
             let log = tempfile::NamedTempFile::new().expect("a temporary file");
             let subscriber = tracing_subscriber::registry()
-                .with(filter(LogLevel::Warn, &BTreeMap::from([(subsystem, LogLevel::Info)])))
-                .with(tracing_subscriber::fmt::layer().with_writer(log.reopen().expect("it exists")));
+                .with(filter(
+                    LogLevel::Warn,
+                    &BTreeMap::from([(subsystem, LogLevel::Info)]),
+                ))
+                .with(
+                    tracing_subscriber::fmt::layer().with_writer(log.reopen().expect("it exists")),
+                );
             tracing::subscriber::with_default(subscriber, || log_event(&event.facts(), None, 0));
-            std::fs::read_to_string(log.path()).expect("it exists").contains("node 2 is unreachable")
+            std::fs::read_to_string(log.path())
+                .expect("it exists")
+                .contains("node 2 is unreachable")
         };
-        assert_eq!([Subsystem::Knet, Subsystem::Cfg].map(is_logged), [true, false]);
+        assert_eq!(
+            [Subsystem::Knet, Subsystem::Cfg].map(is_logged),
+            [true, false]
+        );
     }
 }

@@ -4,7 +4,14 @@
 //! disk, local clients and the service manager, and runs the main loop ([`driver`]). It makes no decisions about the
 //! protocol.
 
-#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests have no loop"))]
+#![cfg_attr(
+    test,
+    allow(
+        clippy::disallowed_methods,
+        clippy::disallowed_types,
+        reason = "tests have no loop"
+    )
+)]
 
 mod admin;
 mod background;
@@ -66,9 +73,11 @@ fn main() -> ExitCode {
     match cli.command {
         Some(cli::Command::Demo { nodes }) => demo::run(nodes).into(),
         Some(cli::Command::Dev(options)) => dev::run(options).into(),
-        Some(cli::Command::Join { arguments, directory, force }) => {
-            join::run(&arguments, &directory, force).into()
-        }
+        Some(cli::Command::Join {
+            arguments,
+            directory,
+            force,
+        }) => join::run(&arguments, &directory, force).into(),
         None if cli.test => validate::check(&config_file).into(),
         None => start(cli, config_file, choice),
     }

@@ -100,7 +100,10 @@ impl Socket {
             errors: ErrorQueue::default(),
             log: SendLog::default(),
         };
-        if let Err(error) = socket.state.enable_transport_errors(UdpSockRef::from(&socket.io)) {
+        if let Err(error) = socket
+            .state
+            .enable_transport_errors(UdpSockRef::from(&socket.io))
+        {
             debug!(%error, "cannot enable IP_RECVERR: dead peers are detected by timeout only");
         }
         Ok(socket)
@@ -176,7 +179,8 @@ impl Socket {
                 self.on_gso_failed(error);
                 // These are not merged again, so their offsets do not matter.
                 let datagrams = parcel.bytes.chunks(parcel.segment);
-                let datagrams: Vec<_> = datagrams.map(|bytes| Parcel { bytes, ..*parcel }).collect();
+                let datagrams: Vec<_> =
+                    datagrams.map(|bytes| Parcel { bytes, ..*parcel }).collect();
                 self.send_parcels(&datagrams);
             }
             SendFailure::TooLarge => self.on_too_large(to, error, parcel.bytes.len(), parcel.probe),
@@ -193,7 +197,13 @@ impl Socket {
             }
             return;
         };
-        self.errors.push(Report::interface(LinkAddress { link: self.bound.link, address: to }, mtu));
+        self.errors.push(Report::interface(
+            LinkAddress {
+                link: self.bound.link,
+                address: to,
+            },
+            mtu,
+        ));
         if !probe {
             let address = self.io.local_addr().map(|address| address.ip());
             self.log.refused(to, size, mtu, address.ok());
@@ -203,7 +213,10 @@ impl Socket {
     /// Number of datagrams that could not be sent since the socket was bound, by destination.
     fn unsent(&self) -> impl Iterator<Item = (LinkAddress, u64)> {
         let link = self.bound.link;
-        self.log.peers.iter().map(move |(&address, &count)| (LinkAddress { link, address }, count))
+        self.log
+            .peers
+            .iter()
+            .map(move |(&address, &count)| (LinkAddress { link, address }, count))
     }
 
     /// Number of datagrams that could not be sent since the start, for this cause.
@@ -214,8 +227,14 @@ impl Socket {
 
     /// Maximum number of datagrams in one GSO message.
     fn segments_max(&self) -> usize {
-        let is_refused = self.gso_failed_at.is_some_and(|since| since.elapsed() < GSO_RETRY);
-        if is_refused || !self.may_offload { 1 } else { self.state.max_gso_segments() }
+        let is_refused = self
+            .gso_failed_at
+            .is_some_and(|since| since.elapsed() < GSO_RETRY);
+        if is_refused || !self.may_offload {
+            1
+        } else {
+            self.state.max_gso_segments()
+        }
     }
 
     /// The kernel refused to segment a message.
@@ -245,7 +264,10 @@ fn send_all(
     let parcels = send::parcels(bytes, transmits, segments_max, peers, spares);
     for parcels in parcels.chunk_by(|one, next| one.to.link == next.to.link) {
         let link = parcels.first().map(|parcel| parcel.to.link);
-        if let Some(socket) = sockets.iter_mut().find(|socket| Some(socket.bound.link) == link) {
+        if let Some(socket) = sockets
+            .iter_mut()
+            .find(|socket| Some(socket.bound.link) == link)
+        {
             socket.send_parcels(parcels);
         }
     }
@@ -291,12 +313,16 @@ mod mark_tests {
         let (mut bytes, mut control) = ([0; 16], [0; 256]);
         let mut slices = [IoSliceMut::new(&mut bytes)];
         let flags = MsgFlags::empty();
-        let datagram = recvmsg::<SockaddrStorage>(peer.as_raw_fd(), &mut slices, Some(&mut control), flags);
+        let datagram =
+            recvmsg::<SockaddrStorage>(peer.as_raw_fd(), &mut slices, Some(&mut control), flags);
         let datagram = datagram.expect("a datagram arrives in time");
-        datagram.cmsgs().expect("there is room").find_map(|message| match message {
-            ControlMessageOwned::Ipv4Tos(class) => Some(class),
-            _ => None,
-        })
+        datagram
+            .cmsgs()
+            .expect("there is room")
+            .find_map(|message| match message {
+                ControlMessageOwned::Ipv4Tos(class) => Some(class),
+                _ => None,
+            })
     }
 
     #[test]
@@ -304,15 +330,31 @@ mod mark_tests {
         let any: SocketAddr = (Ipv4Addr::LOCALHOST, 0).into();
         let mut sender = [Socket::bind(any.into()).expect("loopback is there")];
         let peer = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there");
-        peer.set_read_timeout(Some(Duration::from_secs(10))).expect("a socket option");
-        SockRef::from(&peer).set_recv_tos_v4(true).expect("a socket option");
+        peer.set_read_timeout(Some(Duration::from_secs(10)))
+            .expect("a socket option");
+        SockRef::from(&peer)
+            .set_recv_tos_v4(true)
+            .expect("a socket option");
         let to = Recipients::One(peer.local_addr().expect("bound").into());
-        let run = [0, 2, 4].map(|start| Transmit { to, start, len: 2, alone: false, probe: false });
+        let run = [0, 2, 4].map(|start| Transmit {
+            to,
+            start,
+            len: 2,
+            alone: false,
+            probe: false,
+        });
         for (dscp, expected) in [(46, 46 << 2), (0, 0)] {
-            sender[0].configure(SocketOptions { dscp, offload: true });
+            sender[0].configure(SocketOptions {
+                dscp,
+                offload: true,
+            });
             send_all(&mut sender, b"aabbcc", &run, &[], &[]);
             send_all(&mut sender, b"aa", &run[..1], &[], &[]);
-            assert_eq!([(); 4].map(|()| class(&peer)), [Some(expected); 4], "{dscp}");
+            assert_eq!(
+                [(); 4].map(|()| class(&peer)),
+                [Some(expected); 4],
+                "{dscp}"
+            );
         }
     }
 }

@@ -82,7 +82,12 @@ impl Observer {
     /// If a thread cannot be started.
     pub(crate) fn start(config: &Config, run: BootId) -> io::Result<Self> {
         let (node, at) = (config.cluster.local.node.get(), Instant::ZERO + uptime());
-        let position = EventPosition { node, run: run.0, at, ..EventPosition::default() };
+        let position = EventPosition {
+            node,
+            run: run.0,
+            at,
+            ..EventPosition::default()
+        };
         let history = HistoryFiles::new(
             config.system.state_dir.join(config::HISTORY_DIRECTORY),
             config.observe.history_bytes,
@@ -93,7 +98,10 @@ impl Observer {
         Ok(Self {
             writer: HistoryWriter::start(history, position, tell)?,
             news,
-            counts: EventCounts { events, latest: BTreeMap::new() },
+            counts: EventCounts {
+                events,
+                latest: BTreeMap::new(),
+            },
             recent: VecDeque::new(),
             has_dropped: false,
             position,
@@ -139,7 +147,11 @@ impl Observer {
     }
 
     fn log_and_count(&mut self, mut facts: EventFacts, row: Event) {
-        let names: Option<_> = row.nodes.iter().map(|node| self.names.get(node).cloned()).collect();
+        let names: Option<_> = row
+            .nodes
+            .iter()
+            .map(|node| self.names.get(node).cloned())
+            .collect();
         facts.names = names.unwrap_or_default();
         let suppressed = match row.kind {
             // With a short token timeout, an overloaded machine has many pauses per second.
@@ -156,27 +168,48 @@ impl Observer {
     fn count(&mut self, row: Event) {
         let EventCounts { events, latest } = &mut self.counts;
         *events.entry(row.kind).or_default() += 1;
-        for &node in if row.nodes.is_empty() { std::slice::from_ref(&row.node) } else { &row.nodes } {
+        for &node in if row.nodes.is_empty() {
+            std::slice::from_ref(&row.node)
+        } else {
+            &row.nodes
+        } {
             latest.insert((row.kind, node, row.cause), row.time_ms);
         }
         while latest.len() > LATEST_MAX
-            && let Some(oldest) = latest.iter().min_by_key(|(_, time)| **time).map(|(event, _)| *event)
+            && let Some(oldest) = latest
+                .iter()
+                .min_by_key(|(_, time)| **time)
+                .map(|(event, _)| *event)
         {
             latest.remove(&oldest);
         }
         // The events of the history thread come late.
-        self.recent
-            .insert(self.recent.partition_point(|earlier| earlier.monotonic_ms <= row.monotonic_ms), row);
+        self.recent.insert(
+            self.recent
+                .partition_point(|earlier| earlier.monotonic_ms <= row.monotonic_ms),
+            row,
+        );
         self.has_dropped |= self.recent.len() > RECENT_MAX && self.recent.pop_front().is_some();
     }
 
     /// A client was disconnected for misbehaving. It can repeat that forever, so the events are rate-limited.
-    pub(crate) fn note_cut_off(&mut self, client: Credentials, name: &ProcessName, cause: &impl Display) {
+    pub(crate) fn note_cut_off(
+        &mut self,
+        client: Credentials,
+        name: &ProcessName,
+        cause: &impl Display,
+    ) {
         self.cut_off_count += 1;
         if let Some(suppressed) = self.cut_offs.admit(std::time::Instant::now(), ()) {
             self.cut_offs_suppressed = suppressed;
-            let (Credentials { pid, uid, .. }, program, cause) = (client, name.clone(), cause.to_string());
-            self.note_own(&NodeEvent::ClientCutOff { program, pid, uid, cause });
+            let (Credentials { pid, uid, .. }, program, cause) =
+                (client, name.clone(), cause.to_string());
+            self.note_own(&NodeEvent::ClientCutOff {
+                program,
+                pid,
+                uid,
+                cause,
+            });
         }
     }
 
@@ -194,9 +227,15 @@ impl Observer {
         if known.is_some_and(|(known, logged)| known == error && logged.elapsed() < DISK_REMINDER) {
             return;
         }
-        let event =
-            NodeEvent::DiskFailed { files, directory: self.state_dir.clone(), error: error.to_owned() };
-        match self.unwritten.insert(files, (error.to_owned(), std::time::Instant::now())) {
+        let event = NodeEvent::DiskFailed {
+            files,
+            directory: self.state_dir.clone(),
+            error: error.to_owned(),
+        };
+        match self
+            .unwritten
+            .insert(files, (error.to_owned(), std::time::Instant::now()))
+        {
             None => self.note_own(&event),
             Some(_) => log_event(&event.facts(), self.position.ring, 0),
         }
@@ -210,7 +249,9 @@ impl Observer {
 
     /// Handles one message from the history thread, if there is any.
     pub(crate) fn take_news(&mut self, cx: &mut Context<'_>) -> bool {
-        let Poll::Ready(Some(news)) = self.news.poll_recv(cx) else { return false };
+        let Poll::Ready(Some(news)) = self.news.poll_recv(cx) else {
+            return false;
+        };
         match news {
             News::Disk(error) => self.note_disk(StoredFiles::History, error.as_deref()),
             // The start was logged before the history was read.
@@ -222,9 +263,15 @@ impl Observer {
 
     /// Adds the latest events, and what is known of the state directory.
     pub(crate) fn describe(&self, state: &mut NodeState) {
-        (state.events, state.events_omitted) = (self.recent.iter().cloned().collect(), self.has_dropped);
-        (state.host.events_lost, state.host.clients_cut_off) = (self.writer.lost(), self.cut_off_count);
-        state.host.state_error = self.unwritten.values().next().map(|(error, _)| error.clone());
+        (state.events, state.events_omitted) =
+            (self.recent.iter().cloned().collect(), self.has_dropped);
+        (state.host.events_lost, state.host.clients_cut_off) =
+            (self.writer.lost(), self.cut_off_count);
+        state.host.state_error = self
+            .unwritten
+            .values()
+            .next()
+            .map(|(error, _)| error.clone());
     }
 
     pub(crate) fn counts(&self) -> EventCounts {

@@ -21,7 +21,11 @@ pub(crate) struct Readiness {
 
 impl Default for Readiness {
     fn default() -> Self {
-        Self { has_more: false, can_wait_until: Instant::ZERO, is_paused: false }
+        Self {
+            has_more: false,
+            can_wait_until: Instant::ZERO,
+            is_paused: false,
+        }
     }
 }
 
@@ -66,9 +70,15 @@ mod tests {
     #[test]
     fn requests_of_a_node_that_streams_wait_for_a_datagram_and_not_for_long() {
         let mut requests = Readiness::default();
-        let (start, until) = (Instant::ZERO + Duration::from_secs(1), Instant::ZERO + Duration::from_secs(2));
+        let (start, until) = (
+            Instant::ZERO + Duration::from_secs(1),
+            Instant::ZERO + Duration::from_secs(2),
+        );
         requests.end_turn(start, true);
-        assert!(!requests.is_paused() && !requests.wants_poll(), "nothing was read");
+        assert!(
+            !requests.is_paused() && !requests.wants_poll(),
+            "nothing was read"
+        );
 
         requests.may_wait_until(until);
         requests.end_turn(start, false);
@@ -78,7 +88,10 @@ mod tests {
         assert_eq!(requests.paused_until(), Some(until));
 
         requests.end_turn(until, true);
-        assert!(!requests.is_paused() && !requests.wants_poll(), "they have waited long enough");
+        assert!(
+            !requests.is_paused() && !requests.wants_poll(),
+            "they have waited long enough"
+        );
         assert_eq!(requests.paused_until(), None);
     }
 

@@ -105,7 +105,9 @@ impl Installations {
     /// The configuration cannot be written. The old file must not be used again.
     fn finish(&self, running: &Config) -> Result<Option<ClusterKey>, Checked> {
         let install_key = |installation: &Arc<Installation>| {
-            installation.finish(&running.key_file, || cluster_key::install(running)).is_ok()
+            installation
+                .finish(&running.key_file, || cluster_key::install(running))
+                .is_ok()
         };
         let has_key = self.key.as_ref().is_none_or(install_key);
         let file = &running.file;
@@ -118,7 +120,13 @@ impl Installations {
                 file.display()
             )]));
         }
-        Ok(running.executive.links.protection.key().filter(|_| !has_key).cloned())
+        Ok(running
+            .executive
+            .links
+            .protection
+            .key()
+            .filter(|_| !has_key)
+            .cloned())
     }
 }
 
@@ -169,11 +177,17 @@ impl Reload {
     /// `info`.
     pub(crate) fn logging(&self, level: Option<LogLevel>) -> LoggingSettings {
         let settings = self.running.logging.clone();
-        LoggingSettings { level: level.unwrap_or(settings.level.min(LogLevel::Info)), ..settings }
+        LoggingSettings {
+            level: level.unwrap_or(settings.level.min(LogLevel::Info)),
+            ..settings
+        }
     }
 
     /// A dry run for another thread. It checks the file that the next start would read.
-    #[expect(clippy::disallowed_methods, reason = "the result runs on another thread")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the result runs on another thread"
+    )]
     pub(crate) fn preview(&self) -> Preview {
         let (read, running) = (Arc::clone(&self.read), Arc::clone(&self.running));
         Box::new(move || {
@@ -191,9 +205,17 @@ impl Reload {
     pub(crate) fn check(&mut self, check: CheckId, proposal: Option<Source>) {
         self.candidate = None;
         self.wanted = Some(check);
-        let (read, running, done) = (Arc::clone(&self.read), Arc::clone(&self.running), self.done.clone());
+        let (read, running, done) = (
+            Arc::clone(&self.read),
+            Arc::clone(&self.running),
+            self.done.clone(),
+        );
         let installations = self.installations.clone();
-        let worker = if proposal.is_some() { &self.proposals } else { &self.checks };
+        let worker = if proposal.is_some() {
+            &self.proposals
+        } else {
+            &self.checks
+        };
         worker.run(move || {
             let found = installations.finish(&running).and_then(|newer_key| {
                 let decide = |mut config: Config| {
@@ -203,7 +225,9 @@ impl Reload {
                     validate(&running, config)
                 };
                 match &proposal {
-                    Some(Source::Key(proposal)) => read().and_then(decide)?.with_key(&running, proposal),
+                    Some(Source::Key(proposal)) => {
+                        read().and_then(decide)?.with_key(&running, proposal)
+                    }
                     Some(Source::File(proposal, agreement)) => {
                         distribution::check_and_store(&running, (proposal, *agreement), decide)
                     }
@@ -223,7 +247,13 @@ impl Reload {
     /// Activates the configuration that this check found. `None` if there is none.
     pub(crate) fn apply(&mut self, check: CheckId) -> Option<(Arc<Config>, Delta)> {
         let (_, candidate) = self.candidate.take_if(|(found, _)| *found == check)?;
-        let Candidate { config, delta, proposed, file, has_new_file } = *candidate;
+        let Candidate {
+            config,
+            delta,
+            proposed,
+            file,
+            has_new_file,
+        } = *candidate;
         if config.executive.links.cluster_key() != self.running.executive.links.cluster_key() {
             self.proposed = None;
         }
@@ -305,10 +335,14 @@ impl Reload {
         worker: &Worker,
         write: impl FnOnce(&Installations, &Config) -> Option<Write> + Send + 'static,
     ) {
-        let (installations, running, writes) =
-            (self.installations.clone(), Arc::clone(&self.running), self.writes.clone());
-        worker
-            .run(move || drop(write(&installations, &running).map(|written| writes.blocking_send(written))));
+        let (installations, running, writes) = (
+            self.installations.clone(),
+            Arc::clone(&self.running),
+            self.writes.clone(),
+        );
+        worker.run(move || {
+            drop(write(&installations, &running).map(|written| writes.blocking_send(written)))
+        });
     }
 
     /// What was written to this node's files.
@@ -392,7 +426,9 @@ impl Reload {
     pub(crate) fn poll_checked(&mut self, cx: &mut Context<'_>) -> Poll<(CheckId, Checked)> {
         loop {
             // `self` holds a sender, so the channel is never closed.
-            let Some((check, found)) = ready!(self.outcomes.poll_recv(cx)) else { return Poll::Pending };
+            let Some((check, found)) = ready!(self.outcomes.poll_recv(cx)) else {
+                return Poll::Pending;
+            };
             if self.wanted.take_if(|wanted| *wanted == check).is_none() {
                 continue;
             }
@@ -476,7 +512,8 @@ mod tests {
         fn reload_with_key(&self) -> Reload {
             let key_file = self.0.path().join("authkey");
             fs::write(&key_file, [7; 64]).expect("written");
-            fs::set_permissions(&key_file, fs::Permissions::from_mode(0o400)).expect("the file is ours");
+            fs::set_permissions(&key_file, fs::Permissions::from_mode(0o400))
+                .expect("the file is ours");
             let text = "[totem]\ncluster_name = \"test\"\nkeyfile = \"authkey\"\n[[nodelist.node]]\nnodeid = 1\n\
                         ring0_addr = \"127.0.0.1\"\n";
             fs::write(self.path(), text).expect("written");
@@ -493,7 +530,9 @@ mod tests {
 
     async fn checked(reload: &mut Reload) -> (u64, Result<u128, Vec<String>>) {
         match poll_fn(|cx| reload.poll_checked(cx)).await {
-            (CheckId(id), Checked::Good(settings)) => (id, Ok(settings.ring.token_timeout.as_millis())),
+            (CheckId(id), Checked::Good(settings)) => {
+                (id, Ok(settings.ring.token_timeout.as_millis()))
+            }
             (CheckId(id), Checked::Bad(lines)) => (id, Err(lines)),
             (_, Checked::Unlisted) => panic!("only a distributed file can lack this node"),
         }
@@ -509,7 +548,14 @@ mod tests {
         assert!(reload.apply(CheckId(2)).is_none(), "of another check");
         let (config, delta) = reload.apply(CheckId(1)).expect("it was found");
         assert_eq!(config.executive.ring.token_timeout.as_millis(), 2_000);
-        assert!(delta.lines().iter().any(|line| line.contains("totem.token")), "{:?}", delta.lines());
+        assert!(
+            delta
+                .lines()
+                .iter()
+                .any(|line| line.contains("totem.token")),
+            "{:?}",
+            delta.lines()
+        );
         assert!(reload.apply(CheckId(1)).is_none(), "only once");
 
         // The next check compares with the new configuration.
@@ -531,7 +577,8 @@ mod tests {
             reload.check(CheckId(check + 1), None);
             checked(&mut reload).await.1.expect("a good file");
             let (next, _) = reload.apply(CheckId(check + 1)).expect("it was found");
-            let [key, next_key] = [&config, &next].map(|config| config.executive.links.cluster_key());
+            let [key, next_key] =
+                [&config, &next].map(|config| config.executive.links.cluster_key());
             assert_eq!(key, next_key, "check {check}");
         }
     }
@@ -540,21 +587,39 @@ mod tests {
     async fn a_new_cluster_key_that_the_disk_refuses_stays_in_use_and_is_written_later() {
         let file = File::new();
         let mut reload = file.reload_with_key();
-        let in_file = || keyfile::read(&file.0.path().join("authkey")).expect("a key").key.0;
-        let (old, key) = (in_file(), reload.draw_key(false).expect("the cluster has a key"));
+        let in_file = || {
+            keyfile::read(&file.0.path().join("authkey"))
+                .expect("a key")
+                .key
+                .0
+        };
+        let (old, key) = (
+            in_file(),
+            reload.draw_key(false).expect("the cluster has a key"),
+        );
         reload.check(CheckId(1), Some(Source::Key(key)));
         checked(&mut reload).await.1.expect("a good key");
         // The key file is replaced by way of this name.
         let obstacle = file.0.path().join("authkey.tmp");
         fs::create_dir(&obstacle).expect("the directory is ours");
         let (config, _) = reload.apply(CheckId(1)).expect("it was found");
-        let new = config.executive.links.protection.key().expect("the cluster has a key").0.clone();
+        let new = config
+            .executive
+            .links
+            .protection
+            .key()
+            .expect("the cluster has a key")
+            .0
+            .clone();
         assert_ne!(old, new);
 
         reload.check(CheckId(2), None);
         checked(&mut reload).await.1.expect("a good file");
         let (config, delta) = reload.apply(CheckId(2)).expect("it was found");
-        assert_eq!(config.executive.links.protection.key().map(|key| &key.0), Some(&new));
+        assert_eq!(
+            config.executive.links.protection.key().map(|key| &key.0),
+            Some(&new)
+        );
         assert_eq!((delta.lines(), in_file()), (Vec::new(), old));
 
         fs::remove_dir(&obstacle).expect("it is empty");
@@ -572,7 +637,14 @@ mod tests {
         let base = reload.running().executive.common_digest();
         reload.check(
             CheckId(1),
-            Some(Source::File(FileProposal { text: text.into(), base, force: false }, Agreement::default())),
+            Some(Source::File(
+                FileProposal {
+                    text: text.into(),
+                    base,
+                    force: false,
+                },
+                Agreement::default(),
+            )),
         );
         assert_eq!(checked(&mut reload).await, (1, Ok(2_000)));
         // The last text would be kept under this name.
@@ -580,7 +652,10 @@ mod tests {
         fs::create_dir(&obstacle).expect("the directory is ours");
         reload.apply(CheckId(1)).expect("it was found");
         reload.check(CheckId(2), None);
-        let lines = checked(&mut reload).await.1.expect_err("the file has the old text");
+        let lines = checked(&mut reload)
+            .await
+            .1
+            .expect_err("the file has the old text");
         assert!(lines[0].contains("cannot be replaced"), "{lines:?}");
 
         fs::remove_dir(&obstacle).expect("it is empty");
@@ -599,17 +674,28 @@ mod tests {
             base: reload.running().executive.common_digest(),
             force: false,
         };
-        let agreement = Agreement { forced: 0, seq: 4, rep: 1, round: 1 };
+        let agreement = Agreement {
+            forced: 0,
+            seq: 4,
+            rep: 1,
+            round: 1,
+        };
         reload.check(CheckId(1), Some(Source::File(proposal, agreement)));
         assert_eq!(checked(&mut reload).await, (1, Ok(2_000)));
         // The report of an earlier change arrives late.
-        reload.writes.try_send(Write::Change(Arc::downgrade(&reload.change))).expect("there is room");
+        reload
+            .writes
+            .try_send(Write::Change(Arc::downgrade(&reload.change)))
+            .expect("there is room");
         reload.apply(CheckId(1)).expect("it was found");
         let Written::Installed(installed) = poll_fn(|cx| reload.poll_written(cx)).await else {
             panic!("nothing was taken")
         };
         assert_eq!(fs::read_to_string(file.path()).expect("it is there"), text);
-        assert_eq!((installed.version, installed.agreement), (1, Some(agreement)));
+        assert_eq!(
+            (installed.version, installed.agreement),
+            (1, Some(agreement))
+        );
     }
 
     #[tokio::test]
@@ -622,13 +708,25 @@ mod tests {
         let obstacle = file.0.path().join("authkey.tmp");
         fs::create_dir(&obstacle).expect("the directory is ours");
         let (config, _) = reload.apply(CheckId(1)).expect("it was found");
-        while !reload.installations.key.as_ref().expect("it is due").has_failed() {
+        while !reload
+            .installations
+            .key
+            .as_ref()
+            .expect("it is due")
+            .has_failed()
+        {
             thread::yield_now();
         }
         fs::remove_dir(&obstacle).expect("it is empty");
-        assert!(matches!(poll_fn(|cx| reload.poll_written(cx)).await, Written::Installed(_)));
+        assert!(matches!(
+            poll_fn(|cx| reload.poll_written(cx)).await,
+            Written::Installed(_)
+        ));
         let written = keyfile::read(&config.key_file).expect("a key").key;
-        assert_eq!(config.executive.links.protection.key().map(|key| &key.0), Some(&written.0));
+        assert_eq!(
+            config.executive.links.protection.key().map(|key| &key.0),
+            Some(&written.0)
+        );
     }
 
     #[tokio::test]
@@ -641,7 +739,11 @@ mod tests {
             assert_eq!(checked(&mut reload).await, (check, Ok(token)));
             let (config, delta) = reload.apply(CheckId(check)).expect("it was found");
             assert_eq!(config.executive.ring.window_size, 512);
-            assert_eq!(delta.at_restart().is_empty(), check == 2, "told by the first reload only");
+            assert_eq!(
+                delta.at_restart().is_empty(),
+                check == 2,
+                "told by the first reload only"
+            );
         }
     }
 
@@ -649,9 +751,15 @@ mod tests {
     async fn an_address_that_this_machine_lacks_is_refused_before_the_others_use_it() {
         let file = File::new();
         let mut reload = file.reload();
-        file.write_with("", "ring1_addr = \"127.77.3.1\"\nring2_addr = \"192.0.2.77\"");
+        file.write_with(
+            "",
+            "ring1_addr = \"127.77.3.1\"\nring2_addr = \"192.0.2.77\"",
+        );
         reload.check(CheckId(1), None);
-        let lines = checked(&mut reload).await.1.expect_err("no interface has it");
+        let lines = checked(&mut reload)
+            .await
+            .1
+            .expect_err("no interface has it");
         assert_eq!(lines.len(), 1, "{lines:?}");
         let wanted = "this node would have the address 192.0.2.77:5407 on link 2, but no interface of this node has it";
         assert!(lines[0].contains(wanted), "{lines:?}");
@@ -666,7 +774,10 @@ mod tests {
         let (_, found) = checked(&mut reload).await;
         let lines = found.expect_err("it is bad");
         assert_eq!(lines.len(), 1, "{lines:?}");
-        assert!(lines[0].contains("corosync.toml:5:1: unknown key `tokn`"), "{lines:?}");
+        assert!(
+            lines[0].contains("corosync.toml:5:1: unknown key `tokn`"),
+            "{lines:?}"
+        );
         assert!(reload.apply(CheckId(1)).is_none());
     }
 
@@ -680,11 +791,23 @@ mod tests {
         fs::write(&conf, text).expect("written");
         let running = config::load(&conf).expect("a good file");
         let reload = Reload::new(conf, running);
-        let preview = || reload.preview()().1.map(|candidate| candidate.delta.lines());
-        assert!(matches!(preview(), Ok(changes) if changes.is_empty()), "a restart is possible");
+        let preview = || {
+            reload.preview()()
+                .1
+                .map(|candidate| candidate.delta.lines())
+        };
+        assert!(
+            matches!(preview(), Ok(changes) if changes.is_empty()),
+            "a restart is possible"
+        );
         file.write("tokn = 2000");
-        let Err(Checked::Bad(lines)) = preview() else { panic!("the node would not start again") };
-        assert!(lines[0].contains("corosync.toml:5:1: unknown key `tokn`"), "{lines:?}");
+        let Err(Checked::Bad(lines)) = preview() else {
+            panic!("the node would not start again")
+        };
+        assert!(
+            lines[0].contains("corosync.toml:5:1: unknown key `tokn`"),
+            "{lines:?}"
+        );
     }
 
     #[tokio::test]
@@ -703,8 +826,13 @@ mod tests {
     #[tokio::test]
     async fn checks_that_hang_hold_up_no_later_one_and_are_not_piled_up() {
         let file = File::new();
-        let ((release, gate), (entered, entries)) = (std_mpsc::channel::<()>(), std_mpsc::channel());
-        let (gate, path, hangs) = (Mutex::new(gate), file.path(), Arc::new(AtomicBool::new(true)));
+        let ((release, gate), (entered, entries)) =
+            (std_mpsc::channel::<()>(), std_mpsc::channel());
+        let (gate, path, hangs) = (
+            Mutex::new(gate),
+            file.path(),
+            Arc::new(AtomicBool::new(true)),
+        );
         let hanging = Arc::clone(&hangs);
         let read = move || {
             if hanging.load(Ordering::SeqCst) {
@@ -713,7 +841,10 @@ mod tests {
             }
             read(&path, FileChoice::Found)
         };
-        let mut reload = Reload::with(Arc::new(read), config::load(&file.path()).expect("a good file"));
+        let mut reload = Reload::with(
+            Arc::new(read),
+            config::load(&file.path()).expect("a good file"),
+        );
         for check in 1..=4 {
             reload.check(CheckId(check), None);
             entries.recv().expect("it overtakes those that hang");
@@ -722,7 +853,10 @@ mod tests {
         hangs.store(false, Ordering::SeqCst);
         release.send(()).expect("a check waits");
         assert_eq!(checked(&mut reload).await, (100, Ok(1_000)));
-        assert!(entries.try_recv().is_err(), "no further check has started meanwhile");
+        assert!(
+            entries.try_recv().is_err(),
+            "no further check has started meanwhile"
+        );
     }
 
     #[tokio::test]
@@ -730,14 +864,20 @@ mod tests {
         let file = File::new();
         let mut reload = file.reload();
         let text = fs::read_to_string(file.path()).expect("it is there");
-        let version = |version: u64| text.replace("token = 1000", &format!("config_version = {version}"));
+        let version =
+            |version: u64| text.replace("token = 1000", &format!("config_version = {version}"));
         // Each check waits for this installation, as it might for a name server.
         let (installation, path) = (Arc::new(Installation::new()), file.path());
         reload.installations.file = Some((Arc::clone(&installation), InstalledFile::default()));
         let flood = || {
-            (1..=200).for_each(|number| reload.take_newer(version(number).into(), Agreement::default()));
+            (1..=200)
+                .for_each(|number| reload.take_newer(version(number).into(), Agreement::default()));
             // Each job that runs or waits holds a sender.
-            assert!(reload.writes.strong_count() <= 3, "{}", reload.writes.strong_count());
+            assert!(
+                reload.writes.strong_count() <= 3,
+                "{}",
+                reload.writes.strong_count()
+            );
             Ok(())
         };
         installation.finish(&path, flood).expect("it only waits");
@@ -750,12 +890,24 @@ mod tests {
     async fn a_deeply_nested_text_is_refused_on_the_threads_that_check_it() {
         let file = File::new();
         let mut reload = file.reload();
-        let text = format!("x = {}1{}\n", format!("{{{} = ", ["a"; 79].join(".")).repeat(79), "}".repeat(79));
-        let proposal = FileProposal { text: text.clone().into(), base: [0; 3], force: false };
+        let text = format!(
+            "x = {}1{}\n",
+            format!("{{{} = ", ["a"; 79].join(".")).repeat(79),
+            "}".repeat(79)
+        );
+        let proposal = FileProposal {
+            text: text.clone().into(),
+            base: [0; 3],
+            force: false,
+        };
         let users = file.0.path().join("uidgid.d");
         fs::create_dir(&users).expect("the directory is ours");
         for (check, source, path) in [
-            (1, Some(Source::File(proposal, Agreement::default())), file.0.path().join("unread")),
+            (
+                1,
+                Some(Source::File(proposal, Agreement::default())),
+                file.0.path().join("unread"),
+            ),
             (2, None, users.join("deep.toml")),
             (3, None, file.path()),
         ] {

@@ -138,7 +138,11 @@ fn load(file: &Path, launch: &mut Launch) -> Result<Config, Diagnostics> {
 /// The log settings for this process.
 fn log_settings(config: &Config, launch: &Launch) -> LoggingSettings {
     let settings = config.logging.clone();
-    if launch.is_in_background() { log::in_background(settings) } else { settings }
+    if launch.is_in_background() {
+        log::in_background(settings)
+    } else {
+        settings
+    }
 }
 
 fn start(
@@ -150,10 +154,13 @@ fn start(
     is_memory_locked: bool,
 ) -> Result<Exit, StartError> {
     let manager = Manager::from_env();
-    let signals = signals.map_err(|error| StartError::System("cannot install signal handlers", error))?;
+    let signals =
+        signals.map_err(|error| StartError::System("cannot install signal handlers", error))?;
     // Must come before the threads that use them.
-    let tasks = Tasks::new().map_err(|error| StartError::System("cannot start the admin API", error))?;
-    let wakeup = Wakeup::new().map_err(|error| StartError::System("cannot create the main loop", error))?;
+    let tasks =
+        Tasks::new().map_err(|error| StartError::System("cannot start the admin API", error))?;
+    let wakeup =
+        Wakeup::new().map_err(|error| StartError::System("cannot create the main loop", error))?;
     let local = &config.cluster.local;
     let state = StateDir::new(&config.system.state_dir, local.node);
     let store = Store::start(state.clone())
@@ -174,7 +181,12 @@ fn start(
     let crash_notifier = CrashNotifier::start();
     let (network, startup) = (Network::new(&config, monitor), Startup::new(&config, state));
     // The stored ring sequence replaces this one.
-    let boot = Boot { id, seed: random()?, entropy: cluster_key::entropy, ring_seq: RingSeq::default() };
+    let boot = Boot {
+        id,
+        seed: random()?,
+        entropy: cluster_key::entropy,
+        ring_seq: RingSeq::default(),
+    };
     let entries = cmap_keys::of(&config);
     let mut clock = Clock::new();
     let now = clock.now();
@@ -187,8 +199,18 @@ fn start(
     if let Some(settings) = reload.stored_proposal() {
         node.propose_key(now, &settings);
     }
-    let handles =
-        Handles { network, clients, store, reload, admin, host, observer, crash_notifier, launch, log };
+    let handles = Handles {
+        network,
+        clients,
+        store,
+        reload,
+        admin,
+        host,
+        observer,
+        crash_notifier,
+        launch,
+        log,
+    };
     let driver = Driver::new(node, handles, manager, clock, startup, signals, wakeup);
     // Must come after all helper threads are started: they keep normal priority.
     scheduling::apply(&system);
@@ -198,5 +220,6 @@ fn start(
 }
 
 fn random() -> Result<u64, StartError> {
-    getrandom::u64().map_err(|error| StartError::System("cannot get random numbers", io::Error::other(error)))
+    getrandom::u64()
+        .map_err(|error| StartError::System("cannot get random numbers", io::Error::other(error)))
 }

@@ -7,7 +7,9 @@
 use std::io;
 
 use config::SystemSettings;
-use rustix::process::{Resource, Rlimit, getpriority_process, getrlimit, setpriority_process, setrlimit};
+use rustix::process::{
+    Resource, Rlimit, getpriority_process, getrlimit, setpriority_process, setrlimit,
+};
 use tracing::{info, warn};
 
 use crate::sys;
@@ -35,11 +37,16 @@ pub(crate) fn apply(system: &SystemSettings) {
         return;
     }
     let wanted = system.sched_rr_priority;
-    let Err(error) = sys::schedule_real_time(wanted) else { return };
+    let Err(error) = sys::schedule_real_time(wanted) else {
+        return;
+    };
     // Without CAP_SYS_NICE, a resource limit decides how high the priority may be.
     let priority = limit(Resource::Rtprio).min(wanted);
     if sys::schedule_real_time(priority).is_ok() {
-        info!(wanted, priority, "real-time priority is limited by RLIMIT_RTPRIO (LimitRTPRIO= in the unit)");
+        info!(
+            wanted,
+            priority, "real-time priority is limited by RLIMIT_RTPRIO (LimitRTPRIO= in the unit)"
+        );
     } else {
         let nice = set_nice(NICE_MIN);
         info!(%error, nice, "cannot set SCHED_RR: running with normal scheduling");
@@ -61,7 +68,10 @@ fn nice() -> i32 {
 }
 
 fn limit(resource: Resource) -> i32 {
-    getrlimit(resource).current.and_then(|limit| i32::try_from(limit).ok()).unwrap_or(i32::MAX)
+    getrlimit(resource)
+        .current
+        .and_then(|limit| i32::try_from(limit).ok())
+        .unwrap_or(i32::MAX)
 }
 
 /// The nice value with the highest priority.
@@ -74,7 +84,10 @@ const NICE_MIN: i32 = -20;
 /// If the process may not lock all of its memory.
 pub(crate) fn lock_memory() -> Result<(), Unlocked> {
     // Under any limit, an allocation above it would fail instead of being swapped.
-    let unlimited = Rlimit { current: None, maximum: None };
+    let unlimited = Rlimit {
+        current: None,
+        maximum: None,
+    };
     let _ = setrlimit(Resource::Memlock, unlimited);
     if getrlimit(Resource::Memlock).current.is_some() {
         return Err(Unlocked::Limit);

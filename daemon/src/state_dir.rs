@@ -106,7 +106,10 @@ pub(crate) enum Unusable {
 impl StateDir {
     /// The directory. It is created with mode 0700 when something is written.
     pub(crate) fn new(directory: &Path, node: NodeId) -> Self {
-        Self { disk: Directory(directory.to_owned()), node }
+        Self {
+            disk: Directory(directory.to_owned()),
+            node,
+        }
     }
 
     /// The file with the ring sequence.
@@ -136,7 +139,9 @@ impl StateDir {
         {
             return Some(later);
         }
-        let Origin::Unusable(cause) = &found.ring_seq.origin else { return None };
+        let Origin::Unusable(cause) = &found.ring_seq.origin else {
+            return None;
+        };
         later(self.ring_seq_file(), cause)
     }
 }
@@ -144,40 +149,65 @@ impl StateDir {
 impl<D: Disk> StateDir<D> {
     /// Reads both files. Blocks until the disk responds.
     pub(crate) fn read(&self) -> Found {
-        Found { ring_seq: self.load(), votes: self.load_votes() }
+        Found {
+            ring_seq: self.load(),
+            votes: self.load_votes(),
+        }
     }
 
     /// Reads the ring sequence. If the file is not usable, the result is far above all sequences that were used,
     /// never low.
     pub(crate) fn load(&self) -> Loaded {
-        let record = match self.disk.read(&self.name(), ring_seq_file::BYTES_MAX as u64) {
+        let record = match self
+            .disk
+            .read(&self.name(), ring_seq_file::BYTES_MAX as u64)
+        {
             Ok(bytes) if bytes.len() == size_of::<u64>() => Err(Unusable::Corosync),
             Ok(bytes) => Record::decode(&bytes).map_err(Unusable::Record),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Loaded { ring_seq: RingSeq::default(), origin: Origin::Missing };
+                return Loaded {
+                    ring_seq: RingSeq::default(),
+                    origin: Origin::Missing,
+                };
             }
             Err(error) => Err(Unusable::Unreadable(error.kind())),
         };
         match record {
-            Ok(record) if record.node == self.node => {
-                Loaded { ring_seq: record.mark, origin: Origin::Stored }
-            }
-            Ok(record) => {
-                Loaded { ring_seq: far_ahead(), origin: Origin::Unusable(Unusable::Foreign(record.node)) }
-            }
-            Err(cause) => Loaded { ring_seq: far_ahead(), origin: Origin::Unusable(cause) },
+            Ok(record) if record.node == self.node => Loaded {
+                ring_seq: record.mark,
+                origin: Origin::Stored,
+            },
+            Ok(record) => Loaded {
+                ring_seq: far_ahead(),
+                origin: Origin::Unusable(Unusable::Foreign(record.node)),
+            },
+            Err(cause) => Loaded {
+                ring_seq: far_ahead(),
+                origin: Origin::Unusable(cause),
+            },
         }
     }
 
     /// Writes `mark` to stable storage. After `Ok`, every later incarnation of this node reads it. Blocks until the
     /// disk responds. After an error the directory holds either the old or the new file.
     pub(crate) fn store(&self, mark: RingSeq) -> io::Result<()> {
-        self.replace(&self.name(), Record { node: self.node, mark }.encode().as_bytes())
+        self.replace(
+            &self.name(),
+            Record {
+                node: self.node,
+                mark,
+            }
+            .encode()
+            .as_bytes(),
+        )
     }
 
     /// Reads the votes. Blocks until the disk responds.
     pub(crate) fn load_votes(&self) -> LoadedVotes {
-        let bytes = match self.disk.read(&self.votes_name(), votes_file::BYTES_MAX as u64 + 1) {
+        let bytes = match self
+            .disk
+            .read(&self.votes_name(), votes_file::BYTES_MAX as u64 + 1)
+        {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return LoadedVotes::Missing,
             Err(error) => return LoadedVotes::Unusable(Unusable::Unreadable(error.kind())),
@@ -191,7 +221,10 @@ impl<D: Disk> StateDir<D> {
 
     /// Writes the votes to stable storage, with the same guarantees as [`store`](Self::store).
     pub(crate) fn store_votes(&self, votes: &StoredVotes) -> io::Result<()> {
-        let record = VotesRecord { node: self.node, votes: votes.clone() };
+        let record = VotesRecord {
+            node: self.node,
+            votes: votes.clone(),
+        };
         self.replace(&self.votes_name(), record.encode().as_bytes())
     }
 
@@ -209,7 +242,9 @@ impl<D: Disk> StateDir<D> {
         // The directory may have been removed while the node runs.
         self.disk.make()?;
         let temporary = format!(".{name}.new");
-        let written = self.write_new(&temporary, bytes).and_then(|()| self.disk.rename(&temporary, name));
+        let written = self
+            .write_new(&temporary, bytes)
+            .and_then(|()| self.disk.rename(&temporary, name));
         if written.is_err() {
             let _ = self.disk.remove(&temporary);
         }
@@ -242,7 +277,10 @@ impl Found {
     fn nothing_in_time() -> Self {
         let cause = || Unusable::Unreadable(io::ErrorKind::TimedOut);
         Self {
-            ring_seq: Loaded { ring_seq: far_ahead(), origin: Origin::Unusable(cause()) },
+            ring_seq: Loaded {
+                ring_seq: far_ahead(),
+                origin: Origin::Unusable(cause()),
+            },
             votes: LoadedVotes::Unusable(cause()),
         }
     }
@@ -254,7 +292,9 @@ impl Found {
 /// This is the only use of the wall clock. If the clock is wrong by years, the sequence may be too low; then the
 /// nonce in the ring id still keeps ring ids unique.
 fn far_ahead() -> RingSeq {
-    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+    let seconds = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |since| since.as_secs());
     RingSeq(seconds.saturating_mul(1 << 20))
 }
 

@@ -48,7 +48,14 @@ pub(crate) fn die_with_parent(command: &mut Command) -> &mut Command {
 
 /// Makes this process ignore all signals that the daemon handles.
 pub(crate) fn ignore_signals() {
-    for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTERM, libc::SIGUSR1, libc::SIGUSR2] {
+    for signal in [
+        libc::SIGHUP,
+        libc::SIGINT,
+        libc::SIGQUIT,
+        libc::SIGTERM,
+        libc::SIGUSR1,
+        libc::SIGUSR2,
+    ] {
         // SAFETY: with SIG_IGN, the kernel drops the signal and runs no code of this process.
         unsafe { libc::signal(signal, libc::SIG_IGN) };
     }
@@ -61,19 +68,32 @@ pub(crate) fn ignore_signals() {
 ///
 /// If the process lacks the permission.
 pub(crate) fn schedule_real_time(priority: i32) -> io::Result<()> {
-    let parameters = libc::sched_param { sched_priority: priority };
+    let parameters = libc::sched_param {
+        sched_priority: priority,
+    };
     // SAFETY: the call reads only `parameters`, which lives until it returns.
     let result = unsafe {
-        libc::sched_setscheduler(0, libc::SCHED_RR | libc::SCHED_RESET_ON_FORK, &raw const parameters)
+        libc::sched_setscheduler(
+            0,
+            libc::SCHED_RR | libc::SCHED_RESET_ON_FORK,
+            &raw const parameters,
+        )
     };
-    if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    if result == -1 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether the calling thread has real-time scheduling.
 pub(crate) fn is_real_time() -> bool {
     // SAFETY: the call changes nothing, and takes no pointers.
     let policy = unsafe { libc::sched_getscheduler(0) };
-    matches!(policy & !libc::SCHED_RESET_ON_FORK, libc::SCHED_RR | libc::SCHED_FIFO)
+    matches!(
+        policy & !libc::SCHED_RESET_ON_FORK,
+        libc::SCHED_RR | libc::SCHED_FIFO
+    )
 }
 
 /// Locks pages in memory from their first use until the process exits.
@@ -83,8 +103,13 @@ pub(crate) fn is_real_time() -> bool {
 /// If the process lacks the permission.
 pub(crate) fn lock_memory() -> io::Result<()> {
     // SAFETY: the call does not change the content of pages, and takes no pointers.
-    let result = unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) };
-    if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    let result =
+        unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) };
+    if result == -1 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
 }
 
 /// Makes the allocator keep up to 16 MiB of freed memory for later messages. By default it repeatedly returns memory to
@@ -107,10 +132,15 @@ mod tests {
 
     /// The page faults of this thread that needed no disk (`minflt` in proc_pid_stat(5)).
     fn page_faults() -> usize {
-        let stat = fs::read_to_string("/proc/thread-self/stat").expect("the kernel has the figures");
+        let stat =
+            fs::read_to_string("/proc/thread-self/stat").expect("the kernel has the figures");
         // The name of the thread can have spaces.
         let (_, fields) = stat.rsplit_once(')').expect("a name in parentheses");
-        fields.split_whitespace().nth(7).and_then(|faults| faults.parse().ok()).expect("a number")
+        fields
+            .split_whitespace()
+            .nth(7)
+            .and_then(|faults| faults.parse().ok())
+            .expect("a number")
     }
 
     #[test]
@@ -126,6 +156,9 @@ mod tests {
         }
         let faults = page_faults() - before;
         let pages = BLOCKS * BLOCK_BYTES / rustix::param::page_size();
-        assert!(faults < ROUNDS / 4 * pages, "{faults} page faults for {pages} pages, used {ROUNDS} times");
+        assert!(
+            faults < ROUNDS / 4 * pages,
+            "{faults} page faults for {pages} pages, used {ROUNDS} times"
+        );
     }
 }

@@ -42,7 +42,10 @@ impl Manager {
         let number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
         let for_us = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
         let watchdog = number("WATCHDOG_USEC").filter(|&micros| for_us && micros > 0);
-        Self { socket, watchdog: watchdog.map(Duration::from_micros) }
+        Self {
+            socket,
+            watchdog: watchdog.map(Duration::from_micros),
+        }
     }
 
     /// What starts the daemon again. Without the agent, the service manager has to do so after [`Exit::Restart`](crate::cli::Exit).
@@ -62,8 +65,12 @@ impl Manager {
     /// Reports that the node is in a ring. If the manager's socket is full, a thread waits for room.
     pub(crate) fn ready(&self) {
         const READY: &[u8] = b"READY=1";
-        let Some((socket, manager)) = &self.socket else { return };
-        let Err(error) = socket.send_to_addr(READY, manager) else { return };
+        let Some((socket, manager)) = &self.socket else {
+            return;
+        };
+        let Err(error) = socket.send_to_addr(READY, manager) else {
+            return;
+        };
         let manager = manager.clone();
         Worker::serial("ready").run(move || {
             let sent = match error.kind() {
@@ -94,7 +101,9 @@ impl Manager {
     }
 
     fn tell(&self, message: &str) {
-        let Some((socket, manager)) = &self.socket else { return };
+        let Some((socket, manager)) = &self.socket else {
+            return;
+        };
         // Errors are ignored: the node works without the service manager.
         let _ = socket.send_to_addr(message.as_bytes(), manager);
     }
@@ -113,7 +122,11 @@ pub(crate) const RESTART_STATUS: &str = "/var/lib/corosync-agent/status";
 #[expect(clippy::disallowed_types, reason = "runs on a worker")]
 pub(crate) fn request_restart() {
     let Some(path) = restart_file() else { return };
-    if let Err(error) = std::fs::OpenOptions::new().create(true).append(true).open(&path) {
+    if let Err(error) = std::fs::OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(&path)
+    {
         error!(file = %path.display(), %error, "cannot request the restart");
     }
 }
@@ -133,7 +146,10 @@ mod tests {
     use super::*;
 
     fn told(name: &OsStr, manager: &UnixDatagram) -> String {
-        let this = Manager { socket: Some(open(name).expect("opened")), watchdog: None };
+        let this = Manager {
+            socket: Some(open(name).expect("opened")),
+            watchdog: None,
+        };
         this.ready();
         this.status("two\nlines");
         let mut told = Vec::new();
@@ -155,7 +171,10 @@ mod tests {
         let name = format!("corosync-test-notify-{}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).expect("a short name");
         let manager = UnixDatagram::bind_addr(&address).expect("bound");
-        assert_eq!(told(OsStr::new(&format!("@{name}")), &manager), "READY=1 STATUS=two lines");
+        assert_eq!(
+            told(OsStr::new(&format!("@{name}")), &manager),
+            "READY=1 STATUS=two lines"
+        );
     }
 
     #[test]
@@ -163,7 +182,10 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("notify");
         let manager = UnixDatagram::bind(&path).expect("bound");
-        let this = Manager { socket: Some(open(path.as_os_str()).expect("opened")), watchdog: None };
+        let this = Manager {
+            socket: Some(open(path.as_os_str()).expect("opened")),
+            watchdog: None,
+        };
         (0..10_000).for_each(|_| this.alive());
         this.ready();
         let mut message = [0; 64];

@@ -1,6 +1,10 @@
 //! `corosync -t`: checks the configuration file.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a command of its own")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "a command of its own"
+)]
 
 use std::{
     fs,
@@ -30,7 +34,12 @@ pub(crate) fn check(file: &Path) -> Exit {
                 tell(format_args!("{}: warning: {NO_PROVIDER}", file.display()));
             }
             // A closed pipe is not an error.
-            let _ = writeln!(io::stdout(), "{}: {}", file.display(), config.failure_detection());
+            let _ = writeln!(
+                io::stdout(),
+                "{}: {}",
+                file.display(),
+                config.failure_detection()
+            );
             Exit::Done
         }
         Err(diagnostics) => {
@@ -47,7 +56,11 @@ pub(crate) fn check(file: &Path) -> Exit {
 /// Prints one problem: with its source line on a terminal, and otherwise as one line that editors can parse.
 fn print(diagnostic: &Diagnostic) {
     let source = fs::read_to_string(&*diagnostic.location.file).unwrap_or_default();
-    match io::stderr().is_terminal().then(|| underlined(diagnostic, &source)).flatten() {
+    match io::stderr()
+        .is_terminal()
+        .then(|| underlined(diagnostic, &source))
+        .flatten()
+    {
         Some(text) => tell(format_args!("{text}\n")),
         None => tell(diagnostic),
     }
@@ -61,12 +74,21 @@ fn underlined(diagnostic: &Diagnostic, source: &str) -> Option<String> {
         // It concerns the whole file, not its first word.
         return None;
     }
-    let line_start: usize =
-        source.split_inclusive('\n').take(location.line.checked_sub(1)?).map(str::len).sum();
+    let line_start: usize = source
+        .split_inclusive('\n')
+        .take(location.line.checked_sub(1)?)
+        .map(str::len)
+        .sum();
     let line = source.get(line_start..)?.lines().next()?;
-    let column: usize = line.chars().take(location.column.saturating_sub(1)).map(char::len_utf8).sum();
+    let column: usize = line
+        .chars()
+        .take(location.column.saturating_sub(1))
+        .map(char::len_utf8)
+        .sum();
     let rest = line.get(column..)?;
-    let length = rest.find(|next: char| next.is_whitespace() || "=:,]".contains(next)).unwrap_or(rest.len());
+    let length = rest
+        .find(|next: char| next.is_whitespace() || "=:,]".contains(next))
+        .unwrap_or(rest.len());
     let start = line_start + column;
     let level = match diagnostic.severity {
         Severity::Error => Level::ERROR,
@@ -74,8 +96,12 @@ fn underlined(diagnostic: &Diagnostic, source: &str) -> Option<String> {
         Severity::Note => Level::NOTE,
     };
     let annotation = AnnotationKind::Primary.span(start..start + length.max(1).min(rest.len()));
-    let snippet = Snippet::source(source).path(&*location.file).annotation(annotation);
-    let report = [level.primary_title(diagnostic.message.as_str()).element(snippet)];
+    let snippet = Snippet::source(source)
+        .path(&*location.file)
+        .annotation(annotation);
+    let report = [level
+        .primary_title(diagnostic.message.as_str())
+        .element(snippet)];
     Some(Renderer::styled().render(&report))
 }
 
@@ -87,16 +113,45 @@ mod tests {
 
     #[test]
     fn a_problem_is_shown_with_its_line_underlined() {
-        let location = Location { file: "corosync.toml".into(), line: 2, column: 1 };
+        let location = Location {
+            file: "corosync.toml".into(),
+            line: 2,
+            column: 1,
+        };
         let message = "unknown key `tokn`; did you mean `token`?".to_owned();
-        let diagnostic = Diagnostic { location, severity: Severity::Error, message };
+        let diagnostic = Diagnostic {
+            location,
+            severity: Severity::Error,
+            message,
+        };
         let text = underlined(&diagnostic, "[totem]\ntokn = 1000\n").expect("there is such a line");
-        for part in ["error", "did you mean `token`?", "corosync.toml", ":2:1", "tokn = 1000", "^^^^"] {
+        for part in [
+            "error",
+            "did you mean `token`?",
+            "corosync.toml",
+            ":2:1",
+            "tokn = 1000",
+            "^^^^",
+        ] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        assert_eq!(underlined(&diagnostic, ""), None, "the file was changed meanwhile");
-        let location = Location { line: 1, ..diagnostic.location };
-        let whole = Diagnostic { location, ..diagnostic };
-        assert_eq!(underlined(&whole, "[totem]\ntokn = 1000\n"), None, "it is about the whole file");
+        assert_eq!(
+            underlined(&diagnostic, ""),
+            None,
+            "the file was changed meanwhile"
+        );
+        let location = Location {
+            line: 1,
+            ..diagnostic.location
+        };
+        let whole = Diagnostic {
+            location,
+            ..diagnostic
+        };
+        assert_eq!(
+            underlined(&whole, "[totem]\ntokn = 1000\n"),
+            None,
+            "it is about the whole file"
+        );
     }
 }

@@ -25,12 +25,19 @@ struct State {
 impl Worker {
     /// Jobs run one at a time, in their order.
     pub(crate) fn serial(name: &'static str) -> Self {
-        Self { name, threads_max: 1, state: Arc::default() }
+        Self {
+            name,
+            threads_max: 1,
+            state: Arc::default(),
+        }
     }
 
     /// A job runs even if a few earlier ones hang, on a disk or on DNS.
     pub(crate) fn overtaking(name: &'static str) -> Self {
-        Self { threads_max: OVERTAKING_THREADS, ..Self::serial(name) }
+        Self {
+            threads_max: OVERTAKING_THREADS,
+            ..Self::serial(name)
+        }
     }
 
     /// Starts the job, or lets it wait. If the system refuses a thread, that is logged, and the next job tries again.
@@ -44,7 +51,10 @@ impl Worker {
         drop(state);
         let shared = Arc::clone(&self.state);
         let work = move || std::iter::from_fn(|| next(&shared)).for_each(|job| job());
-        if let Err(error) = thread::Builder::new().name(self.name.to_owned()).spawn(work) {
+        if let Err(error) = thread::Builder::new()
+            .name(self.name.to_owned())
+            .spawn(work)
+        {
             lock(&self.state).threads -= 1;
             error!(thread = self.name, %error, "cannot start a thread: check TasksMax= and the free memory, then run `corosyncctl reload`");
         }
@@ -78,9 +88,10 @@ mod tests {
 
     #[test]
     fn jobs_that_hang_take_a_fixed_number_of_threads_and_then_only_the_latest_waits() {
-        for (worker, threads) in
-            [(Worker::serial("test"), 1), (Worker::overtaking("test"), OVERTAKING_THREADS)]
-        {
+        for (worker, threads) in [
+            (Worker::serial("test"), 1),
+            (Worker::overtaking("test"), OVERTAKING_THREADS),
+        ] {
             let (started, starts) = channel();
             let mut gates = Vec::new();
             for job in 0..1_000 {

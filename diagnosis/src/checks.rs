@@ -32,23 +32,39 @@ pub(crate) fn add(
         let problem = Problem::new(Cause::SbdSettings, [], hazard);
         checked.push(
             problem
-                .remedy(Configure, "see \"Fence with sbd\" in /usr/share/doc/corosync-rs/pacemaker.md")
+                .remedy(
+                    Configure,
+                    "see \"Fence with sbd\" in /usr/share/doc/corosync-rs/pacemaker.md",
+                )
                 .is(Critical),
         );
     }
     checked.extend(
-        [config::files, config::keys, config::versions, host::machines, host::clocks]
-            .iter()
-            .flat_map(|check| check(timeline)),
+        [
+            config::files,
+            config::keys,
+            config::versions,
+            host::machines,
+            host::clocks,
+        ]
+        .iter()
+        .flat_map(|check| check(timeline)),
     );
     checked.extend(timeouts::check(timeline, local, incidents));
     // The checks write their texts without a subject, so that a fault of many nodes can be listed once.
     let mut merged: Vec<Finding> = Vec::new();
     for mut finding in checked {
         let claim = |Finding { problem, .. }: &Finding| {
-            (problem.text.clone(), problem.measure, problem.remedy.as_ref().map(|remedy| remedy.text.clone()))
+            (
+                problem.text.clone(),
+                problem.measure,
+                problem.remedy.as_ref().map(|remedy| remedy.text.clone()),
+            )
         };
-        match merged.iter_mut().find(|known| claim(known) == claim(&finding)) {
+        match merged
+            .iter_mut()
+            .find(|known| claim(known) == claim(&finding))
+        {
             Some(Finding { problem: known, .. }) => {
                 known.nodes.append(&mut finding.problem.nodes);
                 known
@@ -60,7 +76,10 @@ pub(crate) fn add(
             None => merged.push(finding),
         }
     }
-    for Finding { problem, .. } in merged.iter_mut().filter(|finding| !finding.problem.nodes.is_empty()) {
+    for Finding { problem, .. } in merged
+        .iter_mut()
+        .filter(|finding| !finding.problem.nodes.is_empty())
+    {
         problem.text = format!("{}: {}", timeline.names.list(&problem.nodes), problem.text);
     }
     findings.append(&mut merged);
@@ -68,13 +87,24 @@ pub(crate) fn add(
 
 /// Why this node's daemon does not answer.
 pub(crate) fn no_daemon(facts: &Facts) -> Vec<Finding> {
-    let Some(daemon) = &facts.no_daemon else { return Vec::new() };
+    let Some(daemon) = &facts.no_daemon else {
+        return Vec::new();
+    };
     if let Some(version) = &daemon.original {
-        let version = if version.is_empty() { String::new() } else { format!(" {version}") };
-        let text =
-            format!("the original corosync{version} runs here: this cluster has not been taken over yet");
+        let version = if version.is_empty() {
+            String::new()
+        } else {
+            format!(" {version}")
+        };
+        let text = format!(
+            "the original corosync{version} runs here: this cluster has not been taken over yet"
+        );
         let remedy = "corosyncctl takeover --check; do not restart corosync on single nodes, because the two cannot form a ring";
-        return vec![Problem::new(Cause::NotTakenOver, [], text).remedy(Configure, remedy).is(Note)];
+        return vec![
+            Problem::new(Cause::NotTakenOver, [], text)
+                .remedy(Configure, remedy)
+                .is(Note),
+        ];
     }
     let error = |error: &String| {
         if daemon.may_wait {
@@ -83,8 +113,15 @@ pub(crate) fn no_daemon(facts: &Facts) -> Vec<Finding> {
                 "provide the name or the address, or correct the file: the daemon retries every second",
             )
         } else {
-            Problem::new(Cause::BadFile, [], format!("invalid configuration on this node: {error}"))
-                .remedy(Configure, "corosync -t shows the line: fix it, then: systemctl start corosync")
+            Problem::new(
+                Cause::BadFile,
+                [],
+                format!("invalid configuration on this node: {error}"),
+            )
+            .remedy(
+                Configure,
+                "corosync -t shows the line: fix it, then: systemctl start corosync",
+            )
         }
     };
     let (text, action, remedy) = match &daemon.error {
@@ -107,7 +144,12 @@ pub(crate) fn no_daemon(facts: &Facts) -> Vec<Finding> {
     };
     let mut problem = Problem::new(Cause::NoDaemon, [], text).remedy(action, remedy);
     let last = facts.members.local.events.last();
-    problem.evidence.extend(last.map(|event| format!("its last event: {}", crate::printable(&event.text))));
+    problem
+        .evidence
+        .extend(last.map(|event| format!("its last event: {}", crate::printable(&event.text))));
     let errors = daemon.file_errors.iter().take(FILE_ERRORS_MAX).map(error);
-    errors.chain([problem]).map(|problem| problem.is(Critical)).collect()
+    errors
+        .chain([problem])
+        .map(|problem| problem.is(Critical))
+        .collect()
 }

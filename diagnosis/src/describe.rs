@@ -3,7 +3,9 @@
 use ipc::admin::Cause as Detail;
 
 use crate::{
-    Action::{self, Configure, FixClient, FixDevice, FixHost, FixNetwork, Investigate, StartDaemon},
+    Action::{
+        self, Configure, FixClient, FixDevice, FixHost, FixNetwork, Investigate, StartDaemon,
+    },
     Cause, Measure, Nodes, Problem, Remedy, checks, duration,
     incidents::Group,
     timeline::{OPEN, Timeline, is_refused},
@@ -20,16 +22,30 @@ pub(crate) fn describe(timeline: &Timeline<'_>, group: &Group<'_>) -> Problem {
         peers: group.peers.clone(),
         is_one_way: group.is_one_way,
         link: first.link,
-        measure: if first.cause == Cause::PathMtu { measures.min() } else { measures.max() },
+        measure: if first.cause == Cause::PathMtu {
+            measures.min()
+        } else {
+            measures.max()
+        },
         ..Problem::new(first.cause, group.nodes.clone(), "")
     };
     for symptom in &group.symptoms {
-        let report = symptom
-            .event
-            .map(|event| format!("{} reported: {}", names.label(event.node), names.complete(&event.text)));
-        let line = report.or_else(|| symptom.remark.as_deref().map(|remark| names.complete(remark)));
-        let is_new =
-            |line: &String| problem.evidence.len() < EVIDENCE_MAX && !problem.evidence.contains(line);
+        let report = symptom.event.map(|event| {
+            format!(
+                "{} reported: {}",
+                names.label(event.node),
+                names.complete(&event.text)
+            )
+        });
+        let line = report.or_else(|| {
+            symptom
+                .remark
+                .as_deref()
+                .map(|remark| names.complete(remark))
+        });
+        let is_new = |line: &String| {
+            problem.evidence.len() < EVIDENCE_MAX && !problem.evidence.contains(line)
+        };
         problem.evidence.extend(line.filter(is_new));
     }
     let is_now = group.end() == OPEN;
@@ -38,11 +54,19 @@ pub(crate) fn describe(timeline: &Timeline<'_>, group: &Group<'_>) -> Problem {
     } else {
         of_paths(timeline, &problem, first.detail, is_now)
     };
-    Problem { text, remedy, ..problem }
+    Problem {
+        text,
+        remedy,
+        ..problem
+    }
 }
 
 fn remedy(action: Action, on: &Nodes, text: impl Into<String>) -> Option<Remedy> {
-    Some(Remedy { action, on: on.clone(), text: text.into() })
+    Some(Remedy {
+        action,
+        on: on.clone(),
+        text: text.into(),
+    })
 }
 
 fn of_nodes(
@@ -52,16 +76,23 @@ fn of_nodes(
     is_now: bool,
 ) -> (String, Option<Remedy>) {
     let (first, names) = (group.symptoms[0], &timeline.names);
-    let (who, peers, link) =
-        (names.list(&group.nodes), names.list(&group.peers), first.link.unwrap_or_default());
+    let (who, peers, link) = (
+        names.list(&group.nodes),
+        names.list(&group.peers),
+        first.link.unwrap_or_default(),
+    );
     let tense = |now, past| if is_now { now } else { past };
     let there = |action, text: &str| remedy(action, &group.nodes, text);
     let while_open = |action, text: &str| there(action, text).filter(|_| is_now);
     // Only a machine that rejects packets is known to be up without its daemon. A node whose ring has not answered may just
     // have been frozen, so what it knows may be old.
-    let current = timeline
-        .states()
-        .filter(|state| state.ring.members.iter().all(|member| timeline.state(*member).is_some()));
+    let current = timeline.states().filter(|state| {
+        state
+            .ring
+            .members
+            .iter()
+            .all(|member| timeline.state(*member).is_some())
+    });
     let is_startable = group
         .symptoms
         .iter()
@@ -71,16 +102,25 @@ fn of_nodes(
             StartDaemon,
             &(log.map(|log| format!("{log}; ")).unwrap_or_default() + "systemctl start corosync"),
         ),
-        (true, false) => {
-            there(Investigate, "check that the machine is up and connected; systemctl status corosync")
-        }
+        (true, false) => there(
+            Investigate,
+            "check that the machine is up and connected; systemctl status corosync",
+        ),
         (false, _) => log.and_then(|log| there(Investigate, log)),
     };
     let log = Some("journalctl -u corosync shows why");
     // Other nodes have seen the end of a daemon, but cannot see a start whose packets do not reach them.
-    let is_unseen =
-        !is_startable && group.symptoms.iter().any(|it| it.event.is_some_and(|event| event.node != it.from));
-    let absent: crate::Nodes = group.symptoms.iter().filter(|it| it.is_open()).map(|it| it.from).collect();
+    let is_unseen = !is_startable
+        && group
+            .symptoms
+            .iter()
+            .any(|it| it.event.is_some_and(|event| event.node != it.from));
+    let absent: crate::Nodes = group
+        .symptoms
+        .iter()
+        .filter(|it| it.is_open())
+        .map(|it| it.from)
+        .collect();
     let ended = |how| match (is_unseen, is_now) {
         (false, _) => format!("corosync on {who} {how}"),
         (true, true) if !absent.is_empty() && !group.nodes.is_subset(&absent) => {
@@ -105,17 +145,20 @@ fn of_nodes(
         ),
         (Cause::Interface, detail) => {
             let (has, is) = (tense("has", "had"), tense("is", "was"));
-            let up =
-                format!("ip link set {} up", device(timeline, first.from, first.link).unwrap_or("DEVICE"));
+            let up = format!(
+                "ip link set {} up",
+                device(timeline, first.from, first.link).unwrap_or("DEVICE")
+            );
             let (what, fix) = match detail {
                 Some(Detail::InterfaceDown) => (format!("its interface {is} down"), up.as_str()),
                 Some(Detail::NoCarrier) => (
                     format!("its interface {has} no carrier"),
                     "ip -br link; check its cable and its switch port",
                 ),
-                Some(Detail::NoRoute) => {
-                    (format!("it {has} no route to {peers}"), "ip route; restore the route")
-                }
+                Some(Detail::NoRoute) => (
+                    format!("it {has} no route to {peers}"),
+                    "ip route; restore the route",
+                ),
                 Some(Detail::Unknown) => (
                     format!("its interface {is} not usable"),
                     "corosyncctl doctor; that node runs a later release",
@@ -126,14 +169,20 @@ fn of_nodes(
                 ),
             };
             // A bad cable is still bad when the carrier is back.
-            let remedy = there(FixNetwork, fix).filter(|_| is_now || detail == Some(Detail::NoCarrier));
+            let remedy =
+                there(FixNetwork, fix).filter(|_| is_now || detail == Some(Detail::NoCarrier));
             // Other peers may still be reachable over the link.
-            let state = if group.peers.is_empty() { "down" } else { "faulty" };
+            let state = if group.peers.is_empty() {
+                "down"
+            } else {
+                "faulty"
+            };
             (format!("link {link} of {who} {is} {state}: {what}"), remedy)
         }
-        (Cause::Stopped, Some(Detail::Restart)) => {
-            (format!("corosync on {who} was restarted by corosyncctl restart"), None)
-        }
+        (Cause::Stopped, Some(Detail::Restart)) => (
+            format!("corosync on {who} was restarted by corosyncctl restart"),
+            None,
+        ),
         (Cause::Stopped, _) => (ended("was stopped"), after_exit(None)),
         (Cause::Crashed, _) => (ended("crashed or was killed"), after_exit(log)),
         (Cause::Restarted, _) => (format!("corosync on {who} restarted"), after_exit(log)),
@@ -146,15 +195,23 @@ fn of_nodes(
             let text = format!(
                 "{shared}journalctl -b -1 -e shows the last messages before it; check for fencing and watchdogs"
             );
-            (format!("{who} rebooted or lost power"), there(Investigate, &text))
+            (
+                format!("{who} rebooted or lost power"),
+                there(Investigate, &text),
+            )
         }
         (Cause::Paused | Cause::Awaited, detail) => paused(timeline, group, problem, detail),
         (Cause::ArbiterLost, detail) => {
-            let address = first.arbiter.map(|address| address.to_string()).unwrap_or_default();
+            let address = first
+                .arbiter
+                .map(|address| address.to_string())
+                .unwrap_or_default();
             let replace = format!("corosyncctl arbiter add --replace {address} ADDRESS");
             if detail == Some(Detail::Duplicate) {
-                let text =
-                    format!("two machines {} {who} as the arbiter {address}", tense("answer", "answered"));
+                let text = format!(
+                    "two machines {} {who} as the arbiter {address}",
+                    tense("answer", "answered")
+                );
                 (
                     text,
                     while_open(
@@ -168,7 +225,10 @@ fn of_nodes(
                      is lost: {replace}"
                 );
                 (
-                    format!("the arbiter {address} {} not answer {who}", tense("does", "did")),
+                    format!(
+                        "the arbiter {address} {} not answer {who}",
+                        tense("does", "did")
+                    ),
                     while_open(FixDevice, &fix),
                 )
             }
@@ -189,7 +249,10 @@ fn of_nodes(
                 "the quorum device {} not vote for {who}: corosync-qdevice there has hung or died",
                 tense("does", "did")
             ),
-            while_open(FixDevice, "journalctl -u corosync-qdevice; systemctl restart corosync-qdevice"),
+            while_open(
+                FixDevice,
+                "journalctl -u corosync-qdevice; systemctl restart corosync-qdevice",
+            ),
         ),
         (Cause::DeviceNoVote, _) => (
             format!(
@@ -209,18 +272,24 @@ fn of_nodes(
                 .iter()
                 .filter(|symptom| symptom.event.is_some())
                 .max_by_key(|symptom| symptom.start);
-            let unbound =
-                || format!("no socket on link {link}: the address is not configured, or the port is in use");
+            let unbound = || {
+                format!(
+                    "no socket on link {link}: the address is not configured, or the port is in use"
+                )
+            };
             let text = last
                 .and_then(|symptom| symptom.event)
                 .map_or_else(unbound, |event| names.complete(&event.text));
             problem.evidence.clear();
             let remedy = match cause {
-                Cause::NoSocket => {
-                    while_open(Investigate, "ip -br addr; ss -ulnp shows the process that uses the port")
-                }
+                Cause::NoSocket => while_open(
+                    Investigate,
+                    "ip -br addr; ss -ulnp shows the process that uses the port",
+                ),
                 Cause::Exited => after_exit(log),
-                Cause::SlowMachine => there(FixHost, "top; look for CPU load, swapping and steal time"),
+                Cause::SlowMachine => {
+                    there(FixHost, "top; look for CPU load, swapping and steal time")
+                }
                 Cause::ClientDropped => there(
                     FixClient,
                     "find out why that process misbehaved, and restart it if it has not reconnected",
@@ -236,9 +305,18 @@ fn of_nodes(
                 ),
                 _ => None,
             };
-            let is_about_others =
-                matches!(cause, Cause::Duplicate | Cause::ReloadRefused | Cause::QuorumForced);
-            (if is_about_others { text } else { format!("{who}: {text}") }, remedy)
+            let is_about_others = matches!(
+                cause,
+                Cause::Duplicate | Cause::ReloadRefused | Cause::QuorumForced
+            );
+            (
+                if is_about_others {
+                    text
+                } else {
+                    format!("{who}: {text}")
+                },
+                remedy,
+            )
         }
     }
 }
@@ -246,7 +324,10 @@ fn of_nodes(
 /// The interface of a node on a link, or else on its only link, if the node has told it.
 fn device<'a>(timeline: &Timeline<'a>, node: u32, link: Option<u8>) -> Option<&'a str> {
     let all = &timeline.state(node)?.host.network;
-    all.iter().find(|own| link.map_or(all.len() == 1, |link| own.link == link))?.interface.as_deref()
+    all.iter()
+        .find(|own| link.map_or(all.len() == 1, |link| own.link == link))?
+        .interface
+        .as_deref()
 }
 
 fn paused(
@@ -255,39 +336,63 @@ fn paused(
     problem: &Problem,
     detail: Option<Detail>,
 ) -> (String, Option<Remedy>) {
-    let Some(Measure::Milliseconds(longest)) = problem.measure else { return Default::default() };
-    let (who, lasted, count) = (timeline.names.list(&problem.nodes), duration(longest), problem.nodes.len());
+    let Some(Measure::Milliseconds(longest)) = problem.measure else {
+        return Default::default();
+    };
+    let (who, lasted, count) = (
+        timeline.names.list(&problem.nodes),
+        duration(longest),
+        problem.nodes.len(),
+    );
     if problem.cause == Cause::Awaited {
         return (format!("{who} was paused for {lasted}, as announced"), None);
     }
     let (text, check) = match (count, detail) {
-        (1, Some(Detail::TimeOver)) => {
-            (format!("{who} was paused for {lasted}, longer than announced"), "announce more time")
-        }
+        (1, Some(Detail::TimeOver)) => (
+            format!("{who} was paused for {lasted}, longer than announced"),
+            "announce more time",
+        ),
         (1, _) => (
             format!("{who} was paused for up to {lasted}"),
             "look for CPU load, swapping, snapshots and live migrations at that time",
         ),
         _ => {
-            let all =
-                if count == timeline.facts.members.local.nodes.len() { "all nodes".to_owned() } else { who };
+            let all = if count == timeline.facts.members.local.nodes.len() {
+                "all nodes".to_owned()
+            } else {
+                who
+            };
             let text = format!("{all} were paused at the same moment, for up to {lasted}");
-            (text, "look at what they share: their host, its storage, or a backup job")
+            (
+                text,
+                "look at what they share: their host, its storage, or a backup job",
+            )
         }
     };
     // A longer timeout slows down every failover, so it is proposed only for a length that one node has had twice.
-    let all = || group.symptoms.iter().map(|pause| (pause.from, pause.start, pause.end - pause.start));
-    let recurs =
-        |one: &(u32, i64, i64)| all().any(|other| other.0 == one.0 && other.1 != one.1 && other.2 >= one.2);
+    let all = || {
+        group
+            .symptoms
+            .iter()
+            .map(|pause| (pause.from, pause.start, pause.end - pause.start))
+    };
+    let recurs = |one: &(u32, i64, i64)| {
+        all().any(|other| other.0 == one.0 && other.1 != one.1 && other.2 >= one.2)
+    };
     let tolerate = match all().filter(recurs).map(|(.., lasted)| lasted).max() {
-        Some(lasted) if (timeline.timeout..checks::INTERRUPTION_MAX_MS).contains(&lasted) => format!(
-            "; to tolerate the repeated pauses of up to {}, at the cost of a slower failover: {}",
-            duration(lasted),
-            checks::set_timeout(&timeline.facts.members.local, lasted * 3 / 2)
-        ),
+        Some(lasted) if (timeline.timeout..checks::INTERRUPTION_MAX_MS).contains(&lasted) => {
+            format!(
+                "; to tolerate the repeated pauses of up to {}, at the cost of a slower failover: {}",
+                duration(lasted),
+                checks::set_timeout(&timeline.facts.members.local, lasted * 3 / 2)
+            )
+        }
         _ => String::new(),
     };
-    (text, remedy(FixHost, &Nodes::new(), format!("{check}{tolerate}")))
+    (
+        text,
+        remedy(FixHost, &Nodes::new(), format!("{check}{tolerate}")),
+    )
 }
 
 fn of_paths(
@@ -297,8 +402,11 @@ fn of_paths(
     is_now: bool,
 ) -> (String, Option<Remedy>) {
     let Problem { nodes, peers, .. } = problem;
-    let (who, whom, own) =
-        (timeline.names.list(nodes), timeline.names.list(peers), timeline.facts.members.local.node);
+    let (who, whom, own) = (
+        timeline.names.list(nodes),
+        timeline.names.list(peers),
+        timeline.facts.members.local.node,
+    );
     let tense = |now, past| if is_now { now } else { past };
     let place = match (nodes == peers, problem.is_one_way) {
         (true, _) if nodes.len() == timeline.facts.members.local.nodes.len() => {
@@ -308,14 +416,20 @@ fn of_paths(
         (false, true) => format!("from {who} to {whom}"),
         (false, false) => format!("between {who} and {whom}"),
     };
-    let path =
-        problem.link.map_or_else(|| format!("the network {place}"), |link| format!("link {link} {place}"));
+    let path = problem.link.map_or_else(
+        || format!("the network {place}"),
+        |link| format!("link {link} {place}"),
+    );
     // One path does not show at which end the fault is. Several paths with one common end do.
-    let common =
-        [(nodes, peers), (peers, nodes)].into_iter().find(|(one, other)| one.len() == 1 && other.len() > 1);
+    let common = [(nodes, peers), (peers, nodes)]
+        .into_iter()
+        .find(|(one, other)| one.len() == 1 && other.len() > 1);
     let common = common.map(|(one, _)| one.clone()).unwrap_or_default();
     let parts = match common.first() {
-        Some(&node) => format!("the interface, cable and switch port of {}", timeline.names.label(node)),
+        Some(&node) => format!(
+            "the interface, cable and switch port of {}",
+            timeline.names.label(node)
+        ),
         None if nodes.len() > 1 => "the switches and routers that these paths share".to_owned(),
         None => "the interfaces, cables and switch ports of both nodes".to_owned(),
     };
@@ -434,7 +548,9 @@ fn of_paths(
 /// The advice on a small path MTU. `ends`: the nodes at which the fault can be.
 fn same_mtu(timeline: &Timeline<'_>, ends: Nodes, link: Option<u8>) -> String {
     let show = |node| {
-        let device = device(timeline, node, link).map(|name| format!(" {name}")).unwrap_or_default();
+        let device = device(timeline, node, link)
+            .map(|name| format!(" {name}"))
+            .unwrap_or_default();
         format!("on {}: ip link show{device}; ", timeline.names.label(node))
     };
     ends.into_iter().map(show).collect::<String>()

@@ -20,7 +20,10 @@ pub struct Facts {
 
 impl From<Members> for Facts {
     fn from(members: Members) -> Self {
-        Self { members, ..Self::default() }
+        Self {
+            members,
+            ..Self::default()
+        }
     }
 }
 

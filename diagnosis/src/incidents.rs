@@ -37,7 +37,10 @@ pub(crate) fn incidents(timeline: &Timeline<'_>, symptoms: &[Symptom<'_>]) -> Ve
     let mut groups: Vec<Group<'_>> = Vec::new();
     for mut group in together(timeline, symptoms.iter(), false) {
         let start = group.start();
-        while let Some(index) = groups.iter().rposition(|known| known.repeats(&group, start)) {
+        while let Some(index) = groups
+            .iter()
+            .rposition(|known| known.repeats(&group, start))
+        {
             let mut known = groups.remove(index);
             if known.paths().len() >= group.paths().len() {
                 std::mem::swap(&mut known, &mut group);
@@ -56,8 +59,13 @@ pub(crate) fn incidents(timeline: &Timeline<'_>, symptoms: &[Symptom<'_>]) -> Ve
     };
     let mut incidents: Vec<Incident> = groups.iter().map(incident).collect();
     effects::add(timeline, &groups, &mut incidents);
-    for Incident { start_ms, end_ms, count, problem, .. } in
-        incidents.iter_mut().filter(|incident| incident.count > 1)
+    for Incident {
+        start_ms,
+        end_ms,
+        count,
+        problem,
+        ..
+    } in incidents.iter_mut().filter(|incident| incident.count > 1)
     {
         let time = duration(end_ms.unwrap_or(timeline.now) - *start_ms);
         // These have the text of their last event.
@@ -69,13 +77,20 @@ pub(crate) fn incidents(timeline: &Timeline<'_>, symptoms: &[Symptom<'_>]) -> Ve
             format!(" ({count} times in {time})")
         };
     }
-    for Incident { unnoticed_ms, problem, .. } in incidents.iter_mut().filter(|it| it.unnoticed_ms > 0) {
+    for Incident {
+        unnoticed_ms,
+        problem,
+        ..
+    } in incidents.iter_mut().filter(|it| it.unnoticed_ms > 0)
+    {
         let interval = duration(*unnoticed_ms);
-        problem
-            .evidence
-            .push(format!("it may have begun up to {interval} earlier: idle paths are probed that often"));
+        problem.evidence.push(format!(
+            "it may have begun up to {interval} earlier: idle paths are probed that often"
+        ));
     }
-    incidents.retain(|incident| incident.problem.cause != Cause::Awaited || !incident.effects.is_empty());
+    incidents.retain(|incident| {
+        incident.problem.cause != Cause::Awaited || !incident.effects.is_empty()
+    });
     incidents
 }
 
@@ -88,13 +103,17 @@ pub(crate) fn findings(
 ) -> Vec<Finding> {
     // The states know everything else better than the events.
     let is_absence = |symptom: &&Symptom<'_>| {
-        let is_lost = symptom.separates() && symptom.link.is_none() && symptom.cause != Cause::Rejected;
+        let is_lost =
+            symptom.separates() && symptom.link.is_none() && symptom.cause != Cause::Rejected;
         symptom.is_open()
             && (is_lost || symptom.cause == Cause::PathMtu && timeline.now - symptom.start < DAY_MS)
     };
     let open = || past.iter().filter(is_absence).chain(present);
-    let open =
-        open().filter(|symptom| !present.iter().any(|other| network::explains(timeline, other, symptom)));
+    let open = open().filter(|symptom| {
+        !present
+            .iter()
+            .any(|other| network::explains(timeline, other, symptom))
+    });
     let is_quorate = timeline.facts.members.local.view.is_quorate;
     let mut findings = Vec::new();
     for group in together(timeline, open, true) {
@@ -111,33 +130,59 @@ pub(crate) fn findings(
                 && is_there
         };
         let incident = incidents.iter().find(is_it);
-        if let Some(Incident { count, start_ms, .. }) = incident.filter(|incident| incident.count > 1) {
-            problem
-                .evidence
-                .push(format!("that has happened {count} times in {}", duration(timeline.now - start_ms)));
+        if let Some(Incident {
+            count, start_ms, ..
+        }) = incident.filter(|incident| incident.count > 1)
+        {
+            problem.evidence.push(format!(
+                "that has happened {count} times in {}",
+                duration(timeline.now - start_ms)
+            ));
         }
         let start_ms = Some(group.start())
             .filter(|start| *start < timeline.now)
             .or(incident.map(|incident| incident.start_ms));
         let costs_votes = group.symptoms[0].separates()
-            || matches!(problem.cause, Cause::ArbiterLost | Cause::DeviceClient | Cause::PacketLoss);
-        let severity = if costs_votes && !is_quorate { Severity::Critical } else { Severity::Warning };
-        findings.push(Finding { start_ms, ..problem.is(severity) });
+            || matches!(
+                problem.cause,
+                Cause::ArbiterLost | Cause::DeviceClient | Cause::PacketLoss
+            );
+        let severity = if costs_votes && !is_quorate {
+            Severity::Critical
+        } else {
+            Severity::Warning
+        };
+        findings.push(Finding {
+            start_ms,
+            ..problem.is(severity)
+        });
     }
-    findings.extend(incidents.iter().filter_map(|incident| recent(timeline, incident)));
+    findings.extend(
+        incidents
+            .iter()
+            .filter_map(|incident| recent(timeline, incident)),
+    );
     findings
 }
 
 /// The finding for an incident that is over, if it still needs attention.
 fn recent(timeline: &Timeline<'_>, incident: &Incident) -> Option<Finding> {
     use Cause::{
-        ClientDropped, Crashed, Duplicate, Exited, InvitationReused, Paused, Rebooted, Restarted, SlowMachine,
+        ClientDropped, Crashed, Duplicate, Exited, InvitationReused, Paused, Rebooted, Restarted,
+        SlowMachine,
     };
     let (ago, problem) = (timeline.now - incident.end_ms?, &incident.problem);
-    let mut reloads = timeline.facts.members.local.events.iter().map(|event| event.kind);
+    let mut reloads = timeline
+        .facts
+        .members
+        .local
+        .events
+        .iter()
+        .map(|event| event.kind);
     let severity = match problem.cause {
         Cause::ReloadRefused
-            if reloads.rfind(|kind| matches!(kind, EventKind::Reloaded | EventKind::ReloadRefused))
+            if reloads
+                .rfind(|kind| matches!(kind, EventKind::Reloaded | EventKind::ReloadRefused))
                 == Some(EventKind::Reloaded) =>
         {
             return None;
@@ -166,7 +211,12 @@ fn recent(timeline: &Timeline<'_>, incident: &Incident) -> Option<Finding> {
         ..problem.clone().is(severity)
     };
     finding.problem.text += &format!("; that ended {} ago", duration(ago.max(0)));
-    (ago < if problem.cause == Paused { DAY_MS } else { RECENT_MS }).then_some(finding)
+    (ago < if problem.cause == Paused {
+        DAY_MS
+    } else {
+        RECENT_MS
+    })
+    .then_some(finding)
 }
 
 /// Groups the symptoms of one kind that began together, or with `is_present` all of them.
@@ -184,7 +234,9 @@ fn together<'a>(
             let is_together = match symptom.cause {
                 Cause::Paused => gap < timeline.timeout && symptom.start < first.end,
                 // Without a witness, the time of a crash is known less exactly.
-                Cause::Crashed | Cause::Rebooted => gap < 2 * RECONNECT_MS && symptom.start <= first.end,
+                Cause::Crashed | Cause::Rebooted => {
+                    gap < 2 * RECONNECT_MS && symptom.start <= first.end
+                }
                 Cause::Interface
                 | Cause::PacketFilter
                 | Cause::NoSocket
@@ -213,14 +265,30 @@ fn together<'a>(
 
 /// Divides symptoms into few places, each with all paths between two sets of nodes.
 fn locate<'a>(mut symptoms: Vec<&'a Symptom<'a>>) -> Vec<Group<'a>> {
-    let all: Nodes = symptoms.iter().flat_map(|symptom| [symptom.from, symptom.to]).collect();
+    let all: Nodes = symptoms
+        .iter()
+        .flat_map(|symptom| [symptom.from, symptom.to])
+        .collect();
     if symptoms[0].from == symptoms[0].to {
-        return vec![Group { symptoms, nodes: all, peers: Nodes::new(), is_one_way: false }];
+        return vec![Group {
+            symptoms,
+            nodes: all,
+            peers: Nodes::new(),
+            is_one_way: false,
+        }];
     }
-    let paths: BTreeSet<(u32, u32)> = symptoms.iter().map(|symptom| (symptom.from, symptom.to)).collect();
+    let paths: BTreeSet<(u32, u32)> = symptoms
+        .iter()
+        .map(|symptom| (symptom.from, symptom.to))
+        .collect();
     let is_one_way = match symptoms[0].cause {
-        Cause::PacketLoss | Cause::Rejected => paths.iter().all(|(from, to)| !paths.contains(&(*to, *from))),
-        cause => !matches!(cause, Cause::Disconnected | Cause::LinkDown | Cause::PathMtu | Cause::Latency),
+        Cause::PacketLoss | Cause::Rejected => paths
+            .iter()
+            .all(|(from, to)| !paths.contains(&(*to, *from))),
+        cause => !matches!(
+            cause,
+            Cause::Disconnected | Cause::LinkDown | Cause::PathMtu | Cause::Latency
+        ),
     };
     let mut groups = Vec::new();
     while !symptoms.is_empty() {
@@ -232,31 +300,58 @@ fn locate<'a>(mut symptoms: Vec<&'a Symptom<'a>>) -> Vec<Group<'a>> {
             }
         }
         let sources = |peers: &Nodes| {
-            targets.iter().filter(|(_, own)| own.is_superset(peers)).map(|(node, _)| *node).collect::<Nodes>()
+            targets
+                .iter()
+                .filter(|(_, own)| own.is_superset(peers))
+                .map(|(node, _)| *node)
+                .collect::<Nodes>()
         };
-        let places = targets.values().map(|peers| (sources(peers), peers.clone()));
-        let best =
-            places.max_by_key(|(nodes, peers)| (nodes.len() * peers.len(), peers.len())).unwrap_or_default();
+        let places = targets
+            .values()
+            .map(|peers| (sources(peers), peers.clone()));
+        let best = places
+            .max_by_key(|(nodes, peers)| (nodes.len() * peers.len(), peers.len()))
+            .unwrap_or_default();
         let among: Nodes = targets.keys().copied().collect();
-        let is_mesh =
-            !is_one_way && among.len() > 2 && targets.values().all(|peers| peers.len() + 1 == among.len());
-        let (nodes, peers) = if is_mesh { (among.clone(), among) } else { best };
+        let is_mesh = !is_one_way
+            && among.len() > 2
+            && targets.values().all(|peers| peers.len() + 1 == among.len());
+        let (nodes, peers) = if is_mesh {
+            (among.clone(), among)
+        } else {
+            best
+        };
         let has = |from, to| nodes.contains(from) && peers.contains(to);
         let here = symptoms
-            .extract_if(.., |one| has(&one.from, &one.to) || !is_one_way && has(&one.to, &one.from))
+            .extract_if(.., |one| {
+                has(&one.from, &one.to) || !is_one_way && has(&one.to, &one.from)
+            })
             .collect();
-        groups.push(Group { symptoms: here, nodes, peers, is_one_way });
+        groups.push(Group {
+            symptoms: here,
+            nodes,
+            peers,
+            is_one_way,
+        });
     }
     groups
 }
 
 impl Group<'_> {
     pub(crate) fn start(&self) -> i64 {
-        self.symptoms.iter().map(|symptom| symptom.start).min().unwrap_or_default()
+        self.symptoms
+            .iter()
+            .map(|symptom| symptom.start)
+            .min()
+            .unwrap_or_default()
     }
 
     pub(crate) fn end(&self) -> i64 {
-        self.symptoms.iter().map(|symptom| symptom.end).max().unwrap_or_default()
+        self.symptoms
+            .iter()
+            .map(|symptom| symptom.end)
+            .max()
+            .unwrap_or_default()
     }
 
     pub(crate) fn involves(&self, node: u32) -> bool {
@@ -278,7 +373,9 @@ impl Group<'_> {
                     | Cause::Duplicate
                     | Cause::StateDir
             );
-            *counts.entry((event.node, symptom.from, symptom.to)).or_default() += u32::from(!is_lasting);
+            *counts
+                .entry((event.node, symptom.from, symptom.to))
+                .or_default() += u32::from(!is_lasting);
         }
         counts.into_values().fold(1, u32::max)
     }
@@ -294,7 +391,16 @@ impl Group<'_> {
         };
         let paths = self.nodes.iter().copied().flat_map(ends);
         paths
-            .flat_map(|(from, to)| [(from, to), if self.is_one_way { (from, to) } else { (to, from) }])
+            .flat_map(|(from, to)| {
+                [
+                    (from, to),
+                    if self.is_one_way {
+                        (from, to)
+                    } else {
+                        (to, from)
+                    },
+                ]
+            })
             .collect()
     }
 

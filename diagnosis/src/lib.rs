@@ -30,7 +30,8 @@ use crate::timeline::Timeline;
 pub use crate::{
     facts::{Facts, NoDaemon, Pacemaker, PacemakerNode},
     problem::{
-        Action, Cause, Effect, EffectKind, Finding, Incident, Measure, Nodes, Problem, Remedy, Severity,
+        Action, Cause, Effect, EffectKind, Finding, Incident, Measure, Nodes, Problem, Remedy,
+        Severity,
     },
     words::{Names, duration, printable},
 };
@@ -60,8 +61,10 @@ pub fn diagnose(facts: &Facts) -> Diagnosis {
     let timeline = Timeline::new(facts);
     let losses = network::losses(&timeline);
     let mut symptoms = machines::symptoms(&timeline, &losses);
-    let present =
-        machines::present(&timeline).into_iter().chain(network::present(&timeline)).collect::<Vec<_>>();
+    let present = machines::present(&timeline)
+        .into_iter()
+        .chain(network::present(&timeline))
+        .collect::<Vec<_>>();
     network::add_symptoms(&timeline, &losses, &present, &mut symptoms);
     let mut incidents = incidents::incidents(&timeline, &symptoms);
     incidents.sort_by_key(|incident| (Reverse(incident.start_ms), incident.problem.cause));
@@ -73,32 +76,48 @@ pub fn diagnose(facts: &Facts) -> Diagnosis {
     }
     // What is wrong on this node may explain all the rest.
     let own = facts.members.local.node;
-    findings.sort_by_key(|Finding { severity, problem, end_ms, .. }| {
-        let is_own = problem.cause <= Cause::NoSocket && problem.nodes.contains(&own);
-        let is_own = is_own || facts.no_daemon.is_some() && problem.cause != Cause::NoDaemon;
-        // What has always been so comes after what has just happened.
-        let is_standing = matches!(
-            problem.cause,
-            Cause::NoRealTime
-                | Cause::NotLocked
-                | Cause::NoKey
-                | Cause::NoProvider
-                | Cause::NoFencing
-                | Cause::OldVersion
-        );
-        (Reverse(*severity), is_standing, end_ms.is_some(), !is_own, problem.cause)
-    });
+    findings.sort_by_key(
+        |Finding {
+             severity,
+             problem,
+             end_ms,
+             ..
+         }| {
+            let is_own = problem.cause <= Cause::NoSocket && problem.nodes.contains(&own);
+            let is_own = is_own || facts.no_daemon.is_some() && problem.cause != Cause::NoDaemon;
+            // What has always been so comes after what has just happened.
+            let is_standing = matches!(
+                problem.cause,
+                Cause::NoRealTime
+                    | Cause::NotLocked
+                    | Cause::NoKey
+                    | Cause::NoProvider
+                    | Cause::NoFencing
+                    | Cause::OldVersion
+            );
+            (
+                Reverse(*severity),
+                is_standing,
+                end_ms.is_some(),
+                !is_own,
+                problem.cause,
+            )
+        },
+    );
     let all = findings.iter_mut().map(|finding| &mut finding.problem);
-    all.chain(incidents.iter_mut().map(|incident| &mut incident.problem)).for_each(|problem| {
-        problem.text = printable(&problem.text);
-        let Some(Remedy { on, text, .. }) = &mut problem.remedy else { return };
-        let is_here = on.iter().all(|node| *node == own);
-        *text = printable(&if is_here {
-            text.clone()
-        } else {
-            format!("on {}: {text}", timeline.names.list(&*on))
+    all.chain(incidents.iter_mut().map(|incident| &mut incident.problem))
+        .for_each(|problem| {
+            problem.text = printable(&problem.text);
+            let Some(Remedy { on, text, .. }) = &mut problem.remedy else {
+                return;
+            };
+            let is_here = on.iter().all(|node| *node == own);
+            *text = printable(&if is_here {
+                text.clone()
+            } else {
+                format!("on {}: {text}", timeline.names.list(&*on))
+            });
         });
-    });
     Diagnosis {
         now_ms: timeline.now,
         findings,

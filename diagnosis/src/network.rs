@@ -44,50 +44,95 @@ const PROBED_MS: i64 = 500;
 
 /// How long a fault can have gone unnoticed, if only a probe shows it. 0: no longer than any other fault.
 pub(crate) fn unnoticed(timeline: &Timeline<'_>, cause: Cause) -> i64 {
-    let interval = timeline.facts.members.local.links().map(|_| PROBED_MS).sum();
+    let interval = timeline
+        .facts
+        .members
+        .local
+        .links()
+        .map(|_| PROBED_MS)
+        .sum();
     let is_probed = matches!(cause, Cause::OneWay | Cause::LinkDown | Cause::Disconnected);
-    if is_probed && interval >= RECONNECT_MS { interval } else { 0 }
+    if is_probed && interval >= RECONNECT_MS {
+        interval
+    } else {
+        0
+    }
 }
 
 /// All times without a connection, including those from the start of a run.
 pub(crate) fn losses<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
-    let lost = |node, peer, cause, seen, end| Loss { node, peer, start: seen, seen, end, cause, event: None };
+    let lost = |node, peer, cause, seen, end| Loss {
+        node,
+        peer,
+        start: seen,
+        seen,
+        end,
+        cause,
+        event: None,
+    };
     let recorded = |Span { row, about, end }: Span<'a>| Loss {
         start: row.at - row.lasted_ms.map_or(0, ms),
         event: Some(row.event),
         ..lost(row.node, about, row.cause, row.at, end)
     };
-    let spans = timeline
-        .spans(Kind::PeerDown, |span, event| span.is_ended_by(&[Kind::PeerUp, Kind::PeerDown], event));
+    let spans = timeline.spans(Kind::PeerDown, |span, event| {
+        span.is_ended_by(&[Kind::PeerUp, Kind::PeerDown], event)
+    });
     let mut losses: Vec<Loss<'a>> = spans.into_iter().map(recorded).collect();
     // Some packets have arrived only until the next loss began, which is before it was noticed.
-    let starts: BTreeMap<_, _> =
-        losses.iter().map(|loss| ((loss.node, loss.peer, loss.seen), loss.start)).collect();
-    for loss in losses.iter_mut().filter(|loss| partial(loss.cause).is_some()) {
-        loss.end =
-            starts.get(&(loss.node, loss.peer, loss.end)).map_or(loss.end, |next| loss.seen.max(*next));
+    let starts: BTreeMap<_, _> = losses
+        .iter()
+        .map(|loss| ((loss.node, loss.peer, loss.seen), loss.start))
+        .collect();
+    for loss in losses
+        .iter_mut()
+        .filter(|loss| partial(loss.cause).is_some())
+    {
+        loss.end = starts
+            .get(&(loss.node, loss.peer, loss.end))
+            .map_or(loss.end, |next| loss.seen.max(*next));
     }
     for state in timeline.states() {
-        for (&peer, known) in state.nodes.iter().filter(|(_, known)| !known.links.is_empty()) {
+        for (&peer, known) in state
+            .nodes
+            .iter()
+            .filter(|(_, known)| !known.links.is_empty())
+        {
             let mut is_recorded = false;
             for (rows, end) in timeline.runs(state.node) {
-                let first = rows
-                    .iter()
-                    .find(|row| matches!(row.kind, Kind::PeerUp | Kind::PeerDown) && row.nodes == [peer]);
+                let first = rows.iter().find(|row| {
+                    matches!(row.kind, Kind::PeerUp | Kind::PeerDown) && row.nodes == [peer]
+                });
                 let never = (rows[0].ring.is_none() && first.is_none()).then_some(end);
-                let until = first.filter(|first| first.kind == Kind::PeerUp).map(|up| up.at).or(never);
+                let until = first
+                    .filter(|first| first.kind == Kind::PeerUp)
+                    .map(|up| up.at)
+                    .or(never);
                 losses.extend(until.map(|until| lost(state.node, peer, None, rows[0].at, until)));
                 is_recorded = end == OPEN && (first.is_some() || never.is_some());
             }
             if known.run.is_none() && !is_recorded {
-                let ago = known.changed_ms_ago.or(known.links.iter().map(|link| link.changed_ms_ago).min());
-                losses.push(lost(state.node, peer, known.down, timeline.now - ago.map_or(0, ms), OPEN));
+                let ago = known.changed_ms_ago.or(known
+                    .links
+                    .iter()
+                    .map(|link| link.changed_ms_ago)
+                    .min());
+                losses.push(lost(
+                    state.node,
+                    peer,
+                    known.down,
+                    timeline.now - ago.map_or(0, ms),
+                    OPEN,
+                ));
             }
         }
     }
     // A node that was removed from the configuration is not missed.
-    let is_listed =
-        |loss: &Loss<'_>| timeline.state(loss.node).is_none_or(|state| state.nodes.contains_key(&loss.peer));
+    let is_listed = |loss: &Loss<'_>| {
+        timeline
+            .state(loss.node)
+            .is_none_or(|state| state.nodes.contains_key(&loss.peer))
+    };
     losses.retain(|loss| loss.cause != Some(admin::Cause::Reconfigured) || loss.end == OPEN);
     losses.retain(|loss| loss.end != OPEN || is_listed(loss));
     losses
@@ -102,15 +147,26 @@ pub(crate) fn add_symptoms<'a>(
 ) {
     symptoms.append(&mut reports(timeline));
     // A fault whose end is noticed after a pause is known only until that pause.
-    let pauses: Vec<_> = symptoms.iter().filter(|symptom| symptom.cause == Cause::Paused).cloned().collect();
+    let pauses: Vec<_> = symptoms
+        .iter()
+        .filter(|symptom| symptom.cause == Cause::Paused)
+        .cloned()
+        .collect();
     for symptom in symptoms.iter_mut().filter(|symptom| !symptom.is_outage()) {
-        let seen = symptom.start + if symptom.cause == Cause::LinkDown { timeline.timeout } else { 0 };
+        let seen = symptom.start
+            + if symptom.cause == Cause::LinkDown {
+                timeline.timeout
+            } else {
+                0
+            };
         let hides = |pause: &&Symptom<'_>| {
-            let is_observer =
-                pause.from == symptom.from || pause.from == symptom.to && symptom.cause > Cause::NoSocket;
+            let is_observer = pause.from == symptom.from
+                || pause.from == symptom.to && symptom.cause > Cause::NoSocket;
             is_observer && pause.start > seen && pause.covers(symptom.end, RECONNECT_MS)
         };
-        symptom.end = symptom.end.min(pauses.iter().find(hides).map_or(OPEN, |pause| pause.start));
+        symptom.end = symptom
+            .end
+            .min(pauses.iter().find(hides).map_or(OPEN, |pause| pause.start));
     }
     let mut lost = Vec::new();
     for loss in losses {
@@ -128,12 +184,16 @@ pub(crate) fn add_symptoms<'a>(
 
 /// What daemons have reported about paths, except the loss of a peer.
 fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
-    let until = |kind, ends: &[Kind]| timeline.spans(kind, |span, event| span.is_ended_by(ends, event));
-    let outward =
-        |cause, span: &Span<'a>| Symptom::of(cause, [span.row.node, span.about], span.row, span.end);
+    let until =
+        |kind, ends: &[Kind]| timeline.spans(kind, |span, event| span.is_ended_by(ends, event));
+    let outward = |cause, span: &Span<'a>| {
+        Symptom::of(cause, [span.row.node, span.about], span.row, span.end)
+    };
     let mut symptoms = Vec::new();
     for span in until(Kind::Rejected, &[Kind::PeerUp, Kind::Rejected]) {
-        let peer = timeline.state(span.row.node).and_then(|state| state.nodes.get(&span.about));
+        let peer = timeline
+            .state(span.row.node)
+            .and_then(|state| state.nodes.get(&span.about));
         let end = if span.end == OPEN && peer.is_none_or(|peer| peer.rejected.is_none()) {
             span.row.at
         } else {
@@ -141,8 +201,13 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
         };
         let symptom = Symptom::of(Cause::Rejected, [span.about, span.row.node], span.row, end);
         // The node with a former key sees just another one.
-        let detail =
-            span.row.cause.map(|it| if it == admin::Cause::FormerKey { admin::Cause::OtherKey } else { it });
+        let detail = span.row.cause.map(|it| {
+            if it == admin::Cause::FormerKey {
+                admin::Cause::OtherKey
+            } else {
+                it
+            }
+        });
         symptoms.push(Symptom { detail, ..symptom });
     }
     for span in until(Kind::AddressTaken, &[Kind::PeerUp]) {
@@ -151,8 +216,10 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
             let is_recent = (span.row.at - 2 * timeline.timeout..=span.row.at).contains(&row.at);
             is_recent && row.node == span.row.node && row.nodes == [span.about]
         };
-        let lost =
-            timeline.rows(Kind::PeerDown).filter(is_its_loss).map(|row| row.at - row.lasted_ms.map_or(0, ms));
+        let lost = timeline
+            .rows(Kind::PeerDown)
+            .filter(is_its_loss)
+            .map(|row| row.at - row.lasted_ms.map_or(0, ms));
         symptoms.push(Symptom {
             start: lost.max().unwrap_or(span.row.at),
             ..outward(Cause::AddressTaken, &span)
@@ -160,9 +227,13 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
     }
     for span in until(Kind::LinkDown, &[Kind::LinkUp, Kind::PeerDown]) {
         // The other links may be about to follow.
-        if span.end.min(timeline.now) - span.row.at > timeline.timeout || !is_lost_soon(timeline, &span) {
-            symptoms
-                .push(Symptom { start: span.row.at - timeline.timeout, ..outward(Cause::LinkDown, &span) });
+        if span.end.min(timeline.now) - span.row.at > timeline.timeout
+            || !is_lost_soon(timeline, &span)
+        {
+            symptoms.push(Symptom {
+                start: span.row.at - timeline.timeout,
+                ..outward(Cause::LinkDown, &span)
+            });
         }
     }
     for span in until(Kind::PathMtu, &[Kind::PathMtu]) {
@@ -171,26 +242,60 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
             .mtu_bytes
             .filter(|[before, after]| after < before)
             .map(|[_, after]| Measure::Bytes(after));
-        let symptom = Symptom { measure: lower, ..outward(Cause::PathMtu, &span) };
-        let links = timeline.state(span.row.node).into_iter().flat_map(NodeState::links);
-        let mut links = links.filter(|(peer, link)| *peer == span.about && Some(link.link) == span.row.link);
+        let symptom = Symptom {
+            measure: lower,
+            ..outward(Cause::PathMtu, &span)
+        };
+        let links = timeline
+            .state(span.row.node)
+            .into_iter()
+            .flat_map(NodeState::links);
+        let mut links =
+            links.filter(|(peer, link)| *peer == span.about && Some(link.link) == span.row.link);
         let is_confirmed = span.end.min(timeline.now) - span.row.at > MTU_RETRIED_MS
-            || symptom.is_open() && links.any(|(peer, link)| is_clean(timeline, [span.row.node, peer], link));
+            || symptom.is_open()
+                && links.any(|(peer, link)| is_clean(timeline, [span.row.node, peer], link));
         symptoms.extend((lower.is_some() && is_confirmed).then_some(symptom));
     }
-    let instants =
-        |kind| timeline.spans(kind, |_, _| true).into_iter().map(|span| Span { end: span.row.at, ..span });
+    let instants = |kind| {
+        timeline
+            .spans(kind, |_, _| true)
+            .into_iter()
+            .map(|span| Span {
+                end: span.row.at,
+                ..span
+            })
+    };
     let lossy = until(Kind::Losses, &[Kind::LossesOver, Kind::PeerDown]).into_iter();
-    for span in lossy.chain(instants(Kind::PeerPoor)).chain(instants(Kind::SlowToken)) {
+    for span in lossy
+        .chain(instants(Kind::PeerPoor))
+        .chain(instants(Kind::SlowToken))
+    {
         // Without redundant links, a report about the peer is one about its link.
         let links = timeline
             .state(span.row.node)
             .and_then(|state| state.nodes.get(&span.about))
             .map(|peer| &peer.links[..]);
-        let link = if let Some([only]) = links { Some(only.link) } else { span.row.link };
-        let measured = if span.row.kind == Kind::Losses { MEASURED_MS } else { timeline.timeout };
-        let symptom = Symptom { start: span.row.at - measured, link, ..outward(Cause::Latency, &span) };
-        let rtt = span.row.lasted_ms.map(ms).filter(|_| span.about != span.row.node);
+        let link = if let Some([only]) = links {
+            Some(only.link)
+        } else {
+            span.row.link
+        };
+        let measured = if span.row.kind == Kind::Losses {
+            MEASURED_MS
+        } else {
+            timeline.timeout
+        };
+        let symptom = Symptom {
+            start: span.row.at - measured,
+            link,
+            ..outward(Cause::Latency, &span)
+        };
+        let rtt = span
+            .row
+            .lasted_ms
+            .map(ms)
+            .filter(|_| span.about != span.row.node);
         symptoms.extend(degraded(
             timeline,
             symptom,
@@ -200,12 +305,21 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
         ));
     }
     for row in timeline.rows(Kind::SelectiveLoss) {
-        let &[sender, receiver] = &row.nodes[..] else { continue };
-        symptoms.push(Symptom::of(Cause::SelectiveLoss, [sender, receiver], row, row.at));
+        let &[sender, receiver] = &row.nodes[..] else {
+            continue;
+        };
+        symptoms.push(Symptom::of(
+            Cause::SelectiveLoss,
+            [sender, receiver],
+            row,
+            row.at,
+        ));
     }
     for row in timeline.rows(Kind::Stalled) {
-        let paths =
-            row.members.iter().flat_map(|holder| row.event.nodes.iter().map(|lacking| [*holder, *lacking]));
+        let paths = row
+            .members
+            .iter()
+            .flat_map(|holder| row.event.nodes.iter().map(|lacking| [*holder, *lacking]));
         symptoms.extend(paths.map(|path| Symptom::of(Cause::SelectiveLoss, path, row, row.at)));
     }
     symptoms
@@ -213,13 +327,16 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
 
 /// Whether a link loses no packets, and has not since the last search for its MTU, which would have ended too low.
 fn is_clean(timeline: &Timeline<'_>, [node, peer]: [u32; 2], link: &admin::Link) -> bool {
-    let mut recent =
-        timeline.logs[&node].iter().rev().take_while(|row| timeline.now - row.at < MTU_RETRIED_MS);
+    let mut recent = timeline.logs[&node]
+        .iter()
+        .rev()
+        .take_while(|row| timeline.now - row.at < MTU_RETRIED_MS);
     link.is_up
         && link.lost_from_percent.max(link.lost_to_percent) == 0
         && link.quality == Quality::Good
         && !link.is_lossy
-        && !recent.any(|row| matches!(row.kind, Kind::LossesOver | Kind::LinkUp) && row.nodes == [peer])
+        && !recent
+            .any(|row| matches!(row.kind, Kind::LossesOver | Kind::LinkUp) && row.nodes == [peer])
 }
 
 /// Whether the peer was lost at the end of the span, or may still be.
@@ -236,9 +353,18 @@ fn degraded<'a>(
     is_proven: bool,
     rtt: Option<i64>,
 ) -> Vec<Symptom<'a>> {
-    let directions = [(latency.to, latency.from), (latency.from, latency.to)].into_iter().zip(lost);
+    let directions = [(latency.to, latency.from), (latency.from, latency.to)]
+        .into_iter()
+        .zip(lost);
     let lossy = directions
-        .filter(|(_, percent)| *percent >= if is_proven { LOST_PERCENT_MIN } else { GAP_PERCENT_MAX })
+        .filter(|(_, percent)| {
+            *percent
+                >= if is_proven {
+                    LOST_PERCENT_MIN
+                } else {
+                    GAP_PERCENT_MAX
+                }
+        })
         .map(|((from, to), percent)| Symptom {
             cause: Cause::PacketLoss,
             from,
@@ -247,13 +373,22 @@ fn degraded<'a>(
             ..latency.clone()
         });
     let lossy: Vec<_> = lossy.collect();
-    if lossy.is_empty() && rtt.is_some_and(|rtt| rtt >= timeline.timeout / 8) { vec![latency] } else { lossy }
+    if lossy.is_empty() && rtt.is_some_and(|rtt| rtt >= timeline.timeout / 8) {
+        vec![latency]
+    } else {
+        lossy
+    }
 }
 
 /// The symptoms of paths in the present states.
 pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
     let mut symptoms = Vec::new();
-    let links = || timeline.states().flat_map(NodeState::links).map(|(_, link)| link);
+    let links = || {
+        timeline
+            .states()
+            .flat_map(NodeState::links)
+            .map(|(_, link)| link)
+    };
     let widest: BTreeMap<u8, usize> = links()
         .filter_map(|link| Some((link.link, link.mtu_bytes?)))
         .collect::<BTreeSet<_>>()
@@ -269,10 +404,13 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
             }));
             let connected = peer.changed_ms_ago.map_or(OPEN, ms);
             for link in peer.links.iter().filter(|_| peer.run.is_some()) {
-                let on_link = |cause| Symptom { link: Some(link.link), ..new(cause, [state.node, id]) };
+                let on_link = |cause| Symptom {
+                    link: Some(link.link),
+                    ..new(cause, [state.node, id])
+                };
                 // Links come up one after the other, and the search for their MTU takes time.
-                let is_settled =
-                    connected.min(ms(link.changed_ms_ago)) > RECONNECT_MS.max(timeline.timeout + SLACK_MS);
+                let is_settled = connected.min(ms(link.changed_ms_ago))
+                    > RECONNECT_MS.max(timeline.timeout + SLACK_MS);
                 if !link.is_up {
                     symptoms.extend(is_settled.then(|| on_link(Cause::LinkDown)));
                 } else if link.is_lossy || link.quality == Quality::Poor {
@@ -280,7 +418,13 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
                         [link.lost_from_percent, link.lost_to_percent],
                         link.rtt_us.map(|us| ms(us / 1_000)),
                     );
-                    symptoms.extend(degraded(timeline, on_link(Cause::Latency), lost, link.is_lossy, rtt));
+                    symptoms.extend(degraded(
+                        timeline,
+                        on_link(Cause::Latency),
+                        lost,
+                        link.is_lossy,
+                        rtt,
+                    ));
                 }
                 let is_narrow = link.mtu_bytes < widest.get(&link.link).copied();
                 if is_narrow && is_settled && is_clean(timeline, [state.node, id], link) {
@@ -296,7 +440,11 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
 }
 
 /// The symptoms that rule out a connection during a loss, by their start.
-fn obstacles(timeline: &Timeline<'_>, loss: &Loss<'_>, symptoms: &[Symptom<'_>]) -> Vec<(i64, i64, Cause)> {
+fn obstacles(
+    timeline: &Timeline<'_>,
+    loss: &Loss<'_>,
+    symptoms: &[Symptom<'_>],
+) -> Vec<(i64, i64, Cause)> {
     let is_then = |symptom: &&Symptom<'_>| {
         // A session that a pause has broken, or that a new run replaces, ends a little later.
         let is_late = matches!(symptom.cause, Cause::Paused | Cause::Awaited)
@@ -317,14 +465,26 @@ fn obstacles(timeline: &Timeline<'_>, loss: &Loss<'_>, symptoms: &[Symptom<'_>])
         .state(loss.node)
         .and_then(|state| state.nodes.get(&loss.peer))
         .map_or(1, |peer| peer.links.len());
-    let are_all_links = near().filter_map(|symptom| symptom.link).collect::<BTreeSet<_>>().len() >= links;
-    let mut found: Vec<_> = near().filter(|symptom| symptom.link.is_none() || are_all_links).collect();
+    let are_all_links = near()
+        .filter_map(|symptom| symptom.link)
+        .collect::<BTreeSet<_>>()
+        .len()
+        >= links;
+    let mut found: Vec<_> = near()
+        .filter(|symptom| symptom.link.is_none() || are_all_links)
+        .collect();
     if are_all_links && links > 1 {
-        let last = found.iter().filter(|symptom| symptom.link.is_some()).map(|symptom| symptom.start).max();
+        let last = found
+            .iter()
+            .filter(|symptom| symptom.link.is_some())
+            .map(|symptom| symptom.start)
+            .max();
         found.retain(|symptom| symptom.link.is_none() || Some(symptom.start) == last);
     }
-    let mut found: Vec<_> =
-        found.into_iter().map(|symptom| (symptom.start, symptom.end, symptom.cause)).collect();
+    let mut found: Vec<_> = found
+        .into_iter()
+        .map(|symptom| (symptom.start, symptom.end, symptom.cause))
+        .collect();
     found.sort_unstable();
     found
 }
@@ -335,7 +495,9 @@ fn unexplained<'a>(loss: &Loss<'a>, obstacles: &[(i64, i64, Cause)]) -> Vec<Loss
     for &(start, end, cause) in obstacles {
         let is_pause = matches!(cause, Cause::Paused | Cause::Awaited);
         let is_later = match cause {
-            Cause::Paused | Cause::Awaited | Cause::Stopped | Cause::Exited => start - SLACK_MS > rest.seen,
+            Cause::Paused | Cause::Awaited | Cause::Stopped | Cause::Exited => {
+                start - SLACK_MS > rest.seen
+            }
             // A node that was fenced has recorded the cut before its end.
             Cause::Crashed | Cause::Rebooted | Cause::Restarted => start - SLACK_MS > rest.start,
             // The host's faults and rejected packets are noticed later than the loss that they cause.
@@ -349,9 +511,13 @@ fn unexplained<'a>(loss: &Loss<'a>, obstacles: &[(i64, i64, Cause)]) -> Vec<Loss
         rest = Loss {
             start,
             seen: start,
-            cause: rest
-                .cause
-                .map(|cause| if partial(Some(cause)).is_some() { cause } else { admin::Cause::Silent }),
+            cause: rest.cause.map(|cause| {
+                if partial(Some(cause)).is_some() {
+                    cause
+                } else {
+                    admin::Cause::Silent
+                }
+            }),
             event: None,
             ..rest
         };
@@ -382,7 +548,8 @@ fn classify<'a>(
         ..Symptom::new(cause, path, loss.start, loss.end)
     };
     let is_brief = |loss: &Loss<'_>| {
-        loss.event.is_none() && loss.end.min(timeline.now) - loss.start <= RECONNECT_MS + timeline.timeout
+        loss.event.is_none()
+            && loss.end.min(timeline.now) - loss.start <= RECONNECT_MS + timeline.timeout
     };
     if let Some(cause) = partial(loss.cause) {
         (!is_brief(&loss)).then(|| symptom(cause, outward, &loss))
@@ -395,7 +562,11 @@ fn classify<'a>(
         let state = timeline.state(loss.node).filter(|_| loss.end == OPEN);
         let was_closed = loss.cause == Some(admin::Cause::Unreachable);
         let is_closed = state.map_or(was_closed, |state| is_refused(state, loss.peer));
-        let cause = if is_closed { Cause::PortClosed } else { Cause::Silent };
+        let cause = if is_closed {
+            Cause::PortClosed
+        } else {
+            Cause::Silent
+        };
         (!is_brief(&loss) && (loss.cause.is_some() || loss.end == OPEN))
             .then(|| symptom(cause, inward, &loss))
     }
@@ -411,40 +582,72 @@ fn running_since(
 ) -> Option<i64> {
     let end = loss.end.min(timeline.now);
     let watches_since = |node| {
-        let state = timeline.state(node).filter(|_| !timeline.may_be_frozen(node, loss.start, end))?;
+        let state = timeline
+            .state(node)
+            .filter(|_| !timeline.may_be_frozen(node, loss.start, end))?;
         let before_first = if state.events_omitted { OPEN } else { -OPEN };
-        let run = timeline.runs(node).enumerate().filter(|(_, (rows, _))| rows[0].at < end).last();
+        let run = timeline
+            .runs(node)
+            .enumerate()
+            .filter(|(_, (rows, _))| rows[0].at < end)
+            .last();
         let Some((index, (rows, until))) = run else {
-            let is_older = timeline.runs(node).next().is_none_or(|(rows, _)| rows[0].ring.is_some());
-            return is_older.then_some(before_first).filter(|since| *since < end);
+            let is_older = timeline
+                .runs(node)
+                .next()
+                .is_none_or(|(rows, _)| rows[0].ring.is_some());
+            return is_older
+                .then_some(before_first)
+                .filter(|since| *since < end);
         };
-        let since =
-            if index == 0 && rows[0].ring.is_some() { rows[0].at.min(before_first) } else { rows[0].at };
+        let since = if index == 0 && rows[0].ring.is_some() {
+            rows[0].at.min(before_first)
+        } else {
+            rows[0].at
+        };
         (until >= end || node == loss.peer && until >= loss.seen - SLACK_MS).then_some(since)
     };
     if timeline.logs.contains_key(&loss.peer) {
-        return watches_since(loss.peer).filter(|since| *since <= loss.seen || *since < end - RECONNECT_MS);
+        return watches_since(loss.peer)
+            .filter(|since| *since <= loss.seen || *since < end - RECONNECT_MS);
     }
     let witness = |node: u32| {
-        let lost =
-            losses.iter().filter(|other| (other.node, other.peer) == (node, loss.peer) && other.start < end);
+        let lost = losses
+            .iter()
+            .filter(|other| (other.node, other.peer) == (node, loss.peer) && other.start < end);
         // A node that is paused, or whose link is poor, notices a silence late.
-        let doubts = known.iter().filter(|other| other.is_between([node, loss.peer]) && other.start < end);
+        let doubts = known
+            .iter()
+            .filter(|other| other.is_between([node, loss.peer]) && other.start < end);
         let doubts = doubts
             .filter(|other| other.is_outage() || other.cause == Cause::PacketLoss)
             .map(|other| other.end);
-        let since = lost.map(|other| other.end).chain(doubts).fold(watches_since(node)?, i64::max);
+        let since = lost
+            .map(|other| other.end)
+            .chain(doubts)
+            .fold(watches_since(node)?, i64::max);
         let peer = timeline.state(node)?.nodes.get(&loss.peer)?;
-        (end - since.max(loss.seen) >= timeline.timeout * if peer.is_poor { 5 } else { 2 }).then_some(since)
+        (end - since.max(loss.seen) >= timeline.timeout * if peer.is_poor { 5 } else { 2 })
+            .then_some(since)
     };
-    timeline.logs.keys().copied().filter(|node| *node != loss.node).filter_map(witness).min()
+    timeline
+        .logs
+        .keys()
+        .copied()
+        .filter(|node| *node != loss.node)
+        .filter_map(witness)
+        .min()
 }
 
 /// Whether `symptom` is a mere consequence of `other`.
-pub(crate) fn explains(timeline: &Timeline<'_>, other: &Symptom<'_>, symptom: &Symptom<'_>) -> bool {
+pub(crate) fn explains(
+    timeline: &Timeline<'_>,
+    other: &Symptom<'_>,
+    symptom: &Symptom<'_>,
+) -> bool {
     use Cause::{
-        DeviceNoVote, Disconnected, Duplicate, Latency, LinkDown, OneWay, PacketLoss, PathMtu, Rejected,
-        SelectiveLoss, Silent,
+        DeviceNoVote, Disconnected, Duplicate, Latency, LinkDown, OneWay, PacketLoss, PathMtu,
+        Rejected, SelectiveLoss, Silent,
     };
     let near = RECONNECT_MS + 2 * timeline.timeout;
     if other.start - MEASURED_MS - near > symptom.end || other.end + near < symptom.start {
@@ -462,7 +665,9 @@ pub(crate) fn explains(timeline: &Timeline<'_>, other: &Symptom<'_>, symptom: &S
             is_on_path && other.separates() && overlaps && (other.is_open() || !symptom.is_open())
         }
         // Not every rejection is recorded, so a node that is rejected by some may be by the others that it has never reached.
-        (Disconnected, Rejected) => symptom.event.is_none() && other.involves(symptom.to) && overlaps,
+        (Disconnected, Rejected) => {
+            symptom.event.is_none() && other.involves(symptom.to) && overlaps
+        }
         (Cause::AddressTaken, Cause::PacketFilter) => is_on_path && overlaps,
         (Silent, Cause::PortClosed) => {
             other.from == symptom.from && overlaps && other.end >= symptom.end - near
@@ -474,7 +679,9 @@ pub(crate) fn explains(timeline: &Timeline<'_>, other: &Symptom<'_>, symptom: &S
         // A peer is poor because its links are.
         (PacketLoss, PacketLoss) => is_on_path && symptom.link.is_none() && other.link.is_some(),
         (OneWay | Disconnected | Silent | LinkDown, PacketLoss) => is_on_path && is_short,
-        (LinkDown, _) => is_on_path && other.separates() && overlaps && (is_short || other.link.is_some()),
+        (LinkDown, _) => {
+            is_on_path && other.separates() && overlaps && (is_short || other.link.is_some())
+        }
         // A round trip that spans an interruption measures that.
         (Latency, _) if other.separates() && other.start < symptom.start => {
             is_on_path && other.covers(symptom.start, RECONNECT_MS)
@@ -500,7 +707,9 @@ pub(crate) fn explains(timeline: &Timeline<'_>, other: &Symptom<'_>, symptom: &S
         }
         // The device votes for one partition only.
         (DeviceNoVote, _) => {
-            other.separates() && other.covers(symptom.start, near) && symptom.end <= other.end + near
+            other.separates()
+                && other.covers(symptom.start, near)
+                && symptom.end <= other.end + near
         }
         _ => false,
     }

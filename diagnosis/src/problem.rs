@@ -337,7 +337,11 @@ impl Serialize for Cause {
 
 impl Problem {
     /// A problem of these nodes, without evidence or remedy.
-    pub(crate) fn new(cause: Cause, nodes: impl IntoIterator<Item = u32>, text: impl Into<String>) -> Self {
+    pub(crate) fn new(
+        cause: Cause,
+        nodes: impl IntoIterator<Item = u32>,
+        text: impl Into<String>,
+    ) -> Self {
         Self {
             cause,
             nodes: nodes.into_iter().collect(),
@@ -353,23 +357,49 @@ impl Problem {
 
     /// Adds a remedy that works on any node.
     pub(crate) fn remedy(self, action: Action, text: impl Into<String>) -> Self {
-        Self { remedy: Some(Remedy { action, on: Nodes::new(), text: text.into() }), ..self }
+        Self {
+            remedy: Some(Remedy {
+                action,
+                on: Nodes::new(),
+                text: text.into(),
+            }),
+            ..self
+        }
     }
 
     /// Adds a remedy for the nodes that have the problem.
     pub(crate) fn remedy_there(self, action: Action, text: impl Into<String>) -> Self {
-        Self { remedy: Some(Remedy { action, on: self.nodes.clone(), text: text.into() }), ..self }
+        Self {
+            remedy: Some(Remedy {
+                action,
+                on: self.nodes.clone(),
+                text: text.into(),
+            }),
+            ..self
+        }
     }
 
     pub(crate) const fn is(self, severity: Severity) -> Finding {
-        Finding { severity, problem: self, start_ms: None, end_ms: None }
+        Finding {
+            severity,
+            problem: self,
+            start_ms: None,
+            end_ms: None,
+        }
     }
 }
 
 impl Effect {
     /// An effect on one node that is over, without its text.
     pub(crate) fn new(kind: EffectKind, node: u32, start_ms: i64, lasted_ms: i64) -> Self {
-        Self { kind, nodes: [node].into(), start_ms, lasted_ms, is_ongoing: false, text: String::new() }
+        Self {
+            kind,
+            nodes: [node].into(),
+            start_ms,
+            lasted_ms,
+            is_ongoing: false,
+            text: String::new(),
+        }
     }
 }
 

@@ -65,8 +65,22 @@ impl<'a> Symptom<'a> {
     }
 
     /// Symptoms of the same kind get the same text.
-    pub(crate) const fn kind(&self) -> (Cause, Option<admin::Cause>, Option<u8>, Option<SocketAddr>, bool) {
-        (self.cause, self.detail, self.link, self.arbiter, self.from == self.to)
+    pub(crate) const fn kind(
+        &self,
+    ) -> (
+        Cause,
+        Option<admin::Cause>,
+        Option<u8>,
+        Option<SocketAddr>,
+        bool,
+    ) {
+        (
+            self.cause,
+            self.detail,
+            self.link,
+            self.arbiter,
+            self.from == self.to,
+        )
     }
 
     pub(crate) const fn is_open(&self) -> bool {
@@ -94,9 +108,13 @@ impl<'a> Symptom<'a> {
 
     /// Whether no connection is possible meanwhile, at least on its link.
     pub(crate) fn separates(&self) -> bool {
-        use Cause::{AddressTaken, Disconnected, Interface, OneWay, PathMtu, PortClosed, Rejected, Silent};
-        matches!(self.cause, Rejected | AddressTaken | OneWay | Disconnected | PortClosed | Silent)
-            && self.link.is_none()
+        use Cause::{
+            AddressTaken, Disconnected, Interface, OneWay, PathMtu, PortClosed, Rejected, Silent,
+        };
+        matches!(
+            self.cause,
+            Rejected | AddressTaken | OneWay | Disconnected | PortClosed | Silent
+        ) && self.link.is_none()
             || (Interface..=Cause::Awaited).contains(&self.cause)
             || self.cause == PathMtu && self.measure.is_none()
     }

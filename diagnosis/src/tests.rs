@@ -32,7 +32,13 @@ impl Cluster {
             ..Link::default()
         };
         let state = |&own: &u32| {
-            let links = |node| if node == own { Vec::new() } else { vec![link.clone()] };
+            let links = |node| {
+                if node == own {
+                    Vec::new()
+                } else {
+                    vec![link.clone()]
+                }
+            };
             let mut state = NodeState {
                 node: own,
                 version: "1.10.0".to_owned(),
@@ -41,15 +47,33 @@ impl Cluster {
             };
             state.nodes = all
                 .iter()
-                .map(|&id| (id, Node { run: Some(0), links: links(id), ..Node::default() }))
+                .map(|&id| {
+                    (
+                        id,
+                        Node {
+                            run: Some(0),
+                            links: links(id),
+                            ..Node::default()
+                        },
+                    )
+                })
                 .collect();
-            (state.view.is_quorate, state.view.members, state.ring.members) =
-                (true, all.clone(), all.clone());
-            (state.ring.token_timeout_ms, state.ring.peer_timeout_ms, state.quorum) =
-                (1_000, 1_000, Some(Quorum::default()));
+            (
+                state.view.is_quorate,
+                state.view.members,
+                state.ring.members,
+            ) = (true, all.clone(), all.clone());
+            (
+                state.ring.token_timeout_ms,
+                state.ring.peer_timeout_ms,
+                state.quorum,
+            ) = (1_000, 1_000, Some(Quorum::default()));
             (state.host.time_ms, state.host.is_real_time) = (EPOCH_MS + ms(NOW), Some(true));
             state.host.config.key = Some("00ff".to_owned());
-            state.host.files = Some(admin::Files { digest: Some([0; 3]), ..admin::Files::default() });
+            state.host.files = Some(admin::Files {
+                digest: Some([0; 3]),
+                ..admin::Files::default()
+            });
             state
         };
         let mut cluster = Self(all.iter().map(state).collect());
@@ -75,7 +99,10 @@ impl Cluster {
         cause: Option<admin::Cause>,
     ) -> &mut Event {
         let state = self.on(node);
-        let (time_ms, ring) = (state.host.time_ms - ms(NOW) + ms(at), Some(RingId { nodeid: 1, seq: 0 }));
+        let (time_ms, ring) = (
+            state.host.time_ms - ms(NOW) + ms(at),
+            Some(RingId { nodeid: 1, seq: 0 }),
+        );
         let (nodes, text) = (nodes.to_vec(), "what".to_owned());
         state.events.push(Event {
             time_ms,
@@ -96,18 +123,30 @@ impl Cluster {
     fn ring(&mut self, at: f64, members: &[u32], lost: &[u32]) {
         for &node in members {
             let event = self.add(node, at, Kind::Ring, lost, None);
-            (event.members, event.ring) =
-                (members.to_vec(), Some(RingId { nodeid: members[0], seq: ms(at) }));
+            (event.members, event.ring) = (
+                members.to_vec(),
+                Some(RingId {
+                    nodeid: members[0],
+                    seq: ms(at),
+                }),
+            );
         }
     }
 
     /// These nodes lose those, and form a ring.
     fn lose(&mut self, at: f64, nodes: &[u32], lost: &[u32], cause: admin::Cause) {
-        for (&node, &peer) in nodes.iter().flat_map(|node| lost.iter().map(move |peer| (node, peer))) {
-            self.add(node, at, Kind::PeerDown, &[peer], Some(cause)).lasted_ms =
-                (cause == admin::Cause::Silent).then_some(1_000);
-            (self.peer(node, peer).run, self.peer(node, peer).links[0].is_up) = (None, false);
-            (self.on(node).view.members, self.on(node).ring.members) = (nodes.to_vec(), nodes.to_vec());
+        for (&node, &peer) in nodes
+            .iter()
+            .flat_map(|node| lost.iter().map(move |peer| (node, peer)))
+        {
+            self.add(node, at, Kind::PeerDown, &[peer], Some(cause))
+                .lasted_ms = (cause == admin::Cause::Silent).then_some(1_000);
+            (
+                self.peer(node, peer).run,
+                self.peer(node, peer).links[0].is_up,
+            ) = (None, false);
+            (self.on(node).view.members, self.on(node).ring.members) =
+                (nodes.to_vec(), nodes.to_vec());
         }
         self.ring(at, nodes, lost);
     }
@@ -121,7 +160,10 @@ impl Cluster {
     /// All nodes connect and form a ring.
     fn heal(&mut self, at: f64) {
         let all: Vec<u32> = self.0.iter().map(|state| state.node).collect();
-        for (&node, &peer) in all.iter().flat_map(|node| all.iter().map(move |peer| (node, peer))) {
+        for (&node, &peer) in all
+            .iter()
+            .flat_map(|node| all.iter().map(move |peer| (node, peer)))
+        {
             if self.peer(node, peer).run.replace(0).is_none() {
                 self.peer(node, peer).links[0].is_up = true;
                 self.add(node, at, Kind::PeerUp, &[peer], None);
@@ -145,7 +187,8 @@ impl Cluster {
     }
 
     fn pause(&mut self, node: u32, at: f64, lasts: f64) {
-        self.add(node, at + lasts, Kind::Paused, &[], None).lasted_ms = Some(ms(lasts));
+        self.add(node, at + lasts, Kind::Paused, &[], None)
+            .lasted_ms = Some(ms(lasts));
     }
 
     /// What a node can collect: the states of the members of its ring.
@@ -157,7 +200,12 @@ impl Cluster {
             .filter(|state| state.node != node && local.is_member(state.node))
             .cloned()
             .collect();
-        Members { local, others, missing: Vec::new() }.into()
+        Members {
+            local,
+            others,
+            missing: Vec::new(),
+        }
+        .into()
     }
 
     fn diagnose(&mut self) -> Diagnosis {
@@ -167,9 +215,17 @@ impl Cluster {
     /// The causes and places of the incidents, newest first.
     fn incidents(&mut self) -> Vec<(Cause, Vec<u32>, Vec<u32>)> {
         let place = |problem: Problem| {
-            (problem.cause, problem.nodes.into_iter().collect(), problem.peers.into_iter().collect())
+            (
+                problem.cause,
+                problem.nodes.into_iter().collect(),
+                problem.peers.into_iter().collect(),
+            )
         };
-        self.diagnose().incidents.into_iter().map(|incident| place(incident.problem)).collect()
+        self.diagnose()
+            .incidents
+            .into_iter()
+            .map(|incident| place(incident.problem))
+            .collect()
     }
 
     /// The text of the newest incident, and of its effects.
@@ -189,12 +245,24 @@ impl Cluster {
 fn brief(facts: &Facts) -> Vec<(Cause, Severity, Vec<u32>)> {
     let findings = diagnose(facts).findings.into_iter();
     findings
-        .map(|finding| (finding.problem.cause, finding.severity, finding.problem.nodes.into_iter().collect()))
+        .map(|finding| {
+            (
+                finding.problem.cause,
+                finding.severity,
+                finding.problem.nodes.into_iter().collect(),
+            )
+        })
         .collect()
 }
 
 /// All remedies of the findings.
 fn remedies(facts: &Facts) -> String {
-    let remedies = diagnose(facts).findings.into_iter().filter_map(|finding| finding.problem.remedy);
-    remedies.map(|remedy| remedy.text).collect::<Vec<_>>().join("\n")
+    let remedies = diagnose(facts)
+        .findings
+        .into_iter()
+        .filter_map(|finding| finding.problem.remedy);
+    remedies
+        .map(|remedy| remedy.text)
+        .collect::<Vec<_>>()
+        .join("\n")
 }

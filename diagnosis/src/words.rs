@@ -16,7 +16,12 @@ impl Names {
 
     /// `node 3 (gamma)`, `nodes 1 (alpha) and 2 (beta)`.
     pub fn list<'a>(&self, nodes: impl IntoIterator<Item = &'a u32>) -> String {
-        match nodes.into_iter().map(|&node| self.short(node)).collect::<Vec<_>>().as_slice() {
+        match nodes
+            .into_iter()
+            .map(|&node| self.short(node))
+            .collect::<Vec<_>>()
+            .as_slice()
+        {
             [] => "no node".to_owned(),
             [node] => format!("node {node}"),
             [others @ .., last] => format!("nodes {} and {last}", others.join(", ")),
@@ -26,9 +31,12 @@ impl Names {
     /// Adds the names to a sentence of a daemon, which mentions nodes by id.
     pub fn complete(&self, text: &str) -> String {
         let name = |part: &str| {
-            let (id, rest) =
-                part.split_at(part.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(part.len()));
-            id.parse().map_or_else(|_| format!("node {part}"), |node| self.label(node) + rest)
+            let (id, rest) = part.split_at(
+                part.find(|letter: char| !letter.is_ascii_digit())
+                    .unwrap_or(part.len()),
+            );
+            id.parse()
+                .map_or_else(|_| format!("node {part}"), |node| self.label(node) + rest)
         };
         let mut parts = text.split("node ");
         let first = parts.next().unwrap_or_default().to_owned();
@@ -36,7 +44,10 @@ impl Names {
     }
 
     fn short(&self, node: u32) -> String {
-        self.0.get(&node).map_or_else(|| node.to_string(), |name| format!("{node} ({})", printable(name)))
+        self.0.get(&node).map_or_else(
+            || node.to_string(),
+            |name| format!("{node} ({})", printable(name)),
+        )
     }
 }
 
@@ -64,13 +75,22 @@ mod tests {
     #[test]
     fn nodes_in_a_sentence_get_their_names() {
         let names = Names([(3, "gamma".to_owned())].into());
-        assert_eq!(names.complete("node 3 and node 4, this node"), "node 3 (gamma) and node 4, this node");
-        assert_eq!(names.complete("the node 3\x1b, a node id"), "the node 3 (gamma) , a node id");
+        assert_eq!(
+            names.complete("node 3 and node 4, this node"),
+            "node 3 (gamma) and node 4, this node"
+        );
+        assert_eq!(
+            names.complete("the node 3\x1b, a node id"),
+            "the node 3 (gamma) , a node id"
+        );
     }
 
     #[test]
     fn durations_have_units_that_fit() {
         let shown = [700, 12_345, 303_000, 7_800_000, 400_000_000].map(duration);
-        assert_eq!(shown, ["0.7 s", "12 s", "5 min 3 s", "2 h 10 min", "4 days"]);
+        assert_eq!(
+            shown,
+            ["0.7 s", "12 s", "5 min 3 s", "2 h 10 min", "4 days"]
+        );
     }
 }

@@ -49,7 +49,11 @@ fn main() -> Result<ExitCode, Box<dyn std::error::Error>> {
     let mut pretend = pretend::Pretend::new(server, Box::new(|_| ()));
     let service = std::thread::spawn(move || pretend.run(&wake, &received));
     let code = match arguments.next() {
-        Some(program) => Process::new(program).args(arguments).status()?.code().unwrap_or(1),
+        Some(program) => Process::new(program)
+            .args(arguments)
+            .status()?
+            .code()
+            .unwrap_or(1),
         None => {
             std::thread::park();
             0

@@ -55,7 +55,10 @@ pub use crate::message::RingId;
 
 /// The name of the API's abstract Unix socket. `instance` is `system.ipc_instance`.
 pub fn socket_name(instance: Option<&str>) -> String {
-    instance.map(|instance| format!("{instance}-")).unwrap_or_default() + "corosync-admin"
+    instance
+        .map(|instance| format!("{instance}-"))
+        .unwrap_or_default()
+        + "corosync-admin"
 }
 
 /// The answers of all members to one query.
@@ -104,7 +107,11 @@ pub struct Error {
 impl Error {
     /// An error of this kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), rejections: BTreeMap::new() }
+        Self {
+            kind,
+            message: message.into(),
+            rejections: BTreeMap::new(),
+        }
     }
 }
 

@@ -10,7 +10,11 @@
 //! - A reply wakes a semaphore, not a descriptor. Only a thread can wait for it.
 //! - An event wakes the descriptor, with one byte for each event.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "runs in clients")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs in clients"
+)]
 
 mod events;
 mod impostor;
@@ -83,7 +87,9 @@ pub enum ConnectionError {
 impl From<Errno> for ConnectionError {
     fn from(errno: Errno) -> Self {
         match errno {
-            Errno::CONNRESET | Errno::CONNREFUSED | Errno::PIPE | Errno::NOTCONN => Self::Disconnected,
+            Errno::CONNRESET | Errno::CONNREFUSED | Errno::PIPE | Errno::NOTCONN => {
+                Self::Disconnected
+            }
             errno => Self::System(errno.into()),
         }
     }
@@ -121,18 +127,41 @@ impl Connection {
         match welcome {
             HelloReply::Refused(Errno::AGAIN) => Err(ConnectionError::NotReady),
             HelloReply::Refused(errno) => Err(ConnectionError::Refused(errno)),
-            HelloReply::Granted { transport: Transport::SharedMemory, request, response, event } => {
-                let ClientRings { requests, replies, events } =
-                    ClientRings::attach(&RingPaths { request, response, event })?;
+            HelloReply::Granted {
+                transport: Transport::SharedMemory,
+                request,
+                response,
+                event,
+            } => {
+                let ClientRings {
+                    requests,
+                    replies,
+                    events,
+                } = ClientRings::attach(&RingPaths {
+                    request,
+                    response,
+                    event,
+                })?;
                 Ok(Self {
                     requests: Requests::new(stream.clone(), requests::Channel::Ring(requests)),
                     replies: Replies::new(stream.clone(), replies::Channel::Ring(replies)),
                     events: Events::new(stream, events::Channel::Ring(events)),
                 })
             }
-            HelloReply::Granted { transport: Transport::Socket, request, response, .. } => {
-                let ClientSockets { requests, replies, events } =
-                    ClientSockets::attach(&SocketNames { control: request, base: response })?;
+            HelloReply::Granted {
+                transport: Transport::Socket,
+                request,
+                response,
+                ..
+            } => {
+                let ClientSockets {
+                    requests,
+                    replies,
+                    events,
+                } = ClientSockets::attach(&SocketNames {
+                    control: request,
+                    base: response,
+                })?;
                 Ok(Self {
                     requests: Requests::new(stream.clone(), requests::Channel::Socket(requests)),
                     replies: Replies::new(stream.clone(), replies::Channel::Socket(replies)),
@@ -155,7 +184,10 @@ impl Stream {
     /// Sleeps for the given time. Returns an error if the connection closes in the meantime.
     fn pause(&self, time: Duration) -> Result<(), ConnectionError> {
         let time = Timespec::try_from(time).map_err(|_| Errno::INVAL)?;
-        match poll(&mut [PollFd::new(&*self.0, PollFlags::empty())], Some(&time)) {
+        match poll(
+            &mut [PollFd::new(&*self.0, PollFlags::empty())],
+            Some(&time),
+        ) {
             Ok(0) | Err(Errno::INTR) => Ok(()),
             Ok(_) => Err(ConnectionError::Disconnected),
             Err(errno) => Err(errno.into()),
@@ -169,7 +201,11 @@ impl Stream {
 /// [`ConnectionError::NotRunning`], [`ConnectionError::Impostor`], or a system call failed: with `WouldBlock` after the timeout.
 pub fn connect_admin(name: &str, timeout: Duration) -> Result<OwnedFd, ConnectionError> {
     // Unlike libqb's names, it is not padded.
-    connect(name, &net::SocketAddrUnix::new_abstract_name(name.as_bytes())?, Some(timeout))
+    connect(
+        name,
+        &net::SocketAddrUnix::new_abstract_name(name.as_bytes())?,
+        Some(timeout),
+    )
 }
 
 fn connect(
@@ -177,7 +213,12 @@ fn connect(
     address: &net::SocketAddrUnix,
     timeout: Option<Duration>,
 ) -> Result<OwnedFd, ConnectionError> {
-    let stream = net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    let stream = net::socket_with(
+        AddressFamily::UNIX,
+        SocketType::STREAM,
+        SocketFlags::CLOEXEC,
+        None,
+    )?;
     net::sockopt::set_socket_timeout(&stream, net::sockopt::Timeout::Send, timeout)?;
     // A signal can interrupt `connect` only while the daemon's accept queue is full. A local socket then has no
     // connection in progress, so the call can be repeated.

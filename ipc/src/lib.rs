@@ -3,7 +3,14 @@
 //!
 //! [`message`] and [`admin`] do no I/O. The services crate uses only those modules.
 
-#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests have no loop"))]
+#![cfg_attr(
+    test,
+    allow(
+        clippy::disallowed_methods,
+        clippy::disallowed_types,
+        reason = "tests have no loop"
+    )
+)]
 #![deny(unsafe_code)]
 
 // Elsewhere the code might compile, and then corrupt messages: libqb rounds the size of its rings differently on POWER and
@@ -26,6 +33,9 @@ pub mod fuzzing;
 pub mod message;
 pub mod server;
 mod setup;
-#[expect(unsafe_code, reason = "shared memory, and system calls that rustix lacks")]
+#[expect(
+    unsafe_code,
+    reason = "shared memory, and system calls that rustix lacks"
+)]
 mod shm;
 mod socket;

@@ -107,11 +107,20 @@ pub enum Service {
 
 impl Service {
     /// All services, in the order of their numbers.
-    pub const ALL: [Self; 6] = [Self::Cmap, Self::Cfg, Self::Cpg, Self::Quorum, Self::Votequorum, Self::Evs];
+    pub const ALL: [Self; 6] = [
+        Self::Cmap,
+        Self::Cfg,
+        Self::Cpg,
+        Self::Quorum,
+        Self::Votequorum,
+        Self::Evs,
+    ];
 
     /// The service with this number.
     pub fn from_number(number: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|&service| service as u8 == number)
+        Self::ALL
+            .into_iter()
+            .find(|&service| service as u8 == number)
     }
 
     /// Whether a request with this id is a multicast; see [`Request::is_multicast`].
@@ -206,7 +215,13 @@ fn trim(mut message: Bytes, header_bytes: usize) -> Result<Bytes, MessageError> 
     let have = message.len();
     let (id, size) = match (i32_at(&message, 0), i32_at(&message, 8)) {
         (Some(id), Some(size)) if have >= header_bytes => (id, size),
-        _ => return Err(MessageError::Truncated { id: 0, need: header_bytes, have }),
+        _ => {
+            return Err(MessageError::Truncated {
+                id: 0,
+                need: header_bytes,
+                have,
+            });
+        }
     };
     if id == GOODBYE {
         return Err(MessageError::Goodbye);
@@ -216,7 +231,10 @@ fn trim(mut message: Bytes, header_bytes: usize) -> Result<Bytes, MessageError> 
         return Err(MessageError::Size { size, have });
     }
     if bytes > MESSAGE_BYTES_MAX {
-        return Err(MessageError::TooBig { bytes, max: MESSAGE_BYTES_MAX });
+        return Err(MessageError::TooBig {
+            bytes,
+            max: MESSAGE_BYTES_MAX,
+        });
     }
     message.truncate(bytes);
     Ok(message)
@@ -250,7 +268,8 @@ impl Reply {
         let message = trim(message, RESPONSE_HEADER_BYTES)?;
         let reply = cpg::decode_reply(request, &message);
         // A refusal has id 0. Among the service's own replies, only the reply to a join has that id.
-        let refusal = i32_at(&message, 0) == Some(0) && !matches!(request, cpg::Request::Join { .. });
+        let refusal =
+            i32_at(&message, 0) == Some(0) && !matches!(request, cpg::Request::Join { .. });
         match i32_at(&message, 16).and_then(CsError::from_number) {
             Some(error) if refusal => Ok(Self::Refused(error)),
             _ => reply.map(Self::Cpg),
@@ -279,7 +298,8 @@ impl Reply {
         let message = trim(message, RESPONSE_HEADER_BYTES)?;
         // The reply to [`cmap::Request::Set`] also is a header with id 0, so a refusal cannot be distinguished from
         // it.
-        let refusal = i32_at(&message, 0) == Some(0) && !matches!(request, cmap::Request::Set { .. });
+        let refusal =
+            i32_at(&message, 0) == Some(0) && !matches!(request, cmap::Request::Set { .. });
         match i32_at(&message, 16).and_then(CsError::from_number) {
             Some(error) if refusal => Ok(Self::Refused(error)),
             _ => cmap::decode_reply(request, &message).map(Self::Cmap),
@@ -305,10 +325,13 @@ impl Reply {
     ///
     /// # Errors
     /// The bytes are not a valid reply to this request.
-    pub fn decode_votequorum(request: &votequorum::Request, message: Bytes) -> Result<Self, MessageError> {
+    pub fn decode_votequorum(
+        request: &votequorum::Request,
+        message: Bytes,
+    ) -> Result<Self, MessageError> {
         let message = trim(message, RESPONSE_HEADER_BYTES)?;
-        let refusal =
-            i32_at(&message, 0) == Some(0) && matches!(request, votequorum::Request::GetInfo { .. });
+        let refusal = i32_at(&message, 0) == Some(0)
+            && matches!(request, votequorum::Request::GetInfo { .. });
         match i32_at(&message, 16).and_then(CsError::from_number) {
             Some(error) if refusal => Ok(Self::Refused(error)),
             _ => votequorum::decode_reply(request, &message).map(Self::Votequorum),
@@ -462,7 +485,16 @@ impl From<votequorum::Event> for Event {
 
 /// A ring id, as clients receive it.
 #[derive(
-    Clone, Copy, Debug, Default, serde::Deserialize, Eq, Ord, PartialEq, PartialOrd, serde::Serialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    serde::Deserialize,
+    Eq,
+    Ord,
+    PartialEq,
+    PartialOrd,
+    serde::Serialize,
 )]
 pub struct RingId {
     /// The node id of the representative.

@@ -110,7 +110,8 @@ impl Server {
     /// A socket is in use by another daemon, or cannot be created.
     pub fn bind(settings: ServerSettings) -> Result<Self, BindError> {
         let limits = settings.limits.clone();
-        let epoll = epoll::create(CreateFlags::CLOEXEC).map_err(|error| BindError::System(error.into()))?;
+        let epoll =
+            epoll::create(CreateFlags::CLOEXEC).map_err(|error| BindError::System(error.into()))?;
         let alarm = Alarm::new().map_err(BindError::System)?;
         let buffers = UserThreads::new().map_err(BindError::System)?;
         let acceptor = Acceptor::start(settings)?;
@@ -215,7 +216,9 @@ impl Server {
 
     /// Whether the client has events to read. This is a hint: the client reports it, and only through shared memory.
     pub fn has_unread_events(&self, client: ClientId) -> bool {
-        self.slots.get(client).is_some_and(|connection| connection.channel.has_unread_events())
+        self.slots
+            .get(client)
+            .is_some_and(|connection| connection.channel.has_unread_events())
     }
 
     /// Whether any events are deferred. If so, the owner should not read input that generates many more, because that
@@ -237,7 +240,9 @@ impl Server {
     }
 
     fn send_event(&mut self, client: ClientId, event: &Event) {
-        self.event_budget = self.event_budget.saturating_sub(event.encoded_bytes() + EVENT_COST_BYTES);
+        self.event_budget = self
+            .event_budget
+            .saturating_sub(event.encoded_bytes() + EVENT_COST_BYTES);
         let mut result = self.try_notify(client, event);
         while let Err(cause @ GoneCause::EventQueuesFull { .. }) = result {
             // Evict a client of the user with the most unread events, which may be this client's user.
@@ -249,7 +254,9 @@ impl Server {
     }
 
     fn try_notify(&mut self, client: ClientId, event: &Event) -> Result<(), GoneCause> {
-        let Some(connection) = self.slots.get_mut(client) else { return Ok(()) };
+        let Some(connection) = self.slots.get_mut(client) else {
+            return Ok(());
+        };
         let was_stalled = connection.retry.is_some();
         let mut shared = SharedResources {
             memory: &mut self.memory,
@@ -272,11 +279,14 @@ impl Server {
     /// Closes the client's connection after it has had time to read its last reply. No further input of this client
     /// follows, not even [`Input::Gone`]. Events that were not sent yet are dropped.
     pub fn disconnect(&mut self, client: ClientId) {
-        let Some(connection) = self.slots.get_mut(client) else { return };
+        let Some(connection) = self.slots.get_mut(client) else {
+            return;
+        };
         match connection.state {
             State::Open => {
                 connection.state = State::Closing;
-                self.closing.push_back((Instant::now() + CLOSING_TIME, client));
+                self.closing
+                    .push_back((Instant::now() + CLOSING_TIME, client));
             }
             State::HungUp { .. } => self.remove(client),
             State::Closing => {}
@@ -309,7 +319,8 @@ impl Server {
 
     /// Sets whether new clients are accepted. If not, their connections are refused with `EAGAIN`.
     pub fn set_accepting(&mut self, accepting: bool) {
-        self.acceptor.command(AcceptorCommand::SetAccepting(accepting));
+        self.acceptor
+            .command(AcceptorCommand::SetAccepting(accepting));
     }
 
     /// Changes the access rules. Connected clients stay connected. The rules apply to all clients that connect after this
@@ -320,14 +331,23 @@ impl Server {
 
     /// The statistics of all clients.
     pub fn stats(&self) -> ServerStats {
-        let mut clients: Vec<_> = self.slots.values().map(|connection| connection.stats()).collect();
+        let mut clients: Vec<_> = self
+            .slots
+            .values()
+            .map(|connection| connection.stats())
+            .collect();
         clients.sort_by_key(|figures| figures.client);
-        ServerStats { clients, closed: self.closed }
+        ServerStats {
+            clients,
+            closed: self.closed,
+        }
     }
 
     /// The credentials of a client that is connected, and the name of its process.
     pub fn process(&self, client: ClientId) -> Option<(Credentials, &ProcessName)> {
-        self.slots.get(client).map(|connection| (connection.credentials, connection.name()))
+        self.slots
+            .get(client)
+            .map(|connection| (connection.credentials, connection.name()))
     }
 
     /// The number of clients that are connected.
@@ -349,7 +369,9 @@ impl Server {
     }
 
     fn on_connection(&mut self, client: ClientId, flags: EventFlags) {
-        let Some(connection) = self.slots.get_mut(client) else { return };
+        let Some(connection) = self.slots.get_mut(client) else {
+            return;
+        };
         if flags.contains(EventFlags::OUT) {
             ring_doorbells(&self.epoll, connection);
         }
@@ -362,7 +384,9 @@ impl Server {
             let _ = epoll::delete(&self.epoll, &connection.socket);
             match connection.state {
                 State::Open => {
-                    connection.state = State::HungUp { bytes_left: crate::shm::data_file_bytes() };
+                    connection.state = State::HungUp {
+                        bytes_left: crate::shm::data_file_bytes(),
+                    };
                     // Work on its zero-copy buffer can be slow, and must not keep the connection open.
                     connection.awaits_buffer = false;
                 }
@@ -375,7 +399,9 @@ impl Server {
 
     /// Gives the client a turn.
     fn make_ready(&mut self, client: ClientId) {
-        let Some(connection) = self.slots.get_mut(client) else { return };
+        let Some(connection) = self.slots.get_mut(client) else {
+            return;
+        };
         if !connection.is_ready && !connection.awaits_buffer {
             connection.is_ready = true;
             self.ready.push(client, connection.owner);
@@ -385,25 +411,41 @@ impl Server {
     /// Starts to serve the clients that the acceptor has admitted.
     fn take_admitted(&mut self) {
         for _ in 0..ADMITTED_MAX {
-            let Some(admitted) = self.acceptor.next_admitted() else { return };
+            let Some(admitted) = self.acceptor.next_admitted() else {
+                return;
+            };
             self.connect(admitted);
         }
     }
 
     fn connect(&mut self, admitted: Admitted) {
-        let Admitted { service, credentials, .. } = admitted;
-        let inserted = self.slots.insert(|id| Box::new(Connection::new(id, admitted)));
+        let Admitted {
+            service,
+            credentials,
+            ..
+        } = admitted;
+        let inserted = self
+            .slots
+            .insert(|id| Box::new(Connection::new(id, admitted)));
         let client = inserted.expect("the acceptor admits fewer clients than there are slots");
-        let Some(connection) = self.slots.get_mut(client) else { return };
+        let Some(connection) = self.slots.get_mut(client) else {
+            return;
+        };
         connection.set_flow_control(self.flow_control);
         let key = EventData::new_u64(client.0);
         let stream = epoll::add(&self.epoll, &connection.socket, key, STREAM_EVENTS);
         let requests = connection
             .channel
             .request_socket()
-            .map_or(Ok(()), |socket| epoll::add(&self.epoll, socket, key, EventFlags::IN | EventFlags::ET));
+            .map_or(Ok(()), |socket| {
+                epoll::add(&self.epoll, socket, key, EventFlags::IN | EventFlags::ET)
+            });
         debug!(client = client.0, %service, pid = credentials.pid, uid = credentials.uid, "client connected");
-        self.inputs.push(Input::Joined { client, service, credentials });
+        self.inputs.push(Input::Joined {
+            client,
+            service,
+            credentials,
+        });
         match stream.and(requests) {
             // Its first request has usually arrived.
             Ok(()) => self.make_ready(client),
@@ -413,7 +455,9 @@ impl Server {
 
     /// Passes a request to the zero-copy thread of the client's user.
     fn ask_buffers(&mut self, client: ClientId, request: ZeroCopy) {
-        let Some(connection) = self.slots.get_mut(client) else { return };
+        let Some(connection) = self.slots.get_mut(client) else {
+            return;
+        };
         let refusal = match request {
             ZeroCopy::Execute { .. } => cpg::Reply::ZeroCopyExecute(CsError::NoResources),
             ZeroCopy::Allocate { .. } | ZeroCopy::Free { .. } => {
@@ -421,7 +465,9 @@ impl Server {
             }
         };
         let job = ZeroCopyJob::Handle(client, connection.credentials, request);
-        if self.buffers.begin(connection.owner, job, || UserBuffers::new(self.limits.zero_copy_buffers_max)) {
+        if self.buffers.begin(connection.owner, job, || {
+            UserBuffers::new(self.limits.zero_copy_buffers_max)
+        }) {
             (connection.awaits_buffer, connection.has_buffers) = (true, true);
         } else {
             self.reply(client, &Reply::Cpg(refusal));
@@ -431,14 +477,23 @@ impl Server {
 
     fn take_buffer_results(&mut self) {
         for _ in 0..BUFFER_RESULTS_MAX {
-            let Some(result) = self.buffers.next_outcome() else { return };
-            let Some((client, outcome)) = result else { continue };
-            let Some(connection) = self.slots.get_mut(client) else { continue };
+            let Some(result) = self.buffers.next_outcome() else {
+                return;
+            };
+            let Some((client, outcome)) = result else {
+                continue;
+            };
+            let Some(connection) = self.slots.get_mut(client) else {
+                continue;
+            };
             connection.awaits_buffer = false;
             match outcome {
                 ZeroCopyOutcome::Reply(reply) => self.reply(client, &Reply::Cpg(reply)),
                 ZeroCopyOutcome::Request(request) => {
-                    self.inputs.push(Input::Request { client, request: Request::Cpg(request) });
+                    self.inputs.push(Input::Request {
+                        client,
+                        request: Request::Cpg(request),
+                    });
                 }
             }
             self.make_ready(client);
@@ -447,13 +502,20 @@ impl Server {
 
     /// Reads requests from the clients round-robin, within the limits of one poll.
     fn take_requests(&mut self) {
-        let mut poll = Budget { requests: self.limits.poll_requests_max, bytes: self.limits.poll_bytes_max };
+        let mut poll = Budget {
+            requests: self.limits.poll_requests_max,
+            bytes: self.limits.poll_bytes_max,
+        };
         for _ in 0..self.ready.len() {
             if poll.is_spent() {
                 return;
             }
-            let Some(client) = self.ready.pop() else { return };
-            let Some(connection) = self.slots.get_mut(client) else { continue };
+            let Some(client) = self.ready.pop() else {
+                return;
+            };
+            let Some(connection) = self.slots.get_mut(client) else {
+                continue;
+            };
             let mut shared = SharedResources {
                 memory: &mut self.memory,
                 limits: &self.limits,
@@ -465,7 +527,9 @@ impl Server {
             connection.is_blocked = turn == Ok(TurnEnd::Held);
             match turn {
                 Ok(TurnEnd::Drained) => connection.is_ready = false,
-                Ok(TurnEnd::MoreToCome | TurnEnd::Held) => self.ready.push(client, connection.owner),
+                Ok(TurnEnd::MoreToCome | TurnEnd::Held) => {
+                    self.ready.push(client, connection.owner)
+                }
                 // The client has disconnected and needs no buffer.
                 Ok(TurnEnd::Buffer(_)) if matches!(connection.state, State::HungUp { .. }) => {
                     self.ready.push(client, connection.owner);
@@ -487,7 +551,10 @@ impl Server {
             *users.entry(connection.credentials.uid).or_default() += connection.queue_bytes();
         }
         let (user, _) = users.into_iter().max_by_key(|(_, bytes)| *bytes)?;
-        let clients = self.slots.values().filter(|connection| connection.credentials.uid == user);
+        let clients = self
+            .slots
+            .values()
+            .filter(|connection| connection.credentials.uid == user);
         let most = clients.max_by_key(|connection| connection.queue_bytes())?;
         (most.queue_bytes() > 0).then_some(most.id)
     }
@@ -503,7 +570,9 @@ impl Server {
     fn retry_stalled(&mut self, now: Instant) {
         let mut stalled = std::mem::take(&mut self.stalled);
         stalled.retain(|&client| {
-            let Some(connection) = self.slots.get_mut(client) else { return false };
+            let Some(connection) = self.slots.get_mut(client) else {
+                return false;
+            };
             let mut shared = SharedResources {
                 memory: &mut self.memory,
                 limits: &self.limits,
@@ -528,11 +597,16 @@ impl Server {
 
     /// Ends a connection, because of a client's fault or because the client has closed it.
     fn cut_off(&mut self, client: ClientId, cause: GoneCause) {
-        let Some(connection) = self.slots.get_mut(client) else { return };
+        let Some(connection) = self.slots.get_mut(client) else {
+            return;
+        };
         let credentials @ Credentials { pid, uid, .. } = connection.credentials;
         let (service, name) = (connection.service, connection.name().clone());
         let said = connection.state != State::Closing;
-        if matches!(cause, GoneCause::Closed | GoneCause::Message(crate::message::MessageError::Goodbye)) {
+        if matches!(
+            cause,
+            GoneCause::Closed | GoneCause::Message(crate::message::MessageError::Goodbye)
+        ) {
             debug!(client = client.0, %service, pid, uid, "client disconnected");
         } else if said && cause.is_fault() {
             // The owner of the server reports this fault when it gets `Input::Gone`.
@@ -542,28 +616,38 @@ impl Server {
         }
         self.remove(client);
         if said {
-            self.inputs.push(Input::Gone { client, credentials, name, cause });
+            self.inputs.push(Input::Gone {
+                client,
+                credentials,
+                name,
+                cause,
+            });
         }
     }
 
     /// Returns the connection to the acceptor, which closes it.
     fn remove(&mut self, client: ClientId) {
-        let Some(connection) = self.slots.remove(client) else { return };
+        let Some(connection) = self.slots.remove(client) else {
+            return;
+        };
         self.closed += 1;
-        self.queued_bytes.remove(connection.watcher(), connection.queue_bytes());
+        self.queued_bytes
+            .remove(connection.watcher(), connection.queue_bytes());
         // The acceptor closes these sockets later. A socket leaves the epoll set by itself only when it is closed.
         let _ = epoll::delete(&self.epoll, &connection.socket);
         if let Some(socket) = connection.channel.request_socket() {
             let _ = epoll::delete(&self.epoll, socket);
         }
         if connection.has_buffers {
-            self.buffers.follow_up(connection.owner, ZeroCopyJob::Forget(client));
+            self.buffers
+                .follow_up(connection.owner, ZeroCopyJob::Forget(client));
         }
         let (ended, unread) = connection.end();
         if !unread.is_empty() {
             self.unread.push(unread);
         }
-        self.acceptor.command(AcceptorCommand::Close(Box::new(ended)));
+        self.acceptor
+            .command(AcceptorCommand::Close(Box::new(ended)));
     }
 
     /// Frees unread events of closed connections, up to the per-call limit.
@@ -579,8 +663,11 @@ impl Server {
 
     /// Whether [`Self::poll`] has work that needs no new event on a socket.
     fn has_work(&self) -> bool {
-        let may_ask =
-            |client: &ClientId| self.slots.get(*client).is_some_and(|one| !one.is_blocked || !one.is_held());
+        let may_ask = |client: &ClientId| {
+            self.slots
+                .get(*client)
+                .is_some_and(|one| !one.is_blocked || !one.is_held())
+        };
         !self.inputs.is_empty()
             || !self.unread.is_empty()
             || self.is_behind()
@@ -591,16 +678,27 @@ impl Server {
 
     fn set_alarm(&mut self) {
         let now = Instant::now();
-        let retries = self.stalled.iter().filter_map(|&client| Some(self.slots.get(client)?.retry?.at));
+        let retries = self
+            .stalled
+            .iter()
+            .filter_map(|&client| Some(self.slots.get(client)?.retry?.at));
         let closing = self.closing.front().map(|(deadline, _)| *deadline);
-        let due = if self.has_work() { Some(now) } else { retries.chain(closing).min() };
+        let due = if self.has_work() {
+            Some(now)
+        } else {
+            retries.chain(closing).min()
+        };
         self.alarm.set(due, now);
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let clients: Vec<_> = self.slots.values().map(|connection| connection.id).collect();
+        let clients: Vec<_> = self
+            .slots
+            .values()
+            .map(|connection| connection.id)
+            .collect();
         for client in clients {
             self.remove(client);
         }
@@ -625,7 +723,11 @@ fn take_expired(deadlines: &mut VecDeque<(Instant, ClientId)>, now: Instant) -> 
 fn ring_doorbells(epoll: &OwnedFd, connection: &mut Connection) {
     let wants_room = connection.ring_doorbells() == Doorbells::Owed;
     if wants_room != connection.wants_room && connection.state == State::Open {
-        let flags = if wants_room { STREAM_EVENTS | EventFlags::OUT } else { STREAM_EVENTS };
+        let flags = if wants_room {
+            STREAM_EVENTS | EventFlags::OUT
+        } else {
+            STREAM_EVENTS
+        };
         let key = EventData::new_u64(connection.id.0);
         // This fails only for a socket that was removed from the set because its client is gone.
         if epoll::modify(epoll, &connection.socket, key, flags).is_ok() {
@@ -657,4 +759,7 @@ const LEFT_KEPT: usize = 1024;
 const EVENT_COST_BYTES: usize = 1024;
 /// How long a client may take to read its last reply.
 const CLOSING_TIME: Duration = Duration::from_secs(1);
-const NOT_AT_ALL: Timespec = Timespec { tv_sec: 0, tv_nsec: 0 };
+const NOT_AT_ALL: Timespec = Timespec {
+    tv_sec: 0,
+    tv_nsec: 0,
+};

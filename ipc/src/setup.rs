@@ -22,7 +22,10 @@ pub enum Transport {
 /// `ENAMETOOLONG` if the name is longer than an address.
 pub(crate) fn abstract_address(name: &str) -> Result<SocketAddrUnix, Errno> {
     let mut padded = [0; ABSTRACT_NAME_BYTES];
-    padded.get_mut(..name.len()).ok_or(Errno::NAMETOOLONG)?.copy_from_slice(name.as_bytes());
+    padded
+        .get_mut(..name.len())
+        .ok_or(Errno::NAMETOOLONG)?
+        .copy_from_slice(name.as_bytes());
     SocketAddrUnix::new_abstract_name(&padded)
 }
 
@@ -45,7 +48,9 @@ impl Hello {
     pub(crate) const BYTES: usize = 24;
 
     /// The hello that all corosync libraries send.
-    pub(crate) const USUAL: Self = Self { message_bytes_max: MESSAGE_BYTES_MAX as u32 };
+    pub(crate) const USUAL: Self = Self {
+        message_bytes_max: MESSAGE_BYTES_MAX as u32,
+    };
 
     pub(crate) fn encode(self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
@@ -93,7 +98,12 @@ impl HelloReply {
         bytes[0..4].copy_from_slice(&AUTHENTICATE.to_ne_bytes());
         bytes[8..12].copy_from_slice(&(Self::BYTES as u32).to_ne_bytes());
         match self {
-            Self::Granted { transport, request, response, event } => {
+            Self::Granted {
+                transport,
+                request,
+                response,
+                event,
+            } => {
                 bytes[24..28].copy_from_slice(&(*transport as u32).to_ne_bytes());
                 bytes[28..32].copy_from_slice(&(MESSAGE_BYTES_MAX as u32).to_ne_bytes());
                 for (offset, path) in [(40, request), (4136, response), (8232, event)] {
@@ -101,7 +111,9 @@ impl HelloReply {
                 }
             }
             // The number must be negative. The libraries treat a positive number as success.
-            Self::Refused(errno) => bytes[16..20].copy_from_slice(&(-errno.raw_os_error()).to_ne_bytes()),
+            Self::Refused(errno) => {
+                bytes[16..20].copy_from_slice(&(-errno.raw_os_error()).to_ne_bytes())
+            }
         }
         bytes
     }
@@ -114,7 +126,9 @@ impl HelloReply {
         }
         let error = number(16)?;
         if error != 0 {
-            let errno = error.checked_abs().filter(|errno| (1..=ERRNO_MAX).contains(errno))?;
+            let errno = error
+                .checked_abs()
+                .filter(|errno| (1..=ERRNO_MAX).contains(errno))?;
             return Some(Self::Refused(Errno::from_raw_os_error(errno)));
         }
         let path = |offset: usize| {
@@ -179,13 +193,21 @@ mod tests {
         assert_eq!(bytes.len(), 12_328);
         assert_eq!(bytes[16..20], (-13_i32).to_le_bytes());
         assert!(bytes[20..].iter().all(|&byte| byte == 0));
-        assert_eq!(HelloReply::decode(&bytes), Some(HelloReply::Refused(Errno::ACCESS)));
+        assert_eq!(
+            HelloReply::decode(&bytes),
+            Some(HelloReply::Refused(Errno::ACCESS))
+        );
     }
 
     #[test]
     fn a_refusal_with_a_number_that_is_no_errno_is_no_answer() {
-        for (error, known) in [(-1, true), (-4095, true), (-4096, false), (65_535, false), (i32::MIN, false)]
-        {
+        for (error, known) in [
+            (-1, true),
+            (-4095, true),
+            (-4096, false),
+            (65_535, false),
+            (i32::MIN, false),
+        ] {
             let mut bytes = HelloReply::Refused(Errno::ACCESS).encode();
             bytes[16..20].copy_from_slice(&error.to_le_bytes());
             assert_eq!(HelloReply::decode(&bytes).is_some(), known, "{error}");
@@ -195,10 +217,18 @@ mod tests {
     #[test]
     fn a_welcome_names_three_paths() {
         let [request, response, event] = ["/d/a", "/d/b", "/d/c"].map(String::from);
-        let welcome = HelloReply::Granted { transport: Transport::SharedMemory, request, response, event };
+        let welcome = HelloReply::Granted {
+            transport: Transport::SharedMemory,
+            request,
+            response,
+            event,
+        };
         let bytes = welcome.encode();
         assert_eq!(bytes.len(), 12_328);
-        assert_eq!(bytes[16..32], [0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 16, 0]);
+        assert_eq!(
+            bytes[16..32],
+            [0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 16, 0]
+        );
         assert_eq!(bytes[40..45], *b"/d/a\0");
         assert_eq!(bytes[4136..4141], *b"/d/b\0");
         assert_eq!(bytes[8232..8237], *b"/d/c\0");

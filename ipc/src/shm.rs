@@ -79,7 +79,11 @@ impl ServerRings {
         service: Service,
         client: Credentials,
     ) -> io::Result<(Self, RingPaths)> {
-        let header_bytes = [REQUEST_HEADER_FILE_BYTES, HEADER_FILE_BYTES, HEADER_FILE_BYTES];
+        let header_bytes = [
+            REQUEST_HEADER_FILE_BYTES,
+            HEADER_FILE_BYTES,
+            HEADER_FILE_BYTES,
+        ];
         let data_bytes = data_file_bytes();
         for (ring, header_bytes) in RINGS.iter().zip(header_bytes) {
             let [header, data] = directory::ring_files(ring, service);
@@ -90,31 +94,49 @@ impl ServerRings {
         let path = directory.path();
         for (ring, areas) in RINGS.iter().zip(&areas) {
             let [header_file, data_file] = directory::ring_files(ring, service);
-            initialize(areas, &format!("{path}/{header_file}"), &format!("{path}/{data_file}"));
+            initialize(
+                areas,
+                &format!("{path}/{header_file}"),
+                &format!("{path}/{data_file}"),
+            );
         }
         let headers = std::array::from_fn(|ring| areas[ring][0].clone());
         let [requests, replies, events] = areas;
         let base = |ring: &str| format!("{path}/qb-{ring}-{service}");
         let [request, response, event] = RINGS;
-        let paths = RingPaths { request: base(request), response: base(response), event: base(event) };
-        let rings =
-            Self { headers, requests: reader(requests), replies: writer(replies), events: writer(events) };
+        let paths = RingPaths {
+            request: base(request),
+            response: base(response),
+            event: base(event),
+        };
+        let rings = Self {
+            headers,
+            requests: reader(requests),
+            replies: writer(replies),
+            events: writer(events),
+        };
         Ok((rings, paths))
     }
 
     /// All rings are in one mapping.
     pub(crate) fn mapped(&self) -> Mapped {
-        Mapped { _area: self.headers[0].clone() }
+        Mapped {
+            _area: self.headers[0].clone(),
+        }
     }
 
     /// Whether the client has mapped all files. The client increments a count in each header once it has.
     pub(crate) fn is_attached(&self) -> bool {
-        self.headers.iter().all(|header| header.u32(REF_COUNT).load(Ordering::Acquire) >= 2)
+        self.headers
+            .iter()
+            .all(|header| header.u32(REF_COUNT).load(Ordering::Acquire) >= 2)
     }
 
     /// The id of the next request, as currently in shared memory. The client may still change it.
     pub(crate) fn next_id(&self) -> Option<i32> {
-        self.requests.peek().map(|id| i32::from_ne_bytes(id.to_ne_bytes()))
+        self.requests
+            .peek()
+            .map(|id| i32::from_ne_bytes(id.to_ne_bytes()))
     }
 
     /// The next request. Its bytes are copied once.
@@ -139,7 +161,9 @@ impl ServerRings {
 
     /// Sets the flow-control word, which limits what the client may send.
     pub(crate) fn set_flow_control(&self, value: u32) {
-        self.headers[0].u32(FLOW_CONTROL).store(value, Ordering::Release);
+        self.headers[0]
+            .u32(FLOW_CONTROL)
+            .store(value, Ordering::Release);
     }
 }
 
@@ -170,20 +194,33 @@ impl ClientRings {
     /// Attaches to the rings that the server's answer names.
     pub(crate) fn attach(paths: &RingPaths) -> io::Result<Self> {
         let open = |base: &str| -> io::Result<[OwnedFd; 2]> {
-            Ok([open_existing(&format!("{base}-header"))?, open_existing(&format!("{base}-data"))?])
+            Ok([
+                open_existing(&format!("{base}-header"))?,
+                open_existing(&format!("{base}-data"))?,
+            ])
         };
-        let files = [open(&paths.request)?, open(&paths.response)?, open(&paths.event)?];
+        let files = [
+            open(&paths.request)?,
+            open(&paths.response)?,
+            open(&paths.event)?,
+        ];
         let data_bytes = stated_data_bytes(&files[0][0])?;
         let areas = map_rings(files.iter().flatten().map(AsFd::as_fd), data_bytes)?;
         for [header, data] in &areas {
             if header.u32(WORD_COUNT).load(Ordering::Acquire) != ring_buffer::words(data) {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "rings of different sizes"));
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "rings of different sizes",
+                ));
             }
             header.u32(REF_COUNT).fetch_add(1, Ordering::AcqRel);
         }
         let [requests, replies, events] = areas;
         Ok(Self {
-            requests: RequestRing { header: requests[0].clone(), ring: writer(requests) },
+            requests: RequestRing {
+                header: requests[0].clone(),
+                ring: writer(requests),
+            },
             replies: ReplyRing(reader(replies)),
             events: EventRing(reader(events)),
         })
@@ -237,7 +274,9 @@ impl Control {
     }
 
     pub(crate) fn mapped(&self) -> Mapped {
-        Mapped { _area: self.0.clone() }
+        Mapped {
+            _area: self.0.clone(),
+        }
     }
 
     /// Maps an existing file.
@@ -269,8 +308,9 @@ fn map_rings<'a>(
     mut files: impl Iterator<Item = BorrowedFd<'a>>,
     data_bytes: usize,
 ) -> io::Result<[[Area; 2]; 3]> {
-    let mut next =
-        |bytes: usize| -> io::Result<_> { Ok((files.next().ok_or(io::ErrorKind::NotFound)?, bytes)) };
+    let mut next = |bytes: usize| -> io::Result<_> {
+        Ok((files.next().ok_or(io::ErrorKind::NotFound)?, bytes))
+    };
     let [a, b, c, d, e, f] = Area::map([
         next(REQUEST_HEADER_FILE_BYTES)?,
         next(data_bytes)?,
@@ -298,17 +338,26 @@ fn stated_data_bytes(header: &OwnedFd) -> io::Result<usize> {
 }
 
 fn initialize([header, data]: &[Area; 2], header_path: &str, data_path: &str) {
-    assert!(header_path.len() < PATH_BYTES && data_path.len() < PATH_BYTES, "paths are short");
+    assert!(
+        header_path.len() < PATH_BYTES && data_path.len() < PATH_BYTES,
+        "paths are short"
+    );
     header.copy_in(HEADER_PATH, header_path.as_bytes());
     header.copy_in(DATA_PATH, data_path.as_bytes());
-    header.u32(WORD_COUNT).store(ring_buffer::words(data), Ordering::Relaxed);
+    header
+        .u32(WORD_COUNT)
+        .store(ring_buffer::words(data), Ordering::Relaxed);
     header.u32(REF_COUNT).store(1, Ordering::Relaxed);
     Semaphore::of(header).initialize();
 }
 
 #[expect(clippy::disallowed_methods, reason = "runs in clients")]
 fn open_existing(path: &str) -> io::Result<OwnedFd> {
-    Ok(fs::open(path, OFlags::RDWR | OFlags::CLOEXEC | OFlags::NOFOLLOW, Mode::empty())?)
+    Ok(fs::open(
+        path,
+        OFlags::RDWR | OFlags::CLOEXEC | OFlags::NOFOLLOW,
+        Mode::empty(),
+    )?)
 }
 
 fn reader([header, data]: [Area; 2]) -> Reader {

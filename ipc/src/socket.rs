@@ -15,7 +15,9 @@ use bytes::Bytes;
 use rustix::{
     event::{PollFd, PollFlags, poll},
     io::Errno,
-    net::{self, AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType, sockopt},
+    net::{
+        self, AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType, sockopt,
+    },
     time::Timespec,
 };
 
@@ -89,9 +91,13 @@ impl ServerSockets {
         client: Credentials,
     ) -> io::Result<(Self, SocketNames)> {
         let base = format!("{directory}/qb-{service}");
-        let (requests, events) = (bound(&format!("{base}-request"))?, bound(&format!("{base}-event-tx"))?);
+        let (requests, events) = (
+            bound(&format!("{base}-request"))?,
+            bound(&format!("{base}-event-tx"))?,
+        );
         sockopt::set_socket_passcred(&requests, true)?;
-        let refuses_descriptors = refuse_descriptors(requests.as_fd()) && refuse_descriptors(events.as_fd());
+        let refuses_descriptors =
+            refuse_descriptors(requests.as_fd()) && refuse_descriptors(events.as_fd());
         let sockets = Self {
             requests,
             events,
@@ -126,8 +132,17 @@ impl ServerSockets {
     /// datagram is dropped when it is read.
     pub(crate) fn next_id(&self) -> Option<i32> {
         let mut id = [0; 4];
-        let (bytes, _) = net::recv(&self.requests, &mut id, RecvFlags::DONTWAIT | RecvFlags::PEEK).ok()?;
-        Some(if bytes == id.len() { i32::from_ne_bytes(id) } else { -1 })
+        let (bytes, _) = net::recv(
+            &self.requests,
+            &mut id,
+            RecvFlags::DONTWAIT | RecvFlags::PEEK,
+        )
+        .ok()?;
+        Some(if bytes == id.len() {
+            i32::from_ne_bytes(id)
+        } else {
+            -1
+        })
     }
 
     /// The next request. Datagrams from other users are dropped, at most [`STRANGERS_MAX`] in one call.
@@ -135,12 +150,17 @@ impl ServerSockets {
         for _ in 0..STRANGERS_MAX {
             let incoming = scratch.incoming();
             match receive_from_user(self.requests.as_fd(), incoming, !self.refuses_descriptors) {
-                Ok(Datagram::From { bytes, uid: Some(uid) }) if uid == self.client.uid || uid == 0 => {
+                Ok(Datagram::From {
+                    bytes,
+                    uid: Some(uid),
+                }) if uid == self.client.uid || uid == 0 => {
                     return Ok(Read::Request(Bytes::copy_from_slice(&incoming[..bytes])));
                 }
                 Ok(Datagram::From { .. }) => {}
                 Ok(Datagram::WithDescriptors) => return Ok(Read::WithDescriptors),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Read::Nothing),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    return Ok(Read::Nothing);
+                }
                 Err(error) => return Err(Errno::from_io_error(&error).unwrap_or(Errno::IO)),
             }
         }
@@ -148,8 +168,16 @@ impl ServerSockets {
     }
 
     /// Sends a reply.
-    pub(crate) fn write_reply(&self, reply: &impl Encode, scratch: &mut Scratch) -> Result<(), Errno> {
-        send(self.requests.as_fd(), scratch.encode(reply), &self.replies_to)
+    pub(crate) fn write_reply(
+        &self,
+        reply: &impl Encode,
+        scratch: &mut Scratch,
+    ) -> Result<(), Errno> {
+        send(
+            self.requests.as_fd(),
+            scratch.encode(reply),
+            &self.replies_to,
+        )
     }
 
     /// Sends an event. `AGAIN` if the client has not bound its socket yet, or if the socket is full.
@@ -215,9 +243,19 @@ impl ClientSockets {
         let events = connected("event", "event-tx")?;
         let socket = connected("response", "request")?;
         Ok(Self {
-            replies: ReplySocket { socket: Arc::clone(&socket), scratch: Scratch::default() },
-            requests: RequestSocket { socket, control, scratch: Scratch::default() },
-            events: EventSocket { socket: events, scratch: Scratch::default() },
+            replies: ReplySocket {
+                socket: Arc::clone(&socket),
+                scratch: Scratch::default(),
+            },
+            requests: RequestSocket {
+                socket,
+                control,
+                scratch: Scratch::default(),
+            },
+            events: EventSocket {
+                socket: events,
+                scratch: Scratch::default(),
+            },
         })
     }
 }
@@ -239,7 +277,10 @@ impl ReplySocket {
     /// Waits at most `timeout` for a reply.
     pub(crate) fn wait(&mut self, timeout: Duration) -> Result<Option<Bytes>, Errno> {
         let timeout = Timespec::try_from(timeout).map_err(|_| Errno::INVAL)?;
-        match poll(&mut [PollFd::new(&*self.socket, PollFlags::IN)], Some(&timeout)) {
+        match poll(
+            &mut [PollFd::new(&*self.socket, PollFlags::IN)],
+            Some(&timeout),
+        ) {
             Ok(_) | Err(Errno::INTR) => take(self.socket.as_fd(), &mut self.scratch),
             Err(errno) => Err(errno),
         }
@@ -270,7 +311,12 @@ fn bound(name: &str) -> Result<OwnedFd, Errno> {
 }
 
 fn send(socket: BorrowedFd<'_>, message: &[u8], to: &SocketAddrUnix) -> Result<(), Errno> {
-    match net::sendto(socket, message, SendFlags::NOSIGNAL | SendFlags::DONTWAIT, to) {
+    match net::sendto(
+        socket,
+        message,
+        SendFlags::NOSIGNAL | SendFlags::DONTWAIT,
+        to,
+    ) {
         Ok(_) => Ok(()),
         // The client's socket is not bound yet. The client binds it after it has read the server's answer.
         Err(Errno::CONNREFUSED | Errno::NOBUFS) => Err(Errno::AGAIN),

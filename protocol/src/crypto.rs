@@ -154,7 +154,11 @@ impl Sealer {
         batch: &mut SealBuffer,
         cluster: impl Fn(Option<NodeId>) -> &'k ClusterSecret,
     ) {
-        let SealBuffer { bytes, drafts, retired } = batch;
+        let SealBuffer {
+            bytes,
+            drafts,
+            retired,
+        } = batch;
         let (mut retired, mut previous) = (retired.take(), None);
         for (index, draft) in drafts.drain(..).enumerate() {
             if mutant!(NonceSharedByLinks)
@@ -169,7 +173,15 @@ impl Sealer {
                 _ => &mut self.keys,
             };
             let datagram = &mut bytes[draft.start..draft.start + draft.len];
-            Self::seal_one(Header { salt, ..self.header }, draft, (cluster, keys), datagram);
+            Self::seal_one(
+                Header {
+                    salt,
+                    ..self.header
+                },
+                draft,
+                (cluster, keys),
+                datagram,
+            );
             self.header.number += 1;
         }
     }
@@ -181,17 +193,29 @@ impl Sealer {
         datagram: &mut [u8],
     ) {
         const LAID_OUT: &str = "a datagram is laid out with room for header and tag";
-        let Draft { class, to, relayed, .. } = draft;
+        let Draft {
+            class, to, relayed, ..
+        } = draft;
         let key = cluster.map_or(keys.id(), ClusterSecret::id);
-        let header = Header { class, addressed: to.is_some(), relayed, key, ..header };
-        let (head, rest) = datagram.split_first_chunk_mut::<{ Header::BYTES }>().expect(LAID_OUT);
+        let header = Header {
+            class,
+            addressed: to.is_some(),
+            relayed,
+            key,
+            ..header
+        };
+        let (head, rest) = datagram
+            .split_first_chunk_mut::<{ Header::BYTES }>()
+            .expect(LAID_OUT);
         let (text, tag) = rest.split_last_chunk_mut::<TAG_BYTES>().expect(LAID_OUT);
         *head = header.encode();
         let associated = associated(head, to);
         *tag = if let Some(cluster) = cluster {
             cluster.seal_link(&header, &associated, text)
         } else {
-            let cipher = keys.cipher(&header).expect("the header names the current key");
+            let cipher = keys
+                .cipher(&header)
+                .expect("the header names the current key");
             cipher.seal(header.number, header.salt, &associated, text)
         };
     }
@@ -199,8 +223,25 @@ impl Sealer {
     /// Whether `header` belongs to one of the `last` datagrams sealed here. Class, recipient, key and salt are not compared.
     pub fn has_sealed(&self, header: &Header, last: u64) -> bool {
         let next = self.header.number;
-        let Header { class, addressed, relayed, key, number, salt, .. } = *header;
-        *header == Header { class, addressed, relayed, key, number, salt, ..self.header }
+        let Header {
+            class,
+            addressed,
+            relayed,
+            key,
+            number,
+            salt,
+            ..
+        } = *header;
+        *header
+            == Header {
+                class,
+                addressed,
+                relayed,
+                key,
+                number,
+                salt,
+                ..self.header
+            }
             && number < next
             && next - number <= last
     }
@@ -245,10 +286,19 @@ impl<'d> Sealed<'d> {
     /// # Errors
     /// If it is too short, or its header is invalid.
     pub fn parse(datagram: &'d mut [u8]) -> Result<Self, HeaderError> {
-        let short = HeaderError::TooShort { have: datagram.len() };
-        let (head, rest) = datagram.split_first_chunk_mut::<{ Header::BYTES }>().ok_or(short)?;
+        let short = HeaderError::TooShort {
+            have: datagram.len(),
+        };
+        let (head, rest) = datagram
+            .split_first_chunk_mut::<{ Header::BYTES }>()
+            .ok_or(short)?;
         let (text, tag) = rest.split_last_chunk_mut::<TAG_BYTES>().ok_or(short)?;
-        Ok(Self { header: Header::decode(head)?, head: *head, text, tag: *tag })
+        Ok(Self {
+            header: Header::decode(head)?,
+            head: *head,
+            text,
+            tag: *tag,
+        })
     }
 
     /// Length in bytes of the whole datagram.
@@ -261,8 +311,13 @@ impl<'d> Sealed<'d> {
     /// # Errors
     /// [`OpenError::Forged`].
     pub fn open_link(self, cluster: &ClusterSecret, me: NodeId) -> Result<&'d mut [u8], OpenError> {
-        let is_genuine = cluster.open_link(&self.header, &self.associated(me), self.text, &self.tag);
-        if is_genuine { Ok(self.text) } else { Err(OpenError::Forged) }
+        let is_genuine =
+            cluster.open_link(&self.header, &self.associated(me), self.text, &self.tag);
+        if is_genuine {
+            Ok(self.text)
+        } else {
+            Err(OpenError::Forged)
+        }
     }
 
     fn associated(&self, me: NodeId) -> [u8; Header::BYTES + 4] {
@@ -282,7 +337,11 @@ pub struct Opener {
 impl Opener {
     /// Accepts datagrams of `member` with numbers above `number`. That number and all below it count as received.
     pub fn after(member: Member, number: u64, keys: Option<SenderKeys>) -> Self {
-        Self { member, keys, window: ReplayWindow::after(number) }
+        Self {
+            member,
+            keys,
+            window: ReplayWindow::after(number),
+        }
     }
 
     /// The sender of this session's datagrams.
@@ -318,9 +377,17 @@ impl Opener {
         if mutant!(WindowMovedUnopened) {
             self.window.mark(number);
         }
-        let cipher = self.keys.as_mut().and_then(|keys| keys.cipher(&sealed.header));
+        let cipher = self
+            .keys
+            .as_mut()
+            .and_then(|keys| keys.cipher(&sealed.header));
         let associated = sealed.associated(me);
-        if !cipher.ok_or(OpenError::UnknownKey)?.open(&sealed.header, &associated, sealed.text, &sealed.tag) {
+        if !cipher.ok_or(OpenError::UnknownKey)?.open(
+            &sealed.header,
+            &associated,
+            sealed.text,
+            &sealed.tag,
+        ) {
             return Err(OpenError::Forged);
         }
         self.window.mark(number);

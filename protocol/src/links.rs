@@ -76,7 +76,8 @@ pub use quality::{Quality, Tally};
 pub use rotation::TokenVisit;
 pub use session::DownCause;
 pub use settings::{
-    Addresses, FailureDetection, LinkAddress, LinkId, LinkMode, LinkSettings, LinkSettingsError, PeerSettings,
+    Addresses, FailureDetection, LinkAddress, LinkId, LinkMode, LinkSettings, LinkSettingsError,
+    PeerSettings,
 };
 pub use stats::{Drops, LinkStats, LinkStatus, LinkTraffic, PeerStatus, Traffic};
 
@@ -240,11 +241,34 @@ impl Links {
     ///
     /// `settings` should have passed [`LinkSettings::check`]. `boot` must be random and never used before with the same
     /// key, because packet numbers start at zero. `seed` affects only timing. All keys are drawn from `entropy`.
-    pub fn new(settings: LinkSettings, boot: BootId, seed: u64, entropy: Entropy, now: Instant) -> Self {
-        let local = Endpoint::new(&settings, Member { node: settings.node, boot }, seed, entropy, now);
+    pub fn new(
+        settings: LinkSettings,
+        boot: BootId,
+        seed: u64,
+        entropy: Entropy,
+        now: Instant,
+    ) -> Self {
+        let local = Endpoint::new(
+            &settings,
+            Member {
+                node: settings.node,
+                boot,
+            },
+            seed,
+            entropy,
+            now,
+        );
         let frame_bytes_max = settings.frame_bytes_max();
-        let mut links = Self { local, peers: Vec::new(), frame_bytes_max, notice_key: None };
-        settings.peers.into_iter().for_each(|peer| links.add_peer(now, &peer));
+        let mut links = Self {
+            local,
+            peers: Vec::new(),
+            frame_bytes_max,
+            notice_key: None,
+        };
+        settings
+            .peers
+            .into_iter()
+            .for_each(|peer| links.add_peer(now, &peer));
         links
     }
 
@@ -261,7 +285,8 @@ impl Links {
     ) -> Result<Option<Opened<'d>>, DatagramError> {
         self.local.now = now;
         self.local.stats.received.count(1, datagram.len());
-        self.open(source, datagram).inspect_err(|error| self.local.stats.dropped.count(*error))
+        self.open(source, datagram)
+            .inspect_err(|error| self.local.stats.dropped.count(*error))
     }
 
     /// Runs the cheap checks first, then those that need the key.
@@ -271,7 +296,13 @@ impl Links {
         datagram: &'d mut [u8],
     ) -> Result<Option<Opened<'d>>, DatagramError> {
         let sealed = Sealed::parse(datagram)?;
-        let Header { sender: node, session: boot, class, relayed, .. } = sealed.header;
+        let Header {
+            sender: node,
+            session: boot,
+            class,
+            relayed,
+            ..
+        } = sealed.header;
         match self.local.keyring.filter(&sealed.header) {
             // It was on its way during the change. If the peer stays with that key, its session ends.
             Err(DatagramError::FormerKey { .. }) if self.session_of(node) == Some(boot) => {
@@ -287,24 +318,35 @@ impl Links {
                 return Err(DatagramError::Unproven { node });
             }
             let (claim, _) = Claim::open(&self.local, source, sealed)?;
-            return claim.on_own_id(&mut self.local, self.peers.iter().any(Peer::is_up)).map(|()| None);
+            return claim
+                .on_own_id(&mut self.local, self.peers.iter().any(Peer::is_up))
+                .map(|()| None);
         }
-        let index = self.index(node).ok_or(DatagramError::UnknownSender { node })?;
+        let index = self
+            .index(node)
+            .ok_or(DatagramError::UnknownSender { node })?;
         if relayed {
             return self.open_relayed(source, index, sealed).map(Some);
         }
         let (local, peer) = (&mut self.local, &mut self.peers[index]);
-        let unlisted = DatagramError::UnlistedSource { node, source_address: source.address };
+        let unlisted = DatagramError::UnlistedSource {
+            node,
+            source_address: source.address,
+        };
         let at = peer.link_from(source).ok_or(unlisted);
         if class == Class::Frame {
             return peer.on_frame(local, at?, sealed).map(Some);
         }
-        let (claim, rest) = Claim::open(local, source, sealed).map_err(|error| at.err().unwrap_or(error))?;
+        let (claim, rest) =
+            Claim::open(local, source, sealed).map_err(|error| at.err().unwrap_or(error))?;
         if let Some(cause) = at.ok().and_then(|at| peer.links[at].on_claim(local))
             && !peer.is_up()
             && peer.session.refused.is_none()
         {
-            local.events.push_back(LinkEvent::Unanswered { node: peer.node, cause });
+            local.events.push_back(LinkEvent::Unanswered {
+                node: peer.node,
+                cause,
+            });
         }
         let was_up = peer.is_up();
         let result = peer.on_claim(local, claim, rest);
@@ -327,13 +369,23 @@ impl Links {
         index: usize,
         sealed: Sealed<'d>,
     ) -> Result<Opened<'d>, DatagramError> {
-        let (Header { sender: node, session: boot, class, .. }, bytes) =
-            (sealed.header, sealed.datagram_bytes());
+        let (
+            Header {
+                sender: node,
+                session: boot,
+                class,
+                ..
+            },
+            bytes,
+        ) = (sealed.header, sealed.datagram_bytes());
         // The header does not name the forwarding peer. If several share the address and NAT has changed the port, the
         // first one counts, which only affects statistics.
         let by = self.find_connected(|link| link.is_at(source));
         let Some((by, at)) = by.or_else(|| self.find_connected(|link| link.is_from(source))) else {
-            return Err(DatagramError::UnlistedSource { node, source_address: source.address });
+            return Err(DatagramError::UnlistedSource {
+                node,
+                source_address: source.address,
+            });
         };
         if class != Class::Frame {
             return Err(DatagramError::Unproven { node });
@@ -342,12 +394,20 @@ impl Links {
         let copy = next.map(|next| (next, self.local.batch.buffer().copy(&sealed)));
         let frame = self.peers[index].session.open(&self.local, sealed);
         match copy {
-            Some((next, range)) if frame.is_ok() => self.peers[next].queue(&mut self.local, &range, false),
+            Some((next, range)) if frame.is_ok() => {
+                self.peers[next].queue(&mut self.local, &range, false)
+            }
             Some((_, range)) => self.local.batch.buffer().take_back(&range),
             None => {}
         }
-        let opened = Opened { from: Member { node, boot }, frame: frame? };
-        self.peers[by].links[at].traffic.received_frames.count(1, bytes);
+        let opened = Opened {
+            from: Member { node, boot },
+            frame: frame?,
+        };
+        self.peers[by].links[at]
+            .traffic
+            .received_frames
+            .count(1, bytes);
         Ok(opened)
     }
 
@@ -377,12 +437,19 @@ impl Links {
         let is_redundant = matches!(routing, Routing::Redundant | Routing::Retransmitted);
         if let Some(index) = index {
             let peer = &mut self.peers[index];
-            let range = self.local.batch.buffer().lay_out(Class::Frame, Some(peer.node), frame);
+            let range = self
+                .local
+                .batch
+                .buffer()
+                .lay_out(Class::Frame, Some(peer.node), frame);
             peer.queue(&mut self.local, &range, is_redundant);
             if routing == Routing::Retransmitted {
                 self.compare(now, self.peers[index].node);
             }
-        } else if let Some(next) = (routing == Routing::Relayed).then(|| self.next_member()).flatten() {
+        } else if let Some(next) = (routing == Routing::Relayed)
+            .then(|| self.next_member())
+            .flatten()
+        {
             let range = self.local.batch.buffer().lay_out_relayed(frame);
             self.peers[next].queue(&mut self.local, &range, false);
         } else {
@@ -399,9 +466,16 @@ impl Links {
         if is_redundant && self.has_spares() {
             self.local.queue(Recipients::Spares, &range);
         }
-        for Peer { links, selection, .. } in &mut self.peers {
-            let carries = |link: &&mut Link| link.is_connected() && (is_redundant || selection.uses(link));
-            links.iter_mut().filter(carries).for_each(|link| link.traffic.sent_frames.count(1, range.len()));
+        for Peer {
+            links, selection, ..
+        } in &mut self.peers
+        {
+            let carries =
+                |link: &&mut Link| link.is_connected() && (is_redundant || selection.uses(link));
+            links
+                .iter_mut()
+                .filter(carries)
+                .for_each(|link| link.traffic.sent_frames.count(1, range.len()));
         }
     }
 
@@ -420,7 +494,9 @@ impl Links {
         if self.local.is_stopped {
             return;
         }
-        self.local.keyring.expire(now, |node| has_session(&self.peers, node));
+        self.local
+            .keyring
+            .expire(now, |node| has_session(&self.peers, node));
         self.adopt_key();
         if self.poll_timeout().is_none_or(|due| due > now) {
             // Most calls are for a timer of the ring. With hundreds of links, checking each one would cost more than the
@@ -429,10 +505,19 @@ impl Links {
         }
         self.local.rotation.handle_timeout(now);
         let is_vouched = |peer: &Peer| peer.in_ring && self.local.rotation.is_suppressed();
-        let unvouched = self.peers.iter().filter(|peer| peer.is_up() && !is_vouched(peer)).count();
+        let unvouched = self
+            .peers
+            .iter()
+            .filter(|peer| peer.is_up() && !is_vouched(peer))
+            .count();
         let links = self.peers.iter().flat_map(Peer::connected).count();
-        let (pace, mut hellos) = (Pace::new(self.local.timeouts.heartbeat, links, unvouched), Vec::new());
-        self.peers.iter_mut().for_each(|peer| peer.handle_timeout(&mut self.local, pace, &mut hellos));
+        let (pace, mut hellos) = (
+            Pace::new(self.local.timeouts.heartbeat, links, unvouched),
+            Vec::new(),
+        );
+        self.peers
+            .iter_mut()
+            .for_each(|peer| peer.handle_timeout(&mut self.local, pace, &mut hellos));
         self.schedule();
     }
 
@@ -465,13 +550,18 @@ impl Links {
         let (local, visit) = (&mut self.local, visit.as_ref());
         let differs = local.rotation.differs(visit);
         if differs {
-            self.peers.iter_mut().for_each(|peer| peer.on_ring(local, visit));
+            self.peers
+                .iter_mut()
+                .for_each(|peer| peer.on_ring(local, visit));
             local.are_recipients_stale = true;
         }
         let is_overdue = local.rotation.update(now, local.me.node, visit);
         let tests_sizes = visit.is_some_and(|visit| local.rotation.take_size_test(now, visit));
         if tests_sizes {
-            for Peer { links, selection, .. } in self.peers.iter_mut().filter(|peer| peer.in_ring) {
+            for Peer {
+                links, selection, ..
+            } in self.peers.iter_mut().filter(|peer| peer.in_ring)
+            {
                 links
                     .iter_mut()
                     .filter(|link| selection.uses(link))
@@ -491,7 +581,9 @@ impl Links {
     pub fn handle_unreachable(&mut self, now: Instant, address: LinkAddress, quoted: &[u8]) {
         let is_genuine = self.local.keyring.has_sealed(quoted) && !self.local.is_stopped;
         let links = self.peers.iter_mut().flat_map(|peer| &mut peer.links);
-        links.filter(|link| is_genuine && link.is_at(address)).for_each(|link| link.refused = Some(now));
+        links
+            .filter(|link| is_genuine && link.is_at(address))
+            .for_each(|link| link.refused = Some(now));
         let Some((index, _)) = self.find_connected(|link| is_genuine && link.is_at(address)) else {
             return self.local.stats.hints_ignored += 1;
         };
@@ -501,7 +593,9 @@ impl Links {
 
     /// Handles an MTU report from the local interface: it sends no packet above `mtu` bytes to this address.
     pub fn handle_interface_mtu(&mut self, now: Instant, address: LinkAddress, mtu: usize) {
-        let Some((index, at)) = self.find_connected(|link| link.is_at(address)) else { return };
+        let Some((index, at)) = self.find_connected(|link| link.is_at(address)) else {
+            return;
+        };
         let peer = &mut self.peers[index];
         peer.links[at].path.on_report(now, mtu);
         peer.links[at].report_path(&mut self.local);
@@ -513,7 +607,13 @@ impl Links {
     /// the datagram that caused the report, as far as it was returned.
     ///
     /// The report is ignored unless it quotes a datagram that this incarnation sent recently.
-    pub fn handle_packet_too_big(&mut self, now: Instant, address: LinkAddress, mtu: usize, quoted: &[u8]) {
+    pub fn handle_packet_too_big(
+        &mut self,
+        now: Instant,
+        address: LinkAddress,
+        mtu: usize,
+        quoted: &[u8],
+    ) {
         if self.local.keyring.has_sealed(quoted) {
             self.handle_interface_mtu(now, address, mtu);
         } else {
@@ -544,17 +644,26 @@ impl Links {
         self.local.policy = Policy::new(settings);
         self.local.timeouts = Timeouts::new(settings, self.local.timeouts.resumed);
         let known: Vec<_> = self.peers.iter().map(|peer| peer.node).collect();
-        for node in known.into_iter().filter(|node| settings.peers.iter().all(|peer| peer.node != *node)) {
+        for node in known
+            .into_iter()
+            .filter(|node| settings.peers.iter().all(|peer| peer.node != *node))
+        {
             self.remove_peer(now, node);
         }
         self.change_addresses(now, &settings.peers);
-        settings.peers.iter().for_each(|peer| self.add_peer(now, peer));
+        settings
+            .peers
+            .iter()
+            .for_each(|peer| self.add_peer(now, peer));
     }
 
     /// Adds a peer, as [`reconfigure`](Self::reconfigure) does. A known one stays as it is.
     pub fn add_peer(&mut self, now: Instant, peer: &PeerSettings) {
         self.local.now = now;
-        let position = self.peers.binary_search_by_key(&peer.node, |known| known.node).err();
+        let position = self
+            .peers
+            .binary_search_by_key(&peer.node, |known| known.node)
+            .err();
         if let Some(position) = position.filter(|_| peer.node != self.local.me.node) {
             self.peers.insert(position, Peer::new(&self.local, peer));
             self.on_peers_changed();
@@ -564,13 +673,18 @@ impl Links {
     /// Removes a peer, as [`reconfigure`](Self::reconfigure) does. It cannot open any frame that is sent from now on.
     pub fn remove_peer(&mut self, now: Instant, node: NodeId) {
         self.local.now = now;
-        let Some(index) = self.index(node) else { return };
+        let Some(index) = self.index(node) else {
+            return;
+        };
         let mut peer = self.peers.remove(index);
         peer.end_session(&mut self.local, DownCause::Reconfigured);
         self.replace_sender_keys(now);
         // If the node is added again, its links begin as good ones.
         if peer.selection.quality != Quality::Good {
-            self.local.events.push_back(LinkEvent::QualityChanged { node, quality: Quality::Good });
+            self.local.events.push_back(LinkEvent::QualityChanged {
+                node,
+                quality: Quality::Good,
+            });
         }
         self.on_peers_changed();
     }
@@ -581,9 +695,13 @@ impl Links {
     /// to get there, too. Otherwise a handshake and a retransmission would delay it at every hop.
     fn replace_sender_keys(&mut self, now: Instant) {
         self.local.now = now;
-        let Some(former) = self.local.keyring.replace_sender_keys(now) else { return };
+        let Some(former) = self.local.keyring.replace_sender_keys(now) else {
+            return;
+        };
         self.local.batch.buffer().retire(former);
-        self.peers.iter_mut().for_each(|peer| peer.announce_keys(&self.local));
+        self.peers
+            .iter_mut()
+            .for_each(|peer| peer.announce_keys(&self.local));
         self.schedule();
     }
 
@@ -604,13 +722,17 @@ impl Links {
     /// Call this when a reload has validated the settings, and before the other nodes learn of that. After all nodes have
     /// done so, [`reconfigure`](Self::reconfigure) changes the key without a lost session.
     pub fn accept_key(&mut self, now: Instant, settings: &LinkSettings) {
-        self.local.keyring.expect(now, settings.cluster_secret(), Origin::File);
+        self.local
+            .keyring
+            .expect(now, settings.cluster_secret(), Origin::File);
     }
 
     /// The same for a key that another node has distributed, and that this node has stored. This node also changes to it
     /// if a peer uses it, and then reports [`LinkEvent::KeyAdopted`].
     pub fn propose_key(&mut self, now: Instant, settings: &LinkSettings) {
-        self.local.keyring.expect(now, settings.cluster_secret(), Origin::Proposed);
+        self.local
+            .keyring
+            .expect(now, settings.cluster_secret(), Origin::Proposed);
     }
 
     /// Whether the last [crash notice](Self::crash_notice) must be replaced, because peers, addresses or the cluster key
@@ -622,7 +744,12 @@ impl Links {
     /// Seals a crash notice. Nothing may send it while this node is running. `salt`: as for [`seal`](Self::seal).
     pub fn crash_notice(&mut self, salt: Salt) -> CrashNotice {
         self.notice_key = Some(self.cluster_key());
-        let to = self.peers.iter().flat_map(|peer| &peer.links).map(|link| link.to).collect();
+        let to = self
+            .peers
+            .iter()
+            .flat_map(|peer| &peer.links)
+            .map(|link| link.to)
+            .collect();
         CrashNotice::seal(&mut self.local, salt, to)
     }
 
@@ -674,9 +801,11 @@ impl Links {
 
     /// The current status of all configured links, ascending by node and link.
     pub fn links(&self) -> impl Iterator<Item = LinkStatus> {
-        self.peers
-            .iter()
-            .flat_map(|peer| peer.links.iter().map(|link| link.status(peer.selection.uses(link))))
+        self.peers.iter().flat_map(|peer| {
+            peer.links
+                .iter()
+                .map(|link| link.status(peer.selection.uses(link)))
+        })
     }
 
     /// The silence after which a peer is down.
@@ -700,7 +829,9 @@ impl Links {
     }
 
     fn index(&self, node: NodeId) -> Option<usize> {
-        self.peers.binary_search_by_key(&node, |peer| peer.node).ok()
+        self.peers
+            .binary_search_by_key(&node, |peer| peer.node)
+            .ok()
     }
 
     fn session_of(&self, node: NodeId) -> Option<BootId> {
@@ -709,7 +840,11 @@ impl Links {
 
     /// Changes to a proposed cluster key that a peer uses.
     fn adopt_key(&mut self) {
-        if self.local.keyring.adopt(self.local.now, |node| has_session(&self.peers, node)) {
+        if self
+            .local
+            .keyring
+            .adopt(self.local.now, |node| has_session(&self.peers, node))
+        {
             self.local.events.push_back(LinkEvent::KeyAdopted);
             self.on_cluster_key();
             self.replace_sender_keys(self.local.now);
@@ -717,24 +852,35 @@ impl Links {
     }
 
     fn on_cluster_key(&mut self) {
-        self.peers.iter_mut().for_each(|peer| peer.on_cluster_key(&self.local));
+        self.peers
+            .iter_mut()
+            .for_each(|peer| peer.on_cluster_key(&self.local));
     }
 
     /// The index of the next member of the ring, if it is up.
     fn next_member(&self) -> Option<usize> {
-        self.index(self.local.rotation.successor()?).filter(|index| self.peers[*index].is_up())
+        self.index(self.local.rotation.successor()?)
+            .filter(|index| self.peers[*index].is_up())
     }
 
     /// The first connected link that matches, as the indices of its peer and of the link.
     fn find_connected(&self, matches: impl Fn(&Link) -> bool) -> Option<(usize, usize)> {
-        let find = |peer: &Peer| peer.links.iter().position(|link| link.is_connected() && matches(link));
-        self.peers.iter().enumerate().find_map(|(index, peer)| Some((index, find(peer)?)))
+        let find = |peer: &Peer| {
+            peer.links
+                .iter()
+                .position(|link| link.is_connected() && matches(link))
+        };
+        self.peers
+            .iter()
+            .enumerate()
+            .find_map(|(index, peer)| Some((index, find(peer)?)))
     }
 
     /// A peer has come up, so the others may be reachable, too.
     fn hurry_hellos(&mut self) {
         let down = self.peers.iter_mut().filter(|peer| !peer.is_up());
-        down.flat_map(|peer| &mut peer.links).for_each(|link| link.hurry(&self.local));
+        down.flat_map(|peer| &mut peer.links)
+            .for_each(|link| link.hurry(&self.local));
         self.schedule();
     }
 
@@ -763,15 +909,25 @@ impl Links {
             return;
         }
         let (successor, policy) = (self.local.rotation.successor(), &self.local.policy);
-        let (to_successor, others) =
-            self.peers.split_at(self.peers.partition_point(|peer| Some(peer.node) <= successor));
-        self.local.batch.set_peers(others.iter().chain(to_successor).flat_map(|peer| {
-            let carriers = peer.selection.carriers(policy);
-            peer.connected().map(move |link| {
-                let datagram_bytes = path::datagram_bytes(link.path.mtu(), link.to.address);
-                (Recipient { to: link.to, datagram_bytes }, carriers & link.id().bit() != 0)
-            })
-        }));
+        let (to_successor, others) = self.peers.split_at(
+            self.peers
+                .partition_point(|peer| Some(peer.node) <= successor),
+        );
+        self.local
+            .batch
+            .set_peers(others.iter().chain(to_successor).flat_map(|peer| {
+                let carriers = peer.selection.carriers(policy);
+                peer.connected().map(move |link| {
+                    let datagram_bytes = path::datagram_bytes(link.path.mtu(), link.to.address);
+                    (
+                        Recipient {
+                            to: link.to,
+                            datagram_bytes,
+                        },
+                        carriers & link.id().bit() != 0,
+                    )
+                })
+            }));
     }
 }
 

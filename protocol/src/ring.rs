@@ -132,7 +132,12 @@ impl Ring {
     ///
     /// # Errors
     /// The frame is not well formed; it was dropped.
-    pub fn handle_frame(&mut self, now: Instant, from: Member, frame: &[u8]) -> Result<(), FrameError> {
+    pub fn handle_frame(
+        &mut self,
+        now: Instant,
+        from: Member,
+        frame: &[u8],
+    ) -> Result<(), FrameError> {
         self.common.now = now;
         let frame = Frame::decode(frame)?;
         self.dispatch(from, frame)?;
@@ -186,7 +191,8 @@ impl Ring {
             PeerChange::Up => self.state.on_peer_up(common, member),
             PeerChange::Down => self.state.on_peer_down(common, member),
             PeerChange::Replaced => {
-                self.state.on_member_over(common, member, GatherCause::Restarted(member.node))
+                self.state
+                    .on_member_over(common, member, GatherCause::Restarted(member.node))
             }
         };
         self.step(step);
@@ -198,8 +204,8 @@ impl Ring {
     pub fn handle_quality(&mut self, now: Instant, node: NodeId, quality: Quality) {
         self.common.now = now;
         let member = self.common.reach.peers().find(|peer| peer.node == node);
-        let spoils =
-            quality == Quality::Poor && member.is_some_and(|member| self.state.is_forming_with(member));
+        let spoils = quality == Quality::Poor
+            && member.is_some_and(|member| self.state.is_forming_with(member));
         if self.common.reach.set_quality(node, quality) || spoils {
             self.handle(|state, common| state.on_own_row(common, spoils, node));
             self.pump();
@@ -271,7 +277,10 @@ impl Ring {
         self.common.now = now;
         let with_others = self.common.installed.members.len() > 1;
         let me = self.common.me.node;
-        if self.awaited().is_some_and(|(awaited, until)| awaited == me && now < until) {
+        if self
+            .awaited()
+            .is_some_and(|(awaited, until)| awaited == me && now < until)
+        {
             let until = now + self.common.token_timeout();
             self.common.timers.arm(Timer::TokenLoss, until);
             return;
@@ -295,7 +304,8 @@ impl Ring {
         let concerns_it =
             installed.ring == ring && installed.members.len() > 1 && installed.has_member(member);
         if concerns_it && self.is_operational() {
-            self.roll_call.expect_pause(&mut self.common, member.node, now + lasts);
+            self.roll_call
+                .expect_pause(&mut self.common, member.node, now + lasts);
         }
     }
 
@@ -306,19 +316,31 @@ impl Ring {
 
     /// Whether the members wait for a queue of the ring's own frames that is ahead of the token.
     pub fn awaits_queue(&self) -> bool {
-        self.roll_call.drain.as_ref().is_some_and(|drain| drain.is_awaited(self.common.now))
+        self.roll_call
+            .drain
+            .as_ref()
+            .is_some_and(|drain| drain.is_awaited(self.common.now))
     }
 
     /// The reachable nodes that flap damping keeps out of this node's ring, ascending; or this node, if another ring keeps it
     /// out. A wait ends when it has ended on all members.
     pub fn damped(&self, now: Instant) -> Vec<DampedNode> {
-        let Common { me, installed, reach, damping, .. } = &self.common;
+        let Common {
+            me,
+            installed,
+            reach,
+            damping,
+            ..
+        } = &self.common;
         let is_up = |node| reach.peers().any(|peer| peer.node == node);
         let concerns_it = |wait: &DampedNode| match installed.has_node(wait.by) {
             true => !installed.has_node(wait.node) && is_up(wait.node),
             false => wait.node == me.node && is_up(wait.by),
         };
-        let all = self.common.damped().chain(damping.announced().filter(concerns_it));
+        let all = self
+            .common
+            .damped()
+            .chain(damping.announced().filter(concerns_it));
         let mut waits: Vec<_> = all.filter(|wait| wait.until > now).collect();
         waits.sort_by_key(|wait| (wait.node, std::cmp::Reverse(wait.until)));
         waits.dedup_by_key(|wait| wait.node);
@@ -359,7 +381,9 @@ impl Ring {
         body: Bytes,
     ) -> Result<(), QueueFull> {
         self.common.now = now;
-        self.common.packer.push(class, client, guarantee, head, body)?;
+        self.common
+            .packer
+            .push(class, client, guarantee, head, body)?;
         self.on_sendable();
         Ok(())
     }
@@ -389,10 +413,13 @@ impl Ring {
     /// Leaves the ring: announces that to all nodes, and stops. Messages that still wait for the token are lost.
     pub fn leave(&mut self, now: Instant) {
         self.common.now = now;
-        let notice = Leave { ring: self.common.installed.ring };
+        let notice = Leave {
+            ring: self.common.installed.ring,
+        };
         for _ in 0..LEAVE_COPIES {
             let frame = self.common.build(|out| notice.encode(out));
-            self.common.send_over(Routing::Redundant, Destination::All, frame);
+            self.common
+                .send_over(Routing::Redundant, Destination::All, frame);
         }
         self.common.timers = Timers::default();
         self.common.trace.note(|| TraceEvent::Entered(Phase::Left));
@@ -436,7 +463,11 @@ impl Ring {
     pub fn queue_frames(&self) -> (usize, usize) {
         let frame_bytes = self.frame_bytes();
         let queued = self.queued_bytes();
-        let room = self.common.settings.send_queue_bytes_max.saturating_sub(queued);
+        let room = self
+            .common
+            .settings
+            .send_queue_bytes_max
+            .saturating_sub(queued);
         (room / frame_bytes, queued.div_ceil(frame_bytes))
     }
 
@@ -454,9 +485,13 @@ impl Ring {
     /// How long the ring waits after a visit of the token, which may be held first. With `settings`: after a
     /// [`reconfigure`](Self::reconfigure) with them.
     pub fn absence_max(&self, settings: Option<&RingSettings>) -> Duration {
-        let with =
-            |settings: RingSettings| settings.token_timeout * self.common.patience + settings.token_hold;
-        settings.map_or_else(|| self.common.absence_max(), |settings| with(settings.clone().paced()))
+        let with = |settings: RingSettings| {
+            settings.token_timeout * self.common.patience + settings.token_hold
+        };
+        settings.map_or_else(
+            || self.common.absence_max(),
+            |settings| with(settings.clone().paced()),
+        )
     }
 
     /// The last visits of the token in the installed ring, even if that ring has ended. `None` in a ring of one, where
@@ -489,7 +524,9 @@ impl Ring {
 
     /// The last visit of the token, if a ring of several members is installed and no other one is being formed.
     pub fn rotation(&self) -> Option<TokenVisit<'_>> {
-        let State::Operational(operational) = &self.state else { return None };
+        let State::Operational(operational) = &self.state else {
+            return None;
+        };
         let installed = &self.common.installed;
         let behind_queue = self.awaits_queue().then_some(self.common.me.node);
         (installed.members.len() > 1).then(|| TokenVisit {
@@ -559,15 +596,22 @@ impl Ring {
     }
 
     fn on_token(&mut self, from: Member, token: Token) {
-        let Some(retransmitter) = self.state.regular_token() else { return };
+        let Some(retransmitter) = self.state.regular_token() else {
+            return;
+        };
         if token.ring != retransmitter.ring() {
             return;
         }
         if !rules::may_pass_token(from.node, retransmitter.predecessor()) {
-            return self.handle(|state, common| state.on_given_up(common, from, token.ring, token.token_seq));
+            return self.handle(|state, common| {
+                state.on_given_up(common, from, token.ring, token.token_seq)
+            });
         }
         // Both copies of a token may have arrived while this node was paused.
-        let waits = self.pending.as_ref().is_some_and(|pending| pending.token_seq >= token.token_seq);
+        let waits = self
+            .pending
+            .as_ref()
+            .is_some_and(|pending| pending.token_seq >= token.token_seq);
         let is_new = token.token_seq > retransmitter.accepted() && !waits;
         if is_new {
             self.pending = Some(token);
@@ -579,7 +623,10 @@ impl Ring {
         {
             operational.learn_stable(&mut self.common, token.aru);
         }
-        let ack = TokenAck { ring: token.ring, token_seq: token.token_seq };
+        let ack = TokenAck {
+            ring: token.ring,
+            token_seq: token.token_seq,
+        };
         let frame = self.common.build(|out| ack.encode(out));
         self.common.send(Destination::Node(from.node), frame);
         // The predecessor may wait for the token, which may be lost behind this node. But if the ring is idle, it only asks
@@ -594,7 +641,9 @@ impl Ring {
 
     /// Handles the token that came with the last batch.
     fn visit_pending(&mut self) {
-        let Some(mut token) = self.pending.take() else { return };
+        let Some(mut token) = self.pending.take() else {
+            return;
+        };
         let common = &mut self.common;
         let is_new = self.state.regular_token().is_some_and(|retransmitter| {
             retransmitter.ring() == token.ring && retransmitter.accept(common, token.token_seq)
@@ -618,7 +667,8 @@ impl Ring {
         let common = &mut self.common;
         let is_new = common.reach.is_news(from, join.serial);
         let is_member = common.installed.has_member(from);
-        let is_current = rules::is_join_current(is_new, is_member, join.ring_seq, common.installed.ring.seq);
+        let is_current =
+            rules::is_join_current(is_new, is_member, join.ring_seq, common.installed.ring.seq);
         if from.node == common.me.node || !is_current {
             return;
         }
@@ -642,7 +692,9 @@ impl Ring {
             return;
         }
         self.common.damping.on_left(from);
-        self.handle(|state, common| state.on_member_over(common, from, GatherCause::Left(from.node)));
+        self.handle(|state, common| {
+            state.on_member_over(common, from, GatherCause::Left(from.node))
+        });
     }
 
     /// Passes an event to the current state, and makes the change that it requests.
@@ -686,8 +738,13 @@ impl Ring {
             (Step::Gather { cause, without }, mut state) => {
                 state.abandon(common);
                 // The other members learn of the end of a stalled ring from a join.
-                let is_stalled = common.damping.has_stalled && matches!(cause, GatherCause::Join(_));
-                let cause = if is_stalled { GatherCause::Stalled } else { cause };
+                let is_stalled =
+                    common.damping.has_stalled && matches!(cause, GatherCause::Join(_));
+                let cause = if is_stalled {
+                    GatherCause::Stalled
+                } else {
+                    cause
+                };
                 if !rules::keeps_old_ring()
                     && let State::Recovery(recovery) = &state
                 {
@@ -698,7 +755,9 @@ impl Ring {
                 (self.pending, self.roll_call.drain) = (None, None);
                 self.roll_call.end_wait(common);
                 if !rules::completes_visit() {
-                    common.outputs.retain(|output| !matches!(output, Output::Send { .. }));
+                    common
+                        .outputs
+                        .retain(|output| !matches!(output, Output::Send { .. }));
                 }
                 common.stats.count_gather(cause);
                 common.trace.note(|| TraceEvent::Entered(cause.phase()));
@@ -726,7 +785,9 @@ impl Ring {
             (Step::Operational(token), State::Recovery(recovery)) => {
                 let retransmitter = recovery.install(common);
                 common.stats.count_operational();
-                common.trace.note(|| TraceEvent::Entered(Phase::Operational));
+                common
+                    .trace
+                    .note(|| TraceEvent::Entered(Phase::Operational));
                 if common.installed.members.len() == 1 {
                     common.trace.meet(Point::Alone);
                 }

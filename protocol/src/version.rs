@@ -20,7 +20,10 @@ pub struct Versions {
 
 impl Versions {
     /// The versions of this release.
-    pub const OURS: Self = Self { oldest: 2, newest: 2 };
+    pub const OURS: Self = Self {
+        oldest: 2,
+        newest: 2,
+    };
 
     /// Whether both have a version in common. If this holds for every pair of members of a ring, then all of them have one
     /// in common.
@@ -46,8 +49,18 @@ mod tests {
 
     #[test]
     fn neighbours_meet_and_others_do_not() {
-        let release = |newest| Versions { oldest: newest - 1, newest };
-        for (newest, meets) in [(4, false), (5, false), (6, true), (7, true), (8, true), (9, false)] {
+        let release = |newest| Versions {
+            oldest: newest - 1,
+            newest,
+        };
+        for (newest, meets) in [
+            (4, false),
+            (5, false),
+            (6, true),
+            (7, true),
+            (8, true),
+            (9, false),
+        ] {
             assert_eq!(release(7).meet(release(newest)), meets, "{newest}");
             assert_eq!(release(newest).meet(release(7)), meets, "{newest}");
         }

@@ -35,8 +35,8 @@ pub use self::{
     part::{PART_HEAD_BYTES, Part},
     reach_table::{InstalledRing, Marks, ReachRow, ReachTable, Stake},
     regular::{
-        Entries, Entry, FRAGMENT_HEAD_BYTES, Fragment, Lane, REGULAR_HEAD_BYTES, Regular, RegularHead,
-        WHOLE_HEAD_BYTES,
+        Entries, Entry, FRAGMENT_HEAD_BYTES, Fragment, Lane, REGULAR_HEAD_BYTES, Regular,
+        RegularHead, WHOLE_HEAD_BYTES,
     },
     repair::{MissingFrame, Remedy, Way},
     token::{RTR_MAX, RetransmitRange, Token},
@@ -268,7 +268,9 @@ impl<'a> Frame<'a> {
 }
 
 fn frame_kind(bytes: &[u8]) -> Result<FrameKind, FrameError> {
-    let &[kind, version, ..] = bytes else { return Err(FrameError::Empty { have: bytes.len() }) };
+    let &[kind, version, ..] = bytes else {
+        return Err(FrameError::Empty { have: bytes.len() });
+    };
     if version != VERSION {
         return Err(FrameError::Version { got: version });
     }
@@ -281,7 +283,11 @@ pub(crate) fn put_head(out: &mut bytes::BytesMut, kind: FrameKind) {
 
 /// Checks that a list is strictly ascending, so that it has no duplicates.
 pub(crate) fn check_sorted<T: Ord>(kind: FrameKind, items: &[T]) -> Result<(), FrameError> {
-    if items.is_sorted_by(|a, b| a < b) { Ok(()) } else { Err(FrameError::Unsorted { kind }) }
+    if items.is_sorted_by(|a, b| a < b) {
+        Ok(())
+    } else {
+        Err(FrameError::Unsorted { kind })
+    }
 }
 
 #[cfg(test)]

@@ -141,7 +141,9 @@ impl Admin {
 
     /// Stores the part of `sender`. A malformed one is ignored.
     pub(crate) fn stage(&mut self, sender: NodeId, part: &[u8]) {
-        self.settlement.members.extend(MemberState::decode(part).ok().map(|state| (sender, state)));
+        self.settlement
+            .members
+            .extend(MemberState::decode(part).ok().map(|state| (sender, state)));
     }
 
     /// Completes a sync: continues with reloads, and warns about members whose settings differ from this node's.
@@ -165,7 +167,11 @@ impl Admin {
         self.ring = Some(completion.clone());
         self.restarts.on_ring(&completion.members, out);
         self.pauses.on_ring(out);
-        let survivors: Vec<NodeId> = completion.survivors.iter().map(|member| member.node).collect();
+        let survivors: Vec<NodeId> = completion
+            .survivors
+            .iter()
+            .map(|member| member.node)
+            .collect();
         let finished = self.reload.resume(now, &survivors, self.node, out);
         self.on_finished(now, finished, map, out);
     }
@@ -173,13 +179,23 @@ impl Admin {
     /// Takes the steps that are due. Call this in a synchronised ring, after anything that concerns reloads or votes. Returns
     /// whether quorum must be forced now.
     #[must_use]
-    pub(crate) fn advance(&mut self, now: Instant, votes: &VoteFacts<'_>, out: &mut Outbox) -> bool {
-        let Some(ring) = self.ring_id() else { return false };
+    pub(crate) fn advance(
+        &mut self,
+        now: Instant,
+        votes: &VoteFacts<'_>,
+        out: &mut Outbox,
+    ) -> bool {
+        let Some(ring) = self.ring_id() else {
+            return false;
+        };
         let (me, members) = (self.node, self.members());
         let ring = (ring, members.as_slice());
         if let Some(agreement) = self.settlement.agreement(ring, votes) {
             self.settlement.own.file.agreement = Some(agreement);
-            out.agreed = Some(InstalledFile { text: self.text.clone(), ..self.settlement.own.file.clone() });
+            out.agreed = Some(InstalledFile {
+                text: self.text.clone(),
+                ..self.settlement.own.file.clone()
+            });
         }
         self.settlement.own.stored_votes = votes.stored;
         self.settlement.report(out);
@@ -194,9 +210,16 @@ impl Admin {
         }
         self.reload.apply_postponed(now, &members, votes, (me, out));
         let objection = |by, proposal: &Proposal| self.settlement.objection(by, proposal);
-        let others = self.peers.iter().filter(|node| !votes.voters.contains(node));
+        let others = self
+            .peers
+            .iter()
+            .filter(|node| !votes.voters.contains(node));
         let is_listed = |node: &&NodeId| !mutant!(KeyWithoutVoters) || self.peers.contains(node);
-        let listed: Vec<NodeId> = others.chain(votes.voters).filter(is_listed).copied().collect();
+        let listed: Vec<NodeId> = others
+            .chain(votes.voters)
+            .filter(is_listed)
+            .copied()
+            .collect();
         self.reload.begin(
             now,
             ring,
@@ -237,8 +260,16 @@ impl Admin {
 
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let others = [self.reload.poll_timeout(), self.restarts.poll_timeout(), self.pauses.poll_timeout()];
-        others.into_iter().chain([self.settlement.poll_timeout()]).flatten().min()
+        let others = [
+            self.reload.poll_timeout(),
+            self.restarts.poll_timeout(),
+            self.pauses.poll_timeout(),
+        ];
+        others
+            .into_iter()
+            .chain([self.settlement.poll_timeout()])
+            .flatten()
+            .min()
     }
 }
 
@@ -255,27 +286,49 @@ impl Admin {
         command: Command,
         out: &mut Outbox,
     ) -> Result<(), Error> {
-        let absent = |node| Error::new(ErrorKind::Refused, format!("node {node} is not in the ring"));
+        let absent = |node| {
+            Error::new(
+                ErrorKind::Refused,
+                format!("node {node} is not in the ring"),
+            )
+        };
         let member = |node| self.member(node).ok_or_else(|| absent(node));
         match command {
-            Command::Reload => self.reload.ask(now, Some(Requester::Admin(id)), None, out)?,
+            Command::Reload => self
+                .reload
+                .ask(now, Some(Requester::Admin(id)), None, out)?,
             Command::ReplaceConfig { text, .. } if text.len() > TEXT_BYTES_MAX => {
                 let message = format!("the file has more than {TEXT_BYTES_MAX} bytes");
                 return Err(Error::new(ErrorKind::BadRequest, message));
             }
             Command::ReplaceConfig { text, force } => {
                 info!("cluster-wide configuration change requested by a client");
-                let file =
-                    FileProposal { text: text.into(), base: self.settlement.own.settings.parts(), force };
-                self.reload.ask(now, Some(Requester::Admin(id)), Some(Proposal::File(file)), out)?;
+                let file = FileProposal {
+                    text: text.into(),
+                    base: self.settlement.own.settings.parts(),
+                    force,
+                };
+                self.reload.ask(
+                    now,
+                    Some(Requester::Admin(id)),
+                    Some(Proposal::File(file)),
+                    out,
+                )?;
             }
             Command::RotateKey { force } => {
                 info!("key rotation requested by a client");
-                out.effects.push_back(Effect::DrawKey { command: id, force });
+                out.effects
+                    .push_back(Effect::DrawKey { command: id, force });
             }
             Command::Invite(invitation) => out.effects.push_back(Effect::Invite(id, invitation)),
             Command::Revoke { name } => {
-                out.effects.push_back(Effect::Invite(id, Invitation { name, ..Invitation::default() }));
+                out.effects.push_back(Effect::Invite(
+                    id,
+                    Invitation {
+                        name,
+                        ..Invitation::default()
+                    },
+                ));
             }
             Command::Restart { node } => {
                 let target = member(node)?;
@@ -286,9 +339,17 @@ impl Admin {
                 self.pauses.ask(now, id, (target, seconds), out)?;
             }
             Command::Admit { node } => {
-                let listed = self.peers.iter().chain([&self.node]).find(|listed| listed.get() == node);
-                let unknown =
-                    || Error::new(ErrorKind::Refused, format!("node {node} is not in the node list"));
+                let listed = self
+                    .peers
+                    .iter()
+                    .chain([&self.node])
+                    .find(|listed| listed.get() == node);
+                let unknown = || {
+                    Error::new(
+                        ErrorKind::Refused,
+                        format!("node {node} is not in the node list"),
+                    )
+                };
                 let node = *listed.ok_or_else(unknown)?;
                 out.messages.push_back(AdminMessage::Admit(node).send());
                 out.conclude(id, Ok(()));
@@ -301,7 +362,9 @@ impl Admin {
     /// Starts a reload for a client of libcfg, or for a signal.
     pub(crate) fn reload(&mut self, now: Instant, client: Option<ClientId>, out: &mut Outbox) {
         let requester = client.map(Requester::Cfg);
-        if let (Err(error), Some(requester)) = (self.reload.ask(now, requester, None, out), requester) {
+        if let (Err(error), Some(requester)) =
+            (self.reload.ask(now, requester, None, out), requester)
+        {
             out.conclude(requester, Err(error));
         }
     }
@@ -314,10 +377,14 @@ impl Admin {
         key: Option<KeyProposal>,
         out: &mut Outbox,
     ) {
-        let no_key = "the cluster has no key: create one with corosync-keygen, and copy it to all nodes";
+        let no_key =
+            "the cluster has no key: create one with corosync-keygen, and copy it to all nodes";
         let started = key
             .ok_or(Error::new(ErrorKind::Refused, no_key))
-            .and_then(|key| self.reload.ask(now, Some(id.into()), Some(Proposal::Key(key)), out));
+            .and_then(|key| {
+                self.reload
+                    .ask(now, Some(id.into()), Some(Proposal::Key(key)), out)
+            });
         if started.is_err() {
             out.conclude(id, started);
         }
@@ -327,10 +394,14 @@ impl Admin {
     pub(crate) fn kill(&self, client: ClientId, nodeid: u32, reason: String, out: &mut Outbox) {
         let code = self.member(nodeid).map_or(CsError::NotExist, |target| {
             info!(node = nodeid, reason, "node kill requested by a client");
-            out.messages.push_back(AdminMessage::Kill { target, reason }.send());
+            out.messages
+                .push_back(AdminMessage::Kill { target, reason }.send());
             CsError::Ok
         });
-        out.reply(client, Reply::Cfg(cfg::Reply::Command(cfg::Command::KillNode, code)));
+        out.reply(
+            client,
+            Reply::Cfg(cfg::Reply::Command(cfg::Command::KillNode, code)),
+        );
     }
 }
 
@@ -354,13 +425,16 @@ impl Admin {
             }
         };
         let finished = match ordered {
-            AdminMessage::Kill { target, reason } => return self.on_kill(sender, target, reason, out),
+            AdminMessage::Kill { target, reason } => {
+                return self.on_kill(sender, target, reason, out);
+            }
             // Otherwise not all members may have the request, and another one could restart, too.
             AdminMessage::Restart(target)
                 if effectiveness == Effectiveness::Certain && self.has_member(target) =>
             {
                 info!(node = %target.node, by = %sender, "restart of a node requested");
-                self.restarts.on_request(now, target, (me, &self.dependents), out);
+                self.restarts
+                    .on_request(now, target, (me, &self.dependents), out);
                 None
             }
             AdminMessage::Restart(_) => None,
@@ -370,10 +444,17 @@ impl Admin {
             }
             // Otherwise not all members may have the announcement, and the ring ends anyway.
             AdminMessage::ExpectPause { target, seconds } => {
-                let ring = self.ring_id().filter(|_| effectiveness == Effectiveness::Certain);
+                let ring = self
+                    .ring_id()
+                    .filter(|_| effectiveness == Effectiveness::Certain);
                 if let Some(ring) = ring.filter(|_| self.has_member(target)) {
                     let lasts = Duration::from_secs(seconds.min(PAUSE_SECONDS_MAX).into());
-                    self.pauses.deliver(ExpectedPause { ring, by: sender, member: target, lasts });
+                    self.pauses.deliver(ExpectedPause {
+                        ring,
+                        by: sender,
+                        member: target,
+                        lasts,
+                    });
                 }
                 None
             }
@@ -391,7 +472,8 @@ impl Admin {
                 };
                 info!(node = %sender, brings, "reload requested: checking the configuration");
                 let is_current = effectiveness == Effectiveness::Certain;
-                self.reload.on_request((sender, Delivered { number, proposal }), is_current, me);
+                self.reload
+                    .on_request((sender, Delivered { number, proposal }), is_current, me);
                 None
             }
             AdminMessage::State(state) => {
@@ -400,7 +482,8 @@ impl Admin {
                 None
             }
             AdminMessage::CheckVerdict { round, verdict } => {
-                self.reload.on_verdict(now, sender, (round, verdict), me, out)
+                self.reload
+                    .on_verdict(now, sender, (round, verdict), me, out)
             }
         };
         self.on_finished(now, finished, map, out);
@@ -410,7 +493,8 @@ impl Admin {
     /// A message was delivered during the sync, and is dropped. A request for a reload is repeated after the sync.
     pub(crate) fn handle_dropped(&mut self, sender: NodeId, message: &Bytes) {
         if let Ok(AdminMessage::Reload { number, proposal }) = AdminMessage::decode(message) {
-            self.reload.on_request((sender, Delivered { number, proposal }), false, self.node);
+            self.reload
+                .on_request((sender, Delivered { number, proposal }), false, self.node);
         }
     }
 
@@ -422,7 +506,12 @@ impl Admin {
     /// Decides about an announced pause. `can_wait`: without the member, the others keep quorum, and nobody else can have
     /// it.
     /// Returns whether the announcement takes effect.
-    pub(crate) fn settle_pause(&mut self, pause: &ExpectedPause, can_wait: bool, out: &mut Outbox) -> bool {
+    pub(crate) fn settle_pause(
+        &mut self,
+        pause: &ExpectedPause,
+        can_wait: bool,
+        out: &mut Outbox,
+    ) -> bool {
         self.pauses.settle(pause, can_wait, self.node, out)
     }
 
@@ -442,9 +531,10 @@ impl Admin {
     ) {
         let objection = match &checked {
             Checked::Unlisted => self.dependents.objection_to_stop(),
-            Checked::Good(settings) => {
-                self.dependents.dlm.objection_to_move(&self.addresses, &settings.addresses)
-            }
+            Checked::Good(settings) => self
+                .dependents
+                .dlm
+                .objection_to_move(&self.addresses, &settings.addresses),
             Checked::Bad(_) => None,
         };
         let checked = objection.map_or(checked, |line| Checked::Bad(vec![line]));
@@ -462,8 +552,22 @@ impl Admin {
         true
     }
 
-    fn on_finished(&mut self, now: Instant, finished: Option<Finished>, map: &mut Map, out: &mut Outbox) {
-        let Some(Finished { requesters, by, outcome, unconfirmed }) = finished else { return };
+    fn on_finished(
+        &mut self,
+        now: Instant,
+        finished: Option<Finished>,
+        map: &mut Map,
+        out: &mut Outbox,
+    ) {
+        let Some(Finished {
+            requesters,
+            by,
+            outcome,
+            unconfirmed,
+        }) = finished
+        else {
+            return;
+        };
         if let Some(command) = unconfirmed {
             self.settlement.expect(now, command);
         }
@@ -473,17 +577,27 @@ impl Admin {
             ReloadOutcome::Applied(settings) => {
                 out.events.push(NodeEvent::ReloadApplied { by });
                 let key = settings.links.cluster_key();
-                out.events.extend(
-                    (key != self.settlement.own.key)
-                        .then_some(NodeEvent::KeyChanged { fingerprint: key, is_adopted: false }),
-                );
+                out.events
+                    .extend(
+                        (key != self.settlement.own.key).then_some(NodeEvent::KeyChanged {
+                            fingerprint: key,
+                            is_adopted: false,
+                        }),
+                    );
                 self.adopt(&settings);
-                self.settlement.members.values_mut().for_each(|state| state.key = key);
+                self.settlement
+                    .members
+                    .values_mut()
+                    .for_each(|state| state.key = key);
                 published::forget(map);
                 out.reconfigure = Some(settings);
             }
             ReloadOutcome::Postponed(leaving) => {
-                let nodes = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+                let nodes = leaving
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect::<Vec<_>>()
+                    .join(", ");
                 warn!(
                     nodes,
                     "reload: nodes that are not in the new node list are still running; the new configuration takes effect \
@@ -493,7 +607,12 @@ impl Admin {
             }
             ReloadOutcome::Refused(reasons) => refuse(by, error, &reasons, (map, out)),
             ReloadOutcome::NoQuorum(node, reason) => {
-                refuse(by, error, &BTreeMap::from([(node, vec![reason])]), (map, out));
+                refuse(
+                    by,
+                    error,
+                    &BTreeMap::from([(node, vec![reason])]),
+                    (map, out),
+                );
             }
             ReloadOutcome::InDoubt => {
                 warn!(
@@ -508,7 +627,9 @@ impl Admin {
                 warn!("reload timed out: request not delivered; configuration unchanged");
             }
         }
-        requesters.into_iter().for_each(|requester| out.conclude(requester, result.clone()));
+        requesters
+            .into_iter()
+            .for_each(|requester| out.conclude(requester, result.clone()));
     }
 
     fn ring_id(&self) -> Option<RingId> {
@@ -522,11 +643,17 @@ impl Admin {
     }
 
     fn has_member(&self, member: Member) -> bool {
-        self.ring.as_ref().is_some_and(|ring| ring.members.contains(&member))
+        self.ring
+            .as_ref()
+            .is_some_and(|ring| ring.members.contains(&member))
     }
 
     fn members(&self) -> Vec<NodeId> {
-        self.ring.iter().flat_map(|ring| &ring.members).map(|member| member.node).collect()
+        self.ring
+            .iter()
+            .flat_map(|ring| &ring.members)
+            .map(|member| member.node)
+            .collect()
     }
 }
 
@@ -540,7 +667,16 @@ fn refuse(
     for (node, lines) in reasons {
         lines.iter().for_each(|line| warn!(%node, "reload: {line}"));
     }
-    let reason = reasons.values().flatten().next().cloned().unwrap_or_default();
-    out.events.push(NodeEvent::ReloadRefused { by, nodes: reasons.keys().copied().collect(), reason });
+    let reason = reasons
+        .values()
+        .flatten()
+        .next()
+        .cloned()
+        .unwrap_or_default();
+    out.events.push(NodeEvent::ReloadRefused {
+        by,
+        nodes: reasons.keys().copied().collect(),
+        reason,
+    });
     published::refused(map, error, reasons);
 }

@@ -12,7 +12,8 @@ use std::{
 
 use bytes::Bytes;
 use ipc::message::{
-    ClientId, ClientStats, CsError, Event, Reply, Request, RingId as ClientRingId, ServerStats, Service,
+    ClientId, ClientStats, CsError, Event, Reply, Request, RingId as ClientRingId, ServerStats,
+    Service,
     cpg::{self, Address, GroupName, Reason},
 };
 use protocol::{
@@ -79,7 +80,12 @@ pub(crate) struct Client {
 impl Bus {
     /// Nodes with these numbers, in one ring and synchronised.
     pub(crate) fn ring_of(nodes: &[u32]) -> Self {
-        let mut bus = Self { nodes: BTreeMap::new(), ring_seq: 0, boots: 0, clients: 0 };
+        let mut bus = Self {
+            nodes: BTreeMap::new(),
+            ring_seq: 0,
+            boots: 0,
+            clients: 0,
+        };
         for &node in nodes {
             bus.start(node);
         }
@@ -105,7 +111,10 @@ impl Bus {
                     Cmap::default(),
                     None,
                 ),
-                member: Member { node: id, boot: BootId(self.boots) },
+                member: Member {
+                    node: id,
+                    boot: BootId(self.boots),
+                },
                 ring: None,
                 members: Vec::new(),
                 sync: VecDeque::new(),
@@ -127,15 +136,28 @@ impl Bus {
         let mut nodes = nodes.to_vec();
         nodes.sort_unstable();
         let rep = self.nodes[&nodes[0]].member.node;
-        let ring = RingId { seq: RingSeq(self.ring_seq), rep, nonce: 7 };
+        let ring = RingId {
+            seq: RingSeq(self.ring_seq),
+            rep,
+            nonce: 7,
+        };
         let members: Vec<Member> = nodes.iter().map(|node| self.nodes[node].member).collect();
-        let old: BTreeMap<u32, Option<RingId>> = nodes.iter().map(|n| (*n, self.nodes[n].ring)).collect();
+        let old: BTreeMap<u32, Option<RingId>> =
+            nodes.iter().map(|n| (*n, self.nodes[n].ring)).collect();
         for &number in &nodes {
             let from = old[&number];
             let node = self.nodes.get_mut(&number).expect("it was started");
             if let Some(old_ring) = from {
-                let along = members.iter().filter(|m| old[&m.node.get()] == from).copied().collect();
-                let transitional = Configuration::Transitional { old: old_ring, new: ring, members: along };
+                let along = members
+                    .iter()
+                    .filter(|m| old[&m.node.get()] == from)
+                    .copied()
+                    .collect();
+                let transitional = Configuration::Transitional {
+                    old: old_ring,
+                    new: ring,
+                    members: along,
+                };
                 node.services.handle_configuration(
                     Instant::ZERO,
                     transitional,
@@ -143,8 +165,16 @@ impl Bus {
                     &mut node.out,
                 );
             }
-            let regular = Configuration::Regular { ring, members: members.clone() };
-            node.services.handle_configuration(Instant::ZERO, regular, &Default::default(), &mut node.out);
+            let regular = Configuration::Regular {
+                ring,
+                members: members.clone(),
+            };
+            node.services.handle_configuration(
+                Instant::ZERO,
+                regular,
+                &Default::default(),
+                &mut node.out,
+            );
             node.ring = Some(ring);
             node.members.clone_from(&nodes);
             node.collect();
@@ -153,7 +183,9 @@ impl Bus {
 
     /// Orders the next message of a node. Returns `false` if the node has none that may be sent.
     pub(crate) fn order(&mut self, node: u32) -> bool {
-        let Some(message) = self.nodes.get_mut(&node).and_then(Node::next) else { return false };
+        let Some(message) = self.nodes.get_mut(&node).and_then(Node::next) else {
+            return false;
+        };
         let message = [&message.head[..], &message.body[..]].concat().into();
         self.deliver(node, message);
         true
@@ -169,7 +201,8 @@ impl Bus {
                 message: message.clone(),
                 rest: Vec::new(),
             };
-            node.services.handle_delivery(Instant::ZERO, delivery, &mut node.out);
+            node.services
+                .handle_delivery(Instant::ZERO, delivery, &mut node.out);
             node.collect();
         }
     }
@@ -191,7 +224,12 @@ impl Bus {
     }
 
     /// A client of this process connects to a service.
-    pub(crate) fn connect_as(&mut self, node: u32, service: Service, process: ClientProcess) -> Client {
+    pub(crate) fn connect_as(
+        &mut self,
+        node: u32,
+        service: Service,
+        process: ClientProcess,
+    ) -> Client {
         self.clients += 1;
         let id = ClientId(self.clients);
         self.change(Client { node, id }, ClientChange::Joined(service, process));
@@ -204,9 +242,13 @@ impl Bus {
     }
 
     fn change(&mut self, client: Client, change: ClientChange) {
-        let node = self.nodes.get_mut(&client.node).expect("the client's node runs");
+        let node = self
+            .nodes
+            .get_mut(&client.node)
+            .expect("the client's node runs");
         node.programs.entry(client.id).or_default();
-        node.services.handle_client(Instant::ZERO, client.id, change, &mut node.out);
+        node.services
+            .handle_client(Instant::ZERO, client.id, change, &mut node.out);
         node.collect();
         if change == ClientChange::Gone {
             node.programs.remove(&client.id);
@@ -215,15 +257,28 @@ impl Bus {
 
     /// Submits a client's request; nothing is ordered yet.
     pub(crate) fn ask(&mut self, client: Client, request: cpg::Request) {
-        let node = self.nodes.get_mut(&client.node).expect("the client's node runs");
-        node.services.handle_request(Instant::ZERO, client.id, Request::Cpg(request), &mut node.out);
+        let node = self
+            .nodes
+            .get_mut(&client.node)
+            .expect("the client's node runs");
+        node.services.handle_request(
+            Instant::ZERO,
+            client.id,
+            Request::Cpg(request),
+            &mut node.out,
+        );
         node.collect();
     }
 
     /// Submits a client's request and returns the reply; nothing is ordered yet.
     pub(crate) fn call(&mut self, client: Client, request: cpg::Request) -> cpg::Reply {
         self.ask(client, request);
-        match self.program(client).replies.pop_front().expect("it is answered at once") {
+        match self
+            .program(client)
+            .replies
+            .pop_front()
+            .expect("it is answered at once")
+        {
             Reply::Cpg(reply) => reply,
             other => panic!("another answer: {other:?}"),
         }
@@ -232,8 +287,12 @@ impl Bus {
     /// Submits a request for the service to which the client is connected; nothing is ordered yet. Returns the reply,
     /// or `None` if there is none so far.
     pub(crate) fn request(&mut self, client: Client, request: Request) -> Option<Reply> {
-        let node = self.nodes.get_mut(&client.node).expect("the client's node runs");
-        node.services.handle_request(Instant::ZERO, client.id, request, &mut node.out);
+        let node = self
+            .nodes
+            .get_mut(&client.node)
+            .expect("the client's node runs");
+        node.services
+            .handle_request(Instant::ZERO, client.id, request, &mut node.out);
         node.collect();
         self.program(client).replies.pop_front()
     }
@@ -250,9 +309,14 @@ impl Bus {
 
     /// A client joins a group. Returns the reply.
     pub(crate) fn join(&mut self, client: Client, name: &str, pid: u32) -> CsError {
-        let cpg::Reply::Join(error) =
-            self.call(client, cpg::Request::Join { group: group(name), pid, flags: 0 })
-        else {
+        let cpg::Reply::Join(error) = self.call(
+            client,
+            cpg::Request::Join {
+                group: group(name),
+                pid,
+                flags: 0,
+            },
+        ) else {
             panic!("a join gets a join's answer");
         };
         if error == CsError::Ok {
@@ -263,8 +327,13 @@ impl Bus {
 
     /// A client leaves its group. Returns the reply.
     pub(crate) fn leave(&mut self, client: Client) -> CsError {
-        let cpg::Reply::Leave(error) = self.call(client, cpg::Request::Leave { group: group("any"), pid: 0 })
-        else {
+        let cpg::Reply::Leave(error) = self.call(
+            client,
+            cpg::Request::Leave {
+                group: group("any"),
+                pid: 0,
+            },
+        ) else {
             panic!("a leave gets a leave's answer");
         };
         if error == CsError::Ok {
@@ -276,7 +345,13 @@ impl Bus {
     /// A client multicasts `text` to its group.
     pub(crate) fn multicast(&mut self, client: Client, text: &str) {
         let message = Bytes::copy_from_slice(text.as_bytes());
-        self.ask(client, cpg::Request::Multicast { guarantee: 2, message });
+        self.ask(
+            client,
+            cpg::Request::Multicast {
+                guarantee: 2,
+                message,
+            },
+        );
     }
 
     /// A client that has joined a group; its join was delivered.
@@ -289,7 +364,11 @@ impl Bus {
 
     /// The events that a client has received since the last call, one line for each.
     pub(crate) fn told(&mut self, client: Client) -> Vec<String> {
-        self.program(client).events.drain(..).map(|event| describe(&event)).collect()
+        self.program(client)
+            .events
+            .drain(..)
+            .map(|event| describe(&event))
+            .collect()
     }
 
     /// The events that a client has received since the last call, as values.
@@ -302,13 +381,18 @@ impl Bus {
         let node = self.nodes.get_mut(&node).expect("it runs");
         let now = Instant::ZERO + Duration::from_millis(milliseconds);
         let server = ServerStats { clients, closed: 0 };
-        node.services.handle_host_stats(now, Duration::ZERO, server, &mut node.out);
+        node.services
+            .handle_host_stats(now, Duration::ZERO, server, &mut node.out);
         node.collect();
     }
 
     /// Drops all events that clients have received.
     pub(crate) fn forget(&mut self) {
-        for program in self.nodes.values_mut().flat_map(|node| node.programs.values_mut()) {
+        for program in self
+            .nodes
+            .values_mut()
+            .flat_map(|node| node.programs.values_mut())
+        {
             program.events.clear();
         }
     }
@@ -321,7 +405,9 @@ impl Bus {
     /// The members of a group according to this client's node.
     pub(crate) fn members(&mut self, client: Client, name: &str) -> Vec<(u32, u32)> {
         match self.call(client, cpg::Request::MembershipGet { group: group(name) }) {
-            cpg::Reply::MembershipGet(members) => members.iter().map(|a| (a.nodeid, a.pid)).collect(),
+            cpg::Reply::MembershipGet(members) => {
+                members.iter().map(|a| (a.nodeid, a.pid)).collect()
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -329,20 +415,29 @@ impl Bus {
     /// The members of a group according to this client's events. `None` if the client or its node has ended.
     pub(crate) fn view(&self, client: Client) -> Option<Vec<(u32, u32)>> {
         let program = self.nodes.get(&client.node)?.programs.get(&client.id)?;
-        program.view.as_ref().map(|view| view.iter().copied().collect())
+        program
+            .view
+            .as_ref()
+            .map(|view| view.iter().copied().collect())
     }
 
     /// The processes of a node that have joined a group, according to the replies that they got.
     pub(crate) fn truth(&self, node: u32, name: &str) -> Vec<(u32, u32)> {
         let programs = self.nodes[&node].programs.values();
         programs
-            .filter(|p| p.joined.is_some_and(|(group, _)| Some(group) == self::group(name)))
+            .filter(|p| {
+                p.joined
+                    .is_some_and(|(group, _)| Some(group) == self::group(name))
+            })
             .filter_map(|p| p.joined.map(|(_, pid)| (node, pid)))
             .collect()
     }
 
     fn program(&mut self, client: Client) -> &mut Inbox {
-        let node = self.nodes.get_mut(&client.node).expect("the client's node runs");
+        let node = self
+            .nodes
+            .get_mut(&client.node)
+            .expect("the client's node runs");
         node.programs.get_mut(&client.id).expect("it has connected")
     }
 }
@@ -352,7 +447,11 @@ impl Node {
         if let Some(message) = self.sync.pop_front() {
             return Some(message);
         }
-        if self.services.synchronised() { self.client.pop_front() } else { None }
+        if self.services.synchronised() {
+            self.client.pop_front()
+        } else {
+            None
+        }
     }
 
     fn collect(&mut self) {
@@ -365,16 +464,33 @@ impl Node {
         for effect in self.out.effects.drain(..) {
             match effect {
                 Effect::Reply { client, reply } => {
-                    self.programs.get_mut(&client).expect("it asked").replies.push_back(reply);
+                    self.programs
+                        .get_mut(&client)
+                        .expect("it asked")
+                        .replies
+                        .push_back(reply);
                 }
-                Effect::Notify { client, event: Event::Cpg(event) } => {
-                    self.programs.get_mut(&client).expect("it listens").hear(event);
+                Effect::Notify {
+                    client,
+                    event: Event::Cpg(event),
+                } => {
+                    self.programs
+                        .get_mut(&client)
+                        .expect("it listens")
+                        .hear(event);
                 }
                 Effect::Notify { client, event } => {
-                    self.programs.get_mut(&client).expect("it listens").heard.push_back(event);
+                    self.programs
+                        .get_mut(&client)
+                        .expect("it listens")
+                        .heard
+                        .push_back(event);
                 }
                 Effect::Disconnect { client, .. } => {
-                    self.programs.get_mut(&client).expect("it was connected").disconnected = true;
+                    self.programs
+                        .get_mut(&client)
+                        .expect("it was connected")
+                        .disconnected = true;
                 }
                 other => panic!("services do not request {other:?}"),
             }
@@ -385,21 +501,39 @@ impl Node {
 impl Inbox {
     /// Applies a change of the membership and checks that it fits the earlier events.
     fn hear(&mut self, event: cpg::Event) {
-        if let cpg::Event::ConfigurationChange { members, joined, left, .. } = &event {
+        if let cpg::Event::ConfigurationChange {
+            members,
+            joined,
+            left,
+            ..
+        } = &event
+        {
             assert!(members.len() <= 128 && joined.len() <= 128 && left.len() <= 128);
-            assert!(members.iter().all(|member| member.reason == Reason::Undefined));
+            assert!(
+                members
+                    .iter()
+                    .all(|member| member.reason == Reason::Undefined)
+            );
             assert!(members.is_sorted_by_key(|member| (member.nodeid, member.pid)));
             match &mut self.view {
                 Some(view) => {
                     for process in left {
-                        assert!(view.remove(&index(process)), "{process:?} left but was no member");
+                        assert!(
+                            view.remove(&index(process)),
+                            "{process:?} left but was no member"
+                        );
                     }
                     for process in joined {
-                        assert!(view.insert(index(process)), "{process:?} joined but was a member");
+                        assert!(
+                            view.insert(index(process)),
+                            "{process:?} joined but was a member"
+                        );
                     }
                 }
                 // A full list may not contain all members.
-                None if members.len() < 128 => self.view = Some(members.iter().map(index).collect()),
+                None if members.len() < 128 => {
+                    self.view = Some(members.iter().map(index).collect())
+                }
                 None => {}
             }
             if let Some(view) = &self.view
@@ -408,7 +542,10 @@ impl Inbox {
                 && joined.len() < 128
                 && left.len() < 128
             {
-                assert!(members.iter().map(index).eq(view.iter().copied()), "{members:?} are not {view:?}");
+                assert!(
+                    members.iter().map(index).eq(view.iter().copied()),
+                    "{members:?} are not {view:?}"
+                );
             }
         }
         self.events.push_back(event);
@@ -436,13 +573,33 @@ pub(crate) fn group(name: &str) -> Option<GroupName> {
 /// An event in one line: `g 1.10 2.20 +2.20 nodeup`, `ring 1.8 [1, 2]`, `g 1.10: hello`.
 fn describe(event: &cpg::Event) -> String {
     match event {
-        cpg::Event::Deliver { group, nodeid, pid, message } => {
+        cpg::Event::Deliver {
+            group,
+            nodeid,
+            pid,
+            message,
+        } => {
             format!("{group} {nodeid}.{pid}: {}", message.escape_ascii())
         }
-        cpg::Event::PartialDeliver { group, nodeid, pid, message_bytes, kind, fragment } => {
-            format!("{group} {nodeid}.{pid}: {kind:?} of {message_bytes}: {}", fragment.escape_ascii())
+        cpg::Event::PartialDeliver {
+            group,
+            nodeid,
+            pid,
+            message_bytes,
+            kind,
+            fragment,
+        } => {
+            format!(
+                "{group} {nodeid}.{pid}: {kind:?} of {message_bytes}: {}",
+                fragment.escape_ascii()
+            )
         }
-        cpg::Event::ConfigurationChange { group, members, joined, left } => {
+        cpg::Event::ConfigurationChange {
+            group,
+            members,
+            joined,
+            left,
+        } => {
             let mut text = group.to_string();
             for member in members {
                 text += &format!(" {}.{}", member.nodeid, member.pid);
@@ -455,7 +612,10 @@ fn describe(event: &cpg::Event) -> String {
             }
             text
         }
-        cpg::Event::TotemConfigurationChange { ring: ClientRingId { nodeid, seq }, members } => {
+        cpg::Event::TotemConfigurationChange {
+            ring: ClientRingId { nodeid, seq },
+            members,
+        } => {
             format!("ring {nodeid}.{seq:x} {members:?}")
         }
     }

@@ -77,7 +77,10 @@ impl Cfg {
 
     /// The number of clients that want to be asked before the node stops.
     pub(crate) fn trackers(&self) -> usize {
-        self.clients.values().filter(|tracking| **tracking == ShutdownTracking::On).count()
+        self.clients
+            .values()
+            .filter(|tracking| **tracking == ShutdownTracking::On)
+            .count()
     }
 
     /// Sets how long tracking clients may take to object to a shutdown. `None`: the default. A shutdown that is already
@@ -97,7 +100,11 @@ impl Cfg {
         if self.clients.remove(&client).is_none() {
             return;
         }
-        if self.shutdown.take_if(|conversation| conversation.asker() == client).is_some() {
+        if self
+            .shutdown
+            .take_if(|conversation| conversation.asker() == client)
+            .is_some()
+        {
             info!("shutdown cancelled: the client that requested it has disconnected");
         }
         self.on_answer(now, client, true, out);
@@ -135,13 +142,18 @@ impl Cfg {
         out: &mut Outbox,
     ) {
         if !self.clients.contains_key(&client) {
-            trace!(client = client.0, "request dropped: the client is not connected to cfg");
+            trace!(
+                client = client.0,
+                "request dropped: the client is not connected to cfg"
+            );
             return;
         }
         let reply = match request {
             Request::RingStatusGet => Reply::RingStatusGet(self.nodes.interfaces()),
             Request::GetNodeAddrs { nodeid } => Reply::GetNodeAddrs(self.nodes.addresses(nodeid)),
-            Request::LocalGet => Reply::LocalGet { nodeid: self.nodes.node().get() },
+            Request::LocalGet => Reply::LocalGet {
+                nodeid: self.nodes.node().get(),
+            },
             Request::NodeStatusGet { nodeid, version } => {
                 Reply::NodeStatusGet(self.nodes.status(nodeid, version))
             }
@@ -151,7 +163,10 @@ impl Cfg {
             Request::ReplyToShutdown { agrees } => {
                 let asked = self.shutdown.is_some();
                 let error = if asked { CsError::Ok } else { CsError::Access };
-                out.reply(client, AnyReply::Cfg(Reply::Command(Command::ReplyToShutdown, error)));
+                out.reply(
+                    client,
+                    AnyReply::Cfg(Reply::Command(Command::ReplyToShutdown, error)),
+                );
                 return self.on_answer(now, client, agrees, out);
             }
             Request::KillNode { .. } | Request::ReloadConfig => {
@@ -167,7 +182,10 @@ impl Cfg {
             }
             Request::TrackStop => {
                 self.clients.insert(client, ShutdownTracking::Off);
-                out.reply(client, AnyReply::Cfg(Reply::Command(Command::TrackStop, CsError::Ok)));
+                out.reply(
+                    client,
+                    AnyReply::Cfg(Reply::Command(Command::TrackStop, CsError::Ok)),
+                );
                 return self.on_answer(now, client, true, out);
             }
         };
@@ -188,14 +206,25 @@ impl Cfg {
         if self.shutdown.is_some() {
             return out.reply(client, answer(CsError::Exist));
         }
-        if let Some(reason) = self.dlm.objection_to_stop().filter(|_| kind == Shutdown::Request) {
+        if let Some(reason) = self
+            .dlm
+            .objection_to_stop()
+            .filter(|_| kind == Shutdown::Request)
+        {
             info!(reason, "shutdown refused");
             return out.reply(client, answer(CsError::Busy));
         }
-        let tracking = self.clients.iter().filter(|(_, tracking)| **tracking == ShutdownTracking::On);
+        let tracking = self
+            .clients
+            .iter()
+            .filter(|(_, tracking)| **tracking == ShutdownTracking::On);
         let others = tracking.map(|(&other, _)| other);
         let conversation = ShutdownPoll::new(client, kind, others, now + self.shutdown_timeout);
-        info!(asked = conversation.waiting().len(), ?kind, "shutdown requested by a client");
+        info!(
+            asked = conversation.waiting().len(),
+            ?kind,
+            "shutdown requested by a client"
+        );
         for &other in conversation.waiting() {
             out.notify(other, Event::ShutdownTest { flags });
         }
@@ -214,15 +243,25 @@ impl Cfg {
 
     /// Decides about a pending shutdown, if all answers are there or overdue.
     pub(crate) fn decide_shutdown(&mut self, now: Instant, out: &mut Outbox) {
-        let Some(decision) = self.shutdown.as_ref().and_then(|conversation| conversation.decision(now))
+        let Some(decision) = self
+            .shutdown
+            .as_ref()
+            .and_then(|conversation| conversation.decision(now))
         else {
             return;
         };
         self.shutdown = None;
-        let ShutdownDecision { asker, stops, objections } = decision;
+        let ShutdownDecision {
+            asker,
+            stops,
+            objections,
+        } = decision;
         info!(stops, objections, "shutdown: decided");
         let error = if stops { CsError::Ok } else { CsError::Busy };
-        out.reply(asker, AnyReply::Cfg(Reply::Command(Command::TryShutdown, error)));
+        out.reply(
+            asker,
+            AnyReply::Cfg(Reply::Command(Command::TryShutdown, error)),
+        );
         out.leave |= stops;
     }
 }

@@ -90,13 +90,18 @@ const USER_STATS_TRACKINGS_MAX: usize = 8;
 impl Cmap {
     /// A map with the keys that exist before the configuration is read. `addresses` are those of the configured nodes.
     pub(crate) fn new(addresses: BTreeMap<NodeId, Addresses>) -> Self {
-        let mut cmap = Self { members: Members::new(addresses), ..Self::default() };
+        let mut cmap = Self {
+            members: Members::new(addresses),
+            ..Self::default()
+        };
         for service in Service::ALL {
             let number = u16::from(service as u8);
-            let key = |name| well_known::built(format!("internal_configuration.service.{number}.{name}"));
+            let key =
+                |name| well_known::built(format!("internal_configuration.service.{number}.{name}"));
             cmap.map.set(key("name"), format!("corosync_{service}"));
             cmap.map.set(key("ver"), 0u32);
-            cmap.map.set(well_known::service(service, "service_id"), number);
+            cmap.map
+                .set(well_known::service(service, "service_id"), number);
         }
         cmap.map.set(well_known::FORCE_GATHER, "no");
         cmap
@@ -110,8 +115,15 @@ impl Cmap {
 
     /// The removed nodes for which the last reload waits.
     pub(crate) fn removal_waits_for(&self) -> Vec<u32> {
-        let nodes = self.map.get("config.reload_waits_for").and_then(Value::as_str).unwrap_or_default();
-        nodes.split(", ").filter_map(|node| node.parse().ok()).collect()
+        let nodes = self
+            .map
+            .get("config.reload_waits_for")
+            .and_then(Value::as_str)
+            .unwrap_or_default();
+        nodes
+            .split(", ")
+            .filter_map(|node| node.parse().ok())
+            .collect()
     }
 
     /// Replaces the keys of the configuration.
@@ -188,7 +200,12 @@ impl Cmap {
     }
 
     /// Stores the daemon's values: the time since 1970, and the statistics of its clients.
-    pub(crate) fn handle_host_stats(&mut self, now: Instant, unix_time: Duration, server: ServerStats) {
+    pub(crate) fn handle_host_stats(
+        &mut self,
+        now: Instant,
+        unix_time: Duration,
+        server: ServerStats,
+    ) {
         self.stats.handle_host_stats(now, unix_time, server);
     }
 
@@ -217,32 +234,52 @@ impl Cmap {
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let changes_due = (!self.changes.is_empty()).then_some(Instant::ZERO);
-        let due = [changes_due, self.counts_due(), self.refresh_due(), self.connections_due()];
+        let due = [
+            changes_due,
+            self.counts_due(),
+            self.refresh_due(),
+            self.connections_due(),
+        ];
         due.into_iter().flatten().min()
     }
 
     /// Set if connections have changed and a client tracks them.
     fn connections_due(&self) -> Option<Instant> {
         let tracks = |client: &ClientId| {
-            self.connections.get(client).is_some_and(|connection| connection.tracks("stats.ipcs."))
+            self.connections
+                .get(client)
+                .is_some_and(|connection| connection.tracks("stats.ipcs."))
         };
-        (self.stats.connections_changed && self.stats.clients.iter().any(tracks)).then_some(Instant::ZERO)
+        (self.stats.connections_changed && self.stats.clients.iter().any(tracks))
+            .then_some(Instant::ZERO)
     }
 
     fn counts_due(&self) -> Option<Instant> {
-        let due = || self.counted.map_or(Instant::ZERO, |at| at + stats::TRACK_INTERVAL);
+        let due = || {
+            self.counted
+                .map_or(Instant::ZERO, |at| at + stats::TRACK_INTERVAL)
+        };
         self.counts_are_tracked.then(due)
     }
 
     /// Call this when a tracking has started or ended.
     fn note_trackings(&mut self) {
-        let tracks = |open: &Connection| open.map == MapId::Icmap && open.tracks("runtime.services.");
+        let tracks =
+            |open: &Connection| open.map == MapId::Icmap && open.tracks("runtime.services.");
         self.counts_are_tracked = self.connections.values().any(tracks);
     }
 
     fn refresh_due(&self) -> Option<Instant> {
-        let tracks = |client: &ClientId| self.connections.get(client).is_some_and(Connection::is_tracking);
-        self.stats.clients.iter().any(tracks).then(|| self.stats.tracked_until())
+        let tracks = |client: &ClientId| {
+            self.connections
+                .get(client)
+                .is_some_and(Connection::is_tracking)
+        };
+        self.stats
+            .clients
+            .iter()
+            .any(tracks)
+            .then(|| self.stats.tracked_until())
     }
 
     /// The counters of ordered messages.
@@ -252,7 +289,11 @@ impl Cmap {
 
     /// The next triggered action.
     pub(crate) fn next_action(&mut self) -> Option<Action> {
-        if self.actions.is_empty() { None } else { Some(self.actions.remove(0)) }
+        if self.actions.is_empty() {
+            None
+        } else {
+            Some(self.actions.remove(0))
+        }
     }
 
     /// Users and groups that may connect, in addition to root, with their rights.
@@ -287,7 +328,10 @@ impl Cmap {
     /// [`handle_request`](Self::handle_request).
     pub(crate) fn requested(&self, request: &Request) -> Option<Action> {
         match request {
-            Request::Set { key, value: Ok(value) } => action::requested(key.as_str()?, value),
+            Request::Set {
+                key,
+                value: Ok(value),
+            } => action::requested(key.as_str()?, value),
             Request::AdjustInt { key, step } => {
                 let key = key.as_str()?;
                 action::requested(key, &self.map.get(key)?.adjusted(*step)?)
@@ -305,19 +349,28 @@ impl Cmap {
         out: &mut Outbox,
     ) {
         if !self.connections.contains_key(&client) {
-            trace!(client = client.0, "request dropped: the client is not connected to cmap");
+            trace!(
+                client = client.0,
+                "request dropped: the client is not connected to cmap"
+            );
             return;
         }
         if !matches!(request, Request::Set { .. } | Request::Delete { .. }) {
             self.traffic.write(&mut self.map);
         }
         let requested = self.requested(&request);
-        let is_about_trackings = matches!(request, Request::TrackAdd { .. } | Request::TrackDelete { .. });
+        let is_about_trackings = matches!(
+            request,
+            Request::TrackAdd { .. } | Request::TrackDelete { .. }
+        );
         let reply = self.answer(now, client, request);
         if is_about_trackings {
             self.note_trackings();
         }
-        if matches!(reply, Reply::Set(CsError::Ok) | Reply::AdjustInt(CsError::Ok)) {
+        if matches!(
+            reply,
+            Reply::Set(CsError::Ok) | Reply::AdjustInt(CsError::Ok)
+        ) {
             self.actions.extend(requested);
         }
         // The notification of a change may come before the reply to the change, as in corosync.
@@ -328,9 +381,14 @@ impl Cmap {
     /// Notifies clients of the changes since the last call, and collects the triggered actions. If that takes more than
     /// [`EFFECTS_MAX`] effects, the next call continues.
     pub(crate) fn publish(&mut self, out: &mut Outbox) {
-        for (id, map) in [(MapId::Icmap, &mut self.map), (MapId::Stats, &mut self.stats.map)] {
+        for (id, map) in [
+            (MapId::Icmap, &mut self.map),
+            (MapId::Stats, &mut self.stats.map),
+        ] {
             for record in map.take_journal() {
-                if let Some(action) = action::of(&record).filter(|action| !self.actions.contains(action)) {
+                if let Some(action) =
+                    action::of(&record).filter(|action| !self.actions.contains(action))
+                {
                     self.actions.push(action);
                 }
                 self.changes.push_back((id, record));
@@ -339,10 +397,18 @@ impl Cmap {
         while out.effects.len() < EFFECTS_MAX
             && let Some((id, record)) = self.changes.pop_front()
         {
-            for (&client, connection) in self.connections.iter().filter(|(_, open)| open.map == id) {
+            for (&client, connection) in self.connections.iter().filter(|(_, open)| open.map == id)
+            {
                 for instance in connection.interested(&record) {
                     let (key, change) = (record.key.clone(), record.change.clone());
-                    out.notify(client, Event { instance, key, change });
+                    out.notify(
+                        client,
+                        Event {
+                            instance,
+                            key,
+                            change,
+                        },
+                    );
                 }
             }
         }
@@ -350,12 +416,20 @@ impl Cmap {
 
     /// Whether the user of this client has as many trackings of its map as all its connections together may have.
     fn has_all_trackings(&self, client: ClientId) -> bool {
-        let limited = self.connections.get(&client).filter(|connection| connection.user.is_some());
+        let limited = self
+            .connections
+            .get(&client)
+            .filter(|connection| connection.user.is_some());
         limited.is_some_and(|own| {
-            let same =
-                self.connections.values().filter(|other| (other.user, other.map) == (own.user, own.map));
-            let max =
-                if own.map == MapId::Stats { USER_STATS_TRACKINGS_MAX } else { connection::TRACKINGS_MAX };
+            let same = self
+                .connections
+                .values()
+                .filter(|other| (other.user, other.map) == (own.user, own.map));
+            let max = if own.map == MapId::Stats {
+                USER_STATS_TRACKINGS_MAX
+            } else {
+                connection::TRACKINGS_MAX
+            };
             same.map(Connection::trackings).sum::<usize>() >= max
         })
     }
@@ -409,8 +483,14 @@ impl Cmap {
                 };
                 Reply::IterNext(connection.step(handle, map).map(entry))
             }
-            Request::IterFinalize { handle } => Reply::IterFinalize(code(connection.end_iteration(handle))),
-            Request::TrackAdd { name, track_type, instance } => {
+            Request::IterFinalize { handle } => {
+                Reply::IterFinalize(code(connection.end_iteration(handle)))
+            }
+            Request::TrackAdd {
+                name,
+                track_type,
+                instance,
+            } => {
                 self.handles += 1;
                 Reply::TrackAdd(connection.track(self.handles, name, track_type, instance))
             }
@@ -432,7 +512,9 @@ impl Cmap {
 /// Which part of the ring's queue a request needs.
 pub(crate) fn ring_need(request: &Request) -> RingNeed {
     match request {
-        Request::Set { key, .. } | Request::AdjustInt { key, .. } if action::is_ordered(key.as_bytes()) => {
+        Request::Set { key, .. } | Request::AdjustInt { key, .. }
+            if action::is_ordered(key.as_bytes()) =>
+        {
             RingNeed::Configuration
         }
         _ => RingNeed::Nothing,
@@ -446,8 +528,10 @@ fn code(result: Result<(), CsError>) -> CsError {
 fn set(map: &mut Map, name: &Name, value: Result<Value, ValueError>) -> Result<(), CsError> {
     name.as_str().map_or(Ok(()), access::check_set)?;
     let key = name.key().map_err(|_| CsError::NameTooLong)?;
-    let value =
-        value.ok().filter(|value| action::accepts(key.as_str(), value)).ok_or(CsError::InvalidParam)?;
+    let value = value
+        .ok()
+        .filter(|value| action::accepts(key.as_str(), value))
+        .ok_or(CsError::InvalidParam)?;
     map.set_by_client(key, value).map_err(|_| CsError::NoSpace)
 }
 
@@ -460,17 +544,26 @@ fn clear(stats: &mut Stats, name: &Name, value: Result<Value, ValueError>) -> Re
 fn delete(map: &mut Map, name: &Name) -> Result<(), CsError> {
     name.as_str().map_or(Ok(()), access::check_delete)?;
     let deleted = name.as_str().is_some_and(|key| map.delete_by_client(key));
-    if deleted { Ok(()) } else { Err(CsError::NotExist) }
+    if deleted {
+        Ok(())
+    } else {
+        Err(CsError::NotExist)
+    }
 }
 
 fn find<'a>(map: &'a Map, name: &Name) -> Result<&'a Value, CsError> {
-    name.as_str().and_then(|key| map.get(key)).ok_or(CsError::NotExist)
+    name.as_str()
+        .and_then(|key| map.get(key))
+        .ok_or(CsError::NotExist)
 }
 
 fn get(map: &Map, name: &Name, room: u64) -> Result<Found, CsError> {
     let value = find(map, name)?;
     match (room, value.bytes() as u64) {
-        (0, bytes) => Ok(Found::Size { kind: value.kind(), bytes }),
+        (0, bytes) => Ok(Found::Size {
+            kind: value.kind(),
+            bytes,
+        }),
         (room, bytes) if room < bytes => Err(CsError::InvalidParam),
         _ => Ok(Found::Value(value.clone())),
     }
@@ -478,7 +571,9 @@ fn get(map: &Map, name: &Name, room: u64) -> Result<Found, CsError> {
 
 fn adjust(map: &mut Map, name: &Name, step: i32) -> Result<(), CsError> {
     name.as_str().map_or(Ok(()), access::check_set)?;
-    let value = find(map, name)?.adjusted(step).ok_or(CsError::InvalidParam)?;
+    let value = find(map, name)?
+        .adjusted(step)
+        .ok_or(CsError::InvalidParam)?;
     let key = name.key().map_err(|_| CsError::NotExist)?;
     map.set_by_client(key, value).map_err(|_| CsError::NoSpace)
 }

@@ -36,7 +36,8 @@ use bytes::Bytes;
 use ipc::message::{
     ClientId, CsError, Reply as AnyReply, RingId,
     cpg::{
-        Address, Event, Fragment, GroupName, IterationKind, JOIN_INITIAL_TOTEM_CONF, Reason, Reply, Request,
+        Address, Event, Fragment, GroupName, IterationKind, JOIN_INITIAL_TOTEM_CONF, Reason, Reply,
+        Request,
     },
 };
 use protocol::{
@@ -110,9 +111,9 @@ const UNPRIVILEGED_GROUP_MAX: usize = EVENT_LIST_MAX / 2;
 pub(crate) fn ring_need(request: &Request) -> RingNeed {
     match request {
         Request::Join { .. } => RingNeed::Control,
-        Request::Multicast { .. } | Request::ZeroCopyExecute { .. } | Request::PartialMulticast { .. } => {
-            RingNeed::Multicast
-        }
+        Request::Multicast { .. }
+        | Request::ZeroCopyExecute { .. }
+        | Request::PartialMulticast { .. } => RingNeed::Multicast,
         Request::Leave { .. }
         | Request::Finalize
         | Request::MembershipGet { .. }
@@ -147,9 +148,14 @@ impl Cpg {
 
     /// What the groups show of the kernel's DLM.
     pub(crate) fn dlm_use(&self) -> DlmUse {
-        let members = self.groups.starting_with(DlmUse::GROUP_PREFIX).flat_map(|group| {
-            group.members().map(move |member| (group.name().as_bytes(), member.node.get()))
-        });
+        let members = self
+            .groups
+            .starting_with(DlmUse::GROUP_PREFIX)
+            .flat_map(|group| {
+                group
+                    .members()
+                    .map(move |member| (group.name().as_bytes(), member.node.get()))
+            });
         DlmUse::of(self.node.get(), members)
     }
 
@@ -166,13 +172,23 @@ impl Cpg {
     /// Removes a client whose connection is gone. If the client was in a group, all nodes are informed that the process
     /// exited. A client that was already leaving is skipped, so that each membership ends with one reason only.
     pub(crate) fn disconnect(&mut self, client: ClientId, out: &mut Outbox) {
-        let Some(connection) = self.connections.remove(&client) else { return };
-        let Some(membership) = connection.state.membership() else { return };
+        let Some(connection) = self.connections.remove(&client) else {
+            return;
+        };
+        let Some(membership) = connection.state.membership() else {
+            return;
+        };
         if let Some(group) = self.groups.group_mut(membership.group.as_bytes()) {
             group.unlisten(client);
         }
         if connection.state.sender().is_some() {
-            self.send(membership, Guarantee::Agreed, None, CpgContent::Down(client), out);
+            self.send(
+                membership,
+                Guarantee::Agreed,
+                None,
+                CpgContent::Down(client),
+                out,
+            );
         }
     }
 
@@ -194,7 +210,10 @@ impl Cpg {
         out: &mut Outbox,
     ) {
         if !self.connections.contains_key(&client) {
-            trace!(client = client.0, "request dropped: the client is not connected to cpg");
+            trace!(
+                client = client.0,
+                "request dropped: the client is not connected to cpg"
+            );
             return;
         }
         let reply = match request {
@@ -210,7 +229,12 @@ impl Cpg {
             Request::ZeroCopyExecute { guarantee, message } => {
                 Reply::ZeroCopyExecute(self.multicast(client, guarantee, message, out))
             }
-            Request::PartialMulticast { guarantee, message_bytes, kind, fragment } => {
+            Request::PartialMulticast {
+                guarantee,
+                message_bytes,
+                kind,
+                fragment,
+            } => {
                 match self.partial(client, guarantee, message_bytes, kind, fragment, out) {
                     // `on_fragment` replies, when it is known whether the members get the message.
                     CsError::Ok if kind == Some(Fragment::Last) => return,
@@ -220,11 +244,15 @@ impl Cpg {
             Request::MembershipGet { group } => Reply::MembershipGet(self.membership(group)),
             // With a quorum provider, the dispatcher answers.
             Request::GroupStatus { .. } => Reply::GroupStatus(Err(CsError::NotSupported)),
-            Request::LocalGet => Reply::LocalGet { nodeid: self.node.get() },
+            Request::LocalGet => Reply::LocalGet {
+                nodeid: self.node.get(),
+            },
             Request::IterationInitialize { group, kind } => {
                 Reply::IterationInitialize(self.iteration_initialize(client, group, kind))
             }
-            Request::IterationNext { handle } => Reply::IterationNext(self.iteration_next(client, handle)),
+            Request::IterationNext { handle } => {
+                Reply::IterationNext(self.iteration_next(client, handle))
+            }
             Request::IterationFinalize { handle } => {
                 Reply::IterationFinalize(self.iteration_finalize(client, handle))
             }
@@ -240,24 +268,43 @@ impl Cpg {
 
     /// Handles a cpg message that the ring has delivered. `false`: the message was dropped.
     pub(crate) fn handle_message(&mut self, delivery: Delivery, out: &mut Outbox) -> bool {
-        let Delivery { sender, message, rest, .. } = delivery;
-        let Ok(CpgMessage { pid, group, content }) =
-            message::decode(&message).inspect_err(|error| trace!(node = %sender, %error, "dropped"))
+        let Delivery {
+            sender,
+            message,
+            rest,
+            ..
+        } = delivery;
+        let Ok(CpgMessage {
+            pid,
+            group,
+            content,
+        }) = message::decode(&message)
+            .inspect_err(|error| trace!(node = %sender, %error, "dropped"))
         else {
             return false;
         };
         let process = ProcessId { node: sender, pid };
-        self.progress.count(group, matches!(content, CpgContent::Down(_)));
+        self.progress
+            .count(group, matches!(content, CpgContent::Down(_)));
         match content {
             CpgContent::Message(payload) => {
                 self.on_message(process, group, &Payload::new(payload, rest), out)
             }
-            CpgContent::Fragment { kind, message_bytes, payload } => {
-                self.on_fragment(process, group, (kind, message_bytes, &Payload::new(payload, rest)), out)
-            }
+            CpgContent::Fragment {
+                kind,
+                message_bytes,
+                payload,
+            } => self.on_fragment(
+                process,
+                group,
+                (kind, message_bytes, &Payload::new(payload, rest)),
+                out,
+            ),
             CpgContent::Join(client) => self.on_join(process, group, client, out),
             CpgContent::Leave(client) => self.on_leave(process, group, client, Reason::Leave, out),
-            CpgContent::Down(client) => self.on_leave(process, group, client, Reason::ProcDown, out),
+            CpgContent::Down(client) => {
+                self.on_leave(process, group, client, Reason::ProcDown, out)
+            }
         }
     }
 }
@@ -299,7 +346,10 @@ impl Cpg {
 
         let nodes = completion.members.iter().map(|member| member.node.get());
         let ring = SyncedRing {
-            id: RingId { nodeid: completion.ring.rep.get(), seq: completion.ring.seq.0 },
+            id: RingId {
+                nodeid: completion.ring.rep.get(),
+                seq: completion.ring.seq.0,
+            },
             members: nodes.take(EVENT_LIST_MAX).collect(),
         };
         self.progress.enter(ring.id);
@@ -319,7 +369,10 @@ impl Cpg {
         let stays = |id: ProcessId| {
             id.node == *node
                 || mutant!(LostNodesStay)
-                || completion.survivors.iter().any(|member| member.node == id.node)
+                || completion
+                    .survivors
+                    .iter()
+                    .any(|member| member.node == id.node)
         };
         groups.remove_all(
             |_, id| !stays(id),
@@ -329,7 +382,9 @@ impl Cpg {
 
     fn add_reported(&mut self, staging: &Staging, out: &mut Outbox) {
         for (name, reported) in staging.iter() {
-            let new: Vec<ProcessId> = reported.filter(|&id| self.groups.insert(name, id).is_some()).collect();
+            let new: Vec<ProcessId> = reported
+                .filter(|&id| self.groups.insert(name, id).is_some())
+                .collect();
             if let Some(group) = self.groups.group_mut(name).filter(|_| !new.is_empty()) {
                 group.cancel_unfinished();
                 announce(group, MembershipChange::Joined(Reason::NodeUp, &new), out);
@@ -357,16 +412,24 @@ impl Cpg {
         (requested_pid, flags): (u32, u32),
         out: &mut Outbox,
     ) -> CsError {
-        let Some(connection) = self.connections.get(&client) else { return CsError::BadHandle };
+        let Some(connection) = self.connections.get(&client) else {
+            return CsError::BadHandle;
+        };
         let pid = connection.process_id(requested_pid);
         if pid != requested_pid {
             debug!(
                 client = client.0,
-                requested_pid, pid, "using the pid that the kernel reports instead of the requested one"
+                requested_pid,
+                pid,
+                "using the pid that the kernel reports instead of the requested one"
             );
         }
-        let same = |membership: &Membership| membership.pid == pid && Some(membership.group) == group;
-        let holder = self.connections.iter().find(|(_, other)| other.state.membership().is_some_and(same));
+        let same =
+            |membership: &Membership| membership.pid == pid && Some(membership.group) == group;
+        let holder = self
+            .connections
+            .iter()
+            .find(|(_, other)| other.state.membership().is_some_and(same));
         if let Some((&holder, other)) = holder {
             if !matches!(connection.state, JoinState::Unjoined) || !connection.displaces(other) {
                 return CsError::Exist;
@@ -382,15 +445,30 @@ impl Cpg {
             // The process can join when all nodes have removed the other one.
             return CsError::TryAgain;
         }
-        let Some(group) = group else { return CsError::NameTooLong };
-        let process = ProcessId { node: self.node, pid };
-        if self.groups.group(group.as_bytes()).is_some_and(|group| group.contains(process)) {
+        let Some(group) = group else {
+            return CsError::NameTooLong;
+        };
+        let process = ProcessId {
+            node: self.node,
+            pid,
+        };
+        if self
+            .groups
+            .group(group.as_bytes())
+            .is_some_and(|group| group.contains(process))
+        {
             // An earlier connection had this membership. Its leave or down message is not delivered yet.
             return CsError::TryAgain;
         }
         // Connections are counted too, because joins that are not delivered yet also need a slot.
-        let joined = self.connections.values().filter(|other| other.state.membership().is_some()).count();
-        let Some(connection) = self.connections.get_mut(&client) else { return CsError::BadHandle };
+        let joined = self
+            .connections
+            .values()
+            .filter(|other| other.state.membership().is_some())
+            .count();
+        let Some(connection) = self.connections.get_mut(&client) else {
+            return CsError::BadHandle;
+        };
         match connection.state {
             JoinState::Unjoined => {}
             JoinState::JoinStarted(_) | JoinState::Joined(_) => return CsError::Exist,
@@ -403,7 +481,9 @@ impl Cpg {
         }
         let (uid, priority) = (connection.caller.process.uid, connection.caller.priority);
         let is_full = |group: &Group| group.len() >= UNPRIVILEGED_GROUP_MAX;
-        if priority == Priority::Unprivileged && self.groups.group(group.as_bytes()).is_some_and(is_full) {
+        if priority == Priority::Unprivileged
+            && self.groups.group(group.as_bytes()).is_some_and(is_full)
+        {
             return CsError::NoResources;
         }
         if priority == Priority::Unprivileged && !self.joins.admit(now, uid) {
@@ -412,12 +492,20 @@ impl Cpg {
         let membership = Membership { group, pid, flags };
         connection.state = JoinState::JoinStarted(membership);
         connection.upload = None;
-        self.send(&membership, Guarantee::Agreed, None, CpgContent::Join(client), out);
+        self.send(
+            &membership,
+            Guarantee::Agreed,
+            None,
+            CpgContent::Join(client),
+            out,
+        );
         CsError::Ok
     }
 
     fn leave(&mut self, client: ClientId, out: &mut Outbox) -> CsError {
-        let Some(connection) = self.connections.get_mut(&client) else { return CsError::BadHandle };
+        let Some(connection) = self.connections.get_mut(&client) else {
+            return CsError::BadHandle;
+        };
         match connection.state {
             JoinState::Unjoined | JoinState::LeaveStarted(_) => CsError::NotExist,
             // The leave follows the join. corosync returns "busy" here, and libcpg retries a busy request immediately. The
@@ -425,18 +513,39 @@ impl Cpg {
             JoinState::JoinStarted(membership) | JoinState::Joined(membership) => {
                 connection.state = JoinState::LeaveStarted(membership);
                 connection.upload = None;
-                self.send(&membership, Guarantee::Agreed, None, CpgContent::Leave(client), out);
+                self.send(
+                    &membership,
+                    Guarantee::Agreed,
+                    None,
+                    CpgContent::Leave(client),
+                    out,
+                );
                 CsError::Ok
             }
         }
     }
 
-    fn multicast(&mut self, client: ClientId, guarantee: u32, message: Bytes, out: &mut Outbox) -> CsError {
-        let state = self.connections.get(&client).map(|connection| connection.state);
+    fn multicast(
+        &mut self,
+        client: ClientId,
+        guarantee: u32,
+        message: Bytes,
+        out: &mut Outbox,
+    ) -> CsError {
+        let state = self
+            .connections
+            .get(&client)
+            .map(|connection| connection.state);
         let Some(membership) = state.as_ref().and_then(JoinState::sender) else {
             return CsError::NotExist;
         };
-        self.send(membership, guarantee_of(guarantee), Some(client), CpgContent::Message(message), out);
+        self.send(
+            membership,
+            guarantee_of(guarantee),
+            Some(client),
+            CpgContent::Message(message),
+            out,
+        );
         CsError::Ok
     }
 
@@ -449,13 +558,22 @@ impl Cpg {
         payload: Bytes,
         out: &mut Outbox,
     ) -> CsError {
-        let Some(connection) = self.connections.get_mut(&client) else { return CsError::BadHandle };
+        let Some(connection) = self.connections.get_mut(&client) else {
+            return CsError::BadHandle;
+        };
         let state = connection.state;
-        let Some(membership) = state.sender() else { return CsError::NotExist };
-        let Some(kind) = kind else { return CsError::InvalidParam };
+        let Some(membership) = state.sender() else {
+            return CsError::NotExist;
+        };
+        let Some(kind) = kind else {
+            return CsError::InvalidParam;
+        };
         // libcpg allocates the whole message in each member, at its first fragment.
         let is_unprivileged = connection.caller.priority == Priority::Unprivileged;
-        if is_unprivileged && kind == Fragment::First && message_bytes > UNPRIVILEGED_MESSAGE_BYTES_MAX {
+        if is_unprivileged
+            && kind == Fragment::First
+            && message_bytes > UNPRIVILEGED_MESSAGE_BYTES_MAX
+        {
             return CsError::TooBig;
         }
         match FragmentCheck::add(&mut connection.upload, kind, message_bytes, payload.len()) {
@@ -463,14 +581,26 @@ impl Cpg {
             Err(FragmentError::NotBegun) => return CsError::Interrupt,
             Err(FragmentError::WrongSize) => return CsError::InvalidParam,
         }
-        let content = CpgContent::Fragment { kind, message_bytes, payload };
-        self.send(membership, guarantee_of(guarantee), Some(client), content, out);
+        let content = CpgContent::Fragment {
+            kind,
+            message_bytes,
+            payload,
+        };
+        self.send(
+            membership,
+            guarantee_of(guarantee),
+            Some(client),
+            content,
+            out,
+        );
         CsError::Ok
     }
 
     fn membership(&self, group: Option<GroupName>) -> Vec<Address> {
         let group = group.and_then(|name| self.groups.group(name.as_bytes()));
-        group.map(|group| group.addresses(MEMBERSHIP_LIST_MAX)).unwrap_or_default()
+        group
+            .map(|group| group.addresses(MEMBERSHIP_LIST_MAX))
+            .unwrap_or_default()
     }
 
     fn iteration_initialize(
@@ -484,8 +614,15 @@ impl Cpg {
             return Err(CsError::NameTooLong);
         }
         // Each iteration holds a copy of the groups, so the limit of a connection also applies to an unprivileged user.
-        let caller = self.connections.get(&client).ok_or(CsError::BadHandle)?.caller;
-        let own = self.connections.values().filter(|other| other.caller.process.uid == caller.process.uid);
+        let caller = self
+            .connections
+            .get(&client)
+            .ok_or(CsError::BadHandle)?
+            .caller;
+        let own = self
+            .connections
+            .values()
+            .filter(|other| other.caller.process.uid == caller.process.uid);
         if caller.priority < Priority::Manager
             && own.map(|own| own.iterations.len()).sum::<usize>() >= ITERATIONS_MAX
         {
@@ -493,19 +630,40 @@ impl Cpg {
         }
         let iteration = Iteration::new(&self.groups, kind, group.as_ref());
         let handle = self.handles.next();
-        let connection = self.connections.get_mut(&client).ok_or(CsError::BadHandle)?;
-        if connection.iterations.open(handle, iteration) { Ok(handle) } else { Err(CsError::NoResources) }
+        let connection = self
+            .connections
+            .get_mut(&client)
+            .ok_or(CsError::BadHandle)?;
+        if connection.iterations.open(handle, iteration) {
+            Ok(handle)
+        } else {
+            Err(CsError::NoResources)
+        }
     }
 
-    fn iteration_next(&mut self, client: ClientId, handle: u64) -> Result<(GroupName, Address), CsError> {
-        let connection = self.connections.get_mut(&client).ok_or(CsError::BadHandle)?;
+    fn iteration_next(
+        &mut self,
+        client: ClientId,
+        handle: u64,
+    ) -> Result<(GroupName, Address), CsError> {
+        let connection = self
+            .connections
+            .get_mut(&client)
+            .ok_or(CsError::BadHandle)?;
         let iteration = connection.iterations.find(handle).ok_or(CsError::Library)?;
         iteration.next().ok_or(CsError::NoSections)
     }
 
     fn iteration_finalize(&mut self, client: ClientId, handle: u64) -> CsError {
-        let closed = self.connections.get_mut(&client).is_some_and(|c| c.iterations.close(handle));
-        if closed { CsError::Ok } else { CsError::Library }
+        let closed = self
+            .connections
+            .get_mut(&client)
+            .is_some_and(|c| c.iterations.close(handle));
+        if closed {
+            CsError::Ok
+        } else {
+            CsError::Library
+        }
     }
 
     fn send(
@@ -520,16 +678,33 @@ impl Cpg {
             CpgContent::Join(_) | CpgContent::Leave(_) | CpgContent::Down(_) => Class::Control,
             CpgContent::Message(_) | CpgContent::Fragment { .. } => Class::Client,
         };
-        let (head, body) = self.heads.encode(membership.pid, &membership.group, content);
+        let (head, body) = self
+            .heads
+            .encode(membership.pid, &membership.group, content);
         let process = Some(membership.pid);
-        out.messages.push_back(OrderedMessage { class, guarantee, origin, process, head, body });
+        out.messages.push_back(OrderedMessage {
+            class,
+            guarantee,
+            origin,
+            process,
+            head,
+            body,
+        });
     }
 }
 
 /// Handlers of delivered messages. `false`: the message does not match the current groups and was dropped.
 impl Cpg {
-    fn on_message(&mut self, sender: ProcessId, group: &[u8], payload: &Payload, out: &mut Outbox) -> bool {
-        let Some(group) = self.groups.group_mut(group) else { return false };
+    fn on_message(
+        &mut self,
+        sender: ProcessId,
+        group: &[u8],
+        payload: &Payload,
+        out: &mut Outbox,
+    ) -> bool {
+        let Some(group) = self.groups.group_mut(group) else {
+            return false;
+        };
         if !group.contains(sender) {
             return false;
         }
@@ -552,8 +727,12 @@ impl Cpg {
         (kind, message_bytes, fragment): (Fragment, u32, &Payload),
         out: &mut Outbox,
     ) -> bool {
-        let Some(group) = self.groups.group_mut(group) else { return false };
-        let Some(process) = group.member_mut(sender) else { return false };
+        let Some(group) = self.groups.group_mut(group) else {
+            return false;
+        };
+        let Some(process) = group.member_mut(sender) else {
+            return false;
+        };
         let added = FragmentCheck::add(&mut process.fragments, kind, message_bytes, fragment.len());
         for &client in group.listeners() {
             if added.is_ok() {
@@ -571,23 +750,36 @@ impl Cpg {
             // now is the connection that sent the fragment.
             let pid = || Some(self.connections.get(&client)?.state.membership()?.pid);
             if kind == Fragment::Last && sender.node == self.node && pid() == Some(sender.pid) {
-                let result = if added.is_ok() { CsError::Ok } else { CsError::Interrupt };
+                let result = if added.is_ok() {
+                    CsError::Ok
+                } else {
+                    CsError::Interrupt
+                };
                 out.reply(client, AnyReply::Cpg(Reply::PartialMulticast(result)));
             }
         }
         added != Err(FragmentError::WrongSize)
     }
 
-    fn on_join(&mut self, process: ProcessId, name: &[u8], client: ClientId, out: &mut Outbox) -> bool {
+    fn on_join(
+        &mut self,
+        process: ProcessId,
+        name: &[u8],
+        client: ClientId,
+        out: &mut Outbox,
+    ) -> bool {
         let Some(group) = self.groups.insert(name, process) else {
             return false;
         };
         group.cancel_unfinished();
-        let own = (process.node == self.node).then(|| self.connections.get_mut(&client)).flatten();
+        let own = (process.node == self.node)
+            .then(|| self.connections.get_mut(&client))
+            .flatten();
         let mut wants_ring = false;
         // The connection may have closed meanwhile. Then its down message follows.
         if let Some(connection) = own
-            && let JoinState::JoinStarted(membership) | JoinState::LeaveStarted(membership) = connection.state
+            && let JoinState::JoinStarted(membership) | JoinState::LeaveStarted(membership) =
+                connection.state
         {
             // If the client has left meanwhile, its leave follows.
             if matches!(connection.state, JoinState::JoinStarted(_)) {
@@ -596,7 +788,11 @@ impl Cpg {
             group.listen(client);
             wants_ring = membership.flags & JOIN_INITIAL_TOTEM_CONF != 0;
         }
-        announce(group, MembershipChange::Joined(Reason::Join, &[process]), out);
+        announce(
+            group,
+            MembershipChange::Joined(Reason::Join, &[process]),
+            out,
+        );
         if wants_ring {
             out.notify(client, self.ring.event());
         }
@@ -645,8 +841,12 @@ fn announce(group: &Group, change: MembershipChange<'_>, out: &mut Outbox) {
             MembershipChange::Joined(..) => (changed, Vec::new()),
             MembershipChange::Left(..) => (Vec::new(), changed),
         };
-        let event =
-            Event::ConfigurationChange { group: *group.name(), members: members.clone(), joined, left };
+        let event = Event::ConfigurationChange {
+            group: *group.name(),
+            members: members.clone(),
+            joined,
+            left,
+        };
         for &client in group.listeners() {
             out.notify(client, event.clone());
         }
@@ -655,13 +855,20 @@ fn announce(group: &Group, change: MembershipChange<'_>, out: &mut Outbox) {
 
 impl SyncedRing {
     fn event(&self) -> Event {
-        Event::TotemConfigurationChange { ring: self.id, members: self.members.clone() }
+        Event::TotemConfigurationChange {
+            ring: self.id,
+            members: self.members.clone(),
+        }
     }
 }
 
 /// Converts corosync's number: 0 unordered, 1 fifo, 2 agreed, 3 safe. Unordered and fifo messages are sent as agreed.
 fn guarantee_of(guarantee: u32) -> Guarantee {
-    if guarantee == 3 { Guarantee::Safe } else { Guarantee::Agreed }
+    if guarantee == 3 {
+        Guarantee::Safe
+    } else {
+        Guarantee::Agreed
+    }
 }
 
 #[cfg(test)]

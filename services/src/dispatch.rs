@@ -32,7 +32,8 @@ use crate::{
     node::{
         counters::DroppedMessages,
         effect::{
-            Accounts, CheckId, Checked, ClientChange, ClientProcess, CommandId, Effect, KeyProposal, RecordId,
+            Accounts, CheckId, Checked, ClientChange, ClientProcess, CommandId, Effect,
+            KeyProposal, RecordId,
         },
         installed_file::InstalledFile,
         outbox::{Outbox, RingNeed, Topic},
@@ -93,7 +94,10 @@ impl Services {
 
     /// Sets the local users and groups that need no `uidgid` section.
     pub(crate) fn with_accounts(self, accounts: Accounts) -> Self {
-        Self { admission: Admission::new(accounts), ..self }
+        Self {
+            admission: Admission::new(accounts),
+            ..self
+        }
     }
 
     /// Declares what starts this daemon again.
@@ -111,7 +115,10 @@ impl Services {
     /// Publishes what the node waits for before it starts membership. `None`: it has started.
     pub(crate) fn tell_waiting(&mut self, what: Option<&str>) {
         match what {
-            Some(what) => self.cmap.map().set(well_known::QUORUM_PENDING, format!("waiting for {what}")),
+            Some(what) => self
+                .cmap
+                .map()
+                .set(well_known::QUORUM_PENDING, format!("waiting for {what}")),
             None => {
                 self.cmap.map().delete(well_known::QUORUM_PENDING.as_str());
             }
@@ -175,10 +182,17 @@ impl Services {
                 self.queries.enter(&members, out);
                 let votes = self.votequorum.as_mut().map(|votequorum| {
                     votequorum.abort_sync(now);
-                    (Service::Votequorum, votequorum.begin_sync(now, &ring, (&members, promised), out))
+                    (
+                        Service::Votequorum,
+                        votequorum.begin_sync(now, &ring, (&members, promised), out),
+                    )
                 });
                 let cmap = self.cmap.begin_sync().map(|part| (Service::Cmap, part));
-                let cpg = self.cpg.begin_sync().into_iter().map(|part| (Service::Cpg, part));
+                let cpg = self
+                    .cpg
+                    .begin_sync()
+                    .into_iter()
+                    .map(|part| (Service::Cpg, part));
                 let cfg = (Service::Cfg, self.admin.begin_sync());
                 let parts = votes.into_iter().chain([cfg]).chain(cmap).chain(cpg);
                 self.barrier.begin(ring, members, parts, &mut out.messages);
@@ -195,7 +209,11 @@ impl Services {
             self.overruns.count(&delivery);
         }
         // Only cpg takes a long message in pieces.
-        let delivery = if topic == Some(Topic::Cpg) { delivery } else { delivery.joined() };
+        let delivery = if topic == Some(Topic::Cpg) {
+            delivery
+        } else {
+            delivery.joined()
+        };
         match topic {
             Some(Topic::Cpg) if self.barrier.admits_clients() => {
                 let fits = self.cpg.handle_message(delivery, out);
@@ -209,21 +227,31 @@ impl Services {
             Some(Topic::Sync) => self.on_sync_message(now, &delivery, out),
             // This service has no state to synchronise, so its messages are always delivered immediately.
             Some(Topic::Evs) => {
-                let fits = self.evs.handle_message(delivery.sender, &delivery.message, out);
+                let fits = self
+                    .evs
+                    .handle_message(delivery.sender, &delivery.message, out);
                 self.dropped.unfit += u64::from(!fits);
             }
             Some(Topic::Admin) if self.barrier.admits_clients() => {
                 let votes = self.votequorum.as_ref();
-                self.admin
-                    .set_needed_for_quorum(|me| votes.is_some_and(|votes| !votes.keeps_quorum_without(me)));
+                self.admin.set_needed_for_quorum(|me| {
+                    votes.is_some_and(|votes| !votes.keeps_quorum_without(me))
+                });
                 self.update_dependents();
                 let effectiveness = self.effectiveness();
                 let to = (self.cmap.map(), &mut *out);
-                let fits =
-                    self.admin.handle_message(now, delivery.sender, &delivery.message, effectiveness, to);
+                let fits = self.admin.handle_message(
+                    now,
+                    delivery.sender,
+                    &delivery.message,
+                    effectiveness,
+                    to,
+                );
                 self.dropped.unfit += u64::from(!fits);
                 self.settle_pause(out);
-                if let (Some(listed), Some(votequorum)) = (out.postponed.take(), &mut self.votequorum) {
+                if let (Some(listed), Some(votequorum)) =
+                    (out.postponed.take(), &mut self.votequorum)
+                {
                     votequorum.wish(now, &listed, out);
                     votequorum.write_keys(self.cmap.map());
                 }
@@ -231,21 +259,26 @@ impl Services {
             }
             Some(Topic::Admin) => {
                 self.dropped.unsynchronised += 1;
-                self.admin.handle_dropped(delivery.sender, &delivery.message);
+                self.admin
+                    .handle_dropped(delivery.sender, &delivery.message);
             }
             Some(Topic::Cmap) => {
                 let fits = self.cmap.handle_message(delivery.sender, &delivery.message);
                 self.dropped.unfit += u64::from(!fits);
             }
             Some(Topic::Query) => {
-                let fits = self.queries.handle_message(now, delivery.sender, &delivery.message, out);
+                let fits =
+                    self.queries
+                        .handle_message(now, delivery.sender, &delivery.message, out);
                 self.dropped.unfit += u64::from(!fits);
             }
             Some(Topic::Overrun) => {
                 let fits = self.overruns.handle_message(now, &delivery.message);
                 self.dropped.unfit += u64::from(!fits);
             }
-            Some(Topic::Votequorum) if self.votequorum.is_some() => self.on_votes(now, &delivery, out),
+            Some(Topic::Votequorum) if self.votequorum.is_some() => {
+                self.on_votes(now, &delivery, out)
+            }
             Some(Topic::Votequorum) | None => {
                 self.dropped.unknown += 1;
                 trace!(node = %delivery.sender, "message for an unknown service dropped");
@@ -255,7 +288,9 @@ impl Services {
 
     /// If a pause was announced just now, decides whether the members wait.
     fn settle_pause(&mut self, out: &mut Outbox) {
-        let Some(pause) = self.admin.take_pause() else { return };
+        let Some(pause) = self.admin.take_pause() else {
+            return;
+        };
         let can_wait = self.stands_without(pause.member.node);
         if self.admin.settle_pause(&pause, can_wait, out) {
             out.pause = Some(pause);
@@ -265,7 +300,9 @@ impl Services {
     /// Whether the other members can wait for this one, and nobody else can have quorum meanwhile. Without a quorum
     /// provider, every partition counts as quorate anyway.
     pub(crate) fn stands_without(&self, node: NodeId) -> bool {
-        self.votequorum.as_ref().is_none_or(|votequorum| votequorum.stands_without(node))
+        self.votequorum
+            .as_ref()
+            .is_none_or(|votequorum| votequorum.stands_without(node))
     }
 
     /// Ends the wait for a paused member.
@@ -286,9 +323,10 @@ impl Services {
                 let caller = self.admission.connect(client, process);
                 match service {
                     Service::Cfg => self.cfg.connect(client),
-                    Service::Cmap => self
-                        .cmap
-                        .connect(client, (caller.priority < Priority::Manager).then_some(process.uid)),
+                    Service::Cmap => self.cmap.connect(
+                        client,
+                        (caller.priority < Priority::Manager).then_some(process.uid),
+                    ),
                     Service::Cpg => self.cpg.connect(client, caller),
                     Service::Evs => self.evs.connect(client, out),
                     Service::Quorum => self.quorum.connect(client),
@@ -341,7 +379,10 @@ impl Services {
                 false
             }
             Permission::Gone => {
-                trace!(client = client.0, "request from a disconnected client dropped");
+                trace!(
+                    client = client.0,
+                    "request from a disconnected client dropped"
+                );
                 false
             }
         }
@@ -359,7 +400,12 @@ impl Services {
 
     /// The clients that must hold their multicasts, because a reader of higher priority is behind.
     pub(crate) fn held_for_readers(&self) -> impl Iterator<Item = ClientId> {
-        let callers = self.overruns.has_holds().then(|| self.callers().keys()).into_iter().flatten();
+        let callers = self
+            .overruns
+            .has_holds()
+            .then(|| self.callers().keys())
+            .into_iter()
+            .flatten();
         callers.copied().filter(|&client| {
             role(&self.admission, &self.cpg, &self.evs, client)
                 .is_some_and(|(priority, audience)| self.overruns.holds(priority, audience))
@@ -373,10 +419,18 @@ impl Services {
 
     /// Applies the rights in cmap.
     fn authorise(&mut self, out: &mut Outbox) {
-        let Some(access) = self.admission.set_access(self.cmap.access()) else { return };
+        let Some(access) = self.admission.set_access(self.cmap.access()) else {
+            return;
+        };
         // A client that has granted a right relies on it as soon as it has the reply, so the rules go before the reply.
-        let earlier = out.effects.iter().rposition(|effect| matches!(effect, Effect::Authorise(_)));
-        out.effects.insert(earlier.map_or(0, |index| index + 1), Effect::Authorise(access));
+        let earlier = out
+            .effects
+            .iter()
+            .rposition(|effect| matches!(effect, Effect::Authorise(_)));
+        out.effects.insert(
+            earlier.map_or(0, |index| index + 1),
+            Effect::Authorise(access),
+        );
     }
 
     /// Handles a client's request. [`Self::permits`] has permitted it.
@@ -388,7 +442,9 @@ impl Services {
         out: &mut Outbox,
     ) {
         match request {
-            Request::Cfg(CfgRequest::KillNode { nodeid, reason }) => self.kill(client, nodeid, reason, out),
+            Request::Cfg(CfgRequest::KillNode { nodeid, reason }) => {
+                self.kill(client, nodeid, reason, out)
+            }
             Request::Cfg(CfgRequest::ReloadConfig) => self.admin.reload(now, Some(client), out),
             Request::Cfg(request) => {
                 self.cfg.set_dlm_use(self.cpg.dlm_use());
@@ -399,26 +455,35 @@ impl Services {
                 None => self.cmap.handle_request(now, client, request, out),
             },
             // A join is an event for the members, too.
-            Request::Cpg(ipc::message::cpg::Request::Join { group: Some(group), .. })
-                if self
-                    .callers()
-                    .get(&client)
-                    .is_some_and(|caller| self.overruns.holds(caller.priority, Audience::Group(&group))) =>
+            Request::Cpg(ipc::message::cpg::Request::Join {
+                group: Some(group), ..
+            }) if self.callers().get(&client).is_some_and(|caller| {
+                self.overruns
+                    .holds(caller.priority, Audience::Group(&group))
+            }) =>
             {
-                out.reply(client, Reply::Cpg(ipc::message::cpg::Reply::Join(CsError::TryAgain)));
+                out.reply(
+                    client,
+                    Reply::Cpg(ipc::message::cpg::Reply::Join(CsError::TryAgain)),
+                );
             }
             Request::Cpg(ipc::message::cpg::Request::GroupStatus { group: Some(group) })
                 if self.votequorum.is_some() =>
             {
                 let status = self.group_status(now, &group);
-                out.reply(client, Reply::Cpg(ipc::message::cpg::Reply::GroupStatus(Ok(status))));
+                out.reply(
+                    client,
+                    Reply::Cpg(ipc::message::cpg::Reply::GroupStatus(Ok(status))),
+                );
             }
             Request::Cpg(request) => self.cpg.handle_request(now, client, request, out),
             Request::Evs(request) => self.evs.handle_request(client, request, out),
             Request::Quorum(request) => {
                 let votes = self.votequorum.as_ref();
-                let announcement = votes.map_or_else(|| self.quorum.free(), |votes| votes.current(now));
-                self.quorum.handle_request(client, request, &announcement, out);
+                let announcement =
+                    votes.map_or_else(|| self.quorum.free(), |votes| votes.current(now));
+                self.quorum
+                    .handle_request(client, request, &announcement, out);
             }
             Request::Votequorum(request) => match &mut self.votequorum {
                 Some(votequorum) => votequorum.handle_request(now, client, request, out),
@@ -445,14 +510,18 @@ impl Services {
 
     /// See [`Votequorum::is_incumbent`].
     pub(crate) fn is_incumbent(&self, node: u32) -> bool {
-        self.votequorum.as_ref().is_some_and(|votes| votes.is_incumbent(node))
+        self.votequorum
+            .as_ref()
+            .is_some_and(|votes| votes.is_incumbent(node))
     }
 
     fn group_status(&self, now: Instant, group: &GroupName) -> GroupStatus {
         let votes = self.votequorum.as_ref();
         let is_quorate = votes.is_some_and(|votes| votes.quorate_in(now).is_some());
         let tally = votes.and_then(Votequorum::tally).filter(|_| is_quorate);
-        self.cpg.progress.status(now, group, tally, self.barrier.is_complete())
+        self.cpg
+            .progress
+            .status(now, group, tally, self.barrier.is_complete())
     }
 
     /// Whether a process has the right to a command.
@@ -466,10 +535,12 @@ impl Services {
         command: &Command,
         out: &mut Outbox,
     ) -> Result<(), Error> {
-        self.admission.check_command(now, process, command).map_err(|(error, denial)| {
-            out.effects.extend(denial.map(Effect::Denied));
-            error
-        })
+        self.admission
+            .check_command(now, process, command)
+            .map_err(|(error, denial)| {
+                out.effects.extend(denial.map(Effect::Denied));
+                error
+            })
     }
 
     /// Starts a command that [`Self::permits_command`] has permitted.
@@ -483,8 +554,16 @@ impl Services {
         command: Command,
         out: &mut Outbox,
     ) -> Result<(), Error> {
-        let is_force = matches!(command, Command::ForceQuorum | Command::ReplaceConfig { force: true, .. });
-        if is_force && self.votequorum.as_ref().is_some_and(|votes| votes.has_rival(now)) {
+        let is_force = matches!(
+            command,
+            Command::ForceQuorum | Command::ReplaceConfig { force: true, .. }
+        );
+        if is_force
+            && self
+                .votequorum
+                .as_ref()
+                .is_some_and(|votes| votes.has_rival(now))
+        {
             let message = "the arbiters vote for another partition, so it is running, and force would cause split brain; \
                            power it off, and this one gets their vote after 5 s";
             return Err(Error::new(ErrorKind::Refused, message));
@@ -494,19 +573,25 @@ impl Services {
         }
         let no_provider = Error::new(ErrorKind::Refused, "no quorum provider is configured");
         let votequorum = self.votequorum.as_mut().ok_or(no_provider)?;
-        votequorum.check(&Change::Force).map_err(|code| match code {
-            CsError::TryAgain => Error::new(ErrorKind::Busy, "the membership is changing"),
-            _ => {
-                Error::new(ErrorKind::Refused, "quorum cannot be forced: `journalctl -u corosync` shows why")
-            }
-        })?;
+        votequorum
+            .check(&Change::Force)
+            .map_err(|code| match code {
+                CsError::TryAgain => Error::new(ErrorKind::Busy, "the membership is changing"),
+                _ => Error::new(
+                    ErrorKind::Refused,
+                    "quorum cannot be forced: `journalctl -u corosync` shows why",
+                ),
+            })?;
         votequorum.force(out);
         out.conclude(id, Ok(()));
         Ok(())
     }
 
     fn update_dependents(&mut self) {
-        self.admin.set_dependents(Dependents { trackers: self.cfg.trackers(), dlm: self.cpg.dlm_use() });
+        self.admin.set_dependents(Dependents {
+            trackers: self.cfg.trackers(),
+            dlm: self.cpg.dlm_use(),
+        });
     }
 
     /// Why an action that a client requests through cmap is impossible.
@@ -515,7 +600,9 @@ impl Services {
             (Action::ExpectedVotes(votes), Some(votequorum)) => {
                 votequorum.check(&Change::Expected(votes)).err()
             }
-            (Action::ExpectedVotes(_) | Action::CancelWaitForAll, None) => Some(CsError::NotSupported),
+            (Action::ExpectedVotes(_) | Action::CancelWaitForAll, None) => {
+                Some(CsError::NotSupported)
+            }
             _ => None,
         }
     }
@@ -700,14 +787,23 @@ impl Services {
     /// The configured value of a key, or else the one in effect. They can differ: `totem.token` grows with the cluster.
     pub(crate) fn setting(&mut self, key: &str) -> Option<String> {
         let map = self.cmap.map();
-        map.get(key).or_else(|| map.get(&format!("runtime.config.{key}"))).map(Value::to_string)
+        map.get(key)
+            .or_else(|| map.get(&format!("runtime.config.{key}")))
+            .map(Value::to_string)
     }
 
     /// Adds the services' part to the state of this node.
     pub(crate) fn describe(&self, now: Instant, state: &mut NodeState) {
-        let told = self.votequorum.as_ref().map_or_else(|| self.quorum.free(), |votes| votes.current(now));
+        let told = self
+            .votequorum
+            .as_ref()
+            .map_or_else(|| self.quorum.free(), |votes| votes.current(now));
         let ring = Some(told.ring).filter(|_| !told.members.is_empty());
-        state.view = View { is_quorate: told.quorate, ring, members: told.members.to_vec() };
+        state.view = View {
+            is_quorate: told.quorate,
+            ring,
+            members: told.members.to_vec(),
+        };
         if let Some(votequorum) = &self.votequorum {
             votequorum.describe(now, state);
         }
@@ -760,8 +856,13 @@ impl Services {
         self.admin.handle_timeout(now, self.cmap.map(), out);
         self.queries.handle_timeout(now, out);
         self.overruns.handle_timeout(now);
-        let devices = self.votequorum.as_ref().map(Votequorum::awaited_devices).unwrap_or_default();
-        self.barrier.handle_timeout(now, &devices, &mut out.messages);
+        let devices = self
+            .votequorum
+            .as_ref()
+            .map(Votequorum::awaited_devices)
+            .unwrap_or_default();
+        self.barrier
+            .handle_timeout(now, &devices, &mut out.messages);
         if let Some(votequorum) = &mut self.votequorum
             && votequorum.handle_timeout(now, out)
         {
@@ -788,7 +889,9 @@ impl Services {
 
     /// The configuration for which clients have quorum. A later ring may be installed already.
     pub(crate) fn quorate_in(&self, now: Instant) -> Option<RingId> {
-        self.votequorum.as_ref().and_then(|votequorum| votequorum.quorate_in(now))
+        self.votequorum
+            .as_ref()
+            .and_then(|votequorum| votequorum.quorate_in(now))
     }
 
     /// Sets how long the ring waits for its token: the token timeout, and the time after a visit.
@@ -811,14 +914,25 @@ impl Services {
     }
 
     /// Handles a datagram that may be the answer of an arbiter.
-    pub(crate) fn handle_arbiter_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
+    pub(crate) fn handle_arbiter_datagram(
+        &mut self,
+        now: Instant,
+        datagram: &[u8],
+        out: &mut Outbox,
+    ) {
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.handle_arbiter_datagram(now, datagram, out);
         }
     }
 
     /// Handles a frame of the lease inquiry.
-    pub(crate) fn handle_inquiry(&mut self, now: Instant, from: NodeId, frame: &[u8], out: &mut Outbox) {
+    pub(crate) fn handle_inquiry(
+        &mut self,
+        now: Instant,
+        from: NodeId,
+        frame: &[u8],
+        out: &mut Outbox,
+    ) {
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.handle_inquiry(now, from, frame, out);
         }
@@ -826,7 +940,9 @@ impl Services {
 
     /// The votes that this node contributes to a ring. Without a quorum provider, each of `nodes` nodes has one vote.
     pub(crate) fn stake(&self, nodes: usize) -> Stake {
-        self.votequorum.as_ref().map_or_else(|| Stake::equal(nodes), Votequorum::stake)
+        self.votequorum
+            .as_ref()
+            .map_or_else(|| Stake::equal(nodes), Votequorum::stake)
     }
 
     /// When to call [`Self::handle_timeout`] next.
@@ -840,24 +956,35 @@ impl Services {
         ];
         others
             .into_iter()
-            .chain([votes, self.barrier.poll_timeout(), self.overruns.poll_timeout()])
+            .chain([
+                votes,
+                self.barrier.poll_timeout(),
+                self.overruns.poll_timeout(),
+            ])
             .flatten()
             .min()
     }
 
     /// A message that is delivered while the configuration is ending may not have reached all its members.
     fn effectiveness(&self) -> Effectiveness {
-        if self.barrier.is_ending() { Effectiveness::Uncertain } else { Effectiveness::Certain }
+        if self.barrier.is_ending() {
+            Effectiveness::Uncertain
+        } else {
+            Effectiveness::Certain
+        }
     }
 
     fn on_votes(&mut self, now: Instant, delivery: &Delivery, out: &mut Outbox) {
         let effectiveness = self.effectiveness();
-        let Some(votequorum) = &mut self.votequorum else { return };
+        let Some(votequorum) = &mut self.votequorum else {
+            return;
+        };
         if !self.barrier.admits_votes() {
             self.dropped.unsynchronised += 1;
             return;
         }
-        let fits = votequorum.handle_message(now, delivery.sender, &delivery.message, effectiveness, out);
+        let fits =
+            votequorum.handle_message(now, delivery.sender, &delivery.message, effectiveness, out);
         votequorum.write_keys(self.cmap.map());
         self.dropped.unfit += u64::from(!fits);
         self.follow_votes(now, out);
@@ -883,7 +1010,11 @@ impl Services {
     }
 
     fn announce_quorum(&mut self, now: Instant, out: &mut Outbox) {
-        if let Some(announcement) = self.votequorum.as_mut().and_then(Votequorum::take_announcement) {
+        if let Some(announcement) = self
+            .votequorum
+            .as_mut()
+            .and_then(Votequorum::take_announcement)
+        {
             self.quorum.announce(&announcement, out);
             let tally = self.votequorum.as_ref().and_then(Votequorum::tally);
             let is_decisive = tally.is_some_and(|(_, tally)| tally.is_decisive());
@@ -899,15 +1030,30 @@ impl Services {
     }
 
     fn on_sync_message(&mut self, now: Instant, delivery: &Delivery, out: &mut Outbox) {
-        match self.barrier.handle_message(delivery.sender, &delivery.message) {
-            SyncOutput::Part { service: Service::Cfg, data } => self.admin.stage(delivery.sender, &data),
-            SyncOutput::Part { service: Service::Cmap, data } => self.cmap.stage(delivery.sender, &data),
-            SyncOutput::Part { service: Service::Votequorum, data } => {
+        match self
+            .barrier
+            .handle_message(delivery.sender, &delivery.message)
+        {
+            SyncOutput::Part {
+                service: Service::Cfg,
+                data,
+            } => self.admin.stage(delivery.sender, &data),
+            SyncOutput::Part {
+                service: Service::Cmap,
+                data,
+            } => self.cmap.stage(delivery.sender, &data),
+            SyncOutput::Part {
+                service: Service::Votequorum,
+                data,
+            } => {
                 if let Some(votequorum) = &mut self.votequorum {
                     votequorum.stage(now, delivery.sender, &data);
                 }
             }
-            SyncOutput::Part { service: Service::Cpg, data } => self.cpg.stage(delivery.sender, &data),
+            SyncOutput::Part {
+                service: Service::Cpg,
+                data,
+            } => self.cpg.stage(delivery.sender, &data),
             // The other services have no state to exchange.
             SyncOutput::Nothing | SyncOutput::Part { .. } => {}
             SyncOutput::Completed(completion) => {
@@ -931,8 +1077,12 @@ impl Services {
             }
             SyncOutput::Dropped => {
                 let reason =
-                    "this node did not finish synchronisation; please report this as a bug".to_owned();
-                out.effects.push_back(Effect::Killed { by: delivery.sender, reason });
+                    "this node did not finish synchronisation; please report this as a bug"
+                        .to_owned();
+                out.effects.push_back(Effect::Killed {
+                    by: delivery.sender,
+                    reason,
+                });
             }
             SyncOutput::VotesOverdue => {
                 if let Some(votequorum) = &mut self.votequorum {
@@ -952,7 +1102,11 @@ fn role<'a>(
     evs: &Evs,
     client: ClientId,
 ) -> Option<(Priority, Audience<'a>)> {
-    let audience = if evs.serves(client) { Audience::Evs } else { Audience::Group(cpg.group_of(client)?) };
+    let audience = if evs.serves(client) {
+        Audience::Evs
+    } else {
+        Audience::Group(cpg.group_of(client)?)
+    };
     Some((admission.callers().get(&client)?.priority, audience))
 }
 
@@ -970,5 +1124,8 @@ pub(crate) fn ring_need(request: &Request) -> RingNeed {
 
 /// Whether a request has a reply. All have one except multicasts.
 pub(crate) fn has_reply(request: &Request) -> bool {
-    !matches!(request, Request::Cpg(ipc::message::cpg::Request::Multicast { .. }))
+    !matches!(
+        request,
+        Request::Cpg(ipc::message::cpg::Request::Multicast { .. })
+    )
 }

@@ -61,7 +61,8 @@ impl DlmUse {
     /// Why the node's addresses must not change in this way, and what to do. Other links may come and go, as in corosync:
     /// over TCP, the DLM uses only the first address.
     pub(crate) fn objection_to_move(&self, old: &Addresses, new: &Addresses) -> Option<String> {
-        let first = |addresses: &Addresses| addresses.iter().next().map(|(_, address)| address.ip());
+        let first =
+            |addresses: &Addresses| addresses.iter().next().map(|(_, address)| address.ip());
         let (_, lost) = old.iter().find(|(link, address)| {
             first(old) != first(new) || new.on(*link).is_some_and(|new| new.ip() != address.ip())
         })?;
@@ -94,12 +95,19 @@ impl From<&ipc::admin::NodeState> for DlmUse {
 
 impl From<DlmUse> for ipc::admin::Dlm {
     fn from(dlm: DlmUse) -> Self {
-        Self { nodes: Vec::from_iter(dlm.nodes), lockspaces: Vec::from_iter(dlm.lockspaces) }
+        Self {
+            nodes: Vec::from_iter(dlm.nodes),
+            lockspaces: Vec::from_iter(dlm.lockspaces),
+        }
     }
 }
 
 fn list(items: &BTreeSet<impl ToString>) -> String {
-    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    items
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 #[cfg(test)]
@@ -122,7 +130,9 @@ mod tests {
     /// The last byte of the address on each link; 0 for none.
     fn addresses(hosts: [u8; 2]) -> Addresses {
         let links = LinkId::all().zip(hosts).filter(|(_, host)| *host != 0);
-        links.map(|(link, host)| (link, SocketAddr::from(([10, 0, 0, host], 5405)))).collect()
+        links
+            .map(|(link, host)| (link, SocketAddr::from(([10, 0, 0, host], 5405))))
+            .collect()
     }
 
     #[test]
@@ -143,8 +153,10 @@ mod tests {
 
     #[test]
     fn a_node_keeps_its_addresses_while_dlm_controld_runs_anywhere() {
-        let refuses =
-            |dlm: &DlmUse, old, new| dlm.objection_to_move(&addresses(old), &addresses(new)).is_some();
+        let refuses = |dlm: &DlmUse, old, new| {
+            dlm.objection_to_move(&addresses(old), &addresses(new))
+                .is_some()
+        };
         let dlm = DlmUse::of(3, MEMBERS);
         for new in [[9, 2], [1, 9], [0, 2]] {
             assert!(refuses(&dlm, [1, 2], new), "{new:?}");

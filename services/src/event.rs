@@ -449,7 +449,11 @@ impl Deref for EventFacts {
 impl EventFacts {
     fn new(kind: EventKind, text: impl Into<String>) -> Self {
         Self {
-            event: Event { kind, text: text.into(), ..Event::default() },
+            event: Event {
+                kind,
+                text: text.into(),
+                ..Event::default()
+            },
             level: Level::INFO,
             notes: Vec::new(),
             names: Vec::new(),
@@ -458,9 +462,26 @@ impl EventFacts {
 
     /// The row of the history. `time_ms` is Unix time.
     pub fn row(&self, position: EventPosition, time_ms: u64) -> Event {
-        let EventPosition { node, run, at, ring, message } = position;
-        let (monotonic_ms, ring) = (milliseconds(at.since(Instant::ZERO)), ring.as_ref().map(client_ring));
-        Event { time_ms, node, run, monotonic_ms, ring, message, ..self.event.clone() }
+        let EventPosition {
+            node,
+            run,
+            at,
+            ring,
+            message,
+        } = position;
+        let (monotonic_ms, ring) = (
+            milliseconds(at.since(Instant::ZERO)),
+            ring.as_ref().map(client_ring),
+        );
+        Event {
+            time_ms,
+            node,
+            run,
+            monotonic_ms,
+            ring,
+            message,
+            ..self.event.clone()
+        }
     }
 
     fn with(mut self, set: impl FnOnce(&mut Event)) -> Self {
@@ -493,7 +514,8 @@ impl EventFacts {
     }
 
     fn warns(self) -> Self {
-        self.with(|event| event.is_warning = true).logged_at(Level::WARN)
+        self.with(|event| event.is_warning = true)
+            .logged_at(Level::WARN)
     }
 
     fn warns_if(self, is_warning: bool) -> Self {
@@ -510,7 +532,8 @@ impl EventFacts {
     }
 
     fn detail(mut self, name: &str, value: Option<impl Display>) -> Self {
-        self.notes.extend(value.map(|value| format!("{name} {value}")));
+        self.notes
+            .extend(value.map(|value| format!("{name} {value}")));
         self
     }
 }
@@ -762,8 +785,18 @@ impl NodeEvent {
 /// Less packet loss cannot be the reason why a link is poor.
 const POOR_PERCENT_MIN: u32 = 10;
 
-fn network(LocalLink { link, address, interface, fault }: &LocalLink) -> EventFacts {
-    let interface = interface.as_ref().map(|name| format!(" on {}", name.escape_debug())).unwrap_or_default();
+fn network(
+    LocalLink {
+        link,
+        address,
+        interface,
+        fault,
+    }: &LocalLink,
+) -> EventFacts {
+    let interface = interface
+        .as_ref()
+        .map(|name| format!(" on {}", name.escape_debug()))
+        .unwrap_or_default();
     let end = format!("this node's end of link {link} ({address}{interface})");
     let facts = match fault {
         None => EventFacts::new(EventKind::Network, format!("{end} can send again")),
@@ -776,33 +809,47 @@ fn network(LocalLink { link, address, interface, fault }: &LocalLink) -> EventFa
 }
 
 fn started(version: &str, previous: PreviousRun) -> EventFacts {
-    let started =
-        |after: &str| EventFacts::new(EventKind::Started, format!("corosync {version} started{after}"));
+    let started = |after: &str| {
+        EventFacts::new(
+            EventKind::Started,
+            format!("corosync {version} started{after}"),
+        )
+    };
     match previous {
         PreviousRun::None | PreviousRun::Stopped => started(""),
-        PreviousRun::Crashed => {
-            started("; the previous run crashed or was killed").because(Cause::Crash).warns()
-        }
-        PreviousRun::MachineRestarted => started("; the machine rebooted while corosync was running")
-            .because(Cause::MachineRestart)
+        PreviousRun::Crashed => started("; the previous run crashed or was killed")
+            .because(Cause::Crash)
             .warns(),
+        PreviousRun::MachineRestarted => {
+            started("; the machine rebooted while corosync was running")
+                .because(Cause::MachineRestart)
+                .warns()
+        }
     }
 }
 
 fn stopped(cause: StopCause, status: u8) -> EventFacts {
     let (word, clause) = words::stop(cause);
-    let facts = EventFacts::new(EventKind::Stopped, format!("corosync stopped: {clause}")).because(word);
-    let facts = facts.warns_if(cause != StopCause::Asked).detail("exit status", Some(status));
+    let facts =
+        EventFacts::new(EventKind::Stopped, format!("corosync stopped: {clause}")).because(word);
+    let facts = facts
+        .warns_if(cause != StopCause::Asked)
+        .detail("exit status", Some(status));
     match cause {
-        StopCause::DuplicateNode => {
-            facts.logged_at(Level::ERROR).note("give this node its own nodeid, or correct local_nodeid")
-        }
+        StopCause::DuplicateNode => facts
+            .logged_at(Level::ERROR)
+            .note("give this node its own nodeid, or correct local_nodeid"),
         // If there was an error, it has its own log line.
         _ => facts.logged_at(Level::INFO),
     }
 }
 
-fn ring(members: &[NodeId], joined: &[NodeId], lost: &[NodeId], cause: Option<GatherCause>) -> EventFacts {
+fn ring(
+    members: &[NodeId],
+    joined: &[NodeId],
+    lost: &[NodeId],
+    cause: Option<GatherCause>,
+) -> EventFacts {
     let mut text = format!("new ring of {}", list(members));
     if !lost.is_empty() {
         text += &format!(", without {}", list(lost));
@@ -829,7 +876,8 @@ fn ring(members: &[NodeId], joined: &[NodeId], lost: &[NodeId], cause: Option<Ga
         .about(lost)
         .warns_if(!lost.is_empty() && word != Some(Cause::Left));
     facts.with(|event| {
-        (event.cause, event.by, event.members, event.joined) = (word, by, numbers(members), numbers(joined));
+        (event.cause, event.by, event.members, event.joined) =
+            (word, by, numbers(members), numbers(joined));
     })
 }
 
@@ -838,11 +886,20 @@ fn damped(node: &str, ring: &str, wait: Duration) -> EventFacts {
     let text = format!(
         "{node} was lost repeatedly or in a stall, so flap damping keeps it out of {ring} for {seconds:.1} s"
     );
-    let facts = EventFacts::new(EventKind::Damped, text).lasting(wait).because(Cause::Flapping).warns();
+    let facts = EventFacts::new(EventKind::Damped, text)
+        .lasting(wait)
+        .because(Cause::Flapping)
+        .warns();
     facts.note("the wait starts again if a link fails, and ends if quorum needs the node")
 }
 
-fn remedied(Remedy { sender, receiver, way }: Remedy) -> EventFacts {
+fn remedied(
+    Remedy {
+        sender,
+        receiver,
+        way,
+    }: Remedy,
+) -> EventFacts {
     let (word, clause, advice) = words::way(way);
     let text = format!(
         "frames from node {sender} reach node {receiver} only {clause}, so they are now sent that way"
@@ -856,8 +913,11 @@ fn remedied(Remedy { sender, receiver, way }: Remedy) -> EventFacts {
 
 fn stalled(seq: Option<Seq>, lacking: &[NodeId], holders: &[NodeId]) -> EventFacts {
     let frame = seq.map_or("the token".to_owned(), |seq| format!("frame {seq}"));
-    let text =
-        format!("{frame} does not get from {} to {}, however it is sent", list(holders), list(lacking));
+    let text = format!(
+        "{frame} does not get from {} to {}, however it is sent",
+        list(holders),
+        list(lacking)
+    );
     EventFacts::new(EventKind::Stalled, text)
         .about(lacking)
         .with(|event| event.members = numbers(holders))
@@ -869,17 +929,19 @@ fn stalled(seq: Option<Seq>, lacking: &[NodeId], holders: &[NodeId]) -> EventFac
 
 fn slow_token(rotation: Duration, limit: Duration, slowest: Option<NodeId>) -> EventFacts {
     let (lasted, rotation, limit) = (rotation, rotation.as_millis(), limit.as_millis());
-    let mut text =
-        format!("token rotation takes {rotation} ms, more than half of the token timeout of {limit} ms");
+    let mut text = format!(
+        "token rotation takes {rotation} ms, more than half of the token timeout of {limit} ms"
+    );
     if let Some(node) = slowest {
         text += &format!("; node {node} has the highest latency");
     }
-    let facts =
-        EventFacts::new(EventKind::SlowToken, text).about(slowest.as_slice()).because(Cause::SlowToken);
-    facts
-        .lasting(lasted)
-        .warns()
-        .note(format!("the ring may break: set totem.token to {} or more", rotation * 4))
+    let facts = EventFacts::new(EventKind::SlowToken, text)
+        .about(slowest.as_slice())
+        .because(Cause::SlowToken);
+    facts.lasting(lasted).warns().note(format!(
+        "the ring may break: set totem.token to {} or more",
+        rotation * 4
+    ))
 }
 
 fn numbers(nodes: &[NodeId]) -> Vec<u32> {
@@ -893,7 +955,10 @@ pub fn milliseconds(time: Duration) -> u64 {
 
 /// A ring id as clients see it.
 pub(crate) fn client_ring(ring: &RingId) -> ipc::message::RingId {
-    ipc::message::RingId { nodeid: ring.rep.get(), seq: ring.seq.0 }
+    ipc::message::RingId {
+        nodeid: ring.rep.get(),
+        seq: ring.seq.0,
+    }
 }
 
 #[cfg(test)]
@@ -908,23 +973,48 @@ mod tests {
     fn a_ring_without_a_node_names_it_and_the_cause() {
         let (members, lost) = (vec![node(1), node(2)], vec![node(3)]);
         let cause = Some(GatherCause::Unreachable(node(3)));
-        let facts = NodeEvent::Ring { members, joined: Vec::new(), lost, cause }.facts();
-        assert_eq!(facts.text, "new ring of nodes 1 and 2, without node 3: node 3 is unreachable");
+        let facts = NodeEvent::Ring {
+            members,
+            joined: Vec::new(),
+            lost,
+            cause,
+        }
+        .facts();
+        assert_eq!(
+            facts.text,
+            "new ring of nodes 1 and 2, without node 3: node 3 is unreachable"
+        );
         assert!(facts.is_warning);
-        assert_eq!((&facts.nodes[..], facts.cause, facts.by), (&[3][..], Some(Cause::Unreachable), Some(3)));
+        assert_eq!(
+            (&facts.nodes[..], facts.cause, facts.by),
+            (&[3][..], Some(Cause::Unreachable), Some(3))
+        );
     }
 
     #[test]
     fn a_poor_peer_is_described_by_the_figures_that_make_it_poor() {
-        let facts = |percent| NodeEvent::PeerPoor { node: node(3), percent, rtt: Duration::ZERO }.facts();
-        assert_eq!(facts([0, 0]).text, "node 3 answers late or not at all, so the ring avoids it");
+        let facts = |percent| {
+            NodeEvent::PeerPoor {
+                node: node(3),
+                percent,
+                rtt: Duration::ZERO,
+            }
+            .facts()
+        };
+        assert_eq!(
+            facts([0, 0]).text,
+            "node 3 answers late or not at all, so the ring avoids it"
+        );
         assert!(!facts([0, 0]).notes.concat().contains('%'));
         assert_eq!(facts([55, 0]).notes[0], "55 % loss from it, 0 % to it");
     }
 
     #[test]
     fn a_loss_of_quorum_warns_with_its_reason() {
-        let facts = NodeEvent::QuorumLost { reason: Some(Reason::TooFew { missing: 1 }) }.facts();
+        let facts = NodeEvent::QuorumLost {
+            reason: Some(Reason::TooFew { missing: 1 }),
+        }
+        .facts();
         assert_eq!(facts.text, "quorum lost: 1 more vote is needed");
         assert!(facts.is_warning);
     }

@@ -27,7 +27,8 @@ use bytes::Bytes;
 use ipc::message::{
     ClientId, CsError, Reply as AnyReply, RingId as ClientRingId,
     evs::{
-        CALL_GROUPS_MAX, Configuration, ConfigurationKind, Event, Group, PAYLOAD_BYTES_MAX, Reply, Request,
+        CALL_GROUPS_MAX, Configuration, ConfigurationKind, Event, Group, PAYLOAD_BYTES_MAX, Reply,
+        Request,
     },
 };
 use protocol::{
@@ -60,13 +61,22 @@ pub(crate) struct Evs {
 
 /// Which part of the ring's queue a request needs.
 pub(crate) fn ring_need(request: &Request) -> RingNeed {
-    if request.is_multicast() { RingNeed::Multicast } else { RingNeed::Nothing }
+    if request.is_multicast() {
+        RingNeed::Multicast
+    } else {
+        RingNeed::Nothing
+    }
 }
 
 impl Evs {
     /// A service without clients and without a configuration.
     pub(crate) fn new(node: NodeId) -> Self {
-        Self { node, subscriptions: Subscriptions::default(), members: Vec::new(), latest: None }
+        Self {
+            node,
+            subscriptions: Subscriptions::default(),
+            members: Vec::new(),
+            latest: None,
+        }
     }
 
     /// Adds a client that has connected. Its first event is the latest configuration.
@@ -97,7 +107,10 @@ impl Evs {
     /// Handles a client's request. A request of a client that is not connected to evs is dropped without a reply.
     pub(crate) fn handle_request(&mut self, client: ClientId, request: Request, out: &mut Outbox) {
         if !self.subscriptions.contains(client) {
-            trace!(client = client.0, "request dropped: the client is not connected to evs");
+            trace!(
+                client = client.0,
+                "request dropped: the client is not connected to evs"
+            );
             return;
         }
         let reply = match request {
@@ -110,42 +123,81 @@ impl Evs {
             Request::MulticastGroups { groups, .. } if groups.len() > CALL_GROUPS_MAX => {
                 Reply::MulticastGroups(CsError::TooManyGroups)
             }
-            Request::MulticastGroups { guarantee, mut groups, message } => {
+            Request::MulticastGroups {
+                guarantee,
+                mut groups,
+                message,
+            } => {
                 groups.sort_unstable();
                 groups.dedup();
                 Reply::MulticastGroups(multicast(client, guarantee, groups, message, out))
             }
             Request::MembershipGet => Reply::MembershipGet {
                 local: self.node.get(),
-                members: self.latest.as_ref().map(|latest| latest.members.clone()).unwrap_or_default(),
+                members: self
+                    .latest
+                    .as_ref()
+                    .map(|latest| latest.members.clone())
+                    .unwrap_or_default(),
             },
         };
         out.reply(client, AnyReply::Evs(reply));
     }
 
     /// Handles an evs message that the ring has delivered. `false`: the message was dropped.
-    pub(crate) fn handle_message(&mut self, sender: NodeId, message: &Bytes, out: &mut Outbox) -> bool {
+    pub(crate) fn handle_message(
+        &mut self,
+        sender: NodeId,
+        message: &Bytes,
+        out: &mut Outbox,
+    ) -> bool {
         let decoded = message::decode(message);
-        let Ok((groups, payload)) = decoded.inspect_err(|error| trace!(node = %sender, %error, "dropped"))
+        let Ok((groups, payload)) =
+            decoded.inspect_err(|error| trace!(node = %sender, %error, "dropped"))
         else {
             return false;
         };
         self.subscriptions.each_listener(groups, |client| {
-            out.notify(client, Event::Deliver { nodeid: sender.get(), message: payload.clone() });
+            out.notify(
+                client,
+                Event::Deliver {
+                    nodeid: sender.get(),
+                    message: payload.clone(),
+                },
+            );
         });
         true
     }
 
     /// Sends the transitional configuration to all clients: the ring `old` ends, and `members` continue together.
-    pub(crate) fn handle_transitional(&mut self, old: RingId, members: &[Member], out: &mut Outbox) {
+    pub(crate) fn handle_transitional(
+        &mut self,
+        old: RingId,
+        members: &[Member],
+        out: &mut Outbox,
+    ) {
         let left = without(&self.members, members);
-        self.tell(ConfigurationKind::Transitional, old, members, left, Vec::new(), out);
+        self.tell(
+            ConfigurationKind::Transitional,
+            old,
+            members,
+            left,
+            Vec::new(),
+            out,
+        );
     }
 
     /// Sends the regular configuration of a new ring to all clients.
     pub(crate) fn handle_regular(&mut self, ring: RingId, members: &[Member], out: &mut Outbox) {
         let joined = without(members, &self.members);
-        self.tell(ConfigurationKind::Regular, ring, members, Vec::new(), joined, out);
+        self.tell(
+            ConfigurationKind::Regular,
+            ring,
+            members,
+            Vec::new(),
+            joined,
+            out,
+        );
     }
 
     fn tell(
@@ -160,7 +212,10 @@ impl Evs {
         self.members = members.to_vec();
         let configuration = Configuration {
             kind,
-            ring: ClientRingId { nodeid: ring.rep.get(), seq: ring.seq.0 },
+            ring: ClientRingId {
+                nodeid: ring.rep.get(),
+                seq: ring.seq.0,
+            },
             members: without(members, &[]),
             left,
             joined,
@@ -181,7 +236,13 @@ impl Evs {
 
 /// Sends a message. `groups` must be sorted and without duplicates. A message without groups is not sent, because no
 /// client would receive it.
-fn multicast(client: ClientId, guarantee: u32, groups: Vec<Group>, body: Bytes, out: &mut Outbox) -> CsError {
+fn multicast(
+    client: ClientId,
+    guarantee: u32,
+    groups: Vec<Group>,
+    body: Bytes,
+    out: &mut Outbox,
+) -> CsError {
     let guarantee = match guarantee {
         // Unordered and fifo messages are sent as agreed.
         0..=2 => Guarantee::Agreed,
@@ -194,14 +255,25 @@ fn multicast(client: ClientId, guarantee: u32, groups: Vec<Group>, body: Bytes, 
     if !groups.is_empty() {
         let head = message::encode_head(&groups);
         let (class, origin) = (Class::Client, Some(client));
-        out.messages.push_back(OrderedMessage { class, guarantee, origin, process: None, head, body });
+        out.messages.push_back(OrderedMessage {
+            class,
+            guarantee,
+            origin,
+            process: None,
+            head,
+            body,
+        });
     }
     CsError::Ok
 }
 
 /// Node ids of the members that are not in `others`.
 fn without(members: &[Member], others: &[Member]) -> Vec<u32> {
-    members.iter().filter(|member| !others.contains(member)).map(|member| member.node.get()).collect()
+    members
+        .iter()
+        .filter(|member| !others.contains(member))
+        .map(|member| member.node.get())
+        .collect()
 }
 
 #[cfg(test)]

@@ -31,7 +31,9 @@ use ipc::{
 use protocol::{
     Instant, Member, NodeId, RingId, RingSeq,
     crypto::Salt,
-    links::{CrashNotice, Destination, DownCause, LinkAddress, LinkEvent, Links, Routing, TransmitBatch},
+    links::{
+        CrashNotice, Destination, DownCause, LinkAddress, LinkEvent, Links, Routing, TransmitBatch,
+    },
     mutant,
     ring::{Boot, Configuration, Delivery, Output, PeerChange, Ring, Trace as RingTrace},
 };
@@ -68,8 +70,8 @@ pub use crate::{
         counters::{DroppedMessages, ExecutiveStats},
         effect::{
             Access, Accounts, CheckId, Checked, ClientChange, ClientProcess, CommandId, Denial,
-            DisconnectCause, Done, Effect, FileProposal, FlowControl, KeyProposal, Proposal, Received,
-            RecordId, Right, Verbosity,
+            DisconnectCause, Done, Effect, FileProposal, FlowControl, KeyProposal, Proposal,
+            Received, RecordId, Right, Verbosity,
         },
         installed_file::{Agreement, InstalledFile},
         settings::{ArbiterList, ExecutiveSettings, KEY_LASTING_BYTES},
@@ -141,9 +143,16 @@ impl Executive {
         let admin = Admin::new(&settings.addresses, &settings.links, Digest::of(&settings));
         let cfg = Cfg::new(&settings.addresses, &settings.links);
         let token_timeout = ring.token_timeout();
-        let (this, cluster) = (Member { node, boot: boot.id }, settings.cluster_id());
-        let mut votequorum =
-            settings.quorum.map(|quorum| Votequorum::new(quorum, this, cluster, patience(&ring)));
+        let (this, cluster) = (
+            Member {
+                node,
+                boot: boot.id,
+            },
+            settings.cluster_id(),
+        );
+        let mut votequorum = settings
+            .quorum
+            .map(|quorum| Votequorum::new(quorum, this, cluster, patience(&ring)));
         if let Some(votequorum) = &mut votequorum {
             votequorum.set_addresses(&addresses, &settings.arbiters);
         }
@@ -230,7 +239,9 @@ impl Executive {
             self.handle_timeout(now);
         }
         for received in datagrams {
-            let opened = self.links.handle_datagram(now, received.source, received.datagram);
+            let opened = self
+                .links
+                .handle_datagram(now, received.source, received.datagram);
             // A datagram that completes a peer's session may be followed by frames of that peer. The ring must learn of
             // the peer first.
             while let Some(event) = self.links.poll_event() {
@@ -238,12 +249,20 @@ impl Executive {
             }
             match opened {
                 Ok(Some(opened)) if opened.frame.first() == Some(&config_sync::KIND) => {
-                    if let Err(error) = self.config_sync.handle_frame(now, opened.from.node, opened.frame) {
+                    if let Err(error) =
+                        self.config_sync
+                            .handle_frame(now, opened.from.node, opened.frame)
+                    {
                         self.drops.on_config_sync_error(opened.from.node, error);
                     }
                 }
                 Ok(Some(opened)) if opened.frame.first() == Some(&inquiry::KIND) => {
-                    self.services.handle_inquiry(now, opened.from.node, opened.frame, &mut self.out);
+                    self.services.handle_inquiry(
+                        now,
+                        opened.from.node,
+                        opened.frame,
+                        &mut self.out,
+                    );
                 }
                 Ok(Some(opened)) => {
                     if let Err(error) = self.ring.handle_frame(now, opened.from, opened.frame) {
@@ -253,9 +272,13 @@ impl Executive {
                 Ok(None) => {}
                 Err(error) => {
                     let (addresses, reporter) = (&self.addresses, &mut self.reporter);
-                    if let Some(event) =
-                        self.drops.on_datagram_error(now, received.source, error, addresses, reporter)
-                    {
+                    if let Some(event) = self.drops.on_datagram_error(
+                        now,
+                        received.source,
+                        error,
+                        addresses,
+                        reporter,
+                    ) {
                         self.report(now, event);
                     }
                 }
@@ -268,7 +291,8 @@ impl Executive {
     /// Handles a datagram that has come back for an [`Effect::Claim`]. Anyone may have sent it.
     pub fn handle_arbiter_datagram(&mut self, now: Instant, datagram: &[u8]) {
         self.notice_pause(now);
-        self.services.handle_arbiter_datagram(now, datagram, &mut self.out);
+        self.services
+            .handle_arbiter_datagram(now, datagram, &mut self.out);
         self.settle(now);
     }
 
@@ -289,7 +313,13 @@ impl Executive {
 
     /// A router drops IP packets above `mtu` bytes that go to `address`; `quoted` is the start of the datagram
     /// that it returned.
-    pub fn handle_packet_too_big(&mut self, now: Instant, address: LinkAddress, mtu: usize, quoted: &[u8]) {
+    pub fn handle_packet_too_big(
+        &mut self,
+        now: Instant,
+        address: LinkAddress,
+        mtu: usize,
+        quoted: &[u8],
+    ) {
         self.notice_pause(now);
         self.links.handle_packet_too_big(now, address, mtu, quoted);
         self.settle(now);
@@ -310,7 +340,9 @@ impl Executive {
         if !self.services.permits(now, client, &request, &mut self.out) {
             // It is refused, regardless of the room in the ring's queue.
         } else if has_reply(&request)
-            && !self.send_queue.admits(client, ring_need(&request), &self.ring, state)
+            && !self
+                .send_queue
+                .admits(client, ring_need(&request), &self.ring, state)
         {
             self.out.reply(client, Reply::Refused(CsError::TryAgain));
         } else {
@@ -319,27 +351,43 @@ impl Executive {
             }
             // A multicast has no reply, so it cannot be refused. The client may have sent it before it could know that
             // multicasts are held. Back-pressure queues it.
-            self.services.handle_request(now, client, request, &mut self.out);
+            self.services
+                .handle_request(now, client, request, &mut self.out);
         }
         self.settle(now);
     }
 
     /// Handles a command of the admin API, if the process has the right. One [`Effect::Outcome`] or [`Effect::Invite`]
     /// follows, unless the node stops before.
-    pub fn handle_command(&mut self, now: Instant, id: CommandId, process: ClientProcess, command: Command) {
+    pub fn handle_command(
+        &mut self,
+        now: Instant,
+        id: CommandId,
+        process: ClientProcess,
+        command: Command,
+    ) {
         /// All commands share the limit of one client.
         const ADMIN: ClientId = ClientId(u64::MAX);
         self.notice_pause(now);
         self.watch(now);
         let state = self.send_state();
-        let started = self.services.permits_command(now, process, &command, &mut self.out).and_then(|()| {
-            if state.is_leaving
-                || !self.send_queue.admits(ADMIN, admin::ring_need(&command), &self.ring, state)
-            {
-                return Err(Error::new(ErrorKind::Busy, "the ring takes no commands at present"));
-            }
-            self.services.handle_command(now, id, command, &mut self.out)
-        });
+        let started = self
+            .services
+            .permits_command(now, process, &command, &mut self.out)
+            .and_then(|()| {
+                if state.is_leaving
+                    || !self
+                        .send_queue
+                        .admits(ADMIN, admin::ring_need(&command), &self.ring, state)
+                {
+                    return Err(Error::new(
+                        ErrorKind::Busy,
+                        "the ring takes no commands at present",
+                    ));
+                }
+                self.services
+                    .handle_command(now, id, command, &mut self.out)
+            });
         if started.is_err() {
             self.out.conclude(id, started);
         }
@@ -356,7 +404,8 @@ impl Executive {
         if change == ClientChange::Gone {
             self.send_queue.forget(client);
         }
-        self.services.handle_client(now, client, change, &mut self.out);
+        self.services
+            .handle_client(now, client, change, &mut self.out);
         self.settle(now);
     }
 
@@ -365,20 +414,29 @@ impl Executive {
         self.notice_pause(now);
         match done {
             Done::RingSeqStored(seq) => self.ring.handle_stored(now, seq),
-            Done::VotesStored(record) => self.services.handle_votes_stored(now, record, &mut self.out),
+            Done::VotesStored(record) => {
+                self.services
+                    .handle_votes_stored(now, record, &mut self.out)
+            }
             Done::Checked(check, checked) => {
                 if let Checked::Good(settings) = &checked {
                     // Other nodes may apply the reload, and use its key, before this one does. They do so only after
                     // this node's verdict, which follows now.
                     self.links.accept_key(now, &settings.links);
-                    self.services
-                        .expect_settings(settings, self.ring.absence_max(Some(&settings.ring_in_use())));
+                    self.services.expect_settings(
+                        settings,
+                        self.ring.absence_max(Some(&settings.ring_in_use())),
+                    );
                 }
                 self.services.handle_checked(check, checked, &mut self.out);
             }
-            Done::KeyDrawn(command, key) => self.services.handle_key(now, command, key, &mut self.out),
+            Done::KeyDrawn(command, key) => {
+                self.services.handle_key(now, command, key, &mut self.out)
+            }
             Done::Answered(asked, answer) => {
-                self.services.queries.handle_answer(asked, answer, &mut self.out);
+                self.services
+                    .queries
+                    .handle_answer(asked, answer, &mut self.out);
             }
         }
         self.settle(now);
@@ -420,7 +478,8 @@ impl Executive {
         self.addresses.handle_timeout(now, &mut self.links);
         self.config_sync.handle_timeout(now);
         self.links.handle_timeout(now);
-        self.reporter.on_timeout(now, &self.links, &mut self.out.events);
+        self.reporter
+            .on_timeout(now, &self.links, &mut self.out.events);
         self.ring.handle_timeout(now);
         if self.services.handle_timeout(now, &mut self.out) {
             self.refresh_stats(now);
@@ -478,7 +537,8 @@ impl Executive {
 
     /// Submits the daemon's statistics: the time since 1970, and the counters of the server for local clients.
     pub fn handle_host_stats(&mut self, now: Instant, unix_time: Duration, server: ServerStats) {
-        self.services.handle_host_stats(now, unix_time, server, &mut self.out);
+        self.services
+            .handle_host_stats(now, unix_time, server, &mut self.out);
     }
 
     /// Submits statistics of the daemon's sockets. Call this before [`handle_host_stats`](Self::handle_host_stats).
@@ -492,10 +552,19 @@ impl Executive {
         let ring = self.ring.poll_timeout();
         let next_move = self.addresses.poll_timeout().unwrap_or(never);
         let config_sync = self.config_sync.poll_timeout().unwrap_or(never);
-        let links = self.links.poll_timeout().unwrap_or(never).min(next_move).min(config_sync);
+        let links = self
+            .links
+            .poll_timeout()
+            .unwrap_or(never)
+            .min(next_move)
+            .min(config_sync);
         let services = self.services.poll_timeout().unwrap_or(never);
         let leave = self.departure.poll_timeout().unwrap_or(never);
-        let at = ring.map_or(never, |(at, _)| at).min(links).min(services).min(leave);
+        let at = ring
+            .map_or(never, |(at, _)| at)
+            .min(links)
+            .min(services)
+            .min(leave);
         let wake = match ring {
             _ if at == never => return None,
             Some((due, timer)) if due == at => Wake::Ring(timer),
@@ -597,7 +666,10 @@ impl Executive {
                 self.addresses.set_needed(now, needed, &mut self.links);
                 continue;
             }
-            if self.send_queue.submit(now, &mut self.ring, &mut self.services, &mut self.out) {
+            if self
+                .send_queue
+                .submit(now, &mut self.ring, &mut self.services, &mut self.out)
+            {
                 continue;
             }
             // The arbiters' vote may have changed, which the members must learn.
@@ -611,22 +683,37 @@ impl Executive {
             self.config_sync.keep(now, file.clone());
             self.out.effects.push_back(Effect::RecordAgreement(file));
         }
-        self.ring.set_stake(now, self.services.stake(self.nodes_configured));
+        self.ring
+            .set_stake(now, self.services.stake(self.nodes_configured));
         self.publish(now);
         let state = self.send_state();
-        self.send_queue.update_flow_control(now, &mut self.ring, &self.services, state, &mut self.out);
+        self.send_queue.update_flow_control(
+            now,
+            &mut self.ring,
+            &self.services,
+            state,
+            &mut self.out,
+        );
         if std::mem::take(&mut self.out.leave) {
             self.leave(now);
         }
         let is_announcing = || {
-            self.ring.queued_bytes() > 0 || !self.send_queue.is_empty() || self.services.processes_local() > 0
+            self.ring.queued_bytes() > 0
+                || !self.send_queue.is_empty()
+                || self.services.processes_local() > 0
         };
         if self.departure.advance(now, &self.ring, is_announcing) {
             self.ring.leave(now);
             self.carry_out(now);
         }
         let damped = self.ring.damped(now);
-        self.reporter.on_damped(now, self.node, self.ring.token_timeout(), &damped, &mut self.out.events);
+        self.reporter.on_damped(
+            now,
+            self.node,
+            self.ring.token_timeout(),
+            &damped,
+            &mut self.out.events,
+        );
         self.report_services(now);
     }
 
@@ -645,12 +732,18 @@ impl Executive {
     /// pause, no client gets a reply based on a configuration that has ended without this node. If the pause was announced,
     /// the node stays in the ring, but without its quorum lease, until the others answer.
     fn notice_pause(&mut self, now: Instant) {
-        let Some(before) = self.pause_detector.on_input(now) else { return };
-        let late = self.poll_timeout().map_or(Duration::ZERO, |(at, _)| now.since(at.max(before)));
+        let Some(before) = self.pause_detector.on_input(now) else {
+            return;
+        };
+        let late = self
+            .poll_timeout()
+            .map_or(Duration::ZERO, |(at, _)| now.since(at.max(before)));
         if let Some(event) = self.reporter.on_late(now, late) {
             self.report(now, event);
         }
-        let kind = self.pause_detector.record(now, late, self.pause_wait.is_for(self.node));
+        let kind = self
+            .pause_detector
+            .record(now, late, self.pause_wait.is_for(self.node));
         if kind == DelayKind::Jitter {
             return;
         }
@@ -666,7 +759,9 @@ impl Executive {
 
     /// Emits an event.
     fn report(&mut self, now: Instant, event: NodeEvent) {
-        self.out.effects.push_back(Effect::Event(self.reporter.position(now), Box::new(event)));
+        self.out
+            .effects
+            .push_back(Effect::Event(self.reporter.position(now), Box::new(event)));
     }
 
     /// Emits the events of the services. Call this before the position in the total order changes.
@@ -683,7 +778,8 @@ impl Executive {
         for client in self.services.take_reduced() {
             let cause = DisconnectCause::RightsReduced;
             warn!(client = client.0, %cause, "client disconnected");
-            self.services.handle_client(now, client, ClientChange::Gone, &mut self.out);
+            self.services
+                .handle_client(now, client, ClientChange::Gone, &mut self.out);
             self.out.disconnect(client, cause);
         }
         self.services.forget(self.out.disconnected.drain(..));
@@ -691,12 +787,18 @@ impl Executive {
 
     fn watch(&mut self, now: Instant) {
         if let Some(visits) = self.ring.visits() {
-            self.pause_detector.on_visits(visits, self.pause_wait.is_announced());
+            self.pause_detector
+                .on_visits(visits, self.pause_wait.is_announced());
         }
-        self.pause_wait.watch(now, &self.ring, &mut self.services, &mut self.out);
+        self.pause_wait
+            .watch(now, &self.ring, &mut self.services, &mut self.out);
         self.links.handle_rotation(now, self.ring.rotation());
-        let ring = RingWatch { operational: self.ring.is_operational(), visits: self.ring.visits() };
-        self.services.watch(now, ring, self.ring.answers(), &mut self.out);
+        let ring = RingWatch {
+            operational: self.ring.is_operational(),
+            visits: self.ring.visits(),
+        };
+        self.services
+            .watch(now, ring, self.ring.answers(), &mut self.out);
         self.ring.set_generation(self.services.generation());
     }
 
@@ -710,7 +812,8 @@ impl Executive {
             } else if let Some(output) = self.config_sync.poll_output() {
                 self.on_config_sync(now, output);
             } else if let Some((node, frame)) = self.out.frames.pop() {
-                self.links.send(now, Destination::Node(node), Routing::Redundant, &frame);
+                self.links
+                    .send(now, Destination::Node(node), Routing::Redundant, &frame);
                 self.announce_transmits();
             } else {
                 return;
@@ -730,8 +833,19 @@ impl Executive {
                 self.announce_transmits();
             }
             Output::Remedied(remedy) => self.report(now, NodeEvent::Remedied(remedy)),
-            Output::Stalled { seq, lacking, holders } => {
-                self.report(now, NodeEvent::Stalled { seq, lacking, holders });
+            Output::Stalled {
+                seq,
+                lacking,
+                holders,
+            } => {
+                self.report(
+                    now,
+                    NodeEvent::Stalled {
+                        seq,
+                        lacking,
+                        holders,
+                    },
+                );
             }
             Output::Deliver(delivery) => self.on_delivery(now, delivery),
             Output::Configure(configuration) => self.on_configuration(now, configuration),
@@ -750,7 +864,8 @@ impl Executive {
         if let Some(node) = self.out.admitted.take() {
             self.ring.admit(now, node);
         }
-        self.pause_wait.on_delivery(now, &mut self.ring, &mut self.services, &mut self.out);
+        self.pause_wait
+            .on_delivery(now, &mut self.ring, &mut self.services, &mut self.out);
         if self.services.synchronised() != before {
             self.update_status();
             if !std::mem::replace(&mut self.ready, true) {
@@ -762,10 +877,12 @@ impl Executive {
     /// Applies checked settings to all parts, at the position of the reload in the total order.
     fn reconfigure(&mut self, now: Instant, settings: &ExecutiveSettings) {
         self.nodes_configured = settings.links.peers.len() + 1;
-        self.pause_detector.set_token_timeout(settings.ring_in_use().token_timeout);
+        self.pause_detector
+            .set_token_timeout(settings.ring_in_use().token_timeout);
         self.addresses.reconfigure(now, settings, &mut self.links);
         self.ring.reconfigure(&settings.ring_in_use());
-        self.services.reconfigure(now, settings, patience(&self.ring), &mut self.out);
+        self.services
+            .reconfigure(now, settings, patience(&self.ring), &mut self.out);
         self.update_status();
     }
 
@@ -778,11 +895,14 @@ impl Executive {
         }
         if let Configuration::Regular { ring, members } = &configuration {
             self.report_services(now);
-            let event = self.reporter.on_ring(*ring, members, self.ring.stats().given_up);
+            let event = self
+                .reporter
+                .on_ring(*ring, members, self.ring.stats().given_up);
             self.report(now, event);
         }
         self.away &= !regular;
-        self.services.handle_configuration(now, configuration, self.ring.promised(), &mut self.out);
+        self.services
+            .handle_configuration(now, configuration, self.ring.promised(), &mut self.out);
         if regular {
             self.update_status();
         }
@@ -792,21 +912,37 @@ impl Executive {
         if let Some(event) = self.reporter.on_link(now, &event, &self.links) {
             self.report(now, event);
         }
-        if let LinkEvent::PeerDown { member, cause: DownCause::Crashed | DownCause::Replaced } = event {
+        if let LinkEvent::PeerDown {
+            member,
+            cause: DownCause::Crashed | DownCause::Replaced,
+        } = event
+        {
             self.services.handle_ended(now, member, &mut self.out);
         }
         match event {
-            LinkEvent::Path { member, frame_bytes } => {
+            LinkEvent::Path {
+                member,
+                frame_bytes,
+            } => {
                 self.config_sync.handle_path(member.node, frame_bytes);
                 self.ring.handle_path(member, frame_bytes);
             }
-            LinkEvent::Link { node, link, frame_bytes } => self.services.handle_link(node, link, frame_bytes),
+            LinkEvent::Link {
+                node,
+                link,
+                frame_bytes,
+            } => self.services.handle_link(node, link, frame_bytes),
             LinkEvent::PeerUp(member) => self.on_peer(now, member, PeerChange::Up),
-            LinkEvent::PeerDown { member, cause: DownCause::Replaced } => {
+            LinkEvent::PeerDown {
+                member,
+                cause: DownCause::Replaced,
+            } => {
                 self.on_peer(now, member, PeerChange::Replaced);
             }
             LinkEvent::PeerDown { member, .. } => self.on_peer(now, member, PeerChange::Down),
-            LinkEvent::QualityChanged { node, quality } => self.ring.handle_quality(now, node, quality),
+            LinkEvent::QualityChanged { node, quality } => {
+                self.ring.handle_quality(now, node, quality)
+            }
             LinkEvent::AddressTaken { .. }
             | LinkEvent::DuplicateNode { .. }
             | LinkEvent::Unanswered { .. }
@@ -821,11 +957,14 @@ impl Executive {
     fn on_config_sync(&mut self, now: Instant, output: config_sync::Output) {
         match output {
             config_sync::Output::Send(node, frame) => {
-                self.links.send(now, Destination::Node(node), Routing::Usual, &frame);
+                self.links
+                    .send(now, Destination::Node(node), Routing::Usual, &frame);
                 self.announce_transmits();
             }
             config_sync::Output::Take(text, agreement) => {
-                self.out.effects.push_back(Effect::TakeFile(text, agreement));
+                self.out
+                    .effects
+                    .push_back(Effect::TakeFile(text, agreement));
             }
         }
     }
@@ -859,7 +998,8 @@ impl Executive {
     }
 
     fn update_status(&mut self) {
-        self.status.update(self.nodes_configured, &self.services, &mut self.out);
+        self.status
+            .update(self.nodes_configured, &self.services, &mut self.out);
     }
 }
 

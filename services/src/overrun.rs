@@ -99,18 +99,35 @@ impl Overruns {
     ) {
         (self.unwatched, self.checked_at) = (0, Some(now));
         let before = std::mem::take(&mut self.behind);
-        for stats in server.clients.iter().filter(|stats| stats.queued_bytes > BEHIND_BYTES) {
-            let protected = reader(stats.client).filter(|(priority, _)| *priority > Priority::Unprivileged);
-            let Some((priority, audience)) = protected else { continue };
+        for stats in server
+            .clients
+            .iter()
+            .filter(|stats| stats.queued_bytes > BEHIND_BYTES)
+        {
+            let protected =
+                reader(stats.client).filter(|(priority, _)| *priority > Priority::Unprivileged);
+            let Some((priority, audience)) = protected else {
+                continue;
+            };
             let read = stats.events.saturating_sub(u64::from(stats.queued_events));
-            let new = ReadProgress { read, read_at: now, reported_at: None };
-            let progress =
-                self.behind.entry(stats.client).or_insert(*before.get(&stats.client).unwrap_or(&new));
+            let new = ReadProgress {
+                read,
+                read_at: now,
+                reported_at: None,
+            };
+            let progress = self
+                .behind
+                .entry(stats.client)
+                .or_insert(*before.get(&stats.client).unwrap_or(&new));
             if read > progress.read {
                 (progress.read, progress.read_at) = (read, now);
             }
             let has_stopped = now.since(progress.read_at) >= HOLD * HOLDS_WITHOUT_PROGRESS;
-            if has_stopped || progress.reported_at.is_some_and(|at| now.since(at) < HOLD / RENEWALS) {
+            if has_stopped
+                || progress
+                    .reported_at
+                    .is_some_and(|at| now.since(at) < HOLD / RENEWALS)
+            {
                 continue;
             }
             progress.reported_at = Some(now);
@@ -126,10 +143,17 @@ impl Overruns {
 
     /// Handles a delivered message. `false`: it is malformed, and was dropped.
     pub(crate) fn handle_message(&mut self, now: Instant, message: &[u8]) -> bool {
-        let Some((reader, group)) = decode(message) else { return false };
-        self.holds.retain(|hold| (hold.reader, hold.group) != (reader, group));
+        let Some((reader, group)) = decode(message) else {
+            return false;
+        };
+        self.holds
+            .retain(|hold| (hold.reader, hold.group) != (reader, group));
         if self.holds.len() < HOLDS_MAX {
-            self.holds.push(Hold { group, reader, until: now + HOLD });
+            self.holds.push(Hold {
+                group,
+                reader,
+                until: now + HOLD,
+            });
         }
         true
     }
@@ -143,7 +167,9 @@ impl Overruns {
     pub(crate) fn holds(&self, priority: Priority, audience: Audience<'_>) -> bool {
         let audience_of =
             |hold: &Hold| hold.group.as_ref().map_or(Audience::Evs, Audience::Group) == audience;
-        self.holds.iter().any(|hold| hold.reader > priority && audience_of(hold))
+        self.holds
+            .iter()
+            .any(|hold| hold.reader > priority && audience_of(hold))
     }
 
     /// Ends the holds that were not renewed.
@@ -157,11 +183,17 @@ impl Overruns {
 
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.holds.iter().map(|hold| hold.until).chain(self.check_due()).min()
+        self.holds
+            .iter()
+            .map(|hold| hold.until)
+            .chain(self.check_due())
+            .min()
     }
 
     fn check_due(&self) -> Option<Instant> {
-        self.checked_at.filter(|_| !self.behind.is_empty()).map(|at| at + HOLD / RENEWALS)
+        self.checked_at
+            .filter(|_| !self.behind.is_empty())
+            .map(|at| at + HOLD / RENEWALS)
     }
 }
 
@@ -170,11 +202,25 @@ fn message(reader: Priority, audience: Audience<'_>) -> OrderedMessage {
         Audience::Evs => (0, &[][..]),
         Audience::Group(group) => (1, group.as_bytes()),
     };
-    let head = [&[Topic::Overrun as u8, if reader == Priority::Manager { 2 } else { 1 }, kind], name]
-        .concat()
-        .into();
+    let head = [
+        &[
+            Topic::Overrun as u8,
+            if reader == Priority::Manager { 2 } else { 1 },
+            kind,
+        ],
+        name,
+    ]
+    .concat()
+    .into();
     let (class, guarantee) = (Class::Control, Guarantee::Agreed);
-    OrderedMessage { class, guarantee, origin: None, process: None, head, body: Bytes::new() }
+    OrderedMessage {
+        class,
+        guarantee,
+        origin: None,
+        process: None,
+        head,
+        body: Bytes::new(),
+    }
 }
 
 fn decode(message: &[u8]) -> Option<(Priority, Option<GroupName>)> {
@@ -259,10 +305,12 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_is_behind_holds_its_groups_senders_of_lower_priority_whatever_they_have_sent() {
+    fn a_reader_that_is_behind_holds_its_groups_senders_of_lower_priority_whatever_they_have_sent()
+    {
         let mut bus = Bus::ring_of(&[1, 2]);
         let reader = member(&mut bus, 1, "g", 0, 10);
-        let senders = [(1, 1000), (2, 1001)].map(|(node, uid)| member(&mut bus, node, "g", uid, 11));
+        let senders =
+            [(1, 1000), (2, 1001)].map(|(node, uid)| member(&mut bus, node, "g", uid, 11));
         member(&mut bus, 2, "g", 0, 12);
         member(&mut bus, 2, "other", 1001, 13);
         connect(&mut bus, 2, Service::Evs, 1001, 13);
@@ -271,7 +319,10 @@ mod tests {
         assert_eq!(held(&bus, 2), []);
         bus.submit_stats(1, 0, stats(reader, 0, 9));
         bus.settle();
-        assert_eq!([held(&bus, 1), held(&bus, 2)], senders.map(|sender| [sender.id]));
+        assert_eq!(
+            [held(&bus, 1), held(&bus, 2)],
+            senders.map(|sender| [sender.id])
+        );
 
         // Neither a new membership nor a new connection starts afresh.
         assert_eq!(bus.leave(senders[1]), CsError::Ok);
@@ -282,7 +333,9 @@ mod tests {
         member(&mut bus, 2, "g", 0, 15);
 
         let node = bus.nodes.get_mut(&2).expect("it runs");
-        let _ = node.services.handle_timeout(Instant::ZERO + HOLD, &mut Outbox::default());
+        let _ = node
+            .services
+            .handle_timeout(Instant::ZERO + HOLD, &mut Outbox::default());
         assert_eq!(bus.join(again, "g", 14), CsError::Ok);
     }
 
@@ -309,33 +362,62 @@ mod tests {
 
     #[test]
     fn a_hold_is_renewed_without_deliveries_until_the_reader_has_caught_up_or_stopped() {
-        let (mut overruns, client) = (Overruns::default(), Client { node: 1, id: ClientId(1) });
+        let (mut overruns, client) = (
+            Overruns::default(),
+            Client {
+                node: 1,
+                id: ClientId(1),
+            },
+        );
         let mut check = |ms, read, mebibytes| {
             let (now, mut out) = (Instant::ZERO + Duration::from_millis(ms), Outbox::default());
-            let server = ServerStats { clients: stats(client, read, mebibytes), closed: 0 };
+            let server = ServerStats {
+                clients: stats(client, read, mebibytes),
+                closed: 0,
+            };
             overruns.handle_server_stats(
                 now,
                 &server,
                 |_| Some((Priority::Manager, Audience::Evs)),
                 &mut out,
             );
-            (out.messages.len(), overruns.wants_stats(now + HOLD / RENEWALS))
+            (
+                out.messages.len(),
+                overruns.wants_stats(now + HOLD / RENEWALS),
+            )
         };
-        assert_eq!([check(0, 0, 9), check(10, 0, 13), check(260, 0, 13)], [(1, true), (0, true), (1, true)]);
+        assert_eq!(
+            [check(0, 0, 9), check(10, 0, 13), check(260, 0, 13)],
+            [(1, true), (0, true), (1, true)]
+        );
         assert_eq!(check(10_000, 0, 13), (0, true), "it has stopped reading");
-        assert_eq!([check(10_250, 1, 12), check(10_500, 5, 8)], [(1, true), (0, false)]);
+        assert_eq!(
+            [check(10_250, 1, 12), check(10_500, 5, 8)],
+            [(1, true), (0, false)]
+        );
     }
 
     #[test]
     fn the_layout_is_as_documented_and_holds_are_bounded() {
         let group = GroupName::new(b"ab").expect("short");
-        assert_eq!(message(Priority::Pacemaker, Audience::Group(&group)).head, &b"\x08\x01\x01ab"[..]);
-        assert_eq!(decode(b"\x08\x01\x01ab"), Some((Priority::Pacemaker, Some(group))));
+        assert_eq!(
+            message(Priority::Pacemaker, Audience::Group(&group)).head,
+            &b"\x08\x01\x01ab"[..]
+        );
+        assert_eq!(
+            decode(b"\x08\x01\x01ab"),
+            Some((Priority::Pacemaker, Some(group)))
+        );
         let long = [&b"\x08\x02\x01"[..], &[b'n'; 129]].concat();
-        assert_eq!([&b"\x08\x02"[..], b"\x08\x00\x00", b"\x08\x02\x02", &long].map(decode), [None; 4]);
+        assert_eq!(
+            [&b"\x08\x02"[..], b"\x08\x00\x00", b"\x08\x02\x02", &long].map(decode),
+            [None; 4]
+        );
         let mut overruns = Overruns::default();
         for number in 0..2 * HOLDS_MAX {
-            assert!(overruns.handle_message(Instant::ZERO, format!("\x08\x02\x01{number}").as_bytes()));
+            assert!(
+                overruns.handle_message(Instant::ZERO, format!("\x08\x02\x01{number}").as_bytes())
+            );
         }
         assert_eq!(overruns.holds.len(), HOLDS_MAX);
     }
@@ -343,9 +425,17 @@ mod tests {
     #[test]
     fn messages_of_earlier_releases_are_read() {
         let encode = |(reader, group): (Priority, Option<GroupName>)| {
-            message(reader, group.as_ref().map_or(Audience::Evs, Audience::Group)).head.to_vec()
+            message(
+                reader,
+                group.as_ref().map_or(Audience::Evs, Audience::Group),
+            )
+            .head
+            .to_vec()
         };
-        let examples = [(Priority::Pacemaker, None), (Priority::Manager, GroupName::new(b"group"))];
+        let examples = [
+            (Priority::Pacemaker, None),
+            (Priority::Manager, GroupName::new(b"group")),
+        ];
         samples::check_bytes("wire/overrun", &[1, 2], examples.map(encode), |bytes| {
             decode(bytes).map(encode)
         });

@@ -48,8 +48,17 @@ enum Model {
 impl Quorum {
     /// A service without clients. `provided`: a quorum provider is configured.
     pub(crate) fn new(provided: bool) -> Self {
-        let kind = if provided { QuorumType::Set } else { QuorumType::Free };
-        Self { kind, clients: BTreeMap::new(), members: Vec::new(), ring: RingId::default() }
+        let kind = if provided {
+            QuorumType::Set
+        } else {
+            QuorumType::Free
+        };
+        Self {
+            kind,
+            clients: BTreeMap::new(),
+            members: Vec::new(),
+            ring: RingId::default(),
+        }
     }
 
     /// A client has connected.
@@ -75,13 +84,29 @@ impl Quorum {
         let before = std::mem::replace(&mut self.members, completion.members.clone());
         let gone = |member: &&Member| !completion.survivors.contains(member);
         let members = numbers(&completion.members);
-        let joined = numbers(&completion.members.iter().filter(gone).copied().collect::<Vec<_>>());
+        let joined = numbers(
+            &completion
+                .members
+                .iter()
+                .filter(gone)
+                .copied()
+                .collect::<Vec<_>>(),
+        );
         let left = numbers(&before.iter().filter(gone).copied().collect::<Vec<_>>());
         let ring = client_ring(&completion.ring);
         self.ring = ring;
         for client in self.listeners(Model::V1) {
-            let (members, joined, left) = (Arc::clone(&members), Arc::clone(&joined), Arc::clone(&left));
-            out.notify(client, Event::NodeListNotification { ring, members, joined, left });
+            let (members, joined, left) =
+                (Arc::clone(&members), Arc::clone(&joined), Arc::clone(&left));
+            out.notify(
+                client,
+                Event::NodeListNotification {
+                    ring,
+                    members,
+                    joined,
+                    left,
+                },
+            );
         }
         if self.kind == QuorumType::Free {
             self.announce(&self.free(), out);
@@ -108,11 +133,16 @@ impl Quorum {
     ) {
         let (kind, latest) = (self.kind, (self.ring, numbers(&self.members)));
         let Some(connection) = self.clients.get_mut(&client) else {
-            trace!(client = client.0, "request dropped: the client is not connected to quorum");
+            trace!(
+                client = client.0,
+                "request dropped: the client is not connected to quorum"
+            );
             return;
         };
         let reply = match request {
-            Request::GetQuorate => Reply::GetQuorate { quorate: announcement.quorate },
+            Request::GetQuorate => Reply::GetQuorate {
+                quorate: announcement.quorate,
+            },
             Request::TrackStart { flags } => {
                 let known = connection.listens;
                 connection.listens |= flags.wants_changes();
@@ -142,7 +172,11 @@ impl Quorum {
 
     /// The state of quorum without a provider: quorate from the first configuration on.
     pub(crate) fn free(&self) -> Announcement {
-        Announcement { quorate: !self.members.is_empty(), ring: self.ring, members: numbers(&self.members) }
+        Announcement {
+            quorate: !self.members.is_empty(),
+            ring: self.ring,
+            members: numbers(&self.members),
+        }
     }
 
     fn listeners(&self, model: Model) -> impl Iterator<Item = ClientId> {
@@ -173,7 +207,15 @@ fn tell_current(
     if model == Model::V1 {
         let none: Arc<[u32]> = [].into();
         let (joined, left) = (Arc::clone(&none), none);
-        out.notify(client, Event::NodeListNotification { ring, members, joined, left });
+        out.notify(
+            client,
+            Event::NodeListNotification {
+                ring,
+                members,
+                joined,
+                left,
+            },
+        );
     }
     out.notify(client, event(model, announcement));
 }
@@ -181,7 +223,15 @@ fn tell_current(
 fn event(model: Model, announcement: &Announcement) -> Event {
     let (quorate, members) = (announcement.quorate, Arc::clone(&announcement.members));
     match model {
-        Model::V0 => Event::Notification { quorate, ring_seq: announcement.ring.seq, members },
-        Model::V1 => Event::QuorumNotification { quorate, ring: announcement.ring, members },
+        Model::V0 => Event::Notification {
+            quorate,
+            ring_seq: announcement.ring.seq,
+            members,
+        },
+        Model::V1 => Event::QuorumNotification {
+            quorate,
+            ring: announcement.ring,
+            members,
+        },
     }
 }

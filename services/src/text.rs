@@ -4,7 +4,10 @@
 #[must_use]
 pub fn cut(text: &str, bytes_max: usize) -> &str {
     // `str::floor_char_boundary` needs Rust 1.91.
-    (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
+    (0..=bytes_max.min(text.len()))
+        .rev()
+        .find_map(|end| text.get(..end))
+        .unwrap_or_default()
 }
 
 #[cfg(test)]

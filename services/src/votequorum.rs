@@ -44,8 +44,8 @@ use protocol::{
 };
 use tracing::{debug, info, warn};
 use votes::{
-    Change, ClusterId, DeviceSettings, DiskId, NodeVotes, Obstacle, Reason, Refusal, Settings, VoteHistory,
-    VoteReport, VoteState, VoterSet,
+    Change, ClusterId, DeviceSettings, DiskId, NodeVotes, Obstacle, Reason, Refusal, Settings,
+    VoteHistory, VoteReport, VoteState, VoterSet,
 };
 
 pub(crate) use self::lease::RingWatch;
@@ -206,13 +206,22 @@ impl Votequorum {
     }
 
     /// The configuration has these addresses and arbiters. Call this at the start, and before [`Self::reconfigure`].
-    pub(crate) fn set_addresses(&mut self, nodes: &BTreeMap<NodeId, Addresses>, arbiters: &ArbiterList) {
+    pub(crate) fn set_addresses(
+        &mut self,
+        nodes: &BTreeMap<NodeId, Addresses>,
+        arbiters: &ArbiterList,
+    ) {
         self.store.set_addresses(nodes);
         self.arbitration.list(arbiters.clone());
     }
 
     /// Handles a datagram that may be the answer of an arbiter. [`Self::watch`] must follow.
-    pub(crate) fn handle_arbiter_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
+    pub(crate) fn handle_arbiter_datagram(
+        &mut self,
+        now: Instant,
+        datagram: &[u8],
+        out: &mut Outbox,
+    ) {
         self.arbitration.handle_datagram(now, datagram, out);
     }
 
@@ -236,14 +245,20 @@ impl Votequorum {
             self.watch_arbiters(now, ring, answers.clone(), out);
         }
         // Counting answers is too slow for every turn of a busy ring.
-        let is_overdue = ring.visits.is_some_and(|visits| now.since(visits.previous) > self.patience.1 / 3);
+        let is_overdue = ring
+            .visits
+            .is_some_and(|visits| now.since(visits.previous) > self.patience.1 / 3);
         let confirmed = is_overdue.then(|| self.confirmed(now, answers)).flatten();
         let notification = self.lease.watch(now, ring, confirmed);
         self.notify(notification, out);
         out.events.extend(self.device.news());
         let (visits, (limit, _)) = (ring.visits.filter(|_| ring.operational), self.patience);
         if let Some(rotation) = self.rotations.watch(visits, limit) {
-            out.events.push(NodeEvent::SlowToken { rotation, limit, slowest: None });
+            out.events.push(NodeEvent::SlowToken {
+                rotation,
+                limit,
+                slowest: None,
+            });
         }
     }
 
@@ -256,10 +271,14 @@ impl Votequorum {
         out: &mut Outbox,
     ) {
         if self.lease.is_backed() {
-            let visit =
-                ring.visits.filter(|_| ring.operational).map_or(Instant::ZERO, |visits| visits.previous);
-            answers
-                .for_each(|(node, at)| self.arbitration.on_promise(node, at.max(visit), self.lease.length()));
+            let visit = ring
+                .visits
+                .filter(|_| ring.operational)
+                .map_or(Instant::ZERO, |visits| visits.previous);
+            answers.for_each(|(node, at)| {
+                self.arbitration
+                    .on_promise(node, at.max(visit), self.lease.length())
+            });
         }
         let situation = Situation {
             node: &self.node,
@@ -268,19 +287,38 @@ impl Votequorum {
             is_unrivalled: self.holders.expire_at(now).is_none(),
             absence_max: self.patience.1,
         };
-        self.arbitration.watch(now, &situation, &mut self.lease, out);
-        let Some(state) = self.node.vote_state().filter(|_| self.configuration.current) else { return };
-        let is_alive = self.arbitration.arbiters().is_some_and(|arbiters| arbiters.is_alive(now));
-        let casts = now < self.arbitration.vote_until(now, |node| state.member(node.get()).is_some());
+        self.arbitration
+            .watch(now, &situation, &mut self.lease, out);
+        let Some(state) = self
+            .node
+            .vote_state()
+            .filter(|_| self.configuration.current)
+        else {
+            return;
+        };
+        let is_alive = self
+            .arbitration
+            .arbiters()
+            .is_some_and(|arbiters| arbiters.is_alive(now));
+        let casts = now
+            < self
+                .arbitration
+                .vote_until(now, |node| state.member(node.get()).is_some());
         // Waiting for the vote can only save a lease.
-        if self.device.report_arbiters(is_alive, casts, !self.lease.is_valid(now)) {
+        if self
+            .device
+            .report_arbiters(is_alive, casts, !self.lease.is_valid(now))
+        {
             self.announce_device(out);
         }
     }
 
     /// The voter sets or the file may name other arbiters now.
     fn select_arbiters(&mut self, out: &mut Outbox) {
-        if !self.device.use_arbiters(self.arbitration.select(&self.node)) {
+        if !self
+            .device
+            .use_arbiters(self.arbitration.select(&self.node))
+        {
             return;
         }
         self.lease.set_backing(Instant::ZERO);
@@ -292,14 +330,22 @@ impl Votequorum {
     }
 
     /// The time of the last roll call that so many members have answered that no other partition can have quorum.
-    fn confirmed(&self, now: Instant, answers: impl Iterator<Item = (NodeId, Instant)>) -> Option<Instant> {
+    fn confirmed(
+        &self,
+        now: Instant,
+        answers: impl Iterator<Item = (NodeId, Instant)>,
+    ) -> Option<Instant> {
         let tally = self.node.vote_state()?.tally();
-        let answers: BTreeMap<u32, Instant> =
-            answers.map(|(node, at)| (node.get(), at)).chain([(self.this.get(), now)]).collect();
+        let answers: BTreeMap<u32, Instant> = answers
+            .map(|(node, at)| (node.get(), at))
+            .chain([(self.this.get(), now)])
+            .collect();
         let mut times: Vec<Instant> = answers.values().copied().collect();
         times.sort_unstable();
         let suffices = |since: &Instant| {
-            tally.only(|member| answers.get(&member.node).is_some_and(|at| at >= since)).is_decisive()
+            tally
+                .only(|member| answers.get(&member.node).is_some_and(|at| at >= since))
+                .is_decisive()
         };
         times[..times.partition_point(suffices)].last().copied()
     }
@@ -307,13 +353,18 @@ impl Votequorum {
     /// How long the ring that starts waits for its token: in all, and after a visit.
     pub(crate) fn set_patience(&mut self, patience: (Duration, Duration)) {
         self.patience = patience;
-        self.lease.set_length(lease::length_for(patience.1, self.node.settings()));
+        self.lease
+            .set_length(lease::length_for(patience.1, self.node.settings()));
     }
 
     /// The number of the latest voter set that this node knows.
     pub(crate) fn generation(&self) -> u64 {
         let known = &self.node.own().known;
-        known.pending.last().or(known.decided.as_ref()).map_or(0, |set| set.version.number)
+        known
+            .pending
+            .last()
+            .or(known.decided.as_ref())
+            .map_or(0, |set| set.version.number)
     }
 
     /// The daemon of this incarnation has ended, and its lease with it.
@@ -323,15 +374,27 @@ impl Votequorum {
     }
 
     /// Handles a frame of the lease inquiry.
-    pub(crate) fn handle_inquiry(&mut self, now: Instant, from: NodeId, frame: &[u8], out: &mut Outbox) {
-        let Some((question, members)) = inquiry::decode(frame).filter(|_| self.configuration.current) else {
+    pub(crate) fn handle_inquiry(
+        &mut self,
+        now: Instant,
+        from: NodeId,
+        frame: &[u8],
+        out: &mut Outbox,
+    ) {
+        let Some((question, members)) =
+            inquiry::decode(frame).filter(|_| self.configuration.current)
+        else {
             return;
         };
-        let is_own = self.configuration.installed.is_some_and(|ring| inquiry::question(&ring) == question);
+        let is_own = self
+            .configuration
+            .installed
+            .is_some_and(|ring| inquiry::question(&ring) == question);
         // A node that is in both rings may have renewed the lease since the answer.
         let is_apart = |state: &VoteState| members.iter().all(|node| state.member(*node).is_none());
         if members.is_empty() && self.quorate == Some(false) {
-            out.frames.push((from, inquiry::answer(question, &self.configuration.members)));
+            out.frames
+                .push((from, inquiry::answer(question, &self.configuration.members)));
         } else if !members.is_empty() && is_own && self.node.vote_state().is_some_and(is_apart) {
             self.holders.release(|node| node == from);
             if self.holders.expire_at(now).is_none() {
@@ -344,7 +407,11 @@ impl Votequorum {
     pub(crate) fn abort_sync(&mut self, now: Instant) {
         self.lease.interrupt(now);
         self.staged.clear();
-        (self.configuration.current, self.configuration.next, self.leases) = (false, None, LeaseWait::Over);
+        (
+            self.configuration.current,
+            self.configuration.next,
+            self.leases,
+        ) = (false, None, LeaseWait::Over);
         self.window = None;
     }
 
@@ -365,20 +432,31 @@ impl Votequorum {
                 .chain(self.store.nodes())
                 .filter(|node| *node != self.this.get());
             // Other nodes may hold leases as long as those of the last incarnation.
-            let until =
-                self.started.unwrap_or(now) + lease::with_margin(self.store.lease().max(self.lease.length()));
+            let until = self.started.unwrap_or(now)
+                + lease::with_margin(self.store.lease().max(self.lease.length()));
             self.holders.assume(others.filter_map(NodeId::new), until);
         }
-        let lease_holders = self.holders.retire(now, self.this, (&self.lease, promised), members);
+        let lease_holders = self
+            .holders
+            .retire(now, self.this, (&self.lease, promised), members);
         self.lease.begin();
         // Store a longer lease now: no member has quorum before the end of the sync.
         if self.lease.length() > self.store.lease() {
             self.store_votes(out);
         }
         self.device.ask_again();
-        let vote_report = VoteReport { device: self.device.state(), ..self.node.vote_report() };
+        let vote_report = VoteReport {
+            device: self.device.state(),
+            ..self.node.vote_report()
+        };
         let device = self.device.name().cloned();
-        SyncPart { vote_report, lease: self.lease.length(), lease_holders, device }.encode()
+        SyncPart {
+            vote_report,
+            lease: self.lease.length(),
+            lease_holders,
+            device,
+        }
+        .encode()
     }
 
     /// A member's part of the sync has arrived.
@@ -399,7 +477,11 @@ impl Votequorum {
     pub(crate) fn activate(&mut self, now: Instant, completion: &Completion, out: &mut Outbox) {
         let mut staged = std::mem::take(&mut self.staged);
         staged.retain(|node, _| !completion.void.contains(node));
-        let members: Arc<[u32]> = completion.members.iter().map(|member| member.node.get()).collect();
+        let members: Arc<[u32]> = completion
+            .members
+            .iter()
+            .map(|member| member.node.get())
+            .collect();
         self.leases = LeaseWait::after_sync(&members, staged.values().map(|(part, _)| part));
         self.configuration.has_view = staged.values().any(|(part, _)| part.is_informed());
         self.configuration.next = Some(Arc::clone(&members));
@@ -409,33 +491,61 @@ impl Votequorum {
         let has_missed_views = staged.iter().any(|(node, (part, _))| {
             part.vote_report.quorate
                 && self.configuration.members.contains(&node.get())
-                && completion.survivors.iter().all(|member| member.node != *node)
+                && completion
+                    .survivors
+                    .iter()
+                    .all(|member| member.node != *node)
         });
         let was_cut_off = self.was_cut_off(now, &completion.survivors, has_missed_views);
-        let has_stayed = |node: &NodeId| completion.survivors.iter().any(|member| member.node == *node);
+        let has_stayed = |node: &NodeId| {
+            completion
+                .survivors
+                .iter()
+                .any(|member| member.node == *node)
+        };
         self.incumbents.retain(has_stayed);
         if was_cut_off || !self.node.own().quorate {
-            let quorate = staged.iter().filter(|(_, (part, _))| part.vote_report.quorate);
-            self.incumbents.extend(quorate.map(|(node, _)| *node).filter(|node| !has_stayed(node)));
+            let quorate = staged
+                .iter()
+                .filter(|(_, (part, _))| part.vote_report.quorate);
+            self.incumbents.extend(
+                quorate
+                    .map(|(node, _)| *node)
+                    .filter(|node| !has_stayed(node)),
+            );
         }
-        self.roster
-            .set_devices(staged.iter().filter_map(|(node, (part, _))| Some((*node, part.device.clone()?))));
+        self.roster.set_devices(
+            staged
+                .iter()
+                .filter_map(|(node, (part, _))| Some((*node, part.device.clone()?))),
+        );
         let before = self.node.own().known.decided.clone();
-        self.node.assemble(staged.into_values().map(|(part, _)| part.vote_report).collect());
+        self.node.assemble(
+            staged
+                .into_values()
+                .map(|(part, _)| part.vote_report)
+                .collect(),
+        );
         self.log_decision(before.as_deref());
         self.quorate = None;
         self.store.begin(self.holders.longest(now));
         self.store_votes(out);
         self.roster.record_members(&self.node);
 
-        if was_cut_off && self.verdict().is_some_and(|verdict| verdict.is_quorate() || verdict.device_decides)
+        if was_cut_off
+            && self
+                .verdict()
+                .is_some_and(|verdict| verdict.is_quorate() || verdict.device_decides)
         {
             let notification = self.lease.revoke();
             self.notify(notification, out);
         }
         // corosync-qdevice needs the members before it votes.
-        self.configuration.is_named_early =
-            self.node.settings().device.is_some_and(|device| device.arbiters == 0);
+        self.configuration.is_named_early = self
+            .node
+            .settings()
+            .device
+            .is_some_and(|device| device.arbiters == 0);
         if self.configuration.is_named_early {
             self.announce_members(&completion.ring, &members, out);
         }
@@ -457,9 +567,15 @@ impl Votequorum {
     /// even if the lease seems valid: a machine's clock may not count a pause. dlm_controld kills the other side of a merge
     /// unless it hears of that. `has_rival`: other members of the old view had quorum until now.
     fn was_cut_off(&self, now: Instant, survivors: &[Member], has_rival: bool) -> bool {
-        let has_stayed =
-            |member: &VoteReport| survivors.iter().any(|survivor| survivor.node.get() == member.node);
-        let tally = self.node.vote_state().map(|state| state.tally().only(has_stayed));
+        let has_stayed = |member: &VoteReport| {
+            survivors
+                .iter()
+                .any(|survivor| survivor.node.get() == member.node)
+        };
+        let tally = self
+            .node
+            .vote_state()
+            .map(|state| state.tally().only(has_stayed));
         let stays = |node: NodeId| survivors.iter().any(|survivor| survivor.node == node);
         let has_lost = has_rival
             && self.arbitration.arbiters().is_some()
@@ -521,7 +637,11 @@ impl Votequorum {
         let taken = !self.roster.register_device(sender, name);
         if sender == self.this {
             if let Some(client) = self.device.registered(name, taken) {
-                status(client, if taken { CsError::Exist } else { CsError::Ok }, out);
+                status(
+                    client,
+                    if taken { CsError::Exist } else { CsError::Ok },
+                    out,
+                );
             }
             self.announce_device(out);
         }
@@ -547,12 +667,14 @@ impl Votequorum {
         if self.node.voter_set().version.forced > before.version.forced
             || was_waiting && *change == Change::CancelWaitForAll
         {
-            let absent = before
-                .seats()
-                .iter()
-                .filter(|seat| self.node.vote_state().is_some_and(|state| state.member(seat.node).is_none()));
+            let absent = before.seats().iter().filter(|seat| {
+                self.node
+                    .vote_state()
+                    .is_some_and(|state| state.member(seat.node).is_none())
+            });
             let absent = absent.filter_map(|seat| NodeId::new(seat.node)).collect();
-            out.events.push(NodeEvent::QuorumForced { by: sender, absent });
+            out.events
+                .push(NodeEvent::QuorumForced { by: sender, absent });
         }
         if *change == Change::Leaving {
             self.holders.depart(sender);
@@ -568,7 +690,8 @@ impl Votequorum {
     /// agrees to a reload, and no node applies the reload before all have agreed. So no lease is ever longer than the
     /// others assume.
     pub(crate) fn expect(&mut self, absence_max: Duration, settings: &Settings) {
-        self.holders.expect_length(lease::length_for(absence_max, settings));
+        self.holders
+            .expect_length(lease::length_for(absence_max, settings));
     }
 
     fn log_decision(&self, before: Option<&VoterSet>) {
@@ -582,7 +705,8 @@ impl Votequorum {
     pub(crate) fn wish(&mut self, now: Instant, settings: &Settings, out: &mut Outbox) {
         let change = self.node.wish(settings);
         self.multicast(&VoteMessage::Change(change), out);
-        out.events.extend(self.wait.update(now, self.node.waiting()));
+        out.events
+            .extend(self.wait.update(now, self.node.waiting()));
     }
 
     /// The configuration file has changed on this node.
@@ -613,7 +737,10 @@ impl Votequorum {
     /// the same votes.
     pub(crate) fn obstacle(&self, settings: &Settings) -> Option<Obstacle> {
         let is_new = settings.voter_set != self.node.settings().voter_set;
-        self.node.vote_state().filter(|_| is_new)?.obstacle(&settings.voter_set)
+        self.node
+            .vote_state()
+            .filter(|_| is_new)?
+            .obstacle(&settings.voter_set)
     }
 
     /// Whether only force gives the members quorum, or lets the votes of this node's file take effect.
@@ -621,18 +748,27 @@ impl Votequorum {
         !self.is_quorate()
             || matches!(
                 self.node.waiting(),
-                Some(Obstacle::OthersCouldWin(_) | Obstacle::LosesQuorum { .. } | Obstacle::TooFewStay)
+                Some(
+                    Obstacle::OthersCouldWin(_)
+                        | Obstacle::LosesQuorum { .. }
+                        | Obstacle::TooFewStay
+                )
             )
     }
 
     /// The numbers of the decided voter set, and of the one on this node's disk. 0 if there is none.
     pub(crate) fn decisions(&self) -> (u64, u64) {
-        (self.node.own().known.decided_number(), self.store.decided_number())
+        (
+            self.node.own().known.decided_number(),
+            self.store.decided_number(),
+        )
     }
 
     /// Whether the arbiters report that another partition has their vote.
     pub(crate) fn has_rival(&self, now: Instant) -> bool {
-        self.arbitration.arbiters().is_some_and(|arbiters| arbiters.have_rival(now))
+        self.arbitration
+            .arbiters()
+            .is_some_and(|arbiters| arbiters.have_rival(now))
     }
 
     /// Whether this member had quorum, and this node had none, when the two last came together.
@@ -647,8 +783,15 @@ impl Votequorum {
 
     /// The nodes that have a seat in a voter set in force.
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
-        let Some(tally) = self.node.vote_state().map(VoteState::tally) else { return BTreeSet::new() };
-        tally.sets().iter().flat_map(|set| set.seats()).filter_map(|seat| NodeId::new(seat.node)).collect()
+        let Some(tally) = self.node.vote_state().map(VoteState::tally) else {
+            return BTreeSet::new();
+        };
+        tally
+            .sets()
+            .iter()
+            .flat_map(|set| set.seats())
+            .filter_map(|seat| NodeId::new(seat.node))
+            .collect()
     }
 
     /// This node's id, and the members with their votes.
@@ -658,8 +801,15 @@ impl Votequorum {
 
     /// Whether the other members have quorum without this one, by their own vote reports.
     pub(crate) fn keeps_quorum_without(&self, node: NodeId) -> bool {
-        let others = |state: &VoteState| state.tally().only(|member| member.node != node.get()).verdict();
-        self.node.vote_state().is_some_and(|state| others(state).is_quorate())
+        let others = |state: &VoteState| {
+            state
+                .tally()
+                .only(|member| member.node != node.get())
+                .verdict()
+        };
+        self.node
+            .vote_state()
+            .is_some_and(|state| others(state).is_quorate())
     }
 
     /// An administrator states that the absent nodes are off.
@@ -703,7 +853,10 @@ impl Votequorum {
         if self.device.handle_timeout(now) {
             self.announce_device(out);
         }
-        self.wait.handle_timeout(now).map(|event| out.events.push(event)).is_some()
+        self.wait
+            .handle_timeout(now)
+            .map(|event| out.events.push(event))
+            .is_some()
     }
 
     /// When to call [`Self::handle_timeout`] next.
@@ -728,26 +881,39 @@ impl Votequorum {
 impl Votequorum {
     /// The votes may have changed: notifies clients and administrators.
     pub(crate) fn settle(&mut self, now: Instant, out: &mut Outbox) {
-        let Some(vote_state) = self.node.vote_state() else { return };
+        let Some(vote_state) = self.node.vote_state() else {
+            return;
+        };
         let (verdict, pending) = (vote_state.verdict(), vote_state.is_pending());
         let quorate = verdict.is_quorate();
-        self.lease.set_needs_arbiters(vote_state.tally().needs_arbiters());
+        self.lease
+            .set_needs_arbiters(vote_state.tally().needs_arbiters());
         if verdict.expected != std::mem::replace(&mut self.expected, verdict.expected) {
-            self.clients
-                .notify(out, |context| Event::ExpectedVotes { context, expected_votes: verdict.expected });
+            self.clients.notify(out, |context| Event::ExpectedVotes {
+                context,
+                expected_votes: verdict.expected,
+            });
         }
         // Clients that have quorum keep their view, in all services, until the next one can have quorum, too. All members must
         // agree on that, so their own clocks do not count then.
         let has_view = self.holds_view() && self.configuration.has_view;
-        let may_wait = self.leases != LeaseWait::Over && (has_view || self.holders.expire_at(now).is_some());
+        let may_wait =
+            self.leases != LeaseWait::Over && (has_view || self.holders.expire_at(now).is_some());
         // With `two_node`, both nodes have quorum without the other one anyway.
         let is_delayed =
             quorate && may_wait && verdict.reason != Reason::TwoNode && !mutant!(AnnouncedAtOnce);
         let is_held = pending || is_delayed && has_view;
-        let view = self.configuration.next.take_if(|_| !is_held).zip(self.configuration.installed);
+        let view = self
+            .configuration
+            .next
+            .take_if(|_| !is_held)
+            .zip(self.configuration.installed);
         if let Some((members, ring)) = &view {
-            (self.configuration.ring, self.configuration.members, self.quorate) =
-                (Some(*ring), Arc::clone(members), None);
+            (
+                self.configuration.ring,
+                self.configuration.members,
+                self.quorate,
+            ) = (Some(*ring), Arc::clone(members), None);
             if !self.configuration.is_named_early {
                 self.announce_members(ring, members, out);
             }
@@ -762,10 +928,14 @@ impl Votequorum {
             info!(quorate, reason = %verdict.reason, total, quorum, expected, "quorum");
             if quorate && !is_delayed {
                 self.holders.begin_view();
-                self.arbitration.begin_view(now, vote_state, &mut self.lease);
+                self.arbitration
+                    .begin_view(now, vote_state, &mut self.lease);
             }
             let notification = self.lease.decide(now, quorate, is_delayed);
-            self.notify(notification.or(view.map(|_| Notification { quorate: false })), out);
+            self.notify(
+                notification.or(view.map(|_| Notification { quorate: false })),
+                out,
+            );
             if let Some(until) = self.holders.expire_at(now).filter(|_| is_delayed) {
                 let wait_ms = until.since(now).as_millis();
                 info!(
@@ -777,7 +947,8 @@ impl Votequorum {
             self.check_leases(now, out);
         }
         if !pending {
-            out.events.extend(self.wait.update(now, self.node.waiting()));
+            out.events
+                .extend(self.wait.update(now, self.node.waiting()));
         }
         match self.node.settings().last_man_standing {
             Some(window) if self.node.vote_state().is_some_and(VoteState::can_shrink) => {
@@ -789,19 +960,34 @@ impl Votequorum {
 
     /// If quorum waits for the leases of lost nodes: tells the members when they are over, and asks those nodes until then.
     fn check_leases(&mut self, now: Instant, out: &mut Outbox) {
-        let Some(ring) = self.configuration.installed else { return };
+        let Some(ring) = self.configuration.installed else {
+            return;
+        };
         let holders = self.node.settings().lease.then_some(&self.holders);
-        if self.leases.check(now, &ring, self.lease.is_delayed(), holders, out) {
+        if self
+            .leases
+            .check(now, &ring, self.lease.is_delayed(), holders, out)
+        {
             self.multicast(&VoteMessage::LeasesOver, out);
         }
     }
 
     fn notify(&mut self, notification: Option<Notification>, out: &mut Outbox) {
-        let Some(Notification { quorate }) = notification else { return };
+        let Some(Notification { quorate }) = notification else {
+            return;
+        };
         let nodes = self.roster.entries(&self.device);
-        self.clients.notify(out, |context| Event::Quorum { quorate, context, nodes: Arc::clone(&nodes) });
+        self.clients.notify(out, |context| Event::Quorum {
+            quorate,
+            context,
+            nodes: Arc::clone(&nodes),
+        });
         let members = Arc::clone(&self.configuration.members);
-        self.view = self.configuration.ring.filter(|_| quorate).map(|ring| View { ring, members });
+        self.view = self
+            .configuration
+            .ring
+            .filter(|_| quorate)
+            .map(|ring| View { ring, members });
         self.announcement = Some(self.latest(quorate));
         self.report(quorate, out);
     }
@@ -809,8 +995,10 @@ impl Votequorum {
     /// Reports that clients were told something new about quorum. A lease can expire before there is a verdict on the next
     /// ring. The reason follows with the verdict then.
     fn report(&mut self, quorate: bool, out: &mut Outbox) {
-        let reason =
-            self.verdict().map(|verdict| verdict.reason).filter(|reason| reason.is_quorate() == quorate);
+        let reason = self
+            .verdict()
+            .map(|verdict| verdict.reason)
+            .filter(|reason| reason.is_quorate() == quorate);
         let before = self.reported.replace((quorate, reason));
         let was_quorate = before.is_some_and(|(quorate, _)| quorate);
         out.events.extend(match (was_quorate, quorate, reason) {
@@ -835,25 +1023,45 @@ impl Votequorum {
 
     /// How long a quorum device may take to vote for a new configuration.
     pub(crate) fn sync_timeout(&self) -> Duration {
-        self.node.settings().device.map_or(DeviceSettings::SYNC_TIMEOUT, |settings| settings.sync_timeout)
+        self.node
+            .settings()
+            .device
+            .map_or(DeviceSettings::SYNC_TIMEOUT, |settings| {
+                settings.sync_timeout
+            })
     }
 
     /// The members that have reported neither the vote of their quorum device nor its timeout, if that decides.
     pub(crate) fn awaited_devices(&self) -> Vec<NodeId> {
-        let members =
-            self.node.vote_state().filter(|state| state.is_pending()).map_or(&[][..], VoteState::members);
-        let awaited = members.iter().filter(|member| member.device.alive && !member.device.polled);
-        awaited.filter_map(|member| NodeId::new(member.node)).collect()
+        let members = self
+            .node
+            .vote_state()
+            .filter(|state| state.is_pending())
+            .map_or(&[][..], VoteState::members);
+        let awaited = members
+            .iter()
+            .filter(|member| member.device.alive && !member.device.polled);
+        awaited
+            .filter_map(|member| NodeId::new(member.node))
+            .collect()
     }
 
     /// Does for the awaited members what they should have done after [`Self::sync_timeout`]: reports their devices as dead.
     /// All members call this at the same position in the total order.
     pub(crate) fn give_up_devices(&mut self, now: Instant, out: &mut Outbox) {
         for node in self.awaited_devices() {
-            let Some(member) = self.node.vote_state().and_then(|state| state.member(node.get())) else {
+            let Some(member) = self
+                .node
+                .vote_state()
+                .and_then(|state| state.member(node.get()))
+            else {
                 continue;
             };
-            let dead = Change::Device(votes::Device { alive: false, casts: false, ..member.device });
+            let dead = Change::Device(votes::Device {
+                alive: false,
+                casts: false,
+                ..member.device
+            });
             warn!(
                 %node,
                 service = "votequorum",
@@ -877,7 +1085,11 @@ impl Votequorum {
 
     fn announce_members(&self, ring: &RingId, members: &Arc<[u32]>, out: &mut Outbox) {
         let ring = client_ring(ring);
-        self.clients.notify(out, |context| Event::NodeList { context, ring, members: Arc::clone(members) });
+        self.clients.notify(out, |context| Event::NodeList {
+            context,
+            ring,
+            members: Arc::clone(members),
+        });
     }
 
     /// The votes that this node contributes to a ring.
@@ -915,15 +1127,21 @@ impl Votequorum {
             self.configuration.members.contains(&node)
                 || self.holders.nodes().any(|holder| holder.get() == node)
         };
-        self.store.write(&self.node, self.lease.length(), holds, out);
+        self.store
+            .write(&self.node, self.lease.length(), holds, out);
         self.select_arbiters(out);
         self.announce_stored(out);
     }
 
     fn announce_stored(&mut self, out: &mut Outbox) {
-        let Some(proposal) = self.node.vote_state().and_then(VoteState::proposal) else { return };
+        let Some(proposal) = self.node.vote_state().and_then(VoteState::proposal) else {
+            return;
+        };
         if self.configuration.current && self.store.take_announcement(proposal.version) {
-            self.multicast(&VoteMessage::Change(Change::Stored(Arc::clone(proposal))), out);
+            self.multicast(
+                &VoteMessage::Change(Change::Stored(Arc::clone(proposal))),
+                out,
+            );
         }
     }
 
@@ -936,28 +1154,39 @@ impl Votequorum {
     fn latest(&self, quorate: bool) -> Announcement {
         let Configuration { ring, members, .. } = &self.configuration;
         let ring = ring.as_ref().map_or(ClientRingId::default(), client_ring);
-        Announcement { quorate, ring, members: Arc::clone(members) }
+        Announcement {
+            quorate,
+            ring,
+            members: Arc::clone(members),
+        }
     }
 
     /// The answer for a client that asks or starts to track: the same view that was announced to the others.
     pub(crate) fn current(&self, now: Instant) -> Announcement {
         match self.view.as_ref().filter(|_| self.lease.is_valid(now)) {
-            Some(View { ring, members }) => {
-                Announcement { quorate: true, ring: client_ring(ring), members: Arc::clone(members) }
-            }
+            Some(View { ring, members }) => Announcement {
+                quorate: true,
+                ring: client_ring(ring),
+                members: Arc::clone(members),
+            },
             None => self.latest(false),
         }
     }
 
     /// The configuration that was announced as quorate, while its lease is valid.
     pub(crate) fn quorate_in(&self, now: Instant) -> Option<RingId> {
-        self.view.as_ref().filter(|_| self.lease.is_valid(now)).map(|view| view.ring)
+        self.view
+            .as_ref()
+            .filter(|_| self.lease.is_valid(now))
+            .map(|view| view.ring)
     }
 
     /// Sends a change of votes in the total order. Where no member may apply it before all have it, it is a safe
     /// message.
     fn multicast(&self, ordered: &VoteMessage, out: &mut Outbox) {
-        let Some(ring) = self.configuration.installed else { return };
+        let Some(ring) = self.configuration.installed else {
+            return;
+        };
         let guarantee = match ordered {
             VoteMessage::Register(_)
             | VoteMessage::LeasesOver
@@ -971,7 +1200,11 @@ impl Votequorum {
         // While the end of the sync waits, the changes of administrators are held back.
         let is_awaited = self.holds_view() && guarantee == Guarantee::Agreed;
         out.messages.push_back(OrderedMessage {
-            class: if is_awaited { Class::Sync } else { Class::Control },
+            class: if is_awaited {
+                Class::Sync
+            } else {
+                Class::Control
+            },
             guarantee,
             origin: None,
             process: None,
@@ -1014,17 +1247,24 @@ impl Votequorum {
         out: &mut Outbox,
     ) {
         if !self.clients.contains(client) {
-            debug!(client = client.0, "request dropped: the client is not connected to votequorum");
+            debug!(
+                client = client.0,
+                "request dropped: the client is not connected to votequorum"
+            );
             return;
         }
         let answer = match request {
             Request::GetInfo { nodeid } => {
                 let is_quorate = self.lease.is_valid(now);
-                let info =
-                    self.roster.info(nodeid, &self.node, &self.device, is_quorate).ok_or(CsError::NotExist);
+                let info = self
+                    .roster
+                    .info(nodeid, &self.node, &self.device, is_quorate)
+                    .ok_or(CsError::NotExist);
                 return out.reply(client, AnyReply::Votequorum(Reply::GetInfo(info)));
             }
-            Request::SetExpected { expected_votes } => self.change(Change::Expected(expected_votes), out),
+            Request::SetExpected { expected_votes } => {
+                self.change(Change::Expected(expected_votes), out)
+            }
             Request::SetVotes { nodeid, votes } => {
                 let node = if nodeid == 0 { self.this.get() } else { nodeid };
                 self.change(Change::Votes { node, votes }, out)
@@ -1033,14 +1273,18 @@ impl Votequorum {
                 if flags.wants_current() {
                     self.tell_current(now, client, context, out);
                 }
-                self.clients.track(client, flags.wants_changes().then_some(context))
+                self.clients
+                    .track(client, flags.wants_changes().then_some(context))
             }
             Request::TrackStop => self.clients.untrack(client),
             Request::QdeviceRegister { name } => match self.register(client, name, out) {
                 Ok(()) => return,
                 Err(answer) => answer,
             },
-            request => self.on_device_request(now, &request, out).err().unwrap_or(CsError::Ok),
+            request => self
+                .on_device_request(now, &request, out)
+                .err()
+                .unwrap_or(CsError::Ok),
         };
         status(client, answer, out);
     }
@@ -1049,15 +1293,35 @@ impl Votequorum {
     /// clients have received, too.
     fn tell_current(&self, now: Instant, client: ClientId, context: u64, out: &mut Outbox) {
         let quorate = self.lease.is_valid(now);
-        let Announcement { mut ring, mut members, .. } = self.latest(quorate);
+        let Announcement {
+            mut ring,
+            mut members,
+            ..
+        } = self.latest(quorate);
         // A quorum device that starts meanwhile has to vote for the installed ring.
-        if let (Some(next), Some(installed), true) =
-            (&self.configuration.next, &self.configuration.installed, self.configuration.is_named_early)
-        {
+        if let (Some(next), Some(installed), true) = (
+            &self.configuration.next,
+            &self.configuration.installed,
+            self.configuration.is_named_early,
+        ) {
             (ring, members) = (client_ring(installed), Arc::clone(next));
         }
-        out.notify(client, Event::NodeList { context, ring, members });
-        out.notify(client, Event::Quorum { quorate, context, nodes: self.roster.entries(&self.device) });
+        out.notify(
+            client,
+            Event::NodeList {
+                context,
+                ring,
+                members,
+            },
+        );
+        out.notify(
+            client,
+            Event::Quorum {
+                quorate,
+                context,
+                nodes: self.roster.entries(&self.device),
+            },
+        );
     }
 
     /// Sends a change of votes that an administrator has requested. It is checked here, and again by all members when
@@ -1095,7 +1359,9 @@ impl Votequorum {
         out: &mut Outbox,
     ) -> Result<(), CsError> {
         self.device_allowed()?;
-        let name = self.device.register(name.ok_or(CsError::InvalidParam)?, client)?;
+        let name = self
+            .device
+            .register(name.ok_or(CsError::InvalidParam)?, client)?;
         // During a sync the registration is held back; `activate` sends it.
         if self.configuration.current {
             self.multicast(&VoteMessage::Register(name), out);
@@ -1123,7 +1389,11 @@ impl Votequorum {
                 self.device.rename(new.clone());
                 self.multicast(&VoteMessage::Register(new), out);
             }
-            Request::QdevicePoll { name, cast_vote, ring } => {
+            Request::QdevicePoll {
+                name,
+                cast_vote,
+                ring,
+            } => {
                 if self.device.name().is_none() {
                     return Err(CsError::NotExist);
                 }
@@ -1158,7 +1428,11 @@ impl Votequorum {
             || settings.last_man_standing.is_some()
             || settings.downscale_floor.is_some()
             || self.arbitration.arbiters().is_some();
-        if excluded { Err(CsError::Access) } else { Ok(()) }
+        if excluded {
+            Err(CsError::Access)
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -76,7 +76,11 @@ impl<T: Reading, K: PartialEq> Throttle<T, K> {
         }
         // If no event was suppressed in the last interval, the earlier cause had ended, and this one is new.
         let goes_on = known.suppressed > 0 && quiet < 2 * known.interval;
-        known.interval = if goes_on { (2 * known.interval).min(INTERVAL_MAX) } else { INTERVAL_MIN };
+        known.interval = if goes_on {
+            (2 * known.interval).min(INTERVAL_MAX)
+        } else {
+            INTERVAL_MIN
+        };
         (known.last, known.debt) = (now, debt + INTERVAL_MAX);
         Some(std::mem::take(&mut known.suppressed))
     }
@@ -110,8 +114,9 @@ mod tests {
     #[test]
     fn events_that_go_on_are_logged_less_often_and_all_are_counted() {
         let mut throttle = Throttle::default();
-        let lines: Vec<(u64, u64)> =
-            (0..300_000).filter_map(|ms| Some((ms / 1_000, throttle.admit(At(ms), ())? + 1))).collect();
+        let lines: Vec<(u64, u64)> = (0..300_000)
+            .filter_map(|ms| Some((ms / 1_000, throttle.admit(At(ms), ())? + 1)))
+            .collect();
         let seconds: Vec<u64> = lines.iter().map(|line| line.0).collect();
         assert_eq!(seconds, [0, 1, 3, 7, 15, 31, 63, 127, 191, 255]);
         assert_eq!(lines.iter().map(|line| line.1).sum::<u64>(), 255_001);
@@ -122,17 +127,27 @@ mod tests {
         const DAY_MS: u64 = 86_400_000;
         for pace in [500, 1_000, 2_500, 30_000] {
             let mut throttle = Throttle::default();
-            let lines = (0..DAY_MS).step_by(pace).filter(|ms| throttle.admit(At(*ms), ()).is_some()).count();
-            assert!((1_000..1_400).contains(&lines), "{lines} lines for an event every {pace} ms");
+            let lines = (0..DAY_MS)
+                .step_by(pace)
+                .filter(|ms| throttle.admit(At(*ms), ()).is_some())
+                .count();
+            assert!(
+                (1_000..1_400).contains(&lines),
+                "{lines} lines for an event every {pace} ms"
+            );
         }
     }
 
     #[test]
     fn events_that_return_after_a_pause_are_logged_at_once() {
         let mut throttle = Throttle::default();
-        let before = (0..10_000).filter(|ms| throttle.admit(At(*ms), ()).is_some()).count();
+        let before = (0..10_000)
+            .filter(|ms| throttle.admit(At(*ms), ()).is_some())
+            .count();
         assert_eq!(before, 4);
-        let again: Vec<u64> = (60_000..62_000).filter(|ms| throttle.admit(At(*ms), ()).is_some()).collect();
+        let again: Vec<u64> = (60_000..62_000)
+            .filter(|ms| throttle.admit(At(*ms), ()).is_some())
+            .collect();
         assert_eq!(again, [60_000, 61_000]);
     }
 }

@@ -23,7 +23,10 @@ impl<T: Reading> Share<T> {
 
     /// Nothing was used yet.
     pub fn new(now: T) -> Self {
-        Self { debt: Duration::ZERO, last: now }
+        Self {
+            debt: Duration::ZERO,
+            last: now,
+        }
     }
 
     /// The work has used this CPU time. Returns how long it must pause now; zero if it may continue.
@@ -32,7 +35,9 @@ impl<T: Reading> Share<T> {
         let made_up = now.since(self.last) / Self::PART;
         self.debt = self.debt.saturating_sub(made_up).saturating_add(used);
         self.last = now;
-        self.debt.saturating_sub(Self::BURST).saturating_mul(Self::PART)
+        self.debt
+            .saturating_sub(Self::BURST)
+            .saturating_mul(Self::PART)
     }
 }
 
@@ -51,7 +56,10 @@ mod tests {
             now += 5 + u64::try_from(share.spend(At(now + 5), slice).as_millis()).expect("short");
         }
         let most = Duration::from_secs(60) / Share::<At>::PART + Share::<At>::BURST;
-        assert!(used > most / 10 * 9 && used <= most + Duration::from_millis(10), "{used:?}");
+        assert!(
+            used > most / 10 * 9 && used <= most + Duration::from_millis(10),
+            "{used:?}"
+        );
     }
 
     #[test]
@@ -59,7 +67,10 @@ mod tests {
         let mut share = Share::new(At(0));
         for second in 1..100 {
             for _ in 0..5 {
-                assert_eq!(share.spend(At(second * 1_000), Duration::from_millis(5)), Duration::ZERO);
+                assert_eq!(
+                    share.spend(At(second * 1_000), Duration::from_millis(5)),
+                    Duration::ZERO
+                );
             }
         }
         assert!(!share.spend(At(99_000), Duration::from_millis(5)).is_zero());

@@ -46,5 +46,7 @@ pub(crate) fn main() -> ExitCode {
 
 /// The clock that all processes of this machine share, and that systemd calls monotonic.
 fn uptime() -> Duration {
-    clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
+    clock_gettime(ClockId::Monotonic)
+        .try_into()
+        .unwrap_or_default()
 }

@@ -37,9 +37,9 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use serde_json::json;
 
 use self::{
-    arbiter::Arbiter, bench::Bench, config::Config, convert::Convert, history::History, html_report::Report,
-    init::Init, key::Key, lock::Lock, node::Node, pause_expected::PauseExpected, restart::Restart,
-    takeover::Takeover, top::Top, what_if::WhatIf,
+    arbiter::Arbiter, bench::Bench, config::Config, convert::Convert, history::History,
+    html_report::Report, init::Init, key::Key, lock::Lock, node::Node,
+    pause_expected::PauseExpected, restart::Restart, takeover::Takeover, top::Top, what_if::WhatIf,
 };
 use crate::{Failure, local_daemon::Daemon, say};
 
@@ -155,7 +155,12 @@ pub fn main() -> ExitCode {
     let options = parsed.unwrap_or_else(|error| {
         if error.use_stderr() && std::env::args_os().any(|argument| argument == "--json") {
             let text = error.to_string();
-            print_error(text.lines().next().unwrap_or_default().trim_start_matches("error: "));
+            print_error(
+                text.lines()
+                    .next()
+                    .unwrap_or_default()
+                    .trim_start_matches("error: "),
+            );
         }
         error.exit()
     });
@@ -175,8 +180,10 @@ fn complain(as_json: bool, message: &str) {
         print_error(message);
     }
     // It may quote an argument or another node.
-    let message =
-        message.replace(|letter: char| letter.is_control() && letter != '\n' && letter != '\t', " ");
+    let message = message.replace(
+        |letter: char| letter.is_control() && letter != '\n' && letter != '\t',
+        " ",
+    );
     say(&format!("corosyncctl: {message}"));
 }
 
@@ -220,11 +227,19 @@ fn run(options: &Options) -> Result<Exit, Failure> {
 }
 
 fn exit(quorate: bool) -> Exit {
-    if quorate { Exit::Done } else { Exit::NotQuorate }
+    if quorate {
+        Exit::Done
+    } else {
+        Exit::NotQuorate
+    }
 }
 
 fn print(as_json: bool, json: &impl serde::Serialize, text: &str) -> io::Result<()> {
-    if as_json { print_json(json) } else { write!(anstream::stdout(), "{text}") }
+    if as_json {
+        print_json(json)
+    } else {
+        write!(anstream::stdout(), "{text}")
+    }
 }
 
 /// Prints the fields of a struct or a map, after the version of the format. That changes only if a field is removed, renamed or
@@ -236,5 +251,12 @@ fn print_json(fields: &impl serde::Serialize) -> io::Result<()> {
         #[serde(flatten)]
         fields: T,
     }
-    writeln!(io::stdout(), "{}", serde_json::to_string_pretty(&Document { format_version: 1, fields })?)
+    writeln!(
+        io::stdout(),
+        "{}",
+        serde_json::to_string_pretty(&Document {
+            format_version: 1,
+            fields
+        })?
+    )
 }

@@ -60,7 +60,10 @@ impl Failure {
 
     /// A failure with this exit status.
     pub(crate) fn with_code(message: impl Display, code: u8) -> Self {
-        Self { message: message.to_string(), code }
+        Self {
+            message: message.to_string(),
+            code,
+        }
     }
 
     /// Writes the message to standard error.
@@ -85,7 +88,9 @@ impl From<io::Error> for Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
-            Error::NotRunning(_) => Self::new(format_args!("{error}; `corosyncctl doctor` shows why")),
+            Error::NotRunning(_) => {
+                Self::new(format_args!("{error}; `corosyncctl doctor` shows why"))
+            }
             error => Self::new(error),
         }
     }

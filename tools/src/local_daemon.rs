@@ -53,34 +53,53 @@ impl Daemon {
 /// Connections to the services. Their calls fail with `CS_ERR_TRY_AGAIN` if the daemon is busy for too long.
 impl Daemon {
     pub(crate) fn cfg(&self) -> Result<cfg::Client, Error> {
-        Ok(self.open(cfg::Client::connect)?.with_busy_timeout(self.timeout()))
+        Ok(self
+            .open(cfg::Client::connect)?
+            .with_busy_timeout(self.timeout()))
     }
 
     pub(crate) fn cmap(&self) -> Result<cmap::Client, Error> {
-        Ok(self.open(cmap::Client::connect)?.with_busy_timeout(self.timeout()))
+        Ok(self
+            .open(cmap::Client::connect)?
+            .with_busy_timeout(self.timeout()))
     }
 
     pub(crate) fn cpg(&self) -> Result<cpg::Client, Error> {
-        Ok(self.open(cpg::Client::connect)?.with_busy_timeout(self.timeout()))
+        Ok(self
+            .open(cpg::Client::connect)?
+            .with_busy_timeout(self.timeout()))
     }
 
     pub(crate) fn quorum(&self) -> Result<quorum::Client, Error> {
-        Ok(self.open(quorum::Client::connect)?.with_busy_timeout(self.timeout()))
+        Ok(self
+            .open(quorum::Client::connect)?
+            .with_busy_timeout(self.timeout()))
     }
 
     pub(crate) fn votequorum(&self) -> Result<votequorum::Client, Error> {
-        Ok(self.open(votequorum::Client::connect)?.with_busy_timeout(self.timeout()))
+        Ok(self
+            .open(votequorum::Client::connect)?
+            .with_busy_timeout(self.timeout()))
     }
 
     /// A daemon whose process is stopped accepts connections but never answers, so the wait happens on a separate thread.
-    fn open<C: Send + 'static>(&self, connect: fn(Option<&str>) -> Result<C, Error>) -> Result<C, Error> {
+    fn open<C: Send + 'static>(
+        &self,
+        connect: fn(Option<&str>) -> Result<C, Error>,
+    ) -> Result<C, Error> {
         let (sender, receiver) = mpsc::channel();
         let instance = self.instance.clone();
         thread::spawn(move || sender.send(connect(instance.as_deref())));
-        receiver.recv_timeout(self.timeout().max(ANSWER_MIN)).unwrap_or_else(|_| {
-            let advice = "the daemon does not answer; check its log and `systemctl status corosync`";
-            Err(Error::System(io::Error::new(io::ErrorKind::TimedOut, advice)))
-        })
+        receiver
+            .recv_timeout(self.timeout().max(ANSWER_MIN))
+            .unwrap_or_else(|_| {
+                let advice =
+                    "the daemon does not answer; check its log and `systemctl status corosync`";
+                Err(Error::System(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    advice,
+                )))
+            })
     }
 }
 
@@ -101,15 +120,26 @@ impl Daemon {
     /// What the process groups show of the DLM, as far as it concerns this member.
     pub(crate) fn dlm_use(&self, node: u32) -> Result<DlmUse, Error> {
         let members = self.cpg()?.iterate(cpg::IterationKind::All, None)?;
-        Ok(DlmUse::of(node, members.iter().map(|(group, member)| (group.as_bytes(), member.nodeid))))
+        Ok(DlmUse::of(
+            node,
+            members
+                .iter()
+                .map(|(group, member)| (group.as_bytes(), member.nodeid)),
+        ))
     }
 
     /// What the node waits for. The daemon answers this at any time.
     fn waits_for(&self) -> String {
-        let pending = self.cmap().and_then(|map| text(&map, "runtime.quorum.pending"));
-        let pending = pending.ok().flatten().filter(|pending| pending.starts_with("waiting for "));
+        let pending = self
+            .cmap()
+            .and_then(|map| text(&map, "runtime.quorum.pending"));
+        let pending = pending
+            .ok()
+            .flatten()
+            .filter(|pending| pending.starts_with("waiting for "));
         pending.unwrap_or_else(|| {
-            "the nodes are forming a ring; `journalctl -u corosync` shows why this is slow".to_owned()
+            "the nodes are forming a ring; `journalctl -u corosync` shows why this is slow"
+                .to_owned()
         })
     }
 
@@ -120,11 +150,13 @@ impl Daemon {
 
     /// How long to wait for a busy daemon.
     pub(crate) fn timeout(&self) -> Duration {
-        self.given_timeout().unwrap_or(Duration::from_secs(TIMEOUT_SECONDS.into()))
+        self.given_timeout()
+            .unwrap_or(Duration::from_secs(TIMEOUT_SECONDS.into()))
     }
 
     /// The timeout on the command line.
     pub(crate) fn given_timeout(&self) -> Option<Duration> {
-        self.timeout.map(|seconds| Duration::from_secs(seconds.into()))
+        self.timeout
+            .map(|seconds| Duration::from_secs(seconds.into()))
     }
 }

@@ -33,7 +33,11 @@ pub(crate) type Nodes = BTreeMap<u32, Node>;
 /// # Errors
 /// The errors of [`Client::entries`].
 pub(crate) fn nodes(cmap: &Client) -> Result<Nodes, Error> {
-    Ok(collect(cmap.entries(PREFIX)?.iter().map(|(key, value)| (key.as_str(), value))))
+    Ok(collect(
+        cmap.entries(PREFIX)?
+            .iter()
+            .map(|(key, value)| (key.as_str(), value)),
+    ))
 }
 
 /// The value of a text key. `None` if the key does not exist or has another type.
@@ -52,7 +56,10 @@ fn collect<'a>(entries: impl Iterator<Item = (&'a str, &'a Value)>) -> Nodes {
     // Nodes by position in the list. A node without a nodeid is ignored.
     let mut positions: BTreeMap<&str, (Option<u32>, Node)> = BTreeMap::new();
     for (key, value) in entries {
-        let Some((position, field)) = key.strip_prefix(PREFIX).and_then(|rest| rest.split_once('.')) else {
+        let Some((position, field)) = key
+            .strip_prefix(PREFIX)
+            .and_then(|rest| rest.split_once('.'))
+        else {
             continue;
         };
         let (number, node) = positions.entry(position).or_default();
@@ -61,15 +68,21 @@ fn collect<'a>(entries: impl Iterator<Item = (&'a str, &'a Value)>) -> Nodes {
             ("quorum_votes", Value::U32(votes)) => node.votes = Some(*votes),
             ("name", value) => node.name = value.as_str().map(str::to_owned),
             (field, value) => {
-                let link = field.strip_prefix("ring").and_then(|rest| rest.strip_suffix("_addr"));
-                if let (Some(link), Some(address)) = (link.and_then(|link| link.parse().ok()), value.as_str())
+                let link = field
+                    .strip_prefix("ring")
+                    .and_then(|rest| rest.strip_suffix("_addr"));
+                if let (Some(link), Some(address)) =
+                    (link.and_then(|link| link.parse().ok()), value.as_str())
                 {
                     node.addresses.insert(link, address.to_owned());
                 }
             }
         }
     }
-    positions.into_values().filter_map(|(number, node)| Some((number?, node))).collect()
+    positions
+        .into_values()
+        .filter_map(|(number, node)| Some((number?, node)))
+        .collect()
 }
 
 const PREFIX: &str = "nodelist.node.";
@@ -97,7 +110,11 @@ mod tests {
         ];
         let nodes = collect(entries.iter().map(|(key, value)| (*key, value)));
         let addresses = BTreeMap::from([(0, "10.0.0.7".to_owned()), (1, "10.1.0.7".to_owned())]);
-        let alpha = Node { name: Some("alpha".to_owned()), votes: None, addresses };
+        let alpha = Node {
+            name: Some("alpha".to_owned()),
+            votes: None,
+            addresses,
+        };
         assert_eq!(nodes, Nodes::from([(3, Node::default()), (7, alpha)]));
     }
 }

@@ -89,9 +89,18 @@ impl Maintenance {
         );
         let cib = idle_cib_soon()?;
         if cib.maintenance.is_none() {
-            run(&["cibadmin", "--create", "--scope", "crm_config", "--xml-text", &set])?;
+            run(&[
+                "cibadmin",
+                "--create",
+                "--scope",
+                "crm_config",
+                "--xml-text",
+                &set,
+            ])?;
         } else if !self.is_in(&cib) {
-            return Err(Failure::new("another restart or takeover has not ended its maintenance yet"));
+            return Err(Failure::new(
+                "another restart or takeover has not ended its maintenance yet",
+            ));
         }
         if cib.overrides_maintenance {
             // pcs and crmsh leave this behind. It is the default, but it would take precedence.
@@ -105,11 +114,15 @@ impl Maintenance {
     /// Succeeds if pacemaker can stop now without stopping a resource.
     pub(crate) fn confirm(&self) -> Result<(), Failure> {
         if !self.is_in(&Cib::read()?) {
-            return Err(Failure::new("pacemaker has left the maintenance mode in the meantime"));
+            return Err(Failure::new(
+                "pacemaker has left the maintenance mode in the meantime",
+            ));
         }
         let status = run(&["crm_mon", "--one-shot", "--output-as=xml"])?;
         let status = cib::parse_xml(&status)?;
-        let options = status.descendants().find(|element| element.has_tag_name("cluster_options"));
+        let options = status
+            .descendants()
+            .find(|element| element.has_tag_name("cluster_options"));
         if options.and_then(|options| options.attribute("maintenance-mode")) != Some("true") {
             return Err(Failure::new(
                 "another setting of maintenance-mode in the CIB takes precedence: delete it",
@@ -136,7 +149,8 @@ impl Maintenance {
     /// Gives that back to pacemaker. Fails until the CIB has all of it.
     pub(crate) fn restore(&mut self) -> Result<(), Failure> {
         if let Some(snapshot) = &self.snapshot {
-            let cib = Cib::read().map_err(|_| Failure::new("pacemaker has not started on this node yet"))?;
+            let cib = Cib::read()
+                .map_err(|_| Failure::new("pacemaker has not started on this node yet"))?;
             snapshot.restore_attributes(&cib)?;
             // After the end, an absent ticket is one that an administrator has removed.
             if self.is_in(&cib) {
@@ -149,7 +163,8 @@ impl Maintenance {
 
     /// Ends the maintenance if that harms nothing.
     pub(crate) fn try_end(&self) -> Ending {
-        self.end().unwrap_or_else(|failure| Ending::Waits(failure.message))
+        self.end()
+            .unwrap_or_else(|failure| Ending::Waits(failure.message))
     }
 
     fn end(&self) -> Result<Ending, Failure> {
@@ -159,7 +174,11 @@ impl Maintenance {
         }
         // With maintenance-mode=false, an administrator has ended it already.
         if !cib.overrides_maintenance {
-            let missing: Vec<&str> = self.nodes.difference(&cib.online).map(String::as_str).collect();
+            let missing: Vec<&str> = self
+                .nodes
+                .difference(&cib.online)
+                .map(String::as_str)
+                .collect();
             if !missing.is_empty() {
                 let missing = missing.join(", ");
                 return Ok(Ending::Waits(format!(
@@ -172,8 +191,10 @@ impl Maintenance {
             }
         }
         // Only from the version that the scheduler has seen: a node may have begun to leave since.
-        let path =
-            format!("{}/configuration/crm_config/cluster_property_set[@id='{SET}']", cib.version_xpath);
+        let path = format!(
+            "{}/configuration/crm_config/cluster_property_set[@id='{SET}']",
+            cib.version_xpath
+        );
         run(&["cibadmin", "--delete", "--xpath", &path])?;
         if self.is_in(&Cib::read()?) {
             return Ok(Ending::Waits("the CIB is still changing".to_owned()));
@@ -191,10 +212,16 @@ pub(crate) fn idle_cib() -> Result<Cib, Failure> {
     // Read first: a node that has joined by now has also been probed when the controller is idle afterwards.
     let before = Cib::read()?;
     if !before.has_quorum || !before.online.contains(&local_name()?) {
-        return Err(Failure::new("pacemaker on this node has not joined a quorate cluster"));
+        return Err(Failure::new(
+            "pacemaker on this node has not joined a quorate cluster",
+        ));
     }
-    let controller = before.controller.ok_or_else(|| Failure::new("pacemaker is electing its controller"))?;
-    let state = Program::new(&["crmadmin", "--status", &controller]).within(ANSWER_MAX).run()?;
+    let controller = before
+        .controller
+        .ok_or_else(|| Failure::new("pacemaker is electing its controller"))?;
+    let state = Program::new(&["crmadmin", "--status", &controller])
+        .within(ANSWER_MAX)
+        .run()?;
     let cib = Cib::read()?;
     if !state.contains("S_IDLE") || cib.online != before.online {
         return Err(Failure::new("pacemaker is busy: see crm_mon"));
@@ -207,7 +234,11 @@ fn idle_cib_soon() -> Result<Cib, Failure> {
 }
 
 fn local_name() -> Result<String, Failure> {
-    Ok(Program::new(&["crm_node", "--name"]).within(ANSWER_MAX).run()?.trim().to_owned())
+    Ok(Program::new(&["crm_node", "--name"])
+        .within(ANSWER_MAX)
+        .run()?
+        .trim()
+        .to_owned())
 }
 
 /// The controller does not answer during an election, nor afterwards.

@@ -25,7 +25,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 impl<'a> Program<'a> {
     /// `words`: its name, and its arguments.
     pub(crate) fn new(words: &'a [&'a str]) -> Self {
-        Self { words, input: "", limit: DEFAULT_LIMIT }
+        Self {
+            words,
+            input: "",
+            limit: DEFAULT_LIMIT,
+        }
     }
 
     /// With this standard input.
@@ -62,11 +66,18 @@ impl<'a> Program<'a> {
         let output = output.map_err(cannot_run)?;
         match output.status.code() {
             Some(0) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            Some(124) => Err(Failure::new(format_args!("{name} has not answered in {:?}", self.limit))),
+            Some(124) => Err(Failure::new(format_args!(
+                "{name} has not answered in {:?}",
+                self.limit
+            ))),
             _ => {
                 let errors = String::from_utf8_lossy(&output.stderr);
                 let errors: Vec<&str> = errors.lines().collect();
-                Err(Failure::new(format_args!("{name} failed ({}): {}", output.status, errors.join("; "))))
+                Err(Failure::new(format_args!(
+                    "{name} failed ({}): {}",
+                    output.status,
+                    errors.join("; ")
+                )))
             }
         }
     }
@@ -78,7 +89,10 @@ pub(crate) fn run(words: &[&str]) -> Result<String, Failure> {
 }
 
 /// Repeats a step until it succeeds. After `limit`, its last failure is returned.
-pub(crate) fn poll<T>(limit: Duration, mut step: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+pub(crate) fn poll<T>(
+    limit: Duration,
+    mut step: impl FnMut() -> Result<T, Failure>,
+) -> Result<T, Failure> {
     let deadline = Instant::now() + limit;
     loop {
         let result = step();

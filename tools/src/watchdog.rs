@@ -23,10 +23,19 @@ pub(crate) fn diskless_sbd(daemon: &Daemon) -> Option<Sbd> {
 
 /// The settings with which diskless sbd would not do its job at the next failure. Each text says what to do.
 pub(crate) fn hazards(daemon: &Daemon) -> Vec<String> {
-    let Some(sbd) = diskless_sbd(daemon) else { return Vec::new() };
+    let Some(sbd) = diskless_sbd(daemon) else {
+        return Vec::new();
+    };
     let timeout = Cib::read().ok().and_then(|cib| cib.watchdog_timeout);
     let too_short = timeout.and_then(|timeout| short_fencing_timeout(sbd, &timeout));
-    [too_short, automatic_restart(sbd), objection_to_leaving(daemon)].into_iter().flatten().collect()
+    [
+        too_short,
+        automatic_restart(sbd),
+        objection_to_leaving(daemon),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 /// Why no node of this cluster may stop, even in an orderly way.
@@ -76,7 +85,11 @@ pub(crate) fn is_proxmox(daemon: &Daemon) -> bool {
 fn short_fencing_timeout(sbd: Sbd, setting: &str) -> Option<String> {
     let setting = parse_time(setting)?;
     // A negative value means twice sbd's timeout, and zero that pacemaker does not rely on the watchdog.
-    let timeout = if setting.is_negative() { 2 * sbd.watchdog } else { setting.unsigned_abs() };
+    let timeout = if setting.is_negative() {
+        2 * sbd.watchdog
+    } else {
+        setting.unsigned_abs()
+    };
     if timeout.is_zero() || timeout >= sbd.reset_max() {
         return None;
     }
@@ -92,8 +105,17 @@ fn short_fencing_timeout(sbd: Sbd, setting: &str) -> Option<String> {
 
 /// systemd restarts sbd together with the daemon, which ends its countdown.
 fn automatic_restart(sbd: Sbd) -> Option<String> {
-    let property =
-        |name| program::run(&["systemctl", "show", "--value", "--property", name, "corosync.service"]).ok();
+    let property = |name| {
+        program::run(&[
+            "systemctl",
+            "show",
+            "--value",
+            "--property",
+            name,
+            "corosync.service",
+        ])
+        .ok()
+    };
     let delay = parse_time(&property("RestartUSec")?)?.unsigned_abs();
     (property("Restart")?.trim() != "no" && delay <= sbd.reset_max()).then(|| {
         format!(
@@ -106,7 +128,11 @@ fn automatic_restart(sbd: Sbd) -> Option<String> {
 
 /// A time as pacemaker and systemd write it: seconds, or numbers with units.
 fn parse_time(text: &str) -> Option<SignedDuration> {
-    text.trim().parse().map(SignedDuration::from_secs).or_else(|_| text.trim().parse()).ok()
+    text.trim()
+        .parse()
+        .map(SignedDuration::from_secs)
+        .or_else(|_| text.trim().parse())
+        .ok()
 }
 
 #[cfg(test)]
@@ -116,12 +142,17 @@ mod tests {
     #[test]
     fn pacemaker_must_wait_for_the_watchdog_and_for_sbds_reaction() {
         let is_short = |watchdog, setting| {
-            let sbd = Sbd { watchdog: Duration::from_secs(watchdog), is_diskless: true };
+            let sbd = Sbd {
+                watchdog: Duration::from_secs(watchdog),
+                is_diskless: true,
+            };
             short_fencing_timeout(sbd, setting).is_some()
         };
         for setting in ["10", "10s", "1min 10s", "-1", "0"] {
             assert!(!is_short(5, setting), "{setting}");
         }
-        assert!(is_short(5, "9") && is_short(5, "6000ms") && is_short(60, "1min") && is_short(2, "-1"));
+        assert!(
+            is_short(5, "9") && is_short(5, "6000ms") && is_short(60, "1min") && is_short(2, "-1")
+        );
     }
 }

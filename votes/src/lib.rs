@@ -26,7 +26,9 @@ mod voter_set;
 mod wish;
 
 pub use node_votes::{ClusterId, NodeVotes, StoredVotes, VoteHistory};
-pub use settings::{Caution, Contradiction, DeviceOptions, DeviceSettings, Options, Settings, Voter};
+pub use settings::{
+    Caution, Contradiction, DeviceOptions, DeviceSettings, Options, Settings, Voter,
+};
 pub use verdict::{Reason, Tally, Verdict, evaluate};
 pub use vote_report::{Device, KnownSets, VoteReport};
 pub use vote_state::{Change, Obstacle, Refusal, VoteState};

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use protocol::mutant;
 
 use crate::{
-    Change, Device, DiskId, KnownSets, Obstacle, Refusal, Settings, Verdict, VoteReport, VoteState, VoterSet,
-    Wish,
+    Change, Device, DiskId, KnownSets, Obstacle, Refusal, Settings, Verdict, VoteReport, VoteState,
+    VoterSet, Wish,
 };
 
 /// One node's state of votes.
@@ -98,9 +98,18 @@ impl NodeVotes {
     pub fn new(settings: Settings, history: VoteHistory, new_disk: DiskId) -> Self {
         let is_joining = matches!(&history, VoteHistory::Stored(votes) if !votes.may_found && votes.known == KnownSets::default());
         let blank = StoredVotes::joining(ClusterId::default(), new_disk);
-        let StoredVotes { disk, may_found, known, expected_max, .. } = match history {
+        let StoredVotes {
+            disk,
+            may_found,
+            known,
+            expected_max,
+            ..
+        } = match history {
             VoteHistory::Stored(votes) => votes,
-            VoteHistory::FirstStart => StoredVotes { may_found: true, ..blank },
+            VoteHistory::FirstStart => StoredVotes {
+                may_found: true,
+                ..blank
+            },
             VoteHistory::Unreadable => blank,
         };
         let mut wish = Wish::of(&settings);
@@ -108,7 +117,11 @@ impl NodeVotes {
         if settings.expected_votes_tracking && !shrinks {
             wish.file = Arc::new(wish.file.expecting(wish.file.expected().max(expected_max)));
         }
-        let known = if mutant!(FileWinsAtStart) { KnownSets::default() } else { known };
+        let known = if mutant!(FileWinsAtStart) {
+            KnownSets::default()
+        } else {
+            known
+        };
         let own = VoteReport {
             node: settings.node,
             disk,
@@ -122,7 +135,12 @@ impl NodeVotes {
             leaving: false,
             device: Device::default(),
         };
-        Self { settings, own, vote_state: None, expected_max }
+        Self {
+            settings,
+            own,
+            vote_state: None,
+            expected_max,
+        }
     }
 
     /// The node's settings.
@@ -142,7 +160,11 @@ impl NodeVotes {
 
     /// The latest voter set that this node knows to be decided, or that of its file.
     pub fn voter_set(&self) -> &VoterSet {
-        self.own.known.decided.as_ref().unwrap_or(&self.own.wish.file)
+        self.own
+            .known
+            .decided
+            .as_ref()
+            .unwrap_or(&self.own.wish.file)
     }
 
     /// The highest number of expected votes so far.
@@ -152,7 +174,9 @@ impl NodeVotes {
 
     /// The votes to write to stable storage.
     pub fn stored_votes(&self, cluster: ClusterId, lease: Duration) -> StoredVotes {
-        let VoteReport { disk, may_found, .. } = self.own;
+        let VoteReport {
+            disk, may_found, ..
+        } = self.own;
         StoredVotes {
             cluster,
             disk,
@@ -166,12 +190,22 @@ impl NodeVotes {
 
     /// The vote report for a new configuration. The device has not voted in that configuration yet.
     pub fn vote_report(&self) -> VoteReport {
-        VoteReport { device: Device { polled: false, casts: false, ..self.own.device }, ..self.own.clone() }
+        VoteReport {
+            device: Device {
+                polled: false,
+                casts: false,
+                ..self.own.device
+            },
+            ..self.own.clone()
+        }
     }
 
     /// Computes the verdict from the vote reports of all members. A member whose votes are unknown has no vote report.
     pub fn assemble(&mut self, vote_reports: Vec<VoteReport>) -> Verdict {
-        let verdict = self.vote_state.insert(VoteState::new(vote_reports)).verdict();
+        let verdict = self
+            .vote_state
+            .insert(VoteState::new(vote_reports))
+            .verdict();
         self.remember();
         verdict
     }
@@ -189,7 +223,11 @@ impl NodeVotes {
     /// # Errors
     /// The change is refused here, and at all other members, too.
     pub fn apply(&mut self, sender: u32, change: &Change) -> Result<Verdict, Refusal> {
-        let verdict = self.vote_state.as_mut().ok_or(Refusal::NotMember(sender))?.apply(sender, change)?;
+        let verdict = self
+            .vote_state
+            .as_mut()
+            .ok_or(Refusal::NotMember(sender))?
+            .apply(sender, change)?;
         self.remember();
         Ok(verdict)
     }
@@ -198,7 +236,8 @@ impl NodeVotes {
     /// first, the next vote report has the wish.
     #[must_use]
     pub fn wish(&mut self, settings: &Settings) -> Change {
-        self.own.set_wish(Wish::of(settings), &self.own.known.clone());
+        self.own
+            .set_wish(Wish::of(settings), &self.own.known.clone());
         Change::Wish(self.own.wish.clone())
     }
 
@@ -213,16 +252,26 @@ impl NodeVotes {
     }
 
     fn remember(&mut self) {
-        let Some(state) = &self.vote_state else { return };
-        let Some(member) = state.member(self.own.node) else { return };
+        let Some(state) = &self.vote_state else {
+            return;
+        };
+        let Some(member) = state.member(self.own.node) else {
+            return;
+        };
         // With more proposals than a node can keep, the members propose nothing, so this one is no witness.
         let known = if state.known().pending.len() > KnownSets::PENDING_MAX {
             &self.own.known
         } else {
             state.known()
         };
-        self.own = VoteReport { known: known.clone(), wish: self.own.wish.clone(), ..member.clone() };
+        self.own = VoteReport {
+            known: known.clone(),
+            wish: self.own.wish.clone(),
+            ..member.clone()
+        };
         let sets = self.own.known.decided.iter().chain(&self.own.known.pending);
-        self.expected_max = sets.map(|set| set.expected()).fold(self.expected_max, u32::max);
+        self.expected_max = sets
+            .map(|set| set.expected())
+            .fold(self.expected_max, u32::max);
     }
 }

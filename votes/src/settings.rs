@@ -127,7 +127,9 @@ pub enum Contradiction {
         total: u32,
     },
     /// Both options decide which of two nodes has quorum after a split.
-    #[error("two_node cannot be combined with {0}: both decide which node has quorum after a split")]
+    #[error(
+        "two_node cannot be combined with {0}: both decide which node has quorum after a split"
+    )]
     TwoNodeAnd(&'static str),
     /// The number of votes changes automatically with this feature, so the device's fixed votes would get another
     /// weight.
@@ -180,7 +182,9 @@ pub enum Caution {
     )]
     TwoNode,
     /// The number of votes is odd, so there is never a tie.
-    #[error("auto_tie_breaker has no effect with an odd number of votes ({0}): they cannot be split evenly")]
+    #[error(
+        "auto_tie_breaker has no effect with an odd number of votes ({0}): they cannot be split evenly"
+    )]
     TieBreakerOdd(u32),
     /// Quorum depends on the times between failures, and on the nodes that were left last.
     #[error(
@@ -234,8 +238,10 @@ impl Options {
         let nodes = voters.len();
         let uneven = voters.iter().copied().find(|voter| voter.votes != 1);
 
-        let device =
-            self.device.as_ref().map(|device| self.device(device, nodes, uneven.is_some(), &mut wrong));
+        let device = self
+            .device
+            .as_ref()
+            .map(|device| self.device(device, nodes, uneven.is_some(), &mut wrong));
         let device_votes = device.map_or(0, |device| u64::from(device.votes));
         let total = u32::try_from(sum + device_votes).unwrap_or(u32::MAX);
         let expected = self.expected(total, &mut wrong);
@@ -260,7 +266,10 @@ impl Options {
         if self.no_lease {
             cautions.push(Caution::NoLease);
         }
-        if voters.iter().any(|voter| voter.node == self.node && voter.votes == 0) {
+        if voters
+            .iter()
+            .any(|voter| voter.node == self.node && voter.votes == 0)
+        {
             cautions.push(Caution::NoVotes);
         }
         let rules = Rules {
@@ -271,7 +280,11 @@ impl Options {
             two_node,
             tie_breaker: self.tie_breaker.clone(),
         };
-        let seats = voters.iter().map(|&Voter { node, votes }| Seat { node, votes, disk: None });
+        let seats = voters.iter().map(|&Voter { node, votes }| Seat {
+            node,
+            votes,
+            disk: None,
+        });
         let voter_set = match VoterSet::new(seats.collect(), rules) {
             Ok(voter_set) => Arc::new(voter_set),
             Err(error) => {
@@ -290,7 +303,9 @@ impl Options {
         if !wrong.is_empty() {
             return Err(wrong);
         }
-        let window = self.last_man_standing_window.unwrap_or(LAST_MAN_STANDING_WINDOW);
+        let window = self
+            .last_man_standing_window
+            .unwrap_or(LAST_MAN_STANDING_WINDOW);
         let settings = Settings {
             node: self.node,
             voter_set,
@@ -323,7 +338,9 @@ impl Options {
             wrong.push(Contradiction::DeviceVotesMissing("expected_votes is"));
         }
         if options.votes.is_none() && uneven {
-            wrong.push(Contradiction::DeviceVotesMissing("the nodes have different votes"));
+            wrong.push(Contradiction::DeviceVotesMissing(
+                "the nodes have different votes",
+            ));
         }
         let default = u32::try_from(nodes.saturating_sub(1)).unwrap_or(u32::MAX);
         DeviceSettings {
@@ -347,7 +364,12 @@ impl Options {
         }
     }
 
-    fn check_device(&self, device: Option<DeviceSettings>, expected: u32, wrong: &mut Vec<Contradiction>) {
+    fn check_device(
+        &self,
+        device: Option<DeviceSettings>,
+        expected: u32,
+        wrong: &mut Vec<Contradiction>,
+    ) {
         let Some(device) = device else { return };
         let others = [
             (self.two_node, "two_node"),
@@ -355,14 +377,27 @@ impl Options {
             (self.tie_breaker.is_some(), "auto_tie_breaker"),
             (self.allow_downscale, "allow_downscale"),
         ];
-        wrong.extend(others.iter().filter(|(on, _)| *on).map(|(_, name)| Contradiction::DeviceAnd(name)));
+        wrong.extend(
+            others
+                .iter()
+                .filter(|(on, _)| *on)
+                .map(|(_, name)| Contradiction::DeviceAnd(name)),
+        );
         let left = expected.saturating_sub(device.votes);
         if self.expected_votes.is_some() && device.votes > 0 && left < 2 {
-            wrong.push(Contradiction::DeviceVotesTooMany { votes: device.votes, expected });
+            wrong.push(Contradiction::DeviceVotesTooMany {
+                votes: device.votes,
+                expected,
+            });
         }
     }
 
-    fn check_two_node(&self, waits: bool, wrong: &mut Vec<Contradiction>, cautions: &mut Vec<Caution>) {
+    fn check_two_node(
+        &self,
+        waits: bool,
+        wrong: &mut Vec<Contradiction>,
+        cautions: &mut Vec<Caution>,
+    ) {
         if self.tie_breaker.is_some() {
             wrong.push(Contradiction::TwoNodeAnd("auto_tie_breaker"));
         }
@@ -372,7 +407,11 @@ impl Options {
         if self.allow_downscale {
             wrong.push(Contradiction::TwoNodeAnd("allow_downscale"));
         }
-        cautions.push(if waits { Caution::TwoNode } else { Caution::TwoNodeWithoutWaiting });
+        cautions.push(if waits {
+            Caution::TwoNode
+        } else {
+            Caution::TwoNodeWithoutWaiting
+        });
     }
 
     fn downscale_floor(&self, expected: u32, cautions: &mut Vec<Caution>) -> Option<u32> {
@@ -397,5 +436,8 @@ fn check_master(device: DeviceSettings, voters: &[Voter], expected: u32) -> Opti
     let (sum, single) = (votes().sum::<u64>(), votes().min()?);
     let is_safe = !device.master_wins || sum - single <= u64::from(expected / 2);
     let least = u32::try_from(sum.saturating_sub(2 * single)).unwrap_or(u32::MAX);
-    (!is_safe).then_some(Caution::MasterBesideMajority { votes: device.votes, least })
+    (!is_safe).then_some(Caution::MasterBesideMajority {
+        votes: device.votes,
+        least,
+    })
 }

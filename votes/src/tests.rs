@@ -19,7 +19,10 @@ fn settings(options: &Options) -> Settings {
 
 /// What node `node` reads if all nodes have the same options.
 fn file(options: &Options, node: u32) -> Settings {
-    settings(&Options { node, ..options.clone() })
+    settings(&Options {
+        node,
+        ..options.clone()
+    })
 }
 
 fn wrong(options: &Options) -> Vec<Contradiction> {
@@ -32,20 +35,34 @@ fn cautions(options: &Options) -> Vec<Caution> {
 
 /// Node `node` of a cluster in which all nodes have the same options.
 fn node(options: &Options, node: u32) -> NodeVotes {
-    NodeVotes::new(file(options, node), VoteHistory::FirstStart, DiskId(node.into()))
+    NodeVotes::new(
+        file(options, node),
+        VoteHistory::FirstStart,
+        DiskId(node.into()),
+    )
 }
 
 /// The same node after a restart.
 fn restarted(node: &NodeVotes) -> NodeVotes {
     let record = node.stored_votes(ClusterId::default(), Duration::ZERO);
-    NodeVotes::new(node.settings().clone(), VoteHistory::Stored(record), DiskId(0))
+    NodeVotes::new(
+        node.settings().clone(),
+        VoteHistory::Stored(record),
+        DiskId(0),
+    )
 }
 
 /// Makes the nodes members of one configuration. All must reach the same verdict.
 fn assemble(nodes: &mut [&mut NodeVotes]) -> Verdict {
     let vote_reports: Vec<VoteReport> = nodes.iter().map(|node| node.vote_report()).collect();
-    let verdicts: Vec<Verdict> = nodes.iter_mut().map(|node| node.assemble(vote_reports.clone())).collect();
-    assert!(verdicts.windows(2).all(|pair| pair[0] == pair[1]), "{verdicts:?}");
+    let verdicts: Vec<Verdict> = nodes
+        .iter_mut()
+        .map(|node| node.assemble(vote_reports.clone()))
+        .collect();
+    assert!(
+        verdicts.windows(2).all(|pair| pair[0] == pair[1]),
+        "{verdicts:?}"
+    );
     store(nodes)
 }
 
@@ -67,8 +84,14 @@ fn store(nodes: &mut [&mut NodeVotes]) -> Verdict {
 
 /// Delivers a change to all members; all accept it, or all refuse it.
 fn deliver(nodes: &mut [&mut NodeVotes], sender: u32, change: &Change) -> Result<Verdict, Refusal> {
-    let mut results: Vec<_> = nodes.iter_mut().map(|node| node.apply(sender, change)).collect();
-    assert!(results.windows(2).all(|pair| pair[0] == pair[1]), "{results:?}");
+    let mut results: Vec<_> = nodes
+        .iter_mut()
+        .map(|node| node.apply(sender, change))
+        .collect();
+    assert!(
+        results.windows(2).all(|pair| pair[0] == pair[1]),
+        "{results:?}"
+    );
     results.remove(0)
 }
 
@@ -89,14 +112,28 @@ mod changes;
 
 #[test]
 fn more_than_half_of_the_votes_is_quorum() {
-    for (count, present, quorate) in
-        [(1, 1, true), (2, 1, false), (2, 2, true), (3, 2, true), (4, 2, false), (5, 2, false), (5, 3, true)]
-    {
+    for (count, present, quorate) in [
+        (1, 1, true),
+        (2, 1, false),
+        (2, 2, true),
+        (3, 2, true),
+        (4, 2, false),
+        (5, 2, false),
+        (5, 3, true),
+    ] {
         let options = options(count);
-        let mut nodes: Vec<NodeVotes> = (1..=present).map(|number| node(&options, number)).collect();
+        let mut nodes: Vec<NodeVotes> =
+            (1..=present).map(|number| node(&options, number)).collect();
         let verdict = assemble(&mut nodes.iter_mut().collect::<Vec<_>>());
-        assert_eq!(verdict.is_quorate(), quorate, "{present} of {count}: {verdict:?}");
-        assert_eq!((verdict.expected, verdict.total, verdict.quorum), (count, present, count / 2 + 1));
+        assert_eq!(
+            verdict.is_quorate(),
+            quorate,
+            "{present} of {count}: {verdict:?}"
+        );
+        assert_eq!(
+            (verdict.expected, verdict.total, verdict.quorum),
+            (count, present, count / 2 + 1)
+        );
     }
 }
 
@@ -109,55 +146,116 @@ fn a_node_that_has_not_been_assembled_has_no_quorum() {
 #[test]
 fn six_hundred_votes_split_unevenly_are_quorum_for_the_larger_side_only() {
     // Scenario 78: if quorum were stored in one byte, it would be 45.
-    let options =
-        Options { nodes: vec![Voter { node: 1, votes: 299 }, Voter { node: 2, votes: 301 }], ..options(2) };
+    let options = Options {
+        nodes: vec![
+            Voter {
+                node: 1,
+                votes: 299,
+            },
+            Voter {
+                node: 2,
+                votes: 301,
+            },
+        ],
+        ..options(2)
+    };
     nodes!(options => a b);
     let verdict = assemble(&mut [&mut a]);
-    assert_eq!((verdict.quorum, verdict.reason), (301, Reason::TooFew { missing: 2 }));
+    assert_eq!(
+        (verdict.quorum, verdict.reason),
+        (301, Reason::TooFew { missing: 2 })
+    );
     assert_eq!(assemble(&mut [&mut b]).reason, Reason::Majority);
 }
 
 #[test]
 fn votes_that_no_cluster_has_are_refused_before_they_overflow() {
-    let many = Voter { node: 1, votes: u32::MAX };
-    let options = Options { nodes: vec![many, Voter { node: 2, ..many }], ..options(2) };
+    let many = Voter {
+        node: 1,
+        votes: u32::MAX,
+    };
+    let options = Options {
+        nodes: vec![many, Voter { node: 2, ..many }],
+        ..options(2)
+    };
     assert_eq!(wrong(&options), [Contradiction::Votes(VotesError::TooMany)]);
-    let none = Options { nodes: vec![Voter { node: 1, votes: 0 }], ..options };
+    let none = Options {
+        nodes: vec![Voter { node: 1, votes: 0 }],
+        ..options
+    };
     assert_eq!(wrong(&none), [Contradiction::Votes(VotesError::None)]);
 }
 
 #[test]
 fn each_of_two_nodes_goes_on_alone_once_both_were_there() {
-    let options = Options { two_node: true, ..options(2) };
+    let options = Options {
+        two_node: true,
+        ..options(2)
+    };
     nodes!(options => a b);
-    assert_eq!(assemble(&mut [&mut a]).reason, Reason::WaitingForAll { missing: 1 });
+    assert_eq!(
+        assemble(&mut [&mut a]).reason,
+        Reason::WaitingForAll { missing: 1 }
+    );
     assert_eq!(assemble(&mut [&mut a, &mut b]).reason, Reason::Majority);
     assert_eq!(assemble(&mut [&mut a]).reason, Reason::TwoNode);
     let mut again = restarted(&b);
-    assert_eq!(assemble(&mut [&mut again]).reason, Reason::WaitingForAll { missing: 1 });
+    assert_eq!(
+        assemble(&mut [&mut again]).reason,
+        Reason::WaitingForAll { missing: 1 }
+    );
     assert_eq!(assemble(&mut [&mut a, &mut again]).reason, Reason::Majority);
 }
 
 #[test]
 fn waiting_for_all_ends_with_all_or_with_a_part_that_has_quorum_and_begins_again_with_a_loss() {
     // Scenario 82.
-    let options = Options { wait_for_all: Some(true), ..options(3) };
+    let options = Options {
+        wait_for_all: Some(true),
+        ..options(3)
+    };
     nodes!(options => a b c);
-    assert_eq!(assemble(&mut [&mut a, &mut b]).reason, Reason::WaitingForAll { missing: 1 });
-    assert_eq!(assemble(&mut [&mut a, &mut b, &mut c]).reason, Reason::Majority);
+    assert_eq!(
+        assemble(&mut [&mut a, &mut b]).reason,
+        Reason::WaitingForAll { missing: 1 }
+    );
+    assert_eq!(
+        assemble(&mut [&mut a, &mut b, &mut c]).reason,
+        Reason::Majority
+    );
     assert_eq!(assemble(&mut [&mut a, &mut b]).reason, Reason::Majority);
     let mut again = restarted(&c);
-    assert_eq!(assemble(&mut [&mut b, &mut again]).reason, Reason::Majority, "b has quorum still");
-    assert_eq!(assemble(&mut [&mut b]).reason, Reason::TooFew { missing: 1 });
-    assert_eq!(assemble(&mut [&mut again]).reason, Reason::TooFew { missing: 1 });
+    assert_eq!(
+        assemble(&mut [&mut b, &mut again]).reason,
+        Reason::Majority,
+        "b has quorum still"
+    );
+    assert_eq!(
+        assemble(&mut [&mut b]).reason,
+        Reason::TooFew { missing: 1 }
+    );
+    assert_eq!(
+        assemble(&mut [&mut again]).reason,
+        Reason::TooFew { missing: 1 }
+    );
     let both = assemble(&mut [&mut b, &mut again]);
-    assert_eq!(both.reason, Reason::WaitingForAll { missing: 1 }, "armed again");
-    assert_eq!(assemble(&mut [&mut a, &mut b, &mut again]).reason, Reason::Majority);
+    assert_eq!(
+        both.reason,
+        Reason::WaitingForAll { missing: 1 },
+        "armed again"
+    );
+    assert_eq!(
+        assemble(&mut [&mut a, &mut b, &mut again]).reason,
+        Reason::Majority
+    );
 }
 
 #[test]
 fn an_operator_can_end_the_waiting() {
-    let options = Options { wait_for_all: Some(true), ..options(3) };
+    let options = Options {
+        wait_for_all: Some(true),
+        ..options(3)
+    };
     nodes!(options => a b);
     assert!(!assemble(&mut [&mut a, &mut b]).is_quorate());
     let verdict = apply(&mut [&mut a, &mut b], 2, &Change::CancelWaitForAll).expect("it is taken");
@@ -167,21 +265,31 @@ fn an_operator_can_end_the_waiting() {
 #[test]
 fn an_even_split_is_decided_by_one_node_or_not_at_all() {
     // Scenario 79.
-    let tie_breaker = |rule| Options { tie_breaker: Some(rule), ..options(4) };
+    let tie_breaker = |rule| Options {
+        tie_breaker: Some(rule),
+        ..options(4)
+    };
     let list = TieBreaker::List([9, 2].into());
     for (rule, holder) in [(TieBreaker::Lowest, 1), (TieBreaker::Highest, 4), (list, 2)] {
         let options = tie_breaker(rule);
         for with in [1, 2] {
             let others: Vec<u32> = (2..=4).filter(|node| *node != 2).collect();
-            let sides = if with == 1 { ([1, 2], [3, 4]) } else { ([1, 3], [2, 4]) };
+            let sides = if with == 1 {
+                ([1, 2], [3, 4])
+            } else {
+                ([1, 3], [2, 4])
+            };
             assert_eq!(others.len(), 2);
             for side in [sides.0, sides.1] {
-                let mut nodes: Vec<NodeVotes> = side.iter().map(|number| node(&options, *number)).collect();
+                let mut nodes: Vec<NodeVotes> =
+                    side.iter().map(|number| node(&options, *number)).collect();
                 let verdict = assemble(&mut nodes.iter_mut().collect::<Vec<_>>());
                 let expected = if side.contains(&holder) {
                     Reason::TieWon { holder }
                 } else {
-                    Reason::TieLost { holder: Some(holder) }
+                    Reason::TieLost {
+                        holder: Some(holder),
+                    }
                 };
                 assert_eq!(verdict.reason, expected, "{side:?}");
             }
@@ -199,18 +307,41 @@ fn an_even_split_is_decided_by_one_node_or_not_at_all() {
 #[test]
 fn a_tie_must_be_won_by_the_rules_of_all_members() {
     // Scenario 80.
-    let lowest = Options { tie_breaker: Some(TieBreaker::Lowest), ..options(4) };
-    let highest = Options { tie_breaker: Some(TieBreaker::Highest), ..options(4) };
+    let lowest = Options {
+        tie_breaker: Some(TieBreaker::Lowest),
+        ..options(4)
+    };
+    let highest = Options {
+        tie_breaker: Some(TieBreaker::Highest),
+        ..options(4)
+    };
     let (mut a, mut b) = (node(&lowest, 1), node(&highest, 2));
-    assert_eq!(assemble(&mut [&mut a, &mut b]).reason, Reason::TieLost { holder: Some(4) });
-    let mut odd = node(&Options { tie_breaker: Some(TieBreaker::Lowest), ..options(3) }, 1);
-    assert_eq!(assemble(&mut [&mut odd]).reason, Reason::TooFew { missing: 1 }, "one of three is no half");
+    assert_eq!(
+        assemble(&mut [&mut a, &mut b]).reason,
+        Reason::TieLost { holder: Some(4) }
+    );
+    let mut odd = node(
+        &Options {
+            tie_breaker: Some(TieBreaker::Lowest),
+            ..options(3)
+        },
+        1,
+    );
+    assert_eq!(
+        assemble(&mut [&mut odd]).reason,
+        Reason::TooFew { missing: 1 },
+        "one of three is no half"
+    );
 }
 
 #[test]
 fn the_last_man_stands_when_the_losses_are_a_window_apart() {
     // Scenario 81: 4, 3, 2, and with a tie-breaker 1.
-    let options = Options { last_man_standing: true, tie_breaker: Some(TieBreaker::Lowest), ..options(4) };
+    let options = Options {
+        last_man_standing: true,
+        tie_breaker: Some(TieBreaker::Lowest),
+        ..options(4)
+    };
     nodes!(options => a b c d);
     assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut d]).is_quorate());
     assert!(!a.vote_state().is_some_and(VoteState::can_shrink));
@@ -235,9 +366,17 @@ fn nodes_that_were_left_out_do_not_take_quorum_from_the_last_men() {
     // Eight nodes become five, and the expected votes become five. Two of these five then join the three that were lost
     // before. The three lost nodes still have the old voter set, in which five of eight are a majority. But there must
     // be no quorum.
-    let options = Options { last_man_standing: true, ..options(8) };
+    let options = Options {
+        last_man_standing: true,
+        ..options(8)
+    };
     nodes!(options => a b c d e f g h);
-    assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e, &mut f, &mut g, &mut h]).is_quorate());
+    assert!(
+        assemble(&mut [
+            &mut a, &mut b, &mut c, &mut d, &mut e, &mut f, &mut g, &mut h
+        ])
+        .is_quorate()
+    );
     assert!(!assemble(&mut [&mut f, &mut g, &mut h]).is_quorate());
     assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]).is_quorate());
     window_ends(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
@@ -251,23 +390,42 @@ fn nodes_that_were_left_out_do_not_take_quorum_from_the_last_men() {
 
 #[test]
 fn a_shrink_that_may_not_have_reached_all_takes_a_majority_of_both() {
-    let options = Options { last_man_standing: true, ..options(5) };
+    let options = Options {
+        last_man_standing: true,
+        ..options(5)
+    };
     nodes!(options => a b c d e);
     assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]).is_quorate());
     assert!(assemble(&mut [&mut a, &mut b, &mut c]).is_quorate());
     // The configuration ends before the message has reached all members.
     deliver(&mut [&mut a, &mut b], 1, &Change::Shrink).expect("it is taken");
     let verdict = assemble(&mut [&mut a, &mut b]);
-    assert_eq!(verdict.reason, Reason::TooFew { missing: 1 }, "two of three, but only two of five");
+    assert_eq!(
+        verdict.reason,
+        Reason::TooFew { missing: 1 },
+        "two of three, but only two of five"
+    );
     let verdict = assemble(&mut [&mut a, &mut b, &mut d]);
     assert!(verdict.is_quorate(), "two of three, and three of five");
-    assert_eq!(a.vote_state().expect("assembled").tally().sets().len(), 1, "now it is certain");
-    assert_eq!(a.vote_state().expect("assembled").verdict().expected, 4, "and the fourth has its vote back");
+    assert_eq!(
+        a.vote_state().expect("assembled").tally().sets().len(),
+        1,
+        "now it is certain"
+    );
+    assert_eq!(
+        a.vote_state().expect("assembled").verdict().expected,
+        4,
+        "and the fourth has its vote back"
+    );
 }
 
 #[test]
 fn a_node_that_leaves_takes_its_vote_along_down_to_the_floor() {
-    let options = Options { allow_downscale: true, expected_votes: Some(2), ..options(4) };
+    let options = Options {
+        allow_downscale: true,
+        expected_votes: Some(2),
+        ..options(4)
+    };
     nodes!(options => a b c d);
     assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut d]).is_quorate());
     apply(&mut [&mut a, &mut b, &mut c, &mut d], 4, &Change::Leaving).expect("it is taken");
@@ -275,7 +433,11 @@ fn a_node_that_leaves_takes_its_vote_along_down_to_the_floor() {
     apply(&mut [&mut a, &mut b, &mut c], 3, &Change::Leaving).expect("it is taken");
     assert_eq!(assemble(&mut [&mut a, &mut b]).expected, 2);
     apply(&mut [&mut a, &mut b], 2, &Change::Leaving).expect("it is taken");
-    assert_eq!(assemble(&mut [&mut a]).reason, Reason::TooFew { missing: 1 }, "2 is the floor");
+    assert_eq!(
+        assemble(&mut [&mut a]).reason,
+        Reason::TooFew { missing: 1 },
+        "2 is the floor"
+    );
 }
 
 /// Of five nodes, the fifth, the fourth and the third leave in this order. Returns the expected votes after each leave.
@@ -292,46 +454,94 @@ fn leave_in_order(nodes: &mut [&mut NodeVotes]) -> Vec<u32> {
 
 #[test]
 fn without_expected_votes_the_floor_is_a_majority_of_all_votes() {
-    let options = Options { allow_downscale: true, ..options(5) };
+    let options = Options {
+        allow_downscale: true,
+        ..options(5)
+    };
     nodes!(options => a b c d e);
-    assert_eq!(leave_in_order(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]), [4, 3, 3]);
+    assert_eq!(
+        leave_in_order(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]),
+        [4, 3, 3]
+    );
     assert_eq!(assemble(&mut [&mut a, &mut b]).reason, Reason::Majority);
-    assert_eq!(assemble(&mut [&mut a]).reason, Reason::TooFew { missing: 1 });
+    assert_eq!(
+        assemble(&mut [&mut a]).reason,
+        Reason::TooFew { missing: 1 }
+    );
 }
 
 #[test]
 fn a_cluster_that_was_shut_down_in_order_has_quorum_when_it_is_back() {
     // The configuration turns `expected_votes_tracking` on with `allow_downscale`.
-    let options = Options { allow_downscale: true, expected_votes_tracking: true, ..options(5) };
+    let options = Options {
+        allow_downscale: true,
+        expected_votes_tracking: true,
+        ..options(5)
+    };
     nodes!(options => a b c d e);
     leave_in_order(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
     let [mut a, mut b, mut c, mut d, mut e] = [&a, &b, &c, &d, &e].map(restarted);
     assert!(!assemble(&mut [&mut d, &mut e]).is_quorate());
-    assert!(!assemble(&mut [&mut c, &mut d, &mut e]).is_quorate(), "one of the last three");
+    assert!(
+        !assemble(&mut [&mut c, &mut d, &mut e]).is_quorate(),
+        "one of the last three"
+    );
     assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]).is_quorate());
-    assert_eq!(a.vote_state().expect("assembled").verdict().expected, 5, "all have their votes again");
+    assert_eq!(
+        a.vote_state().expect("assembled").verdict().expected,
+        5,
+        "all have their votes again"
+    );
 }
 
 #[test]
 fn the_others_wait_for_a_node_only_where_nobody_else_can_have_quorum_meanwhile() {
-    for (count, present, stand) in [(2, 2, false), (3, 3, true), (3, 2, false), (4, 4, true), (5, 4, true)] {
+    for (count, present, stand) in [
+        (2, 2, false),
+        (3, 3, true),
+        (3, 2, false),
+        (4, 4, true),
+        (5, 4, true),
+    ] {
         let options = options(count);
-        let mut nodes: Vec<NodeVotes> = (1..=present).map(|number| node(&options, number)).collect();
+        let mut nodes: Vec<NodeVotes> =
+            (1..=present).map(|number| node(&options, number)).collect();
         assemble(&mut nodes.iter_mut().collect::<Vec<_>>());
         let vote_state = nodes[0].vote_state().expect("assembled");
         for number in 1..=present {
-            assert_eq!(vote_state.stands_without(number), stand, "{present} of {count}, without {number}");
+            assert_eq!(
+                vote_state.stands_without(number),
+                stand,
+                "{present} of {count}, without {number}"
+            );
         }
     }
     // The absent node may start again beside the tie-breaker's vote or the device's.
     for (options, stand) in [
-        (Options { tie_breaker: Some(TieBreaker::Lowest), ..options(2) }, false),
+        (
+            Options {
+                tie_breaker: Some(TieBreaker::Lowest),
+                ..options(2)
+            },
+            false,
+        ),
         (with_device(), false),
-        (Options { two_node: true, ..options(2) }, true),
+        (
+            Options {
+                two_node: true,
+                ..options(2)
+            },
+            true,
+        ),
     ] {
         nodes!(options => a b);
         assemble(&mut [&mut a, &mut b]);
-        assert_eq!(a.vote_state().map(|vote_state| vote_state.stands_without(2)), Some(stand), "{options:?}");
+        assert_eq!(
+            a.vote_state()
+                .map(|vote_state| vote_state.stands_without(2)),
+            Some(stand),
+            "{options:?}"
+        );
     }
 }
 
@@ -339,23 +549,39 @@ fn the_others_wait_for_a_node_only_where_nobody_else_can_have_quorum_meanwhile()
 fn votes_that_may_soon_be_in_force_count_for_a_wait_too() {
     nodes!(options(3) => a b c);
     assemble(&mut [&mut a, &mut b, &mut c]);
-    assert!(a.vote_state().is_some_and(|vote_state| vote_state.stands_without(3)));
+    assert!(
+        a.vote_state()
+            .is_some_and(|vote_state| vote_state.stands_without(3))
+    );
     let change = Change::Votes { node: 3, votes: 3 };
     deliver(&mut [&mut a, &mut b, &mut c], 1, &change).expect("it is taken");
     assert!(
-        !a.vote_state().is_some_and(|vote_state| vote_state.stands_without(3)),
+        !a.vote_state()
+            .is_some_and(|vote_state| vote_state.stands_without(3)),
         "node 3 has three of five"
     );
-    assert!(a.vote_state().is_some_and(|vote_state| vote_state.stands_without(2)));
+    assert!(
+        a.vote_state()
+            .is_some_and(|vote_state| vote_state.stands_without(2))
+    );
 }
 
 /// Two nodes and a device with one vote.
 fn with_device() -> Options {
-    Options { device: Some(DeviceOptions::default()), ..options(2) }
+    Options {
+        device: Some(DeviceOptions::default()),
+        ..options(2)
+    }
 }
 
 fn device(casts: bool) -> Device {
-    Device { registered: true, alive: true, polled: true, casts, ..Device::default() }
+    Device {
+        registered: true,
+        alive: true,
+        polled: true,
+        casts,
+        ..Device::default()
+    }
 }
 
 #[test]
@@ -368,7 +594,11 @@ fn a_devices_vote_counts_once_and_for_one_configuration() {
     for sender in [1, 2] {
         apply(&mut [&mut a, &mut b], sender, &Change::Device(device(true))).expect("it is taken");
     }
-    assert_eq!(a.vote_state().expect("assembled").verdict().total, 3, "once");
+    assert_eq!(
+        a.vote_state().expect("assembled").verdict().total,
+        3,
+        "once"
+    );
 
     // The device has not voted in the next configuration yet. So the verdict is open, and the node's earlier quorum is
     // kept.
@@ -393,10 +623,14 @@ fn a_devices_vote_counts_once_and_for_one_configuration() {
 
 #[test]
 fn waiting_for_all_is_not_armed_while_the_device_has_not_spoken() {
-    let options = Options { wait_for_all: Some(true), ..with_device() };
+    let options = Options {
+        wait_for_all: Some(true),
+        ..with_device()
+    };
     nodes!(options => a b);
     assemble(&mut [&mut a, &mut b]);
-    let verdict = apply(&mut [&mut a, &mut b], 1, &Change::Device(device(true))).expect("it is taken");
+    let verdict =
+        apply(&mut [&mut a, &mut b], 1, &Change::Device(device(true))).expect("it is taken");
     assert!(verdict.is_quorate(), "all votes, the device's among them");
     assemble(&mut [&mut a]);
     let verdict = apply(&mut [&mut a], 1, &Change::Device(device(true))).expect("it is taken");
@@ -405,19 +639,38 @@ fn waiting_for_all_is_not_armed_while_the_device_has_not_spoken() {
 
 #[test]
 fn a_master_needs_no_majority_once_a_ring_with_quorum_has_allowed_it() {
-    let options =
-        Options { device: Some(DeviceOptions { votes: Some(1), ..Default::default() }), ..options(3) };
+    let options = Options {
+        device: Some(DeviceOptions {
+            votes: Some(1),
+            ..Default::default()
+        }),
+        ..options(3)
+    };
     nodes!(options => a b c);
-    let master = Device { master_wins: true, ..device(true) };
+    let master = Device {
+        master_wins: true,
+        ..device(true)
+    };
     let reason = |node: &mut NodeVotes, device| {
         assemble(&mut [&mut *node]);
-        apply(&mut [node], 1, &Change::Device(device)).expect("it is taken").reason
+        apply(&mut [node], 1, &Change::Device(device))
+            .expect("it is taken")
+            .reason
     };
     assemble(&mut [&mut a, &mut b, &mut c]);
     assert_eq!(reason(&mut a, master), Reason::TooFew { missing: 1 });
     assemble(&mut [&mut a, &mut b, &mut c]);
     assert_eq!(reason(&mut a, master), Reason::Master);
-    assert_eq!(reason(&mut a, Device { casts: false, ..master }), Reason::TooFew { missing: 2 });
+    assert_eq!(
+        reason(
+            &mut a,
+            Device {
+                casts: false,
+                ..master
+            }
+        ),
+        Reason::TooFew { missing: 2 }
+    );
     assert_eq!(
         reason(&mut a, device(true)),
         Reason::TooFew { missing: 1 },
@@ -427,19 +680,41 @@ fn a_master_needs_no_majority_once_a_ring_with_quorum_has_allowed_it() {
 
 #[test]
 fn the_votes_that_a_master_needs_follow_the_lightest_node() {
-    let device = Some(DeviceOptions { votes: Some(1), master_wins: true, ..DeviceOptions::default() });
+    let device = Some(DeviceOptions {
+        votes: Some(1),
+        master_wins: true,
+        ..DeviceOptions::default()
+    });
     let nodes = (1..=4).map(|node| Voter { node, votes: 3 }).collect();
     let caution = Caution::MasterBesideMajority { votes: 1, least: 6 };
-    assert_eq!(cautions(&Options { nodes, device, ..options(4) }), [caution]);
+    assert_eq!(
+        cautions(&Options {
+            nodes,
+            device,
+            ..options(4)
+        }),
+        [caution]
+    );
 }
 
 #[test]
 fn a_master_beside_which_the_others_have_a_majority_is_warned_of() {
-    for (count, votes, least) in
-        [(2, None, None), (3, Some(1), None), (4, Some(1), Some(2)), (5, None, None), (5, Some(1), Some(3))]
-    {
-        let device = Some(DeviceOptions { votes, master_wins: true, ..DeviceOptions::default() });
-        let options = Options { device, ..options(count) };
+    for (count, votes, least) in [
+        (2, None, None),
+        (3, Some(1), None),
+        (4, Some(1), Some(2)),
+        (5, None, None),
+        (5, Some(1), Some(3)),
+    ] {
+        let device = Some(DeviceOptions {
+            votes,
+            master_wins: true,
+            ..DeviceOptions::default()
+        });
+        let options = Options {
+            device,
+            ..options(count)
+        };
         let caution = least.map(|least| Caution::MasterBesideMajority { votes: 1, least });
         assert_eq!(cautions(&options), Vec::from_iter(caution), "{count} nodes");
 
@@ -448,8 +723,14 @@ fn a_master_beside_which_the_others_have_a_majority_is_warned_of() {
         assemble(&mut nodes.iter_mut().collect::<Vec<_>>());
         let (one, others) = nodes.split_at_mut(1);
         assemble(&mut [&mut one[0]]);
-        let master = Change::Device(Device { master_wins: true, ..self::device(true) });
-        assert_eq!(apply(&mut [&mut one[0]], 1, &master).map(|verdict| verdict.is_quorate()), Ok(true));
+        let master = Change::Device(Device {
+            master_wins: true,
+            ..self::device(true)
+        });
+        assert_eq!(
+            apply(&mut [&mut one[0]], 1, &master).map(|verdict| verdict.is_quorate()),
+            Ok(true)
+        );
         let rest = assemble(&mut others.iter_mut().collect::<Vec<_>>());
         assert_eq!(rest.is_quorate(), least.is_some(), "{count} nodes");
     }
@@ -463,14 +744,36 @@ fn an_operator_changes_votes_within_limits_and_the_last_of_two_is_checked_again(
     assemble(&mut [&mut a, &mut b, &mut c]);
     let change = Change::Expected(5);
     assert_eq!(a.check(&change), Ok(()));
-    assert_eq!(apply(&mut [&mut a, &mut b, &mut c], 1, &change).map(|v| v.quorum), Ok(3));
-    let refusal = Refusal::BelowTotal { expected: 2, total: 3 };
-    assert_eq!(apply(&mut [&mut a, &mut b, &mut c], 2, &Change::Expected(2)), Err(refusal));
-    let refusal = Refusal::from(Obstacle::LosesQuorum { quorum: 4, total: 3 });
+    assert_eq!(
+        apply(&mut [&mut a, &mut b, &mut c], 1, &change).map(|v| v.quorum),
+        Ok(3)
+    );
+    let refusal = Refusal::BelowTotal {
+        expected: 2,
+        total: 3,
+    };
+    assert_eq!(
+        apply(&mut [&mut a, &mut b, &mut c], 2, &Change::Expected(2)),
+        Err(refusal)
+    );
+    let refusal = Refusal::from(Obstacle::LosesQuorum {
+        quorum: 4,
+        total: 3,
+    });
     assert_eq!(a.check(&Change::Expected(6)), Err(refusal));
-    assert_eq!(a.check(&Change::Votes { node: 9, votes: 1 }), Err(Refusal::UnknownNode(9)));
-    let verdict = apply(&mut [&mut a, &mut b, &mut c], 2, &Change::Votes { node: 2, votes: 4 });
-    assert_eq!(verdict.map(|v| (v.expected, v.total, v.quorum)), Ok((6, 6, 4)));
+    assert_eq!(
+        a.check(&Change::Votes { node: 9, votes: 1 }),
+        Err(Refusal::UnknownNode(9))
+    );
+    let verdict = apply(
+        &mut [&mut a, &mut b, &mut c],
+        2,
+        &Change::Votes { node: 2, votes: 4 },
+    );
+    assert_eq!(
+        verdict.map(|v| (v.expected, v.total, v.quorum)),
+        Ok((6, 6, 4))
+    );
     let one = assemble(&mut [&mut b]);
     assert!(one.is_quorate(), "four of six");
     assert!(!assemble(&mut [&mut a, &mut c]).is_quorate());
@@ -478,8 +781,15 @@ fn an_operator_changes_votes_within_limits_and_the_last_of_two_is_checked_again(
     // An operator gives quorum to a partition that has none.
     nodes!(options => a b c);
     assert!(!assemble(&mut [&mut a]).is_quorate());
-    assert_eq!(apply(&mut [&mut a], 1, &Change::Expected(1)).map(|v| v.is_quorate()), Ok(true));
-    assert_eq!(assemble(&mut [&mut a, &mut b, &mut c]).expected, 3, "more votes than expected");
+    assert_eq!(
+        apply(&mut [&mut a], 1, &Change::Expected(1)).map(|v| v.is_quorate()),
+        Ok(true)
+    );
+    assert_eq!(
+        assemble(&mut [&mut a, &mut b, &mut c]).expected,
+        3,
+        "more votes than expected"
+    );
     assert!(!assemble(&mut [&mut a]).is_quorate());
 }
 
@@ -489,91 +799,235 @@ fn contradictions_are_refused_each_with_its_reason() {
     let tie_breaker = Some(TieBreaker::Lowest);
     let list = options(4);
     let uneven = || vec![Voter { node: 1, votes: 2 }, Voter { node: 2, votes: 1 }];
-    let device_with = |votes| Some(DeviceOptions { votes: Some(votes), ..DeviceOptions::default() });
+    let device_with = |votes| {
+        Some(DeviceOptions {
+            votes: Some(votes),
+            ..DeviceOptions::default()
+        })
+    };
     let cases = [
-        (Options { node: 7, ..list.clone() }, Contradiction::NotListed(7)),
         (
-            Options { expected_votes: Some(3), ..list.clone() },
-            Contradiction::ExpectedTooFew { expected: 3, total: 4 },
+            Options {
+                node: 7,
+                ..list.clone()
+            },
+            Contradiction::NotListed(7),
         ),
         (
-            Options { two_node: true, tie_breaker: tie_breaker.clone(), ..options(2) },
+            Options {
+                expected_votes: Some(3),
+                ..list.clone()
+            },
+            Contradiction::ExpectedTooFew {
+                expected: 3,
+                total: 4,
+            },
+        ),
+        (
+            Options {
+                two_node: true,
+                tie_breaker: tie_breaker.clone(),
+                ..options(2)
+            },
             Contradiction::TwoNodeAnd("auto_tie_breaker"),
         ),
-        (Options { two_node: true, device, ..options(2) }, Contradiction::DeviceAnd("two_node")),
         (
-            Options { last_man_standing: true, device, ..list.clone() },
+            Options {
+                two_node: true,
+                device,
+                ..options(2)
+            },
+            Contradiction::DeviceAnd("two_node"),
+        ),
+        (
+            Options {
+                last_man_standing: true,
+                device,
+                ..list.clone()
+            },
             Contradiction::DeviceAnd("last_man_standing"),
         ),
-        (Options { tie_breaker, device, ..list.clone() }, Contradiction::DeviceAnd("auto_tie_breaker")),
         (
-            Options { expected_votes: Some(9), device, ..list.clone() },
+            Options {
+                tie_breaker,
+                device,
+                ..list.clone()
+            },
+            Contradiction::DeviceAnd("auto_tie_breaker"),
+        ),
+        (
+            Options {
+                expected_votes: Some(9),
+                device,
+                ..list.clone()
+            },
             Contradiction::DeviceVotesMissing("expected_votes is"),
         ),
         (
-            Options { nodes: uneven(), device, ..options(2) },
+            Options {
+                nodes: uneven(),
+                device,
+                ..options(2)
+            },
             Contradiction::DeviceVotesMissing("the nodes have different votes"),
         ),
         (
-            Options { expected_votes: Some(10), device: device_with(9), ..options(1) },
-            Contradiction::DeviceVotesTooMany { votes: 9, expected: 10 },
+            Options {
+                expected_votes: Some(10),
+                device: device_with(9),
+                ..options(1)
+            },
+            Contradiction::DeviceVotesTooMany {
+                votes: 9,
+                expected: 10,
+            },
         ),
         (
-            Options { last_man_standing: true, nodes: uneven(), ..options(2) },
+            Options {
+                last_man_standing: true,
+                nodes: uneven(),
+                ..options(2)
+            },
             Contradiction::LastManStandingVotes { node: 1, votes: 2 },
         ),
         (
-            Options { tie_breaker: Some(TieBreaker::List([8, 9].into())), ..list },
+            Options {
+                tie_breaker: Some(TieBreaker::List([8, 9].into())),
+                ..list
+            },
             Contradiction::TieBreakerWithoutVotes,
         ),
     ];
     for (options, contradiction) in cases {
         assert_eq!(wrong(&options), [contradiction], "{options:?}");
     }
-    let one_node = settings(&Options { device: device_with(1), ..options(1) });
-    assert_eq!(one_node.voter_set.expected(), 2, "the first node of a cluster may have a device");
+    let one_node = settings(&Options {
+        device: device_with(1),
+        ..options(1)
+    });
+    assert_eq!(
+        one_node.voter_set.expected(),
+        2,
+        "the first node of a cluster may have a device"
+    );
     for (votes, expected) in [(0, 1), (2, 4)] {
-        settings(&Options { expected_votes: Some(expected), device: device_with(votes), ..options(1) });
+        settings(&Options {
+            expected_votes: Some(expected),
+            device: device_with(votes),
+            ..options(1)
+        });
     }
 }
 
 #[test]
 fn what_is_allowed_but_dangerous_or_useless_is_said() {
-    let waits = Options { two_node: true, ..options(2) };
+    let waits = Options {
+        two_node: true,
+        ..options(2)
+    };
     assert_eq!(cautions(&waits), [Caution::TwoNode]);
-    assert!(settings(&waits).wait_for_all, "two_node turns wait_for_all on by default");
-    let not = Options { wait_for_all: Some(false), ..waits };
+    assert!(
+        settings(&waits).wait_for_all,
+        "two_node turns wait_for_all on by default"
+    );
+    let not = Options {
+        wait_for_all: Some(false),
+        ..waits
+    };
     assert_eq!(cautions(&not), [Caution::TwoNodeWithoutWaiting]);
-    let three = Options { two_node: true, ..options(3) };
+    let three = Options {
+        two_node: true,
+        ..options(3)
+    };
     assert_eq!(cautions(&three), [Caution::TwoNodeIgnored(3)]);
     assert!(!settings(&three).voter_set.rules().two_node && !settings(&three).wait_for_all);
-    let odd = Options { tie_breaker: Some(TieBreaker::Lowest), ..options(3) };
+    let odd = Options {
+        tie_breaker: Some(TieBreaker::Lowest),
+        ..options(3)
+    };
     assert_eq!(cautions(&odd), [Caution::TieBreakerOdd(3)]);
-    assert_eq!(cautions(&Options { nodes: options(2).nodes, ..odd }), []);
+    assert_eq!(
+        cautions(&Options {
+            nodes: options(2).nodes,
+            ..odd
+        }),
+        []
+    );
     assert!(settings(&options(3)).lease);
-    assert_eq!(cautions(&Options { allow_downscale: true, ..options(2) }), [Caution::DownscaleIgnored]);
-    let all = Options { allow_downscale: true, expected_votes: Some(3), ..options(3) };
+    assert_eq!(
+        cautions(&Options {
+            allow_downscale: true,
+            ..options(2)
+        }),
+        [Caution::DownscaleIgnored]
+    );
+    let all = Options {
+        allow_downscale: true,
+        expected_votes: Some(3),
+        ..options(3)
+    };
     assert_eq!(cautions(&all), [Caution::DownscaleIgnored]);
-    assert_eq!(cautions(&Options { expected_votes: None, ..all }), [Caution::Downscale]);
-    assert_eq!(cautions(&Options { no_lease: true, ..options(3) }), [Caution::NoLease]);
-    assert_eq!(cautions(&Options { votes: Some(0), ..options(3) }), [Caution::NoVotes]);
+    assert_eq!(
+        cautions(&Options {
+            expected_votes: None,
+            ..all
+        }),
+        [Caution::Downscale]
+    );
+    assert_eq!(
+        cautions(&Options {
+            no_lease: true,
+            ..options(3)
+        }),
+        [Caution::NoLease]
+    );
+    assert_eq!(
+        cautions(&Options {
+            votes: Some(0),
+            ..options(3)
+        }),
+        [Caution::NoVotes]
+    );
 }
 
 #[test]
 fn defaults_are_corosyncs() {
-    let device = settings(&Options { device: Some(DeviceOptions::default()), ..options(4) });
-    let DeviceSettings { votes, timeout, sync_timeout, .. } = device.device.expect("there is one");
-    assert_eq!((votes, timeout, sync_timeout), (3, Duration::from_secs(10), Duration::from_secs(30)));
-    assert_eq!(device.voter_set.expected(), 7, "the device's votes are expected, too");
-    let window = settings(&Options { last_man_standing: true, ..options(4) }).last_man_standing;
+    let device = settings(&Options {
+        device: Some(DeviceOptions::default()),
+        ..options(4)
+    });
+    let DeviceSettings {
+        votes,
+        timeout,
+        sync_timeout,
+        ..
+    } = device.device.expect("there is one");
+    assert_eq!(
+        (votes, timeout, sync_timeout),
+        (3, Duration::from_secs(10), Duration::from_secs(30))
+    );
+    assert_eq!(
+        device.voter_set.expected(),
+        7,
+        "the device's votes are expected, too"
+    );
+    let window = settings(&Options {
+        last_man_standing: true,
+        ..options(4)
+    })
+    .last_man_standing;
     assert_eq!(window, Some(Duration::from_secs(10)));
 }
 
 #[test]
 fn the_order_of_vote_reports_does_not_matter() {
-    let options = Options { tie_breaker: Some(TieBreaker::Highest), ..options(6) };
-    let mut vote_reports: Vec<VoteReport> =
-        [2, 4, 6].map(|number| node(&options, number).vote_report()).into();
+    let options = Options {
+        tie_breaker: Some(TieBreaker::Highest),
+        ..options(6)
+    };
+    let mut vote_reports: Vec<VoteReport> = [2, 4, 6]
+        .map(|number| node(&options, number).vote_report())
+        .into();
     vote_reports[0].known.decided = "version=0.3 2:1:2 4:1:4 5:1:5".parse().ok().map(Arc::new);
     let verdict = evaluate(&vote_reports);
     for _ in 0..3 {
@@ -585,7 +1039,10 @@ fn the_order_of_vote_reports_does_not_matter() {
 #[test]
 fn one_vote_is_missing_and_two_are() {
     let said = |missing| Reason::TooFew { missing }.to_string();
-    assert_eq!([said(1), said(2)], ["1 more vote is needed", "2 more votes are needed"]);
+    assert_eq!(
+        [said(1), said(2)],
+        ["1 more vote is needed", "2 more votes are needed"]
+    );
     let said = |missing| Reason::WaitingForAll { missing }.to_string();
     assert_eq!(said(1), "waiting for all: 1 vote has not been seen yet");
     assert_eq!(said(3), "waiting for all: 3 votes have not been seen yet");

@@ -64,7 +64,10 @@ pub enum Reason {
 impl Reason {
     /// Whether this reason means that there is quorum.
     pub const fn is_quorate(self) -> bool {
-        matches!(self, Self::Majority | Self::TwoNode | Self::TieWon { .. } | Self::Master)
+        matches!(
+            self,
+            Self::Majority | Self::TwoNode | Self::TieWon { .. } | Self::Master
+        )
     }
 }
 
@@ -74,13 +77,21 @@ impl fmt::Display for Reason {
             Self::Majority => f.write_str("a majority of the votes is present"),
             Self::TwoNode => f.write_str("one of two nodes is enough (two_node)"),
             Self::TieWon { holder } => {
-                write!(f, "half of the votes are present, including tie-breaker node {holder}")
+                write!(
+                    f,
+                    "half of the votes are present, including tie-breaker node {holder}"
+                )
             }
             Self::Master => f.write_str("the quorum device votes for this partition (master_wins)"),
             Self::TooFew { missing: 1 } => f.write_str("1 more vote is needed"),
             Self::TooFew { missing } => write!(f, "{missing} more votes are needed"),
-            Self::TieLost { holder: Some(holder) } => {
-                write!(f, "half of the votes are present, but not tie-breaker node {holder}")
+            Self::TieLost {
+                holder: Some(holder),
+            } => {
+                write!(
+                    f,
+                    "half of the votes are present, but not tie-breaker node {holder}"
+                )
             }
             Self::TieLost { holder: None } => {
                 f.write_str("half of the votes are present, and there is no tie-breaker node")
@@ -122,14 +133,24 @@ enum Cast {
 impl<'a> Tally<'a> {
     /// The members of a ring, counted by the voter sets that they know.
     pub fn of(members: &'a [VoteReport]) -> Self {
-        Self::new(members, &KnownSets::union(members.iter().map(|member| &member.known)))
+        Self::new(
+            members,
+            &KnownSets::union(members.iter().map(|member| &member.known)),
+        )
     }
 
     /// Until the cluster is founded, the members' files are in force.
     pub(crate) fn new(members: &'a [VoteReport], known: &KnownSets) -> Self {
-        let files = members.iter().map(|member| &member.wish.file).filter(|_| known.decided.is_none());
+        let files = members
+            .iter()
+            .map(|member| &member.wish.file)
+            .filter(|_| known.decided.is_none());
         let pending = known.pending.iter().filter(|_| !mutant!(ProposalIgnored));
-        let mut sets: Vec<_> = files.chain(&known.decided).chain(pending).cloned().collect();
+        let mut sets: Vec<_> = files
+            .chain(&known.decided)
+            .chain(pending)
+            .cloned()
+            .collect();
         sets.sort_unstable();
         sets.dedup();
         let mut members: Vec<_> = members.iter().collect();
@@ -141,7 +162,12 @@ impl<'a> Tally<'a> {
     #[must_use]
     pub fn only(&self, is_kept: impl Fn(&VoteReport) -> bool) -> Self {
         Self {
-            members: self.members.iter().copied().filter(|member| is_kept(member)).collect(),
+            members: self
+                .members
+                .iter()
+                .copied()
+                .filter(|member| is_kept(member))
+                .collect(),
             sets: self.sets.clone(),
         }
     }
@@ -158,7 +184,12 @@ impl<'a> Tally<'a> {
 
     /// The report of a member.
     pub fn member(&self, node: u32) -> Option<&'a VoteReport> {
-        Some(self.members[self.members.binary_search_by_key(&node, |member| member.node).ok()?])
+        Some(
+            self.members[self
+                .members
+                .binary_search_by_key(&node, |member| member.node)
+                .ok()?],
+        )
     }
 
     /// The verdict.
@@ -177,43 +208,74 @@ impl<'a> Tally<'a> {
             let is_open = self.devices(set).any(is_awaited);
             cast(set, &|device| device.alive && device.casts && !is_open)
         });
-        let device_decides =
-            !verdict.is_quorate() && self.decide(&|set| cast(set, &|device| device.registered)).is_quorate();
-        Verdict { device_decides, ..verdict }
+        let device_decides = !verdict.is_quorate()
+            && self
+                .decide(&|set| cast(set, &|device| device.registered))
+                .is_quorate();
+        Verdict {
+            device_decides,
+            ..verdict
+        }
     }
 
     /// Whether the members have quorum if these arbiters vote for them: see [`Rules::arbiters`](crate::Rules::arbiters).
     pub fn wins_with(&self, arbiters: u64) -> bool {
-        self.decide(&|set| if set.rules().arbiters == arbiters { Cast::Votes } else { Cast::Nothing })
-            .is_quorate()
+        self.decide(&|set| {
+            if set.rules().arbiters == arbiters {
+                Cast::Votes
+            } else {
+                Cast::Nothing
+            }
+        })
+        .is_quorate()
     }
 
     /// Whether the members' quorum is exclusive only while arbiters vote for them.
     pub fn needs_arbiters(&self) -> bool {
-        self.sets.iter().any(|set| set.rules().arbiters != 0 && !self.dominates(set))
+        self.sets
+            .iter()
+            .any(|set| set.rules().arbiters != 0 && !self.dominates(set))
     }
 
     /// What the members report of the device that `set` names.
     fn devices(&self, set: &VoterSet) -> impl Iterator<Item = Device> {
-        let is_named = |device: &Device| device.arbiters == set.rules().arbiters || mutant!(AnyArbiterVotes);
-        self.members.iter().map(|member| member.device).filter(is_named)
+        let is_named =
+            |device: &Device| device.arbiters == set.rules().arbiters || mutant!(AnyArbiterVotes);
+        self.members
+            .iter()
+            .map(|member| member.device)
+            .filter(is_named)
     }
 
     fn decide(&self, cast: &dyn Fn(&VoterSet) -> Cast) -> Verdict {
         // A reason against quorum is reported before one for it, and a special reason before a plain majority.
         let rank = |verdict: &Verdict| (verdict.is_quorate(), verdict.reason == Reason::Majority);
-        let worst = self.sets.iter().map(|set| self.count(set, cast(set))).min_by_key(rank);
-        let nobody =
-            Verdict { reason: Reason::Nobody, expected: 0, total: 0, quorum: 1, device_decides: false };
+        let worst = self
+            .sets
+            .iter()
+            .map(|set| self.count(set, cast(set)))
+            .min_by_key(rank);
+        let nobody = Verdict {
+            reason: Reason::Nobody,
+            expected: 0,
+            total: 0,
+            quorum: 1,
+            device_decides: false,
+        };
         let verdict = worst.unwrap_or(nobody);
-        self.awaited_votes(cast)
-            .map_or(verdict, |missing| Verdict { reason: Reason::WaitingForAll { missing }, ..verdict })
+        self.awaited_votes(cast).map_or(verdict, |missing| Verdict {
+            reason: Reason::WaitingForAll { missing },
+            ..verdict
+        })
     }
 
     /// The votes of nodes and of the device that `wait_for_all` still waits for. Nodes that were taken out of all files are not awaited, except with
     /// `two_node`, where nothing else keeps them from having quorum.
     fn awaited_votes(&self, cast: &dyn Fn(&VoterSet) -> Cast) -> Option<u32> {
-        let is_released = self.members.iter().any(|member| member.quorate && !member.is_waiting);
+        let is_released = self
+            .members
+            .iter()
+            .any(|member| member.quorate && !member.is_waiting);
         if is_released || !self.members.iter().any(|member| member.is_waiting) {
             return None;
         }
@@ -223,29 +285,52 @@ impl<'a> Tally<'a> {
                 - count(set, |seat| self.member(seat.node).is_some(), cast(set)).total
         };
         let is_pair = self.sets.iter().any(|set| set.rules().two_node);
-        let is_all_listed = !is_pair && self.members.iter().all(|member| missing(&member.wish.file) == 0);
-        self.sets.iter().map(missing).max().filter(|missing| *missing > 0 && !is_all_listed)
+        let is_all_listed = !is_pair
+            && self
+                .members
+                .iter()
+                .all(|member| missing(&member.wish.file) == 0);
+        self.sets
+            .iter()
+            .map(missing)
+            .max()
+            .filter(|missing| *missing > 0 && !is_all_listed)
     }
 
     fn count(&self, set: &VoterSet, cast: Cast) -> Verdict {
         let is_whole = self.is_whole(set);
         // A node that has lost its state directory has only its file, which may be old. The device would not notice that.
         let is_unproven = set.version == Version::default() && !is_whole && self.others_win(set);
-        count(set, |seat| is_whole || self.holds(set, seat), if is_unproven { Cast::Nothing } else { cast })
+        count(
+            set,
+            |seat| is_whole || self.holds(set, seat),
+            if is_unproven { Cast::Nothing } else { cast },
+        )
     }
 
     /// Whether the seats that the members do not hold could win `set`, with the quorum device.
     fn others_win(&self, set: &VoterSet) -> bool {
-        let cast = if mutant!(DeviceIsWitness) { Cast::Nothing } else { Cast::Master };
+        let cast = if mutant!(DeviceIsWitness) {
+            Cast::Nothing
+        } else {
+            Cast::Master
+        };
         count(set, |seat| !self.holds(set, seat), cast).is_quorate()
     }
 
     /// Whether a member has this seat of `set`: it is the node, with the state directory that the seat was given to.
     pub(crate) fn holds(&self, set: &VoterSet, seat: &Seat) -> bool {
-        let Some(member) = self.member(seat.node) else { return false };
+        let Some(member) = self.member(seat.node) else {
+            return false;
+        };
         let is_own = |seat: &Seat| seat.disk == Some(member.disk) || mutant!(BlankDiskVotes);
         // A seat without a state directory belongs to the one that a ring with quorum has proposed for it.
-        let is_proposed = || self.sets.iter().filter_map(|set| set.seat(seat.node)).any(is_own);
+        let is_proposed = || {
+            self.sets
+                .iter()
+                .filter_map(|set| set.seat(seat.node))
+                .any(is_own)
+        };
         let is_founder = member.may_found && set.version == Version::default();
         is_own(seat) || seat.disk.is_none() && (is_founder || is_proposed())
     }
@@ -253,12 +338,19 @@ impl<'a> Tally<'a> {
     /// The members that have no vote in a voter set in force, although their own file gives them one.
     pub fn without_vote(&self) -> Vec<u32> {
         let has_vote = |node| {
-            self.sets
-                .iter()
-                .all(|set| set.seat(node).is_some_and(|seat| self.is_whole(set) || self.holds(set, seat)))
+            self.sets.iter().all(|set| {
+                set.seat(node)
+                    .is_some_and(|seat| self.is_whole(set) || self.holds(set, seat))
+            })
         };
-        let listed = self.members.iter().filter_map(|member| member.wish.file.seat(member.node));
-        listed.filter(|seat| seat.votes > 0 && !has_vote(seat.node)).map(|seat| seat.node).collect()
+        let listed = self
+            .members
+            .iter()
+            .filter_map(|member| member.wish.file.seat(member.node));
+        listed
+            .filter(|seat| seat.votes > 0 && !has_vote(seat.node))
+            .map(|seat| seat.node)
+            .collect()
     }
 
     /// Whether those members count, too, that have a new state directory. All nodes of `set` must be present.
@@ -266,12 +358,20 @@ impl<'a> Tally<'a> {
     /// where it would protect nothing, because the new ones could found a second cluster.
     fn is_whole(&self, set: &VoterSet) -> bool {
         let is_new = |node| set.seat(node).is_some_and(|seat| !self.holds(set, seat));
-        let is_founder =
-            |seat: &Seat| is_new(seat.node) && self.member(seat.node).is_some_and(|member| member.may_found);
-        let could_found = || {
-            self.members.iter().all(|member| count(&member.wish.file, is_founder, Cast::Nothing).is_quorate())
+        let is_founder = |seat: &Seat| {
+            is_new(seat.node)
+                && self
+                    .member(seat.node)
+                    .is_some_and(|member| member.may_found)
         };
-        set.seats().iter().all(|seat| self.member(seat.node).is_some())
+        let could_found = || {
+            self.members
+                .iter()
+                .all(|member| count(&member.wish.file, is_founder, Cast::Nothing).is_quorate())
+        };
+        set.seats()
+            .iter()
+            .all(|seat| self.member(seat.node).is_some())
             && set.seats().iter().any(|seat| is_new(seat.node))
             && if set.version == Version::default() {
                 self.members.iter().all(|member| !member.is_joining)
@@ -296,18 +396,29 @@ impl<'a> Tally<'a> {
     /// every partition with quorum contains one of them, except with `two_node`.
     pub fn is_majority(&self) -> bool {
         let has_half = |set: &VoterSet| self.count(set, Cast::Nothing).total > set.expected() / 2;
-        self.sets.iter().all(|set| !set.rules().master_wins && has_half(set))
+        self.sets
+            .iter()
+            .all(|set| !set.rules().master_wins && has_half(set))
     }
 }
 
 /// The verdict of one voter set on a partition with some of its seats.
 fn count(set: &VoterSet, has: impl Fn(&Seat) -> bool, cast: Cast) -> Verdict {
     let (rules, expected) = (set.rules(), set.expected());
-    let votes =
-        set.seats().iter().filter(|seat| has(seat)).map(|seat| seat.votes).reduce(|sum, votes| sum + votes);
+    let votes = set
+        .seats()
+        .iter()
+        .filter(|seat| has(seat))
+        .map(|seat| seat.votes)
+        .reduce(|sum, votes| sum + votes);
     // The device votes for nodes, never by itself.
     let cast = if votes.is_some() { cast } else { Cast::Nothing };
-    let total = votes.unwrap_or(0) + if cast == Cast::Nothing { 0 } else { rules.device_votes };
+    let total = votes.unwrap_or(0)
+        + if cast == Cast::Nothing {
+            0
+        } else {
+            rules.device_votes
+        };
     let quorum = if rules.two_node { 1 } else { expected / 2 + 1 };
     let reason = if total > expected / 2 {
         Reason::Majority
@@ -321,7 +432,15 @@ fn count(set: &VoterSet, has: impl Fn(&Seat) -> bool, cast: Cast) -> Verdict {
             holder => Reason::TieLost { holder },
         }
     } else {
-        Reason::TooFew { missing: quorum - total }
+        Reason::TooFew {
+            missing: quorum - total,
+        }
     };
-    Verdict { reason, expected, total, quorum, device_decides: false }
+    Verdict {
+        reason,
+        expected,
+        total,
+        quorum,
+        device_decides: false,
+    }
 }

@@ -64,13 +64,29 @@ impl KnownSets {
     /// What all of `parts` know together.
     pub fn union<'a>(parts: impl Iterator<Item = &'a Self> + Clone) -> Self {
         // Two decided sets with one version come from force or `two_node` on both sides. Either of them will do.
-        let decided = parts.clone().filter_map(|part| part.decided.as_ref()).max().cloned();
-        let is_later =
-            |set: &&Arc<VoterSet>| decided.as_ref().is_none_or(|decided| set.version > decided.version);
-        let mut proposals: Vec<_> = parts.flat_map(|part| &part.pending).filter(is_later).cloned().collect();
+        let decided = parts
+            .clone()
+            .filter_map(|part| part.decided.as_ref())
+            .max()
+            .cloned();
+        let is_later = |set: &&Arc<VoterSet>| {
+            decided
+                .as_ref()
+                .is_none_or(|decided| set.version > decided.version)
+        };
+        let mut proposals: Vec<_> = parts
+            .flat_map(|part| &part.pending)
+            .filter(is_later)
+            .cloned()
+            .collect();
         proposals.sort_unstable();
-        let mut union = Self { decided, pending: Vec::new() };
-        proposals.into_iter().for_each(|proposal| union.add(proposal));
+        let mut union = Self {
+            decided,
+            pending: Vec::new(),
+        };
+        proposals
+            .into_iter()
+            .for_each(|proposal| union.add(proposal));
         union
     }
 

@@ -81,7 +81,9 @@ pub enum Obstacle {
     #[error("no votes are counted or expected for {} before joining the ring", list(.0))]
     NotJoined(Vec<u32>),
     /// More than [`KnownSets::PENDING_MAX`] voter sets would be pending.
-    #[error("too many earlier changes are not stored; check the disks of the state directories, or {FORCE}")]
+    #[error(
+        "too many earlier changes are not stored; check the disks of the state directories, or {FORCE}"
+    )]
     TooManyPending,
     /// The wish is no valid voter set.
     #[error("{0}")]
@@ -93,7 +95,11 @@ const FORCE: &str = "if they are certainly powered off, run `corosyncctl quorum 
 /// For example `node 2`, or `nodes 2, 3`.
 fn list(nodes: &[u32]) -> String {
     let numbers: Vec<String> = nodes.iter().map(u32::to_string).collect();
-    format!("node{} {}", if nodes.len() == 1 { "" } else { "s" }, numbers.join(", "))
+    format!(
+        "node{} {}",
+        if nodes.len() == 1 { "" } else { "s" },
+        numbers.join(", ")
+    )
 }
 
 /// Why a change was refused. The state is unchanged.
@@ -135,9 +141,16 @@ impl VoteState {
         members.sort_by_key(|member| member.node);
         let known = KnownSets::union(members.iter().map(|member| &member.known));
         let known = reaffirmed(&members, &known).unwrap_or(known);
-        members.iter_mut().for_each(|member| member.known = KnownSets::default());
+        members
+            .iter_mut()
+            .for_each(|member| member.known = KnownSets::default());
         let verdict = Tally::new(&members, &known).verdict();
-        let mut state = Self { members, known, verdict, witnesses: None };
+        let mut state = Self {
+            members,
+            known,
+            verdict,
+            witnesses: None,
+        };
         state.settle();
         state
     }
@@ -149,7 +162,11 @@ impl VoteState {
 
     /// The vote report of one member.
     pub fn member(&self, node: u32) -> Option<&VoteReport> {
-        self.members.get(self.members.binary_search_by_key(&node, |member| member.node).ok()?)
+        self.members.get(
+            self.members
+                .binary_search_by_key(&node, |member| member.node)
+                .ok()?,
+        )
     }
 
     /// The voter sets that the members know.
@@ -170,7 +187,10 @@ impl VoteState {
     /// Whether the verdict is open: a quorum device has not voted in this configuration yet, and its vote would give quorum.
     pub fn is_pending(&self) -> bool {
         self.verdict.device_decides
-            && self.members.iter().any(|member| member.device.alive && !member.device.polled)
+            && self
+                .members
+                .iter()
+                .any(|member| member.device.alive && !member.device.polled)
     }
 
     /// The voter set that members have to store now, and then report with [`Change::Stored`].
@@ -188,20 +208,31 @@ impl VoteState {
 
     /// Whether last man standing would take seats from absent nodes.
     pub fn can_shrink(&self) -> bool {
-        let is_absent = |set: &VoterSet| set.seats().iter().any(|seat| self.member(seat.node).is_none());
+        let is_absent = |set: &VoterSet| {
+            set.seats()
+                .iter()
+                .any(|seat| self.member(seat.node).is_none())
+        };
         self.verdict.is_quorate() && self.latest().is_ok_and(|latest| is_absent(&latest))
     }
 
     /// Why the votes of `file` could not be proposed now, if all members had it.
     pub fn obstacle(&self, file: &VoterSet) -> Option<Obstacle> {
-        self.wanted(file).and_then(|wanted| self.check(wanted)).err()
+        self.wanted(file)
+            .and_then(|wanted| self.check(wanted))
+            .err()
     }
 
     /// Why the votes of `file`, which is that of a member, are not in force. `None` if they are.
     pub fn waiting(&self, file: &VoterSet) -> Option<Obstacle> {
         let (tally, latest) = (self.tally(), self.latest().ok()?);
         let nodes = |is_so: &dyn Fn(&VoteReport) -> bool| {
-            tally.only(is_so).members().iter().map(|it| it.node).collect()
+            tally
+                .only(is_so)
+                .members()
+                .iter()
+                .map(|it| it.node)
+                .collect()
         };
         if matches!(tally.sets(), [only] if **only == *file) {
             return (!self.verdict.is_quorate() && file.rules().device_votes > 0)
@@ -209,12 +240,17 @@ impl VoteState {
         }
         let wanted = self.wanted(file);
         let is_latest = wanted.as_ref().is_ok_and(|wanted| wanted.is_like(&latest));
-        match (wanted.and_then(|wanted| self.check(wanted)), &self.witnesses) {
-            (_, Some(stored)) if is_latest => {
-                Some(Obstacle::NotStored(nodes(&|member| !stored.contains(&member.node))))
-            }
+        match (
+            wanted.and_then(|wanted| self.check(wanted)),
+            &self.witnesses,
+        ) {
+            (_, Some(stored)) if is_latest => Some(Obstacle::NotStored(nodes(&|member| {
+                !stored.contains(&member.node)
+            }))),
             (Err(obstacle), _) => Some(obstacle),
-            (Ok(Some(_)), _) => Some(Obstacle::FilesDiffer(nodes(&|member| *member.wish.file != *file))),
+            (Ok(Some(_)), _) => Some(Obstacle::FilesDiffer(nodes(&|member| {
+                *member.wish.file != *file
+            }))),
             (Ok(None), _) => {
                 let listed = file.seats().iter().map(|seat| seat.node);
                 let absent: Vec<u32> = listed.filter(|node| latest.seat(*node).is_none()).collect();
@@ -228,13 +264,19 @@ impl VoteState {
     /// # Errors
     /// The change is refused here, and at all other members, too.
     pub fn apply(&mut self, sender: u32, change: &Change) -> Result<Verdict, Refusal> {
-        let member =
-            self.members.iter_mut().find(|member| member.node == sender).ok_or(Refusal::NotMember(sender))?;
+        let member = self
+            .members
+            .iter_mut()
+            .find(|member| member.node == sender)
+            .ok_or(Refusal::NotMember(sender))?;
         match change {
             Change::Device(device) => member.device = *device,
             Change::Wish(wish) => member.set_wish(wish.clone(), &self.known),
             Change::Leaving => member.leaving = true,
-            Change::CancelWaitForAll => self.members.iter_mut().for_each(|member| member.is_waiting = false),
+            Change::CancelWaitForAll => self
+                .members
+                .iter_mut()
+                .for_each(|member| member.is_waiting = false),
             Change::Stored(proposal) => self.on_stored(sender, proposal),
             Change::Shrink => {
                 let latest = self.latest()?;
@@ -247,8 +289,13 @@ impl VoteState {
             Change::Expected(expected) => self.set_expected(*expected)?,
             Change::Votes { node, votes } => self.set_votes(*node, *votes)?,
         }
-        if matches!(change, Change::Expected(_) | Change::Votes { .. } | Change::Force) {
-            self.members.iter_mut().for_each(|member| member.is_overridden = *change != Change::Force);
+        if matches!(
+            change,
+            Change::Expected(_) | Change::Votes { .. } | Change::Force
+        ) {
+            self.members
+                .iter_mut()
+                .for_each(|member| member.is_overridden = *change != Change::Force);
         }
         self.settle();
         Ok(self.verdict)
@@ -273,17 +320,27 @@ impl VoteState {
         if !self.verdict.is_quorate() {
             return Err(Obstacle::NoQuorum);
         }
-        next.version = Version { number: latest.version.number.saturating_add(1), ..latest.version };
+        next.version = Version {
+            number: latest.version.number.saturating_add(1),
+            ..latest.version
+        };
         let mut known = self.known.clone();
         known.add(Arc::new(next));
         let tally = Tally::new(&self.members, &known);
-        let Verdict { reason, total, quorum, .. } = tally.verdict();
+        let Verdict {
+            reason,
+            total,
+            quorum,
+            ..
+        } = tally.verdict();
         if !reason.is_quorate() && !mutant!(UnwinnableProposal) {
             return Err(Obstacle::LosesQuorum { total, quorum });
         }
         if let Some(old) = undominated(&tally) {
             let others = old.seats().iter().filter(|seat| !tally.holds(old, seat));
-            return Err(Obstacle::OthersCouldWin(others.map(|seat| seat.node).collect()));
+            return Err(Obstacle::OthersCouldWin(
+                others.map(|seat| seat.node).collect(),
+            ));
         }
         if known.pending.len() > KnownSets::PENDING_MAX {
             Err(Obstacle::TooManyPending)
@@ -302,43 +359,67 @@ impl VoteState {
     /// The second half of the rule.
     fn on_stored(&mut self, sender: u32, proposal: &Arc<VoterSet>) {
         let is_current = self.proposal() == Some(proposal);
-        let Some(witnesses) = self.witnesses.as_mut().filter(|_| is_current) else { return };
+        let Some(witnesses) = self.witnesses.as_mut().filter(|_| is_current) else {
+            return;
+        };
         witnesses.insert(sender);
-        let stored = Tally::new(&self.members, &self.known).only(|member| witnesses.contains(&member.node));
+        let stored =
+            Tally::new(&self.members, &self.known).only(|member| witnesses.contains(&member.node));
         if undominated(&stored).is_none() || mutant!(OneWitnessDecides) {
             self.decide(Arc::clone(proposal));
         }
     }
 
     fn force(&mut self, mut next: VoterSet) {
-        let Version { forced, number } =
-            self.latest().map_or_else(|_| Version::default(), |latest| latest.version);
-        next.version = Version { forced: forced.saturating_add(1), number: number.saturating_add(1) };
-        self.members.iter_mut().for_each(|member| member.is_waiting = false);
+        let Version { forced, number } = self
+            .latest()
+            .map_or_else(|_| Version::default(), |latest| latest.version);
+        next.version = Version {
+            forced: forced.saturating_add(1),
+            number: number.saturating_add(1),
+        };
+        self.members
+            .iter_mut()
+            .for_each(|member| member.is_waiting = false);
         self.decide(Arc::new(next));
     }
 
     /// The only place where voters or rules are replaced.
     fn decide(&mut self, next: Arc<VoterSet>) {
-        (self.known, self.witnesses) = (KnownSets { decided: Some(next), pending: Vec::new() }, None);
+        (self.known, self.witnesses) = (
+            KnownSets {
+                decided: Some(next),
+                pending: Vec::new(),
+            },
+            None,
+        );
     }
 
     /// The members with the votes that they have in `set`, independent of absent nodes and of the device.
     fn members_of(&self, set: &VoterSet) -> Result<VoterSet, Obstacle> {
-        let rules = Rules { extra_votes: 0, device_votes: 0, master_wins: false, ..set.rules().clone() };
+        let rules = Rules {
+            extra_votes: 0,
+            device_votes: 0,
+            master_wins: false,
+            ..set.rules().clone()
+        };
         Ok(wish::of_members(&self.tally(), set, rules)?)
     }
 
     fn set_expected(&mut self, expected: u32) -> Result<(), Refusal> {
         let latest = self.latest()?;
         let all = latest.expecting(expected);
-        if expected >= latest.expected() || self.verdict.is_quorate() && all.expected() == expected {
+        if expected >= latest.expected() || self.verdict.is_quorate() && all.expected() == expected
+        {
             return Ok(self.propose(all)?);
         }
         let next = self.members_of(&latest)?.expecting(expected);
         let (total, quorum) = (next.total(), expected / 2 + 1);
         if expected < total.max(self.verdict.total) {
-            return Err(Refusal::BelowTotal { expected, total: total.max(self.verdict.total) });
+            return Err(Refusal::BelowTotal {
+                expected,
+                total: total.max(self.verdict.total),
+            });
         }
         if total < quorum {
             return Err(Obstacle::LosesQuorum { total, quorum }.into());
@@ -352,7 +433,11 @@ impl VoteState {
     fn set_votes(&mut self, node: u32, votes: u32) -> Result<(), Refusal> {
         let latest = self.latest()?;
         let mut seats = latest.seats().to_vec();
-        seats.iter_mut().find(|seat| seat.node == node).ok_or(Refusal::UnknownNode(node))?.votes = votes;
+        seats
+            .iter_mut()
+            .find(|seat| seat.node == node)
+            .ok_or(Refusal::UnknownNode(node))?
+            .votes = votes;
         let next = VoterSet::new(seats, latest.rules().clone())
             .map_err(Obstacle::Votes)?
             .expecting(latest.expected());
@@ -361,7 +446,11 @@ impl VoteState {
         }
         let (members, quorum) = (self.members_of(&next)?, next.expected() / 2 + 1);
         if members.total() < quorum {
-            return Err(Obstacle::LosesQuorum { total: members.total(), quorum }.into());
+            return Err(Obstacle::LosesQuorum {
+                total: members.total(),
+                quorum,
+            }
+            .into());
         }
         self.force(members);
         Ok(())
@@ -370,7 +459,10 @@ impl VoteState {
     /// The voter set from which the next one is derived.
     fn latest(&self) -> Result<Arc<VoterSet>, Obstacle> {
         let known = self.known.pending.last().or(self.known.decided.as_ref());
-        known.or(self.members.iter().map(|member| &member.wish.file).max()).cloned().ok_or(Obstacle::NoQuorum)
+        known
+            .or(self.members.iter().map(|member| &member.wish.file).max())
+            .cloned()
+            .ok_or(Obstacle::NoQuorum)
     }
 
     /// Computes the verdict, and proposes what the members wish if the rule allows it.
@@ -384,21 +476,30 @@ impl VoteState {
             member.quorate = quorate;
             member.is_waiting = !quorate && (member.wish.wait_for_all || member.is_waiting);
         }
-        let Some(latest) = self.latest().ok().filter(|_| quorate || mutant!(ChangeWithoutQuorum)) else {
+        let Some(latest) = self
+            .latest()
+            .ok()
+            .filter(|_| quorate || mutant!(ChangeWithoutQuorum))
+        else {
             return;
         };
         let tally = self.tally();
-        let of_file =
-            wish::agreed_file(&tally, &latest).and_then(|file| wish::of_file(&tally, &latest, file).ok());
+        let of_file = wish::agreed_file(&tally, &latest)
+            .and_then(|file| wish::of_file(&tally, &latest, file).ok());
         if mutant!(ChangeWithoutQuorum)
             && let Some(next) = of_file.clone().filter(|next| !next.is_like(&latest))
         {
             return self.force(next);
         }
         // A cluster is founded only on a file that its members agree on.
-        let unchanged =
-            wish::unchanged(&tally, &latest).ok().filter(|_| latest.version != Version::default());
-        if of_file.into_iter().chain(unchanged).any(|next| self.propose(next).is_ok()) {
+        let unchanged = wish::unchanged(&tally, &latest)
+            .ok()
+            .filter(|_| latest.version != Version::default());
+        if of_file
+            .into_iter()
+            .chain(unchanged)
+            .any(|next| self.propose(next).is_ok())
+        {
             self.verdict = self.tally().verdict();
         }
     }
@@ -408,16 +509,39 @@ impl VoteState {
 /// majority knows every decision, so that one comes from force or from another cluster. The running side keeps its voters.
 fn reaffirmed(members: &[VoteReport], known: &KnownSets) -> Option<KnownSets> {
     let running = || members.iter().filter(|member| member.quorate);
-    let (theirs, rival) = (KnownSets::union(running().map(|member| &member.known)), known.decided.as_ref()?);
-    let mut own =
-        VoterSet::clone(theirs.decided.as_ref().filter(|own| *own != rival && theirs.pending.is_empty())?);
-    own.version =
-        Version { number: rival.version.number.max(own.version.number).saturating_add(1), ..rival.version };
-    let is_majority = Tally::new(members, &theirs).only(|member| member.quorate).is_majority();
-    is_majority.then(|| KnownSets { decided: Some(Arc::new(own)), pending: Vec::new() })
+    let (theirs, rival) = (
+        KnownSets::union(running().map(|member| &member.known)),
+        known.decided.as_ref()?,
+    );
+    let mut own = VoterSet::clone(
+        theirs
+            .decided
+            .as_ref()
+            .filter(|own| *own != rival && theirs.pending.is_empty())?,
+    );
+    own.version = Version {
+        number: rival
+            .version
+            .number
+            .max(own.version.number)
+            .saturating_add(1),
+        ..rival.version
+    };
+    let is_majority = Tally::new(members, &theirs)
+        .only(|member| member.quorate)
+        .is_majority();
+    is_majority.then(|| KnownSets {
+        decided: Some(Arc::new(own)),
+        pending: Vec::new(),
+    })
 }
 
 /// A voter set before the proposal that these members cannot replace.
 fn undominated<'a>(tally: &'a Tally<'_>) -> Option<&'a Arc<VoterSet>> {
-    tally.sets().split_last()?.1.iter().find(|old| !tally.dominates(old))
+    tally
+        .sets()
+        .split_last()?
+        .1
+        .iter()
+        .find(|old| !tally.dominates(old))
 }

@@ -109,7 +109,11 @@ impl VoterSet {
     /// # Errors
     /// If the votes or the seats exceed their limits, or a node is listed twice.
     pub fn new(mut seats: Vec<Seat>, mut rules: Rules) -> Result<Self, VotesError> {
-        let listed = if let Some(TieBreaker::List(nodes)) = &rules.tie_breaker { nodes.len() } else { 0 };
+        let listed = if let Some(TieBreaker::List(nodes)) = &rules.tie_breaker {
+            nodes.len()
+        } else {
+            0
+        };
         if seats.len().max(listed) > Self::VOTERS_MAX {
             return Err(VotesError::TooLarge);
         }
@@ -118,23 +122,40 @@ impl VoterSet {
             return Err(VotesError::Twice(pair[0].node));
         }
         let total: u64 = seats.iter().map(|seat| u64::from(seat.votes)).sum();
-        if total + u64::from(rules.device_votes) + u64::from(rules.extra_votes) > Self::VOTES_MAX.into() {
+        if total + u64::from(rules.device_votes) + u64::from(rules.extra_votes)
+            > Self::VOTES_MAX.into()
+        {
             return Err(VotesError::TooMany);
         }
         if total == 0 {
             return Err(VotesError::None);
         }
         rules.two_node &= seats.len() == 2;
-        rules.arbiters = if rules.device_votes == 0 { 0 } else { rules.arbiters };
-        Ok(Self { version: Version::default(), seats, rules })
+        rules.arbiters = if rules.device_votes == 0 {
+            0
+        } else {
+            rules.arbiters
+        };
+        Ok(Self {
+            version: Version::default(),
+            seats,
+            rules,
+        })
     }
 
     /// The same voter set with `expected` expected votes, but at least those of the seats and the device.
     #[must_use]
     pub fn expecting(&self, expected: u32) -> Self {
-        let extra_votes =
-            expected.min(Self::VOTES_MAX).saturating_sub(self.total() + self.rules.device_votes);
-        Self { rules: Rules { extra_votes, ..self.rules.clone() }, ..self.clone() }
+        let extra_votes = expected
+            .min(Self::VOTES_MAX)
+            .saturating_sub(self.total() + self.rules.device_votes);
+        Self {
+            rules: Rules {
+                extra_votes,
+                ..self.rules.clone()
+            },
+            ..self.clone()
+        }
     }
 
     /// The seats, ascending by node.
@@ -144,7 +165,11 @@ impl VoterSet {
 
     /// The seat of a node.
     pub fn seat(&self, node: u32) -> Option<&Seat> {
-        self.seats.get(self.seats.binary_search_by_key(&node, |seat| seat.node).ok()?)
+        self.seats.get(
+            self.seats
+                .binary_search_by_key(&node, |seat| seat.node)
+                .ok()?,
+        )
     }
 
     /// The rules.
@@ -165,13 +190,18 @@ impl VoterSet {
     /// The node whose half keeps quorum after an even split. `None` if there is no tie-breaker, or none of its candidates has
     /// votes.
     pub fn tie_breaker_node(&self) -> Option<u32> {
-        let mut voters = self.seats.iter().filter(|seat| seat.votes > 0).map(|seat| seat.node);
+        let mut voters = self
+            .seats
+            .iter()
+            .filter(|seat| seat.votes > 0)
+            .map(|seat| seat.node);
         match self.rules.tie_breaker.as_ref()? {
             TieBreaker::Lowest => voters.next(),
             TieBreaker::Highest => voters.next_back(),
-            TieBreaker::List(nodes) => {
-                nodes.iter().copied().find(|node| voters.clone().any(|voter| voter == *node))
-            }
+            TieBreaker::List(nodes) => nodes
+                .iter()
+                .copied()
+                .find(|node| voters.clone().any(|voter| voter == *node)),
         }
     }
 
@@ -183,10 +213,25 @@ impl VoterSet {
 
 impl fmt::Display for VoterSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Rules { device_votes, master_wins, two_node, ref tie_breaker, .. } = self.rules;
-        write!(f, "version={}.{} expected={}", self.version.forced, self.version.number, self.expected())?;
-        let words =
-            [("device", device_votes), ("master_wins", master_wins.into()), ("two_node", two_node.into())];
+        let Rules {
+            device_votes,
+            master_wins,
+            two_node,
+            ref tie_breaker,
+            ..
+        } = self.rules;
+        write!(
+            f,
+            "version={}.{} expected={}",
+            self.version.forced,
+            self.version.number,
+            self.expected()
+        )?;
+        let words = [
+            ("device", device_votes),
+            ("master_wins", master_wins.into()),
+            ("two_node", two_node.into()),
+        ];
         words
             .iter()
             .filter(|(_, value)| *value > 0)
@@ -199,13 +244,23 @@ impl fmt::Display for VoterSet {
             Some(TieBreaker::Lowest) => f.write_str(" tie_breaker=lowest")?,
             Some(TieBreaker::Highest) => f.write_str(" tie_breaker=highest")?,
             Some(TieBreaker::List(nodes)) => {
-                write!(f, " tie_breaker={}", nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(","))?;
+                write!(
+                    f,
+                    " tie_breaker={}",
+                    nodes
+                        .iter()
+                        .map(u32::to_string)
+                        .collect::<Vec<_>>()
+                        .join(",")
+                )?;
             }
         }
-        self.seats.iter().try_for_each(|Seat { node, votes, disk }| match disk {
-            Some(DiskId(disk)) => write!(f, " {node}:{votes}:{disk:016x}"),
-            None => write!(f, " {node}:{votes}"),
-        })
+        self.seats
+            .iter()
+            .try_for_each(|Seat { node, votes, disk }| match disk {
+                Some(DiskId(disk)) => write!(f, " {node}:{votes}:{disk:016x}"),
+                None => write!(f, " {node}:{votes}"),
+            })
     }
 }
 
@@ -216,7 +271,8 @@ impl FromStr for VoterSet {
         fn number<T: FromStr>(text: &str) -> Result<T, VotesError> {
             text.parse().map_err(|_| VotesError::Malformed)
         }
-        let (mut seats, mut rules, mut version, mut expected) = (Vec::new(), Rules::default(), None, 0);
+        let (mut seats, mut rules, mut version, mut expected) =
+            (Vec::new(), Rules::default(), None, 0);
         for word in text.split(' ') {
             match word.split_once('=') {
                 Some(("version", value)) => version = value.split_once('.'),
@@ -228,21 +284,39 @@ impl FromStr for VoterSet {
                 Some(("tie_breaker", "lowest")) => rules.tie_breaker = Some(TieBreaker::Lowest),
                 Some(("tie_breaker", "highest")) => rules.tie_breaker = Some(TieBreaker::Highest),
                 Some(("tie_breaker", list)) => {
-                    let nodes = list.split_terminator(',').map(number).collect::<Result<_, _>>()?;
+                    let nodes = list
+                        .split_terminator(',')
+                        .map(number)
+                        .collect::<Result<_, _>>()?;
                     rules.tie_breaker = Some(TieBreaker::List(nodes));
                 }
                 Some(_) => {}
                 None => {
                     let mut parts = word.splitn(3, ':');
-                    let (node, votes) =
-                        (number(parts.next().unwrap_or(""))?, number(parts.next().unwrap_or(""))?);
-                    let disk = parts.next().map(|disk| u64::from_str_radix(disk, 16).map(DiskId)).transpose();
-                    seats.push(Seat { node, votes, disk: disk.map_err(|_| VotesError::Malformed)? });
+                    let (node, votes) = (
+                        number(parts.next().unwrap_or(""))?,
+                        number(parts.next().unwrap_or(""))?,
+                    );
+                    let disk = parts
+                        .next()
+                        .map(|disk| u64::from_str_radix(disk, 16).map(DiskId))
+                        .transpose();
+                    seats.push(Seat {
+                        node,
+                        votes,
+                        disk: disk.map_err(|_| VotesError::Malformed)?,
+                    });
                 }
             }
         }
         let (forced, count) = version.ok_or(VotesError::Malformed)?;
-        let version = Version { forced: number(forced)?, number: number(count)? };
-        Ok(Self { version, ..Self::new(seats, rules)?.expecting(expected) })
+        let version = Version {
+            forced: number(forced)?,
+            number: number(count)?,
+        };
+        Ok(Self {
+            version,
+            ..Self::new(seats, rules)?.expecting(expected)
+        })
     }
 }

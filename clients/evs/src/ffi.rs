@@ -94,9 +94,14 @@ fn table() -> &'static HandleTable<Bound> {
         if let Some(chained) = latest.filter(|chained| chained.table.process() == process) {
             return &chained.table;
         }
-        let fresh =
-            Box::into_raw(Box::new(Chained { table: HandleTable::new(process), _of_parent: current }));
-        if TABLE.compare_exchange(current, fresh, Ordering::AcqRel, Ordering::Acquire).is_err() {
+        let fresh = Box::into_raw(Box::new(Chained {
+            table: HandleTable::new(process),
+            _of_parent: current,
+        }));
+        if TABLE
+            .compare_exchange(current, fresh, Ordering::AcqRel, Ordering::Acquire)
+            .is_err()
+        {
             // SAFETY: created just above, and not shared with any other thread.
             drop(unsafe { Box::from_raw(fresh) });
         }
@@ -111,7 +116,11 @@ fn guarded(body: impl FnOnce() -> CsError) -> c_int {
 
 /// Runs the body with the value of the handle.
 fn with(handle: u64, body: impl FnOnce(&Arc<Bound>) -> CsError) -> c_int {
-    guarded(|| table().find(handle).map_or(CsError::BadHandle, |bound| body(&bound)))
+    guarded(|| {
+        table()
+            .find(handle)
+            .map_or(CsError::BadHandle, |bound| body(&bound))
+    })
 }
 
 /// Runs a call that takes groups, with the value of the handle.
@@ -138,7 +147,10 @@ unsafe fn with_groups(
 /// # Safety
 /// `handle` is null or valid for writes; `callbacks` is null or valid for reads.
 #[unsafe(no_mangle)]
-pub(crate) unsafe extern "C" fn evs_initialize(handle: *mut u64, callbacks: *const Callbacks) -> c_int {
+pub(crate) unsafe extern "C" fn evs_initialize(
+    handle: *mut u64,
+    callbacks: *const Callbacks,
+) -> c_int {
     guarded(|| {
         // SAFETY: the caller guarantees a valid pointer or null; the function pointers inside may be null.
         let callbacks = unsafe { callbacks.as_ref() }.copied().unwrap_or_default();
@@ -149,7 +161,12 @@ pub(crate) unsafe extern "C" fn evs_initialize(handle: *mut u64, callbacks: *con
             Ok(instance) => instance,
             Err(error) => return error,
         };
-        let Some(number) = table().insert(Bound { instance, callbacks }) else { return CsError::NoResources };
+        let Some(number) = table().insert(Bound {
+            instance,
+            callbacks,
+        }) else {
+            return CsError::NoResources;
+        };
         // SAFETY: not null, so the caller guarantees that it is valid for writes.
         unsafe { handle.write(number) };
         CsError::Ok
@@ -205,7 +222,10 @@ pub(crate) unsafe extern "C" fn evs_context_get(handle: u64, context: *mut *mut 
 #[unsafe(no_mangle)]
 pub(crate) extern "C" fn evs_context_set(handle: u64, context: *mut c_void) -> c_int {
     with(handle, |bound| {
-        bound.instance.context().store(context.expose_provenance(), Ordering::Release);
+        bound
+            .instance
+            .context()
+            .store(context.expose_provenance(), Ordering::Release);
         CsError::Ok
     })
 }
@@ -222,7 +242,9 @@ pub(crate) extern "C" fn evs_dispatch(handle: u64, dispatch_types: c_int) -> c_i
         loop {
             match bound.instance.next_event(patience) {
                 Ok(Next::Event(event)) => bound.callbacks.tell(handle, &event),
-                Ok(Next::Nothing) if dispatch_types == DISPATCH_ONE_NONBLOCKING => return CsError::TryAgain,
+                Ok(Next::Nothing) if dispatch_types == DISPATCH_ONE_NONBLOCKING => {
+                    return CsError::TryAgain;
+                }
                 Ok(Next::Nothing | Next::Finalized) => return CsError::Ok,
                 Err(error) => return error,
             }
@@ -373,9 +395,19 @@ impl Callbacks {
                     unsafe { deliver(handle, *nodeid, words.as_ptr().cast(), message.len()) };
                 }
             }
-            Event::Configuration(Configuration { kind, ring, members, left, joined }) => {
+            Event::Configuration(Configuration {
+                kind,
+                ring,
+                members,
+                left,
+                joined,
+            }) => {
                 let Some(confchg) = self.confchg else { return };
-                let ring = RingId { nodeid: ring.nodeid, kind: *kind as c_uint, seq: ring.seq };
+                let ring = RingId {
+                    nodeid: ring.nodeid,
+                    kind: *kind as c_uint,
+                    seq: ring.seq,
+                };
                 // SAFETY: the program registered this function with the declared arguments. The lists and `ring` live
                 // until it returns.
                 unsafe {

@@ -24,7 +24,13 @@ struct Handles<T> {
 impl<T> HandleTable<T> {
     /// An empty table for the process with this id.
     pub(crate) fn new(process: u32) -> Self {
-        Self { process, handles: RwLock::new(Handles { latest: 0, living: BTreeMap::new() }) }
+        Self {
+            process,
+            handles: RwLock::new(Handles {
+                latest: 0,
+                living: BTreeMap::new(),
+            }),
+        }
     }
 
     /// Id of the process that owns the handles.
@@ -43,12 +49,21 @@ impl<T> HandleTable<T> {
 
     /// The value of a handle. `None`: the handle is not open.
     pub(crate) fn find(&self, handle: u64) -> Option<Arc<T>> {
-        self.handles.read().unwrap_or_else(PoisonError::into_inner).living.get(&handle).cloned()
+        self.handles
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .living
+            .get(&handle)
+            .cloned()
     }
 
     /// Closes a handle. Threads that have already called [`Self::find`] keep its value.
     pub(crate) fn remove(&self, handle: u64) -> Option<Arc<T>> {
-        self.handles.write().unwrap_or_else(PoisonError::into_inner).living.remove(&handle)
+        self.handles
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .living
+            .remove(&handle)
     }
 }
 

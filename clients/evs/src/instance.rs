@@ -66,9 +66,14 @@ pub(crate) enum Next {
 impl Instance {
     /// Connects to the evs service of the local daemon.
     pub(crate) fn connect() -> Result<Self, CsError> {
-        let name = std::env::var("COROSYNC_INSTANCE").ok().filter(|name| !name.is_empty());
-        let Connection { requests, replies, events } =
-            Connection::open(name.as_deref(), Service::Evs).map_err(|error| code_of(&error))?;
+        let name = std::env::var("COROSYNC_INSTANCE")
+            .ok()
+            .filter(|name| !name.is_empty());
+        let Connection {
+            requests,
+            replies,
+            events,
+        } = Connection::open(name.as_deref(), Service::Evs).map_err(|error| code_of(&error))?;
         Ok(Self {
             calls: Mutex::new(Calls { requests, replies }),
             readiness: events.readiness(),
@@ -106,16 +111,28 @@ impl Instance {
     }
 
     /// Sends a message to `groups`, or to the joined groups if `groups` is `None`.
-    pub(crate) fn multicast(&self, guarantee: u32, groups: Option<&[Group]>, pieces: &[&[u8]]) -> CsError {
+    pub(crate) fn multicast(
+        &self,
+        guarantee: u32,
+        groups: Option<&[Group]>,
+        pieces: &[&[u8]],
+    ) -> CsError {
         let (multicast, shape) = match groups {
             Some(groups) if groups.len() > CALL_GROUPS_MAX => return CsError::TooManyGroups,
             Some(groups) => (
                 Multicast::to(guarantee, groups, pieces),
-                Request::MulticastGroups { guarantee, groups: Vec::new(), message: Bytes::new() },
+                Request::MulticastGroups {
+                    guarantee,
+                    groups: Vec::new(),
+                    message: Bytes::new(),
+                },
             ),
             None => (
                 Multicast::joined(guarantee, pieces),
-                Request::MulticastJoined { guarantee, message: Bytes::new() },
+                Request::MulticastJoined {
+                    guarantee,
+                    message: Bytes::new(),
+                },
             ),
         };
         if guarantee > GUARANTEE_MAX {
@@ -124,12 +141,17 @@ impl Instance {
         if multicast.payload_bytes() > PAYLOAD_BYTES_MAX {
             return CsError::TooBig;
         }
-        self.call(&multicast, &shape, Urgency::Multicast).map_or_else(|error| error, |reply| code(&reply))
+        self.call(&multicast, &shape, Urgency::Multicast)
+            .map_or_else(|error| error, |reply| code(&reply))
     }
 
     /// The id of the local node, and the members of its latest configuration.
     pub(crate) fn membership(&self) -> Result<(u32, Vec<u32>), CsError> {
-        match self.call(&Request::MembershipGet, &Request::MembershipGet, Urgency::Other)? {
+        match self.call(
+            &Request::MembershipGet,
+            &Request::MembershipGet,
+            Urgency::Other,
+        )? {
             Reply::MembershipGet { local, members } => Ok((local, members)),
             _ => Err(CsError::Library),
         }
@@ -142,8 +164,13 @@ impl Instance {
                 return Ok(Next::Finalized);
             }
             let event = lock(&self.events).try_next();
-            let failed =
-                |error: &_| if self.is_finalized() { Ok(Next::Finalized) } else { Err(code_of(error)) };
+            let failed = |error: &_| {
+                if self.is_finalized() {
+                    Ok(Next::Finalized)
+                } else {
+                    Err(code_of(error))
+                }
+            };
             match event {
                 Ok(Some(bytes)) => match message::Event::decode(Service::Evs, bytes) {
                     Ok(message::Event::Evs(event)) => return Ok(Next::Event(event)),
@@ -161,17 +188,25 @@ impl Instance {
     }
 
     fn ask(&self, request: Request) -> CsError {
-        self.call(&request, &request, Urgency::Other).map_or_else(|error| error, |reply| code(&reply))
+        self.call(&request, &request, Urgency::Other)
+            .map_or_else(|error| error, |reply| code(&reply))
     }
 
     /// Sends a request and waits for the reply. `bytes` encodes the request; `request` is of the same kind and selects
     /// the decoder of the reply.
-    fn call(&self, bytes: &impl Encode, request: &Request, urgency: Urgency) -> Result<Reply, CsError> {
+    fn call(
+        &self,
+        bytes: &impl Encode,
+        request: &Request,
+        urgency: Urgency,
+    ) -> Result<Reply, CsError> {
         let mut calls = lock(&self.calls);
-        let reply = calls.exchange(bytes, urgency).map_err(|error| match error {
-            _ if self.is_finalized() => CsError::BadHandle,
-            error => error,
-        })?;
+        let reply = calls
+            .exchange(bytes, urgency)
+            .map_err(|error| match error {
+                _ if self.is_finalized() => CsError::BadHandle,
+                error => error,
+            })?;
         match message::Reply::decode_evs(request, reply) {
             Ok(message::Reply::Evs(reply)) => Ok(reply),
             Ok(message::Reply::Refused(error)) => Err(error),
@@ -183,7 +218,10 @@ impl Instance {
 impl Calls {
     fn exchange(&mut self, request: &impl Encode, urgency: Urgency) -> Result<Bytes, CsError> {
         let Self { requests, replies } = self;
-        match requests.try_send(request, urgency).map_err(|error| code_of(&error))? {
+        match requests
+            .try_send(request, urgency)
+            .map_err(|error| code_of(&error))?
+        {
             Sent::NotNow => return Err(CsError::TryAgain),
             Sent::Yes => {}
         }

@@ -26,11 +26,23 @@ mod tests {
 
     #[test]
     fn a_daemon_that_is_gone_is_a_library_error_and_one_that_starts_is_worth_another_try() {
-        assert_eq!(code_of(&ConnectionError::NotRunning("evs".into())), CsError::Library);
+        assert_eq!(
+            code_of(&ConnectionError::NotRunning("evs".into())),
+            CsError::Library
+        );
         assert_eq!(code_of(&ConnectionError::Disconnected), CsError::Library);
         assert_eq!(code_of(&ConnectionError::NotReady), CsError::TryAgain);
-        assert_eq!(code_of(&ConnectionError::Refused(Errno::ACCESS)), CsError::Access);
-        assert_eq!(code_of(&ConnectionError::TooBig { bytes: 2, max: 1 }), CsError::TooBig);
-        assert_eq!(code_of(&ConnectionError::System(Errno::NOMEM.into())), CsError::NoMemory);
+        assert_eq!(
+            code_of(&ConnectionError::Refused(Errno::ACCESS)),
+            CsError::Access
+        );
+        assert_eq!(
+            code_of(&ConnectionError::TooBig { bytes: 2, max: 1 }),
+            CsError::TooBig
+        );
+        assert_eq!(
+            code_of(&ConnectionError::System(Errno::NOMEM.into())),
+            CsError::NoMemory
+        );
     }
 }

@@ -40,7 +40,9 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    pub(crate) fn new<T: ToPython>(work: impl Future<Output = Result<T, Fault>> + Send + 'static) -> Self {
+    pub(crate) fn new<T: ToPython>(
+        work: impl Future<Output = Result<T, Fault>> + Send + 'static,
+    ) -> Self {
         let work = async move {
             let value = work.await?;
             let answer: Answer = Box::new(move |py| value.to_python(py));
@@ -57,7 +59,9 @@ impl Call {
         self.is_used.store(true, Ordering::Relaxed);
         let work = lock(&self.work).take();
         let Some(mut work) = work else {
-            return Err(PyRuntimeError::new_err("this call has ended, or something else waits for it"));
+            return Err(PyRuntimeError::new_err(
+                "this call has ended, or something else waits for it",
+            ));
         };
         let runtime = runtime::handle(py)?;
         let _context = runtime.enter();
@@ -77,7 +81,11 @@ impl Call {
     /// Waits for the answer on this thread, for at most `timeout` seconds.
     #[pyo3(signature = (timeout=None))]
     pub(crate) fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Py<PyAny>> {
-        let deadline = timeout.map(duration).transpose()?.flatten().map(|timeout| Instant::now() + timeout);
+        let deadline = timeout
+            .map(duration)
+            .transpose()?
+            .flatten()
+            .map(|timeout| Instant::now() + timeout);
         let notifier = Arc::new(Notifier::new()?);
         let waker = Waker::from(Arc::clone(&notifier));
         loop {
@@ -136,7 +144,9 @@ impl Call {
 
     /// `if client.quorate():` would always be true.
     fn __bool__(&self) -> PyResult<bool> {
-        Err(PyTypeError::new_err("a call has no truth value: await it, or use wait()"))
+        Err(PyTypeError::new_err(
+            "a call has no truth value: await it, or use wait()",
+        ))
     }
 }
 

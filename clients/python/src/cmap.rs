@@ -32,7 +32,8 @@ impl Cmap {
     }
 
     fn use_stats(&self) -> Call {
-        self.0.call(|client| async move { client.use_map(MapId::Stats).await })
+        self.0
+            .call(|client| async move { client.use_map(MapId::Stats).await })
     }
 
     fn get(&self, key: String) -> Call {
@@ -47,33 +48,42 @@ impl Cmap {
 
     fn set(&self, key: String, value: &Bound<'_, PyAny>, kind: Option<&str>) -> PyResult<Call> {
         let value = read(value, kind)?;
-        Ok(self.0.call(|client| async move { client.set(&key, value).await }))
+        Ok(self
+            .0
+            .call(|client| async move { client.set(&key, value).await }))
     }
 
     fn delete(&self, key: String) -> Call {
-        self.0.call(|client| async move { client.delete(&key).await })
+        self.0
+            .call(|client| async move { client.delete(&key).await })
     }
 
     fn adjust(&self, key: String, step: i32) -> Call {
-        self.0.call(|client| async move { client.adjust(&key, step).await })
+        self.0
+            .call(|client| async move { client.adjust(&key, step).await })
     }
 
     fn keys(&self, prefix: String) -> Call {
-        self.0.call(|client| async move { client.keys(&prefix).await })
+        self.0
+            .call(|client| async move { client.keys(&prefix).await })
     }
 
     fn entries(&self, prefix: String) -> Call {
-        self.0.call(|client| async move { client.entries(&prefix).await })
+        self.0
+            .call(|client| async move { client.entries(&prefix).await })
     }
 
     fn track(&self, name: String, prefix: bool) -> Call {
-        let kinds = track::ADD | track::MODIFY | track::DELETE | if prefix { track::PREFIX } else { 0 };
-        self.0.call(|client| async move { client.track(&name, kinds, 0).await.map(Tracker) })
+        let kinds =
+            track::ADD | track::MODIFY | track::DELETE | if prefix { track::PREFIX } else { 0 };
+        self.0
+            .call(|client| async move { client.track(&name, kinds, 0).await.map(Tracker) })
     }
 
     fn untrack(&self, tracker: &Tracker) -> Call {
         let tracker = tracker.0;
-        self.0.call(|client| async move { client.untrack(tracker).await })
+        self.0
+            .call(|client| async move { client.untrack(tracker).await })
     }
 }
 
@@ -121,9 +131,9 @@ impl ToPython for Value {
             Self::U64(value) => value.into_py_any(py),
             Self::Float(value) => value.into_py_any(py),
             Self::Double(value) => value.into_py_any(py),
-            Self::String(text) => {
-                Ok(PyBytes::new(py, text.as_bytes()).call_method1("decode", TEXT)?.unbind())
-            }
+            Self::String(text) => Ok(PyBytes::new(py, text.as_bytes())
+                .call_method1("decode", TEXT)?
+                .unbind()),
             Self::Binary(bytes) => Ok(PyBytes::new(py, &bytes).into_any().unbind()),
         }
     }
@@ -137,7 +147,11 @@ impl ToPython for Option<Value> {
 
 impl ToPython for Vec<Entry> {
     fn to_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        Ok(PyList::new(py, self.iter().map(|entry| entry.key.as_str()))?.into_any().unbind())
+        Ok(
+            PyList::new(py, self.iter().map(|entry| entry.key.as_str()))?
+                .into_any()
+                .unbind(),
+        )
     }
 }
 

@@ -27,7 +27,9 @@ pub(crate) trait Client: Clone + Send + Sync + 'static {
     type Event: ToPython;
     type Events: Stream<Item = Result<Self::Event, Error>> + Send + Unpin + 'static;
 
-    fn open(instance: Option<String>) -> impl Future<Output = Result<(Self, Self::Events), Error>> + Send;
+    fn open(
+        instance: Option<String>,
+    ) -> impl Future<Output = Result<(Self, Self::Events), Error>> + Send;
 }
 
 /// Implements [`Client`] for these modules of `corosync-client`.
@@ -74,7 +76,11 @@ pub(crate) fn create<C: Client, S: PyClass<BaseType = Connection>>(
     class: fn(Calls<C>) -> S,
 ) -> PyResult<PyClassInitializer<S>> {
     let backoff = duration(within)?.map_or_else(Backoff::default, Backoff::within);
-    let shared = Arc::new(Shared { instance, backoff, state: Mutex::new(State::New) });
+    let shared = Arc::new(Shared {
+        instance,
+        backoff,
+        state: Mutex::new(State::New),
+    });
     let connection = Connection(shared.clone());
     Ok(PyClassInitializer::from(connection).add_subclass(class(Calls(shared))))
 }
@@ -141,7 +147,10 @@ impl<C: Client> Calls<C> {
 impl<C: Client> Lifecycle for Shared<C> {
     fn open(self: Arc<Self>) -> Call {
         Call::new(async move {
-            let (client, events) = self.backoff.run_async(|| C::open(self.instance.clone())).await?;
+            let (client, events) = self
+                .backoff
+                .run_async(|| C::open(self.instance.clone()))
+                .await?;
             self.change(State::Open(Arc::new(Session::new(client, events))));
             Ok(())
         })
@@ -192,7 +201,9 @@ impl<C: Client> Session<C> {
     /// If several readers wait, each of them gets one event.
     async fn next(&self) -> Result<C::Event, Error> {
         let mut events = self.events.lock().await;
-        let Some(events) = events.as_mut() else { return Err(Error::Disconnected) };
+        let Some(events) = events.as_mut() else {
+            return Err(Error::Disconnected);
+        };
         let next = poll_fn(|context| Pin::new(&mut *events).poll_next(context)).await;
         next.unwrap_or(Err(Error::Disconnected))
     }

@@ -42,16 +42,24 @@ pub(crate) fn nodes<'py>(py: Python<'py>, nodes: &[u32]) -> PyResult<Bound<'py, 
 /// A time in seconds. `None`: without limit.
 pub(crate) fn duration(seconds: f64) -> PyResult<Option<Duration>> {
     if seconds.is_nan() || seconds < 0.0 {
-        return Err(PyValueError::new_err(format!("{seconds} is not a time in seconds")));
+        return Err(PyValueError::new_err(format!(
+            "{seconds} is not a time in seconds"
+        )));
     }
-    Ok(Duration::try_from_secs_f64(seconds).ok().filter(|time| *time < LONGEST))
+    Ok(Duration::try_from_secs_f64(seconds)
+        .ok()
+        .filter(|time| *time < LONGEST))
 }
 
 /// Makes an instance of a class of the Python package: `instance!(py, MODULE, CLASS, ARGUMENTS)`.
 macro_rules! instance {
     ($py:expr, $module:literal, $class:literal, $arguments:expr) => {{
-        static CLASS: pyo3::sync::PyOnceLock<pyo3::Py<pyo3::types::PyType>> = pyo3::sync::PyOnceLock::new();
-        CLASS.import($py, $module, $class)?.call1($arguments).map(pyo3::Bound::unbind)
+        static CLASS: pyo3::sync::PyOnceLock<pyo3::Py<pyo3::types::PyType>> =
+            pyo3::sync::PyOnceLock::new();
+        CLASS
+            .import($py, $module, $class)?
+            .call1($arguments)
+            .map(pyo3::Bound::unbind)
     }};
 }
 pub(crate) use instance;

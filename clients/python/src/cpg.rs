@@ -31,48 +31,70 @@ impl Cpg {
 
     fn join(&self, group: &[u8], with_ring: bool) -> PyResult<Call> {
         let group = name(group)?;
-        let flags = if with_ring { JOIN_INITIAL_TOTEM_CONF } else { 0 };
-        Ok(self.0.call(|client| async move { client.join_with(group, flags).await }))
+        let flags = if with_ring {
+            JOIN_INITIAL_TOTEM_CONF
+        } else {
+            0
+        };
+        Ok(self
+            .0
+            .call(|client| async move { client.join_with(group, flags).await }))
     }
 
     fn leave(&self, group: &[u8]) -> PyResult<Call> {
         let group = name(group)?;
-        Ok(self.0.call(|client| async move { client.leave(group).await }))
+        Ok(self
+            .0
+            .call(|client| async move { client.leave(group).await }))
     }
 
     fn multicast(&self, message: &[u8], safe: bool) -> Call {
         let (guarantee, message) = (guarantee(safe), Bytes::copy_from_slice(message));
-        self.0.call(|client| async move { client.multicast(guarantee, message).await })
+        self.0
+            .call(|client| async move { client.multicast(guarantee, message).await })
     }
 
     fn members(&self, group: &[u8]) -> PyResult<Call> {
         let group = name(group)?;
-        Ok(self.0.call(|client| async move { client.membership_get(group).await.map(Members) }))
+        Ok(self
+            .0
+            .call(|client| async move { client.membership_get(group).await.map(Members) }))
     }
 
     fn groups(&self) -> Call {
         self.0.call(|client| async move {
             let mut groups = Groups::default();
             for (group, member) in client.iterate(IterationKind::All, None).await? {
-                groups.0.entry(group.as_bytes().to_vec()).or_default().push(member);
+                groups
+                    .0
+                    .entry(group.as_bytes().to_vec())
+                    .or_default()
+                    .push(member);
             }
             Ok(groups)
         })
     }
 
     fn local_node(&self) -> Call {
-        self.0.call(|client| async move { client.local_get().await })
+        self.0
+            .call(|client| async move { client.local_get().await })
     }
 }
 
 pub(crate) fn guarantee(safe: bool) -> Guarantee {
-    if safe { Guarantee::Safe } else { Guarantee::Agreed }
+    if safe {
+        Guarantee::Safe
+    } else {
+        Guarantee::Agreed
+    }
 }
 
 fn name(group: &[u8]) -> PyResult<GroupName> {
     GroupName::new(group).ok_or_else(|| {
         let (bytes, max) = (group.len(), GroupName::BYTES_MAX);
-        PyValueError::new_err(format!("a group's name has at most {max} bytes, not {bytes}"))
+        PyValueError::new_err(format!(
+            "a group's name has at most {max} bytes, not {bytes}"
+        ))
     })
 }
 
@@ -100,12 +122,26 @@ impl ToPython for Groups {
 impl ToPython for Event {
     fn to_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         match self {
-            Self::Deliver { nodeid, pid, message, .. } => {
+            Self::Deliver {
+                nodeid,
+                pid,
+                message,
+                ..
+            } => {
                 let sender = (nodeid, pid, PyBytes::new(py, &message));
                 instance!(py, "corosync.cpg", "Deliver", sender)
             }
-            Self::ConfigurationChange { members: listed, joined, left, .. } => {
-                let change = (members(py, &listed)?, reasons(py, &joined)?, reasons(py, &left)?);
+            Self::ConfigurationChange {
+                members: listed,
+                joined,
+                left,
+                ..
+            } => {
+                let change = (
+                    members(py, &listed)?,
+                    reasons(py, &joined)?,
+                    reasons(py, &left)?,
+                );
                 instance!(py, "corosync.cpg", "ConfigurationChange", change)
             }
             Self::TotemConfigurationChange { ring, members } => {
@@ -121,7 +157,10 @@ fn member(py: Python<'_>, address: &Address) -> PyResult<Py<PyAny>> {
 }
 
 fn members<'py>(py: Python<'py>, addresses: &[Address]) -> PyResult<Bound<'py, PyTuple>> {
-    let members = addresses.iter().map(|address| member(py, address)).collect::<PyResult<Vec<_>>>()?;
+    let members = addresses
+        .iter()
+        .map(|address| member(py, address))
+        .collect::<PyResult<Vec<_>>>()?;
     PyTuple::new(py, members)
 }
 

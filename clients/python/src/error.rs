@@ -33,13 +33,25 @@ impl Fault {
             Self::End => return PyStopAsyncIteration::new_err(()),
             Self::Closed => {
                 let text = "the connection is not open: use it in a `with` or `async with` block";
-                (ERROR.import(py, MODULE, "Error"), CsError::BadHandle, text.to_owned())
+                (
+                    ERROR.import(py, MODULE, "Error"),
+                    CsError::BadHandle,
+                    text.to_owned(),
+                )
             }
-            Self::Client(error) if error.is_transient() => {
-                (DISCONNECTED.import(py, MODULE, "Disconnected"), error.code(), error.to_string())
+            Self::Client(error) if error.is_transient() => (
+                DISCONNECTED.import(py, MODULE, "Disconnected"),
+                error.code(),
+                error.to_string(),
+            ),
+            Self::Client(error) => (
+                ERROR.import(py, MODULE, "Error"),
+                error.code(),
+                error.to_string(),
+            ),
+            Self::Replicated(error) => {
+                return of_replicated(py, &error).unwrap_or_else(|error| error);
             }
-            Self::Client(error) => (ERROR.import(py, MODULE, "Error"), error.code(), error.to_string()),
-            Self::Replicated(error) => return of_replicated(py, &error).unwrap_or_else(|error| error),
         };
         match class {
             Ok(class) => PyErr::from_type(class.clone(), (code as i32, text)),
@@ -58,7 +70,11 @@ fn of_replicated(py: Python<'_>, error: &replicated::Error) -> PyResult<PyErr> {
         replicated::Error::Client(error) => ("Error", error.code()),
         _ => ("Error", CsError::FailedOperation),
     };
-    Ok(PyErr::from_value(py.import(MODULE)?.getattr(class)?.call1((code as i32, error.to_string()))?))
+    Ok(PyErr::from_value(
+        py.import(MODULE)?
+            .getattr(class)?
+            .call1((code as i32, error.to_string()))?,
+    ))
 }
 
 const MODULE: &str = "corosync";

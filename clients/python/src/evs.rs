@@ -1,7 +1,9 @@
 //! Extended virtual synchrony.
 
 use bytes::Bytes;
-use corosync_client::evs::{AsyncClient, Configuration, ConfigurationKind, Event, Group, Membership};
+use corosync_client::evs::{
+    AsyncClient, Configuration, ConfigurationKind, Event, Group, Membership,
+};
 use pyo3::{exceptions::PyValueError, prelude::*, pybacked::PyBackedBytes, types::PyBytes};
 
 use crate::{
@@ -23,17 +25,25 @@ impl Evs {
 
     fn join(&self, groups: Vec<PyBackedBytes>) -> PyResult<Call> {
         let groups = keys(&groups)?;
-        Ok(self.0.call(|client| async move { client.join(&groups).await }))
+        Ok(self
+            .0
+            .call(|client| async move { client.join(&groups).await }))
     }
 
     fn leave(&self, groups: Vec<PyBackedBytes>) -> PyResult<Call> {
         let groups = keys(&groups)?;
-        Ok(self.0.call(|client| async move { client.leave(&groups).await }))
+        Ok(self
+            .0
+            .call(|client| async move { client.leave(&groups).await }))
     }
 
     /// Without groups, the message goes to those that the client has joined.
     fn multicast(&self, message: &[u8], groups: Vec<PyBackedBytes>, safe: bool) -> PyResult<Call> {
-        let (groups, guarantee, message) = (keys(&groups)?, guarantee(safe), Bytes::copy_from_slice(message));
+        let (groups, guarantee, message) = (
+            keys(&groups)?,
+            guarantee(safe),
+            Bytes::copy_from_slice(message),
+        );
         Ok(self.0.call(|client| async move {
             if groups.is_empty() {
                 client.multicast(guarantee, message).await
@@ -44,7 +54,8 @@ impl Evs {
     }
 
     fn membership(&self) -> Call {
-        self.0.call(|client| async move { client.membership().await })
+        self.0
+            .call(|client| async move { client.membership().await })
     }
 }
 
@@ -52,7 +63,9 @@ fn keys(groups: &[PyBackedBytes]) -> PyResult<Vec<Group>> {
     let key = |group: &PyBackedBytes| {
         Group::new(group).ok_or_else(|| {
             let (bytes, max) = (group.len(), Group::BYTES);
-            PyValueError::new_err(format!("a group's key has at most {max} bytes, not {bytes}"))
+            PyValueError::new_err(format!(
+                "a group's key has at most {max} bytes, not {bytes}"
+            ))
         })
     };
     groups.iter().map(key).collect()
@@ -60,7 +73,12 @@ fn keys(groups: &[PyBackedBytes]) -> PyResult<Vec<Group>> {
 
 impl ToPython for Membership {
     fn to_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        instance!(py, "corosync.evs", "Membership", (self.local, nodes(py, &self.members)?))
+        instance!(
+            py,
+            "corosync.evs",
+            "Membership",
+            (self.local, nodes(py, &self.members)?)
+        )
     }
 }
 
@@ -68,12 +86,29 @@ impl ToPython for Event {
     fn to_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         match self {
             Self::Deliver { nodeid, message } => {
-                instance!(py, "corosync.evs", "Deliver", (nodeid, PyBytes::new(py, &message)))
+                instance!(
+                    py,
+                    "corosync.evs",
+                    "Deliver",
+                    (nodeid, PyBytes::new(py, &message))
+                )
             }
-            Self::Configuration(Configuration { kind, ring, members, left, joined }) => {
+            Self::Configuration(Configuration {
+                kind,
+                ring,
+                members,
+                left,
+                joined,
+            }) => {
                 let is_transitional = kind == ConfigurationKind::Transitional;
                 let lists = (nodes(py, &members)?, nodes(py, &joined)?, nodes(py, &left)?);
-                let configuration = (is_transitional, ring.to_python(py)?, lists.0, lists.1, lists.2);
+                let configuration = (
+                    is_transitional,
+                    ring.to_python(py)?,
+                    lists.0,
+                    lists.1,
+                    lists.2,
+                );
                 instance!(py, "corosync.evs", "Configuration", configuration)
             }
         }

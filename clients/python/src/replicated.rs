@@ -43,7 +43,11 @@ trait Close: Send + Sync {
 
 impl<T: Send + 'static> Slot<T> {
     fn new(value: T) -> Arc<Self> {
-        Arc::new(Self { value: Mutex::new(Some(value)), end: Semaphore::new(0), children: Mutex::default() })
+        Arc::new(Self {
+            value: Mutex::new(Some(value)),
+            end: Semaphore::new(0),
+            children: Mutex::default(),
+        })
     }
 
     fn with<R>(&self, act: impl FnOnce(&T) -> R) -> Result<R, Fault> {
@@ -86,18 +90,28 @@ impl<T: Send + 'static> Slot<T> {
 impl<T: Send> Close for Slot<T> {
     fn close(&self) {
         self.end.close();
-        let (children, value) = (mem::take(&mut *lock(&self.children)), lock(&self.value).take());
-        children.iter().filter_map(Weak::upgrade).for_each(|child| child.close());
+        let (children, value) = (
+            mem::take(&mut *lock(&self.children)),
+            lock(&self.value).take(),
+        );
+        children
+            .iter()
+            .filter_map(Weak::upgrade)
+            .for_each(|child| child.close());
         drop(value);
     }
 }
 
 fn options(instance: Option<&str>, timeout: f64) -> PyResult<Options> {
-    Ok(Options::default().instance(instance).timeout(duration(timeout)?.unwrap_or(Duration::MAX)))
+    Ok(Options::default()
+        .instance(instance)
+        .timeout(duration(timeout)?.unwrap_or(Duration::MAX)))
 }
 
 fn reason(py: Python<'_>, wait: Result<Option<Wait>, Fault>) -> PyResult<Option<String>> {
-    Ok(wait.map_err(|fault| fault.into_python(py))?.map(|wait| wait.to_string()))
+    Ok(wait
+        .map_err(|fault| fault.into_python(py))?
+        .map(|wait| wait.to_string()))
 }
 
 fn refused(py: Python<'_>, error: Error) -> PyErr {

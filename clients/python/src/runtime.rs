@@ -18,8 +18,11 @@ pub(crate) fn handle(_py: Python<'_>) -> io::Result<Handle> {
     if let Some((_, handle)) = known.as_ref().filter(|(owner, _)| *owner == process) {
         return Ok(handle.clone());
     }
-    let runtime =
-        Builder::new_multi_thread().worker_threads(1).thread_name("corosync").enable_all().build()?;
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("corosync")
+        .enable_all()
+        .build()?;
     let handle = runtime.handle().clone();
     // Dropping it would wait for calls that still run when the process exits.
     mem::forget(runtime);

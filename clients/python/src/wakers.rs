@@ -27,7 +27,10 @@ pub(crate) struct Notifier(OwnedFd);
 
 impl Notifier {
     pub(crate) fn new() -> io::Result<Self> {
-        Ok(Self(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?))
+        Ok(Self(eventfd(
+            0,
+            EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK,
+        )?))
     }
 
     fn notify(&self) {
@@ -42,7 +45,10 @@ impl Notifier {
 
     /// Waits until it is signalled, the timeout expires, or a signal arrives.
     pub(crate) fn wait(&self, timeout: Option<Duration>) -> io::Result<()> {
-        let timeout = timeout.map(Timespec::try_from).transpose().map_err(|_| Errno::INVAL)?;
+        let timeout = timeout
+            .map(Timespec::try_from)
+            .transpose()
+            .map_err(|_| Errno::INVAL)?;
         match poll(&mut [PollFd::new(&self.0, PollFlags::IN)], timeout.as_ref()) {
             Ok(_) => self.reset(),
             Err(Errno::INTR) => {}
@@ -75,7 +81,10 @@ struct Woken {
 impl LoopNotifier {
     #[new]
     fn new() -> io::Result<Self> {
-        Ok(Self(Arc::new(Woken { notifier: Notifier::new()?, tasks: Mutex::default() })))
+        Ok(Self(Arc::new(Woken {
+            notifier: Notifier::new()?,
+            tasks: Mutex::default(),
+        })))
     }
 
     fn fileno(&self) -> RawFd {
@@ -85,7 +94,10 @@ impl LoopNotifier {
     fn answer(&self, py: Python<'_>) -> PyResult<()> {
         self.0.notifier.reset();
         let tasks = std::mem::take(&mut *lock(&self.0.tasks));
-        tasks.iter().filter_map(Weak::upgrade).try_for_each(|task| task.go_on(py))
+        tasks
+            .iter()
+            .filter_map(Weak::upgrade)
+            .try_for_each(|task| task.go_on(py))
     }
 }
 
@@ -105,7 +117,9 @@ impl TaskWaker {
     /// yields to other tasks and then continues.
     pub(crate) fn sleep(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         static PREPARE: PyOnceLock<Py<PyFunction>> = PyOnceLock::new();
-        let prepared = PREPARE.import(py, "corosync._asyncio", "prepare_sleep")?.call0()?;
+        let prepared = PREPARE
+            .import(py, "corosync._asyncio", "prepare_sleep")?
+            .call0()?;
         let (notifier, future): (Bound<'_, LoopNotifier>, Bound<'_, PyAny>) = prepared.extract()?;
         // An awaited future yields itself, and marks itself as awaited.
         let yielded = PyIterator::from_object(&future)?.next().transpose()?;
@@ -119,8 +133,13 @@ impl TaskWaker {
 
     /// Completes the future, unless the task has been cancelled.
     fn go_on(&self, py: Python<'_>) -> PyResult<()> {
-        let Some((_, future)) = lock(&self.0).task.take() else { return Ok(()) };
-        if !future.call_method0(py, intern!(py, "done"))?.is_truthy(py)? {
+        let Some((_, future)) = lock(&self.0).task.take() else {
+            return Ok(());
+        };
+        if !future
+            .call_method0(py, intern!(py, "done"))?
+            .is_truthy(py)?
+        {
             future.call_method1(py, intern!(py, "set_result"), (py.None(),))?;
         }
         Ok(())

@@ -7,7 +7,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for (key, value) in client.entries("nodelist.node.")? {
         println!("{key} = {value}");
     }
-    client.track("example.", track::ADD | track::MODIFY | track::DELETE | track::PREFIX, 0)?;
+    client.track(
+        "example.",
+        track::ADD | track::MODIFY | track::DELETE | track::PREFIX,
+        0,
+    )?;
     client.set("example.counter", Value::U32(41))?;
     client.adjust("example.counter", 1)?;
     client.delete("example.counter")?;

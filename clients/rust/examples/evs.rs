@@ -23,7 +23,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             {
                 println!("from here on only {:?}", configuration.members);
             }
-            Some(Event::Configuration(configuration)) => println!("nodes {:?}", configuration.members),
+            Some(Event::Configuration(configuration)) => {
+                println!("nodes {:?}", configuration.members)
+            }
             None => {}
         }
     }

@@ -3,7 +3,8 @@
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let map = corosync_client::Map::open("services")?;
     let watch = map.watch("web/").wait()?;
-    map.put(format!("web/{}", std::process::id()), "ready").wait()?;
+    map.put(format!("web/{}", std::process::id()), "ready")
+        .wait()?;
     loop {
         println!("{:?}", watch.next().wait()?);
     }

@@ -9,7 +9,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut quorate = false;
     while let Some(event) = events.next().await {
         match event? {
-            Event::Quorum { quorate: now, members, .. } => {
+            Event::Quorum {
+                quorate: now,
+                members,
+                ..
+            } => {
                 println!("nodes {members:?}: {}", if now { "go" } else { "stop" });
                 if quorate && !now {
                     break;

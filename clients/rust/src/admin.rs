@@ -47,7 +47,9 @@ pub enum ClientError {
     #[error("{0}; stop that process")]
     Impostor(Impostor),
     /// The daemon has not answered in this time. A command may still take effect.
-    #[error("the daemon does not answer within {0:?}; check its log and `systemctl status corosync`")]
+    #[error(
+        "the daemon does not answer within {0:?}; check its log and `systemctl status corosync`"
+    )]
     Timeout(Duration),
     /// The daemon has answered with an error.
     #[error(transparent)]
@@ -89,9 +91,9 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub fn members(&self, since_ms: Option<u64>) -> Result<Members, ClientError> {
-        self.query(
-            &since_ms.map_or("/v1/members".to_owned(), |since_ms| format!("/v1/members?since_ms={since_ms}")),
-        )
+        self.query(&since_ms.map_or("/v1/members".to_owned(), |since_ms| {
+            format!("/v1/members?since_ms={since_ms}")
+        }))
     }
 
     /// The same without the test and the check.
@@ -107,7 +109,12 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub fn setting(&self, key: &str) -> Result<Option<String>, ClientError> {
-        self.request(Method::GET, &format!("/v1/config/{key}"), Vec::new(), self.timeout)
+        self.request(
+            Method::GET,
+            &format!("/v1/config/{key}"),
+            Vec::new(),
+            self.timeout,
+        )
     }
 
     /// Runs a command, and waits for its outcome. While the daemon is [busy](ErrorKind::Busy), the command is repeated until the
@@ -116,9 +123,17 @@ impl Client {
     /// # Errors
     /// See [`ClientError`] and [`Command`].
     pub fn run(&self, command: &Command) -> Result<(), ClientError> {
-        let (body, until) = (serde_json::to_vec(command).map_err(failed)?, Instant::now() + self.timeout);
+        let (body, until) = (
+            serde_json::to_vec(command).map_err(failed)?,
+            Instant::now() + self.timeout,
+        );
         loop {
-            match self.request(Method::POST, "/v1/commands", body.clone(), self.timeout + COMMAND_MAX) {
+            match self.request(
+                Method::POST,
+                "/v1/commands",
+                body.clone(),
+                self.timeout + COMMAND_MAX,
+            ) {
                 Err(ClientError::Daemon(error))
                     if error.kind == ErrorKind::Busy && Instant::now() < until =>
                 {
@@ -143,20 +158,35 @@ impl Client {
         timeout: Duration,
     ) -> Result<T, ClientError> {
         let until = Instant::now() + timeout;
-        let stream = ipc::client::connect_admin(&self.socket, timeout).map_err(|error| match error {
-            ConnectionError::NotRunning(socket) => ClientError::NotRunning { socket },
-            ConnectionError::Impostor(impostor) => ClientError::Impostor(impostor),
-            ConnectionError::System(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                ClientError::Timeout(timeout)
-            }
-            error => failed(error),
-        })?;
-        let request = Request::builder().method(method).uri(path).header(header::HOST, "localhost");
+        let stream =
+            ipc::client::connect_admin(&self.socket, timeout).map_err(|error| match error {
+                ConnectionError::NotRunning(socket) => ClientError::NotRunning { socket },
+                ConnectionError::Impostor(impostor) => ClientError::Impostor(impostor),
+                ConnectionError::System(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    ClientError::Timeout(timeout)
+                }
+                error => failed(error),
+            })?;
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(header::HOST, "localhost");
         let request = request.body(Full::new(Bytes::from(body))).map_err(failed)?;
-        let (is_success, body) =
-            exchange(Blocking { stream: stream.into(), until, has_sent: false }, request).map_err(
-                |error| if Instant::now() >= until { ClientError::Timeout(timeout) } else { failed(error) },
-            )?;
+        let (is_success, body) = exchange(
+            Blocking {
+                stream: stream.into(),
+                until,
+                has_sent: false,
+            },
+            request,
+        )
+        .map_err(|error| {
+            if Instant::now() >= until {
+                ClientError::Timeout(timeout)
+            } else {
+                failed(error)
+            }
+        })?;
         if is_success {
             return serde_json::from_slice(&body).map_err(failed);
         }
@@ -181,7 +211,13 @@ fn exchange(
     let response = sender.send_request(request);
     let mut answer = pin!(async {
         let (head, body) = response.await?.into_parts();
-        Ok((head.status.is_success(), Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes()))
+        Ok((
+            head.status.is_success(),
+            Limited::new(body, ANSWER_BYTES_MAX)
+                .collect()
+                .await?
+                .to_bytes(),
+        ))
     });
     // Each round makes progress or blocks in the socket. When the connection has ended, the answer has a result.
     let mut has_ended = false;
@@ -217,11 +253,18 @@ impl hyper::rt::Read for Blocking {
         let mut bytes = vec![0; into.remaining()];
         loop {
             // The kernel may end the wait a moment early.
-            let rest = self.until.checked_duration_since(Instant::now()).filter(|rest| !rest.is_zero());
-            self.stream.set_read_timeout(Some(rest.ok_or(io::ErrorKind::TimedOut)?))?;
+            let rest = self
+                .until
+                .checked_duration_since(Instant::now())
+                .filter(|rest| !rest.is_zero());
+            self.stream
+                .set_read_timeout(Some(rest.ok_or(io::ErrorKind::TimedOut)?))?;
             match self.stream.read(&mut bytes) {
                 Err(error)
-                    if matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock) => {}
+                    if matches!(
+                        error.kind(),
+                        io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock
+                    ) => {}
                 read => return Poll::Ready(read.map(|count| into.put_slice(&bytes[..count]))),
             }
         }
@@ -229,7 +272,11 @@ impl hyper::rt::Read for Blocking {
 }
 
 impl hyper::rt::Write for Blocking {
-    fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         // If the request does not arrive, reading finds out why.
         let _ = self.stream.write_all(bytes);
         self.has_sent = true;
@@ -257,10 +304,17 @@ mod tests {
     #[test]
     fn a_response_that_came_before_the_request_is_read() {
         let (stream, mut daemon) = UnixStream::pair().expect("sockets");
-        daemon.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 2\r\n\r\n{}").expect("there is room");
+        daemon
+            .write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 2\r\n\r\n{}")
+            .expect("there is room");
         drop(daemon);
-        let socket = Blocking { stream, until: Instant::now() + Duration::from_secs(60), has_sent: false };
-        let answer = exchange(socket, Request::new(Full::new(vec![0; 1 << 20].into()))).expect("an answer");
+        let socket = Blocking {
+            stream,
+            until: Instant::now() + Duration::from_secs(60),
+            has_sent: false,
+        };
+        let answer =
+            exchange(socket, Request::new(Full::new(vec![0; 1 << 20].into()))).expect("an answer");
         assert_eq!(answer, (false, Bytes::from_static(b"{}")));
     }
 
@@ -269,7 +323,8 @@ mod tests {
         let instance = format!("hangs-{}", std::process::id());
         let client = Client::new(Some(&instance), Duration::ZERO);
         assert!(matches!(client.node(), Err(ClientError::NotRunning { .. })));
-        let address = SocketAddr::from_abstract_name(socket_name(Some(&instance))).expect("a short name");
+        let address =
+            SocketAddr::from_abstract_name(socket_name(Some(&instance))).expect("a short name");
         let _listener = UnixListener::bind_addr(&address).expect("the name is free");
         assert!(matches!(client.members(None), Err(ClientError::Timeout(_))));
     }

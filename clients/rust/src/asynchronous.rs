@@ -42,7 +42,10 @@ pub(crate) async fn connect<P: Protocol>(
 }
 
 /// Runs a dialogue on a thread of the blocking pool.
-pub(crate) async fn converse<P: Protocol, D>(core: &Arc<Core<P>>, dialogue: D) -> Result<D::Output, Error>
+pub(crate) async fn converse<P: Protocol, D>(
+    core: &Arc<Core<P>>,
+    dialogue: D,
+) -> Result<D::Output, Error>
 where
     D: Dialogue<P> + 'static,
     D::Output: 'static,
@@ -117,8 +120,9 @@ impl Watch {
 
     /// Resets the readiness until new data arrives.
     fn clear(&self) {
-        let nothing: io::Result<()> =
-            self.0.try_io(Interest::READABLE, || Err(io::ErrorKind::WouldBlock.into()));
+        let nothing: io::Result<()> = self
+            .0
+            .try_io(Interest::READABLE, || Err(io::ErrorKind::WouldBlock.into()));
         drop(nothing);
     }
 }
@@ -127,12 +131,24 @@ impl<P: Protocol> EventStream<P> {
     fn new(core: Arc<Core<P>>) -> Result<Self, Error> {
         let readiness = core.readiness();
         let (events, end) = (readiness.as_fd(), readiness.stream());
-        let end = if end.as_raw_fd() == events.as_raw_fd() { None } else { Some(Watch::new(end)?) };
-        Ok(Self { events: Watch::new(events)?, end, core, is_over: false })
+        let end = if end.as_raw_fd() == events.as_raw_fd() {
+            None
+        } else {
+            Some(Watch::new(end)?)
+        };
+        Ok(Self {
+            events: Watch::new(events)?,
+            end,
+            core,
+            is_over: false,
+        })
     }
 
     /// The next event. An error is the last item.
-    pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<P::Event, Error>>> {
+    pub(crate) fn poll_next(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<P::Event, Error>>> {
         if self.is_over {
             return Poll::Ready(None);
         }
@@ -153,7 +169,10 @@ impl<P: Protocol> EventStream<P> {
                     return Poll::Ready(Some(Err(error)));
                 }
             }
-            let end = self.end.as_ref().map_or(Poll::Pending, |end| end.poll(context));
+            let end = self
+                .end
+                .as_ref()
+                .map_or(Poll::Pending, |end| end.poll(context));
             match (self.events.poll(context), end) {
                 (Poll::Ready(ready), _) | (Poll::Pending, Poll::Ready(ready)) => ready?,
                 (Poll::Pending, Poll::Pending) => return Poll::Pending,
@@ -163,7 +182,11 @@ impl<P: Protocol> EventStream<P> {
             if let Some(end) = &self.end {
                 end.clear();
             }
-            if let Some(event) = self.core.poll_event(Look::Closer, context.waker()).transpose() {
+            if let Some(event) = self
+                .core
+                .poll_event(Look::Closer, context.waker())
+                .transpose()
+            {
                 self.is_over = event.is_err();
                 progress.made_progress();
                 return Poll::Ready(Some(event));

@@ -112,7 +112,10 @@ impl Protocol for Cfg {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
+    fn decode_reply(
+        request: &Request,
+        bytes: Bytes,
+    ) -> Result<Result<Reply, CsError>, MessageError> {
         Ok(match message::Reply::decode_cfg(request, bytes)? {
             message::Reply::Cfg(reply) => Ok(reply),
             message::Reply::Refused(code) => Err(code),
@@ -129,10 +132,16 @@ impl Protocol for Cfg {
 }
 
 fn node_status(nodeid: u32) -> Ask<Cfg, NodeStatus> {
-    Ask::new(Request::NodeStatusGet { nodeid, version: NodeStatus::VERSION }, |reply| match reply {
-        Reply::NodeStatusGet(status) => Some(status),
-        _ => None,
-    })
+    Ask::new(
+        Request::NodeStatusGet {
+            nodeid,
+            version: NodeStatus::VERSION,
+        },
+        |reply| match reply {
+            Reply::NodeStatusGet(status) => Some(status),
+            _ => None,
+        },
+    )
 }
 
 /// The result of a command. `None`: the reply belongs to another command.

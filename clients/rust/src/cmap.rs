@@ -123,7 +123,10 @@ impl Protocol for Cmap {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
+    fn decode_reply(
+        request: &Request,
+        bytes: Bytes,
+    ) -> Result<Result<Reply, CsError>, MessageError> {
         Ok(match message::Reply::decode_cmap(request, bytes)? {
             message::Reply::Cmap(reply) => Ok(reply),
             message::Reply::Refused(code) => Err(code),
@@ -140,10 +143,16 @@ impl Protocol for Cmap {
 }
 
 fn get(key: &str) -> Ask<Cmap, Value> {
-    Ask::new(Request::Get { key: key.into(), room: ROOM }, |reply| match reply {
-        Reply::Get(found) => value(found),
-        _ => None,
-    })
+    Ask::new(
+        Request::Get {
+            key: key.into(),
+            room: ROOM,
+        },
+        |reply| match reply {
+            Reply::Get(found) => value(found),
+            _ => None,
+        },
+    )
 }
 
 fn value(found: Result<Found, CsError>) -> Answer<Value> {

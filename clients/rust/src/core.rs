@@ -55,7 +55,10 @@ struct Inbox<P: Protocol> {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Look {
     /// Check only the queue. This needs no system call, but does not detect disconnection.
-    #[cfg_attr(not(feature = "async"), expect(dead_code, reason = "only tasks are told when to look closer"))]
+    #[cfg_attr(
+        not(feature = "async"),
+        expect(dead_code, reason = "only tasks are told when to look closer")
+    )]
     DecoderState,
     /// Also check the descriptor.
     Closer,
@@ -70,8 +73,11 @@ pub(crate) enum Room {
 
 impl<P: Protocol> Core<P> {
     pub(crate) fn connect(instance: Option<&str>) -> Result<Self, Error> {
-        let Connection { requests, replies, events } =
-            Connection::open(crate::instance(instance).as_deref(), P::SERVICE)?;
+        let Connection {
+            requests,
+            replies,
+            events,
+        } = Connection::open(crate::instance(instance).as_deref(), P::SERVICE)?;
         Ok(Self {
             process: std::process::id(),
             replies: Mutex::new(replies),
@@ -98,7 +104,11 @@ impl<P: Protocol> Core<P> {
     /// be lost for one of them, and a lock may be held by a thread that does not exist here. So this check comes before
     /// any lock.
     pub(crate) fn check_process(&self) -> Result<(), Error> {
-        if std::process::id() == self.process { Ok(()) } else { Err(Error::Forked) }
+        if std::process::id() == self.process {
+            Ok(())
+        } else {
+            Err(Error::Forked)
+        }
     }
 
     /// Runs a dialogue to completion on this thread.
@@ -150,7 +160,10 @@ impl<P: Protocol> Core<P> {
     }
 
     fn busy_limit(&self) -> BusyLimit {
-        BusyLimit { timeout: self.busy_timeout, busy_since: None }
+        BusyLimit {
+            timeout: self.busy_timeout,
+            busy_since: None,
+        }
     }
 
     /// Sends a request if flow control allows it. Call [`Self::try_flush`] afterwards.
@@ -205,7 +218,11 @@ impl<P: Protocol> Core<P> {
     /// reads, while the client waits for the daemon.
     pub(crate) fn park(&self) -> Result<Room, Error> {
         let mut inbox = lock(&self.inbox);
-        if self.readers.load(Ordering::SeqCst) > 0 { Ok(Room::Some) } else { inbox.park() }
+        if self.readers.load(Ordering::SeqCst) > 0 {
+            Ok(Room::Some)
+        } else {
+            inbox.park()
+        }
     }
 
     /// Pauses, so that the daemon can make progress.
@@ -244,7 +261,9 @@ impl<P: Protocol> Inbox<P> {
 
     fn park(&mut self) -> Result<Room, Error> {
         while self.parked_bytes < PARKED_BYTES_MAX {
-            let Some(event) = self.events.try_next()? else { return Ok(Room::Some) };
+            let Some(event) = self.events.try_next()? else {
+                return Ok(Room::Some);
+            };
             self.parked_bytes += event.len();
             self.parked.push_back(event);
             if let Some(waker) = self.waker.take() {
@@ -266,7 +285,10 @@ impl BusyLimit {
     /// Returns `CS_ERR_TRY_AGAIN` after the timeout. Call it before each pause.
     fn check(&mut self) -> Result<(), Error> {
         let busy_since = *self.busy_since.get_or_insert_with(Instant::now);
-        if self.timeout.is_some_and(|timeout| busy_since.elapsed() >= timeout) {
+        if self
+            .timeout
+            .is_some_and(|timeout| busy_since.elapsed() >= timeout)
+        {
             return Err(Error::Service(CsError::TryAgain));
         }
         Ok(())

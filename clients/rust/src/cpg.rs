@@ -27,8 +27,8 @@ use reassembly::Reassembly;
 pub use ipc::message::{
     RingId,
     cpg::{
-        ATOMIC_MESSAGE_BYTES_MAX, Address, GroupName, IterationKind, JOIN_INITIAL_TOTEM_CONF, MEMBERS_MAX,
-        Reason,
+        ATOMIC_MESSAGE_BYTES_MAX, Address, GroupName, IterationKind, JOIN_INITIAL_TOTEM_CONF,
+        MEMBERS_MAX, Reason,
     },
 };
 
@@ -123,7 +123,8 @@ impl Client {
             let fragments = Fragments::new(guarantee, Bytes::copy_from_slice(message))?;
             return self.core.converse(fragments);
         }
-        self.core.send(&Multicast { guarantee, message }, Urgency::Multicast)
+        self.core
+            .send(&Multicast { guarantee, message }, Urgency::Multicast)
     }
 
     /// As [`Self::multicast`], but never waits and never uses fragments.
@@ -136,7 +137,10 @@ impl Client {
         if bytes > max {
             return Err(Error::TooBig { bytes, max });
         }
-        match self.core.try_send(&Multicast { guarantee, message }, Urgency::Multicast)? {
+        match self
+            .core
+            .try_send(&Multicast { guarantee, message }, Urgency::Multicast)?
+        {
             Sent::Yes => Ok(()),
             Sent::NotNow => Err(Error::WouldBlock),
         }
@@ -169,13 +173,20 @@ impl AsyncClient {
     /// # Errors
     /// [`Error::Disconnected`]. [`Error::TooBig`]: more than 4 GiB. [`CsError::NotExist`]: a fragmented message of a
     /// client without a group.
-    pub async fn multicast(&self, guarantee: Guarantee, message: impl Into<Bytes>) -> Result<(), Error> {
+    pub async fn multicast(
+        &self,
+        guarantee: Guarantee,
+        message: impl Into<Bytes>,
+    ) -> Result<(), Error> {
         let message = message.into();
         if message.len() > ATOMIC_MESSAGE_BYTES_MAX {
             let fragments = Fragments::new(guarantee, message)?;
             return crate::asynchronous::converse(&self.core, fragments).await;
         }
-        let request = Multicast { guarantee, message: &message };
+        let request = Multicast {
+            guarantee,
+            message: &message,
+        };
         crate::asynchronous::send(&self.core, &request, Urgency::Multicast).await
     }
 
@@ -220,7 +231,11 @@ impl Protocol for Cpg {
 }
 
 fn join(group: GroupName, flags: u32) -> Ask<Cpg, ()> {
-    let request = Request::Join { group: Some(group), pid: std::process::id(), flags };
+    let request = Request::Join {
+        group: Some(group),
+        pid: std::process::id(),
+        flags,
+    };
     Ask::new(request, |reply| match reply {
         message::cpg::Reply::Join(code) => done(code),
         _ => None,
@@ -228,19 +243,28 @@ fn join(group: GroupName, flags: u32) -> Ask<Cpg, ()> {
 }
 
 fn leave(group: GroupName) -> Ask<Cpg, ()> {
-    Ask::new(Request::Leave { group: Some(group), pid: std::process::id() }, |reply| match reply {
-        // The join is not delivered yet, so the leave must be repeated.
-        message::cpg::Reply::Leave(CsError::Busy) => done(CsError::TryAgain),
-        message::cpg::Reply::Leave(code) => done(code),
-        _ => None,
-    })
+    Ask::new(
+        Request::Leave {
+            group: Some(group),
+            pid: std::process::id(),
+        },
+        |reply| match reply {
+            // The join is not delivered yet, so the leave must be repeated.
+            message::cpg::Reply::Leave(CsError::Busy) => done(CsError::TryAgain),
+            message::cpg::Reply::Leave(code) => done(code),
+            _ => None,
+        },
+    )
 }
 
 fn membership_get(group: GroupName) -> Ask<Cpg, Vec<Address>> {
-    Ask::new(Request::MembershipGet { group: Some(group) }, |reply| match reply {
-        message::cpg::Reply::MembershipGet(members) => Some(Ok(members)),
-        _ => None,
-    })
+    Ask::new(
+        Request::MembershipGet { group: Some(group) },
+        |reply| match reply {
+            message::cpg::Reply::MembershipGet(members) => Some(Ok(members)),
+            _ => None,
+        },
+    )
 }
 
 fn local_get() -> Ask<Cpg, u32> {

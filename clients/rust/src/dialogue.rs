@@ -55,7 +55,10 @@ pub(crate) trait Dialogue<P: Protocol>: Send {
     }
 
     /// Evaluates a reply.
-    fn handle_reply(&mut self, reply: Result<P::Reply, CsError>) -> Result<Step<Self::Output>, Error>;
+    fn handle_reply(
+        &mut self,
+        reply: Result<P::Reply, CsError>,
+    ) -> Result<Step<Self::Output>, Error>;
 }
 
 /// A dialogue with one request and one reply. The request is repeated while the service returns `CS_ERR_TRY_AGAIN`.
@@ -81,7 +84,11 @@ impl<P: Protocol, T: Send> Dialogue<P> for Ask<P, T> {
     }
 
     fn handle_reply(&mut self, reply: Result<P::Reply, CsError>) -> Result<Step<T>, Error> {
-        step(reply.and_then(|reply| (self.read)(reply).unwrap_or(Err(CsError::Library))).map(Step::Done))
+        step(
+            reply
+                .and_then(|reply| (self.read)(reply).unwrap_or(Err(CsError::Library)))
+                .map(Step::Done),
+        )
     }
 }
 

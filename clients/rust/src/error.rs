@@ -101,7 +101,10 @@ impl Error {
     /// Whether the same call can succeed with a new connection, without any change to this program or its permissions:
     /// the daemon is starting, or was stopped.
     pub fn is_transient(&self) -> bool {
-        matches!(self, Self::NotRunning(_) | Self::Impostor(_) | Self::NotReady | Self::Disconnected)
+        matches!(
+            self,
+            Self::NotRunning(_) | Self::Impostor(_) | Self::NotReady | Self::Disconnected
+        )
     }
 
     /// The code that corosync's C libraries return for this error.
@@ -112,7 +115,9 @@ impl Error {
             Self::TooBig { .. } => CsError::TooBig,
             Self::Forked => CsError::BadHandle,
             Self::Impostor(_) => CsError::Security,
-            Self::Refused(error) if error.kind() == io::ErrorKind::PermissionDenied => CsError::Access,
+            Self::Refused(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                CsError::Access
+            }
             _ => CsError::Library,
         }
     }

@@ -27,7 +27,10 @@ use crate::{
 
 pub use ipc::message::{
     RingId,
-    evs::{CALL_GROUPS_MAX, Configuration, ConfigurationKind, Event, Group, MEMBERS_MAX, PAYLOAD_BYTES_MAX},
+    evs::{
+        CALL_GROUPS_MAX, Configuration, ConfigurationKind, Event, Group, MEMBERS_MAX,
+        PAYLOAD_BYTES_MAX,
+    },
 };
 
 clients! {
@@ -105,7 +108,10 @@ impl Protocol for Evs {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
+    fn decode_reply(
+        request: &Request,
+        bytes: Bytes,
+    ) -> Result<Result<Reply, CsError>, MessageError> {
         Ok(match message::Reply::decode_evs(request, bytes)? {
             message::Reply::Evs(reply) => Ok(reply),
             message::Reply::Refused(code) => Err(code),
@@ -133,7 +139,10 @@ impl Multicast {
             _ => 0,
         };
         if bytes > PAYLOAD_BYTES_MAX {
-            return Err(Error::TooBig { bytes, max: PAYLOAD_BYTES_MAX });
+            return Err(Error::TooBig {
+                bytes,
+                max: PAYLOAD_BYTES_MAX,
+            });
         }
         Ok(Self(Ask::new(request, sent)))
     }

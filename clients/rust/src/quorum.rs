@@ -93,7 +93,10 @@ impl Protocol for Quorum {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
+    fn decode_reply(
+        request: &Request,
+        bytes: Bytes,
+    ) -> Result<Result<Reply, CsError>, MessageError> {
         Ok(match message::Reply::decode_quorum(request, bytes)? {
             message::Reply::Quorum(reply) => Ok(reply),
             message::Reply::Refused(code) => Err(code),
@@ -107,12 +110,26 @@ impl Protocol for Quorum {
             return Ok(None);
         };
         Ok(match event {
-            Told::QuorumNotification { quorate, ring, members } => {
-                Some(Event::Quorum { quorate, ring, members })
-            }
-            Told::NodeListNotification { ring, members, joined, left } => {
-                Some(Event::NodeList { ring, members, joined, left })
-            }
+            Told::QuorumNotification {
+                quorate,
+                ring,
+                members,
+            } => Some(Event::Quorum {
+                quorate,
+                ring,
+                members,
+            }),
+            Told::NodeListNotification {
+                ring,
+                members,
+                joined,
+                left,
+            } => Some(Event::NodeList {
+                ring,
+                members,
+                joined,
+                left,
+            }),
             // An event of model 0, which this client does not request.
             Told::Notification { .. } => None,
         })
@@ -127,7 +144,10 @@ struct TrackStart {
 
 impl TrackStart {
     fn new(flags: TrackFlags) -> Self {
-        Self { flags, request: Request::ModelGetType { model: MODEL } }
+        Self {
+            flags,
+            request: Request::ModelGetType { model: MODEL },
+        }
     }
 }
 

@@ -48,14 +48,22 @@ pub struct Backoff {
 impl Default for Backoff {
     /// Retries indefinitely.
     fn default() -> Self {
-        Self { first: Duration::from_millis(10), longest: Duration::from_secs(1), limit: None }
+        Self {
+            first: Duration::from_millis(10),
+            longest: Duration::from_secs(1),
+            limit: None,
+        }
     }
 }
 
 impl Backoff {
     /// Tries for at most `time`, then returns the error of the last attempt.
     pub fn within(time: Duration) -> Self {
-        Self { limit: Some(time), longest: Duration::from_millis(100), ..Self::default() }
+        Self {
+            limit: Some(time),
+            longest: Duration::from_millis(100),
+            ..Self::default()
+        }
     }
 
     /// Sets the maximum delay between two attempts.
@@ -115,12 +123,20 @@ struct Pauses {
 impl Pauses {
     fn new(backoff: Backoff) -> Self {
         // A deadline that overflows the clock means no timeout.
-        let deadline = backoff.limit.and_then(|limit| Instant::now().checked_add(limit));
-        Self { next: backoff.first.min(backoff.longest), longest: backoff.longest, deadline }
+        let deadline = backoff
+            .limit
+            .and_then(|limit| Instant::now().checked_add(limit));
+        Self {
+            next: backoff.first.min(backoff.longest),
+            longest: backoff.longest,
+            deadline,
+        }
     }
 
     fn after<T>(&mut self, result: Result<T, Error>) -> Result<Next<T>, Error> {
-        let left = self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let left = self
+            .deadline
+            .map(|deadline| deadline.saturating_duration_since(Instant::now()));
         match result {
             Ok(session) => Ok(Next::Session(session)),
             Err(error) if error.is_transient() && left != Some(Duration::ZERO) => {
@@ -161,7 +177,10 @@ mod tests {
     #[test]
     fn the_longest_time_is_no_limit() {
         let mut pauses = Pauses::new(Backoff::within(Duration::MAX));
-        assert!(matches!(pauses.after::<()>(Err(Error::NotReady)), Ok(Next::Pause(_))));
+        assert!(matches!(
+            pauses.after::<()>(Err(Error::NotReady)),
+            Ok(Next::Pause(_))
+        ));
     }
 
     #[test]

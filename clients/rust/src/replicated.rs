@@ -47,7 +47,10 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { instance: None, timeout: Duration::from_secs(10) }
+        Self {
+            instance: None,
+            timeout: Duration::from_secs(10),
+        }
     }
 }
 
@@ -55,7 +58,10 @@ impl Options {
     /// Uses the daemon with this `system.ipc_instance`.
     #[must_use]
     pub fn instance(self, instance: Option<&str>) -> Self {
-        Self { instance: instance.map(str::to_owned), ..self }
+        Self {
+            instance: instance.map(str::to_owned),
+            ..self
+        }
     }
 
     /// How long a call may wait: 10 s by default, and without limit for [`Duration::MAX`]. It does not apply to

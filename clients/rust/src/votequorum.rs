@@ -116,7 +116,10 @@ impl Protocol for Votequorum {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
+    fn decode_reply(
+        request: &Request,
+        bytes: Bytes,
+    ) -> Result<Result<Reply, CsError>, MessageError> {
         Ok(match message::Reply::decode_votequorum(request, bytes)? {
             message::Reply::Votequorum(reply) => Ok(reply),
             message::Reply::Refused(code) => Err(code),

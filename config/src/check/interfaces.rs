@@ -32,12 +32,15 @@ impl Interfaces {
         for section in document.repeated("totem.interface") {
             let number = section.integer("linknumber");
             let link = u8::try_from(number.value).ok().and_then(LinkId::new);
-            let Some(link) = link.filter(|_| !number.is_invalid()) else { continue };
+            let Some(link) = link.filter(|_| !number.is_invalid()) else {
+                continue;
+            };
             let location = number.location().unwrap_or(&section.location).clone();
             if let Some(earlier) = interfaces.locations.insert(link, location.clone()) {
                 let line = earlier.line;
-                let message =
-                    format!("link {link} already has a section on line {line}: this one takes precedence");
+                let message = format!(
+                    "link {link} already has a section on line {line}: this one takes precedence"
+                );
                 report.warning(&location, message);
             }
             let index = usize::from(link.get());

@@ -12,7 +12,10 @@ use crate::{
 /// Checks the section and its subsections. Relative file names are resolved against `directory`.
 pub(crate) fn check(document: &Document, directory: &Path, report: &mut Report) -> LoggingSettings {
     let section = document.once("logging");
-    let (to_stderr, to_syslog) = (section.boolean("to_stderr").value, section.boolean("to_syslog"));
+    let (to_stderr, to_syslog) = (
+        section.boolean("to_stderr").value,
+        section.boolean("to_syslog"),
+    );
     LoggingSettings {
         to_stderr,
         // As in corosync, logging stays enabled if the file only turns off standard error.
@@ -65,7 +68,10 @@ fn logfile(section: &Found, report: &mut Report) -> Option<String> {
         (true, true) => Some(file.value),
         (true, false) => {
             if let (Some(location), false) = (on.location(), file.is_invalid()) {
-                report.warning(location, "to_logfile has no effect without `logfile`, which names the file");
+                report.warning(
+                    location,
+                    "to_logfile has no effect without `logfile`, which names the file",
+                );
             }
             None
         }
@@ -91,7 +97,10 @@ fn priority(name: &str) -> LogLevel {
 
 /// Converts a facility name to its number in syslog(3).
 fn facility(name: &str) -> u8 {
-    let at = FACILITIES.iter().position(|facility| *facility == name).and_then(|at| u8::try_from(at).ok());
+    let at = FACILITIES
+        .iter()
+        .position(|facility| *facility == name)
+        .and_then(|at| u8::try_from(at).ok());
     match at {
         // 12 to 15 have no names.
         Some(at @ 12..) => at + 4,
@@ -104,7 +113,9 @@ fn subsystems(document: &Document, report: &mut Report) -> BTreeMap<Subsystem, L
     let (mut levels, mut lines) = (BTreeMap::new(), BTreeMap::new());
     for section in document.repeated("logging.logger_subsys") {
         let name = section.text("subsys");
-        let Some(location) = name.location() else { continue };
+        let Some(location) = name.location() else {
+            continue;
+        };
         if let Some(line) = lines.insert(name.value.clone(), location.line) {
             let message = format!(
                 "subsys {} is already defined on line {line}: this section takes precedence",

@@ -46,7 +46,13 @@ impl Keys {
             ("ring6_addr", "ring6_bind"),
             ("ring7_addr", "ring7_bind"),
         ];
-        LinkId::all().zip(NAMES).map(|(link, (address, bind))| Self { link, address, bind })
+        LinkId::all()
+            .zip(NAMES)
+            .map(|(link, (address, bind))| Self {
+                link,
+                address,
+                bind,
+            })
     }
 
     /// Whether a node has an address on any link.
@@ -70,7 +76,10 @@ pub(crate) fn check(
         return None;
     }
     if let Some(section) = sections.get(NODES_MAX) {
-        let message = format!("there are {} nodes, but a cluster has at most {NODES_MAX}", sections.len());
+        let message = format!(
+            "there are {} nodes, but a cluster has at most {NODES_MAX}",
+            sections.len()
+        );
         report.error(&section.location, message);
         return None;
     }
@@ -81,7 +90,12 @@ pub(crate) fn check(
     if !ip_version.is_given() && totem.text("transport").value == "udp" {
         ip_version.value = "ipv4-6".to_owned();
     }
-    let resolver = Resolver { host, interfaces, ip_version, clear_high_bit };
+    let resolver = Resolver {
+        host,
+        interfaces,
+        ip_version,
+        clear_high_bit,
+    };
     let mut list = List::default();
     for section in sections {
         list.add(section, &resolver, report);
@@ -118,10 +132,15 @@ fn no_nodes(dialect: Dialect) -> &'static str {
 fn gaps(sections: &[Found], interfaces: &Interfaces, report: &mut Report) {
     for Keys { link, address, .. } in Keys::all() {
         let have = sections.iter().filter(|node| node.has(address)).count();
-        let first = sections.iter().find(|node| !node.has(address) && Keys::any(node));
+        let first = sections
+            .iter()
+            .find(|node| !node.has(address) && Keys::any(node));
         if have == 0 {
             if let Some(location) = interfaces.locations.get(&link) {
-                report.warning(location, format!("link {link} has no effect: no node has a `{address}`"));
+                report.warning(
+                    location,
+                    format!("link {link} has no effect: no node has a `{address}`"),
+                );
             }
         } else if let Some(node) = first {
             let message = format!(
@@ -183,9 +202,18 @@ impl List {
         }
         if let Some(location) = name.location() {
             let what = format!("name {}", quoted(&name.value));
-            claim(&mut self.names, name.value.clone(), &what, &label, location, report);
+            claim(
+                &mut self.names,
+                name.value.clone(),
+                &what,
+                &label,
+                location,
+                report,
+            );
         }
-        let Some(homes) = self.homes(section, resolver, &label, report) else { return };
+        let Some(homes) = self.homes(section, resolver, &label, report) else {
+            return;
+        };
         let Some(first) = homes.first() else { return };
 
         let node = if id.is_given() || id.is_invalid() {
@@ -195,16 +223,27 @@ impl List {
         };
         let votes = section.integer("quorum_votes");
         let invalid = id.is_invalid() || name.is_invalid() || votes.is_invalid();
-        let (Some(node), Ok(votes), false) = (node, u32::try_from(votes.value), invalid) else { return };
+        let (Some(node), Ok(votes), false) = (node, u32::try_from(votes.value), invalid) else {
+            return;
+        };
         let settings = NodeSettings {
             node,
             is_named: name.is_given(),
-            name: if name.is_given() { name.value } else { first.text.clone() },
+            name: if name.is_given() {
+                name.value
+            } else {
+                first.text.clone()
+            },
             addresses: homes.iter().map(|home| (home.link, home.address)).collect(),
             bound: homes.iter().map(|home| (home.link, home.bound)).collect(),
             votes,
         };
-        self.nodes.push(Node { settings, label, location: section.location.clone(), homes });
+        self.nodes.push(Node {
+            settings,
+            label,
+            location: section.location.clone(),
+            homes,
+        });
     }
 
     /// The addresses of a node, at least one. `None` after an error was reported.
@@ -227,7 +266,10 @@ impl List {
                 is_complete &= home.is_some();
                 homes.extend(home);
             } else if let Some(location) = section.location_of(keys.bind) {
-                report.warning(location, format!("{} has no effect without `{}`", keys.bind, keys.address));
+                report.warning(
+                    location,
+                    format!("{} has no effect without `{}`", keys.bind, keys.address),
+                );
             }
         }
         is_complete.then_some(homes)
@@ -245,7 +287,11 @@ impl List {
         let text = section.text(keys.address);
         let location = text.location()?.clone();
         let not_one = |text: &Setting<String>| {
-            format!("{} {} is not a unicast address", text.name, quoted(&text.value))
+            format!(
+                "{} {} is not a unicast address",
+                text.name,
+                quoted(&text.value)
+            )
         };
         let address = resolver.resolve(&text, keys.link, report)?;
         let ip = address.ip();
@@ -257,7 +303,14 @@ impl List {
             true => format!("{} {ip}", text.name),
             false => format!("{} {ip} ({})", text.name, quoted(&text.value)),
         };
-        if claim(&mut self.addresses, (ip, address.port()), &what, label, &location, report) {
+        if claim(
+            &mut self.addresses,
+            (ip, address.port()),
+            &what,
+            label,
+            &location,
+            report,
+        ) {
             self.compare_links(keys.address, ip, &what, label, &location, report);
         }
         let bind = section.text(keys.bind);
@@ -268,16 +321,23 @@ impl List {
         };
         let problem = match bound.ip() {
             ip if !ip.is_unspecified() && !usable(ip) => Some(not_one(&bind)),
-            ip if ip.is_ipv4() != address.is_ipv4() => {
-                Some(format!("{} and {} must have the same IP version", keys.bind, keys.address))
-            }
+            ip if ip.is_ipv4() != address.is_ipv4() => Some(format!(
+                "{} and {} must have the same IP version",
+                keys.bind, keys.address
+            )),
             _ => None,
         };
         if let Some(problem) = problem {
             report.error(bind.location().unwrap_or(&location), problem);
             return None;
         }
-        Some(Home { link: keys.link, location, text: text.value, address, bound })
+        Some(Home {
+            link: keys.link,
+            location,
+            text: text.value,
+            address,
+            bound,
+        })
     }
 
     /// Warns if the same address is used on two links.
@@ -290,11 +350,21 @@ impl List {
         location: &Location,
         report: &mut Report,
     ) {
-        let owner = Owner { label: label.to_owned(), line: location.line };
+        let owner = Owner {
+            label: label.to_owned(),
+            line: location.line,
+        };
         let (other, Owner { label: first, line }) = self.keys.entry(ip).or_insert((key, owner));
         if *other != key {
-            let why = if first == label { "the two links fail together" } else { "one of the two is wrong" };
-            report.warning(location, format!("{what} is also the {other} of {first} (line {line}): {why}"));
+            let why = if first == label {
+                "the two links fail together"
+            } else {
+                "one of the two is wrong"
+            };
+            report.warning(
+                location,
+                format!("{what} is also the {other} of {first} (line {line}): {why}"),
+            );
         }
     }
 
@@ -311,19 +381,28 @@ impl List {
             IpAddr::V4(address) => Some(address),
             IpAddr::V6(_) => resolver.ipv4(&first.text),
         };
-        let mask = if resolver.clear_high_bit { u32::MAX >> 1 } else { u32::MAX };
+        let mask = if resolver.clear_high_bit {
+            u32::MAX >> 1
+        } else {
+            u32::MAX
+        };
         let number = address.map_or(0, |address| u32::from(address) & mask);
         let location = &first.location;
         let Some(node) = NodeId::new(number) else {
             report.error(
                 location,
-                format!("{label} has no `nodeid`, and none can be derived from its address: add one"),
+                format!(
+                    "{label} has no `nodeid`, and none can be derived from its address: add one"
+                ),
             );
             return None;
         };
         let what = format!("nodeid {node}, computed from the address,");
         claim(&mut self.ids, number.into(), &what, label, location, report);
-        report.note(location, format!("{label} has no `nodeid`: {node} is computed from its address"));
+        report.note(
+            location,
+            format!("{label} has no `nodeid`: {node} is computed from its address"),
+        );
         Some(node)
     }
 }
@@ -339,10 +418,22 @@ fn claim<K: Ord>(
     report: &mut Report,
 ) -> bool {
     if let Some(owner) = owners.get(&thing) {
-        report.error(location, format!("{what} is already used by {} on line {}", owner.label, owner.line));
+        report.error(
+            location,
+            format!(
+                "{what} is already used by {} on line {}",
+                owner.label, owner.line
+            ),
+        );
         return false;
     }
-    owners.insert(thing, Owner { label: label.to_owned(), line: location.line });
+    owners.insert(
+        thing,
+        Owner {
+            label: label.to_owned(),
+            line: location.line,
+        },
+    );
     true
 }
 
@@ -357,7 +448,12 @@ struct Resolver<'a> {
 
 impl Resolver<'_> {
     /// The address in a key, with the port of this link. `None` after an error was reported.
-    fn resolve(&self, text: &Setting<String>, link: LinkId, report: &mut Report) -> Option<SocketAddr> {
+    fn resolve(
+        &self,
+        text: &Setting<String>,
+        link: LinkId,
+        report: &mut Report,
+    ) -> Option<SocketAddr> {
         let location = text.location()?;
         let port = self.interfaces.port(link);
         if let Ok(address) = text.value.parse::<IpAddr>() {
@@ -368,7 +464,10 @@ impl Resolver<'_> {
             Ok(addresses) => {
                 let chosen = self.choose(&addresses);
                 if chosen.is_none() {
-                    report.error(location, format!("{name} has no address that ip_version allows"));
+                    report.error(
+                        location,
+                        format!("{name} has no address that ip_version allows"),
+                    );
                 }
                 chosen
             }
@@ -381,10 +480,14 @@ impl Resolver<'_> {
 
     /// The IPv4 address of a host name that also has another one.
     fn ipv4(&self, name: &str) -> Option<Ipv4Addr> {
-        self.host.resolve(name, 0).ok()?.iter().find_map(|address| match address.ip() {
-            IpAddr::V4(address) => Some(address),
-            IpAddr::V6(_) => None,
-        })
+        self.host
+            .resolve(name, 0)
+            .ok()?
+            .iter()
+            .find_map(|address| match address.ip() {
+                IpAddr::V4(address) => Some(address),
+                IpAddr::V6(_) => None,
+            })
     }
 
     /// The first address of the preferred IP version. If there is none, the first one of the other version, if
@@ -415,10 +518,14 @@ fn local<'n>(
     report: &mut Report,
 ) -> Option<&'n Node> {
     if let Some(location) = local_nodeid.location() {
-        let node = nodes.iter().find(|node| u64::from(node.settings.node.get()) == local_nodeid.value);
+        let node = nodes
+            .iter()
+            .find(|node| u64::from(node.settings.node.get()) == local_nodeid.value);
         if node.is_none() {
-            let message =
-                format!("local_nodeid is {}, but no node of the list has that nodeid", local_nodeid.value);
+            let message = format!(
+                "local_nodeid is {}, but no node of the list has that nodeid",
+                local_nodeid.value
+            );
             report.error(location, message);
         }
         return node;
@@ -428,7 +535,11 @@ fn local<'n>(
         return Some(node);
     }
     let host_name = host.host_name();
-    let candidates = if here.is_empty() { nodes.iter().collect() } else { here.clone() };
+    let candidates = if here.is_empty() {
+        nodes.iter().collect()
+    } else {
+        here.clone()
+    };
     let named = named(&candidates, &host_name);
     if named.is_none() {
         let name = quoted(&host_name);
@@ -442,7 +553,10 @@ fn local<'n>(
                 ),
             );
         } else {
-            let ids: Vec<String> = here.iter().map(|node| node.settings.node.to_string()).collect();
+            let ids: Vec<String> = here
+                .iter()
+                .map(|node| node.settings.node.to_string())
+                .collect();
             report.error(
                 start,
                 format!(
@@ -458,9 +572,17 @@ fn local<'n>(
 
 /// The only node with this host name. If there is none, the only one with the same name up to the first dot.
 fn named<'n>(nodes: &[&'n Node], host_name: &str) -> Option<&'n Node> {
-    let short = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
+    let short = |name: &str| {
+        name.split('.')
+            .next()
+            .unwrap_or_default()
+            .to_ascii_lowercase()
+    };
     let the_one = |same: &dyn Fn(&str) -> bool| {
-        let mut matches = nodes.iter().copied().filter(|node| same(&node.settings.name));
+        let mut matches = nodes
+            .iter()
+            .copied()
+            .filter(|node| same(&node.settings.name));
         matches.next().filter(|_| matches.next().is_none())
     };
     if host_name.is_empty() {
@@ -485,8 +607,16 @@ impl Node {
 /// All addresses on a link must have the same IP version: a socket is bound to this node's address, and can send only to
 /// addresses of that version.
 fn one_family(nodes: &[Node], report: &mut Report) {
-    let kind = |home: &Home| if home.address.is_ipv4() { "IPv4" } else { "IPv6" };
-    let homes = nodes.iter().flat_map(|node| node.homes.iter().map(|home| (node.label.as_str(), home)));
+    let kind = |home: &Home| {
+        if home.address.is_ipv4() {
+            "IPv4"
+        } else {
+            "IPv6"
+        }
+    };
+    let homes = nodes
+        .iter()
+        .flat_map(|node| node.homes.iter().map(|home| (node.label.as_str(), home)));
     let mut first: BTreeMap<LinkId, (&str, &Home)> = BTreeMap::new();
     for (label, home) in homes {
         let (other, theirs) = first.entry(home.link).or_insert((label, home));

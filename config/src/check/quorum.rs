@@ -38,14 +38,26 @@ pub(crate) fn check(
             report.warning(location, message);
         }
         if let Some(device) = device {
-            report.warning(&device.location, "the quorum device has no effect without a quorum provider");
+            report.warning(
+                &device.location,
+                "the quorum device has no effect without a quorum provider",
+            );
         }
         return None;
     }
     let net = document.repeated("quorum.device.net").first();
     let arbiters = listed_arbiters(&section, device, report)?;
     let detection = super::detection(document);
-    Checker { cluster, section: &section, device, net, arbiters, detection, report }.check()
+    Checker {
+        cluster,
+        section: &section,
+        device,
+        net,
+        arbiters,
+        detection,
+        report,
+    }
+    .check()
 }
 
 /// The default of `timeout` with fast failure detection. With corosync's 10 s, two nodes would fail over after 15 s.
@@ -128,19 +140,27 @@ impl Checker<'_> {
         }
         self.reachable(&settings, &options);
         self.without_effect(&features);
-        let votes: BTreeMap<NodeId, u32> =
-            self.cluster.nodes.iter().map(|node| (node.node, node.votes)).collect();
+        let votes: BTreeMap<NodeId, u32> = self
+            .cluster
+            .nodes
+            .iter()
+            .map(|node| (node.node, node.votes))
+            .collect();
         Some(QuorumSettings {
             expected_votes: settings.voter_set.expected(),
             votes,
             two_node: settings.voter_set.rules().two_node,
             wait_for_all: settings.wait_for_all,
             last_man_standing: settings.last_man_standing.is_some(),
-            last_man_standing_window: milliseconds(&self.section.integer("last_man_standing_window")),
+            last_man_standing_window: milliseconds(
+                &self.section.integer("last_man_standing_window"),
+            ),
             auto_tie_breaker: features.tie_breaker,
             allow_downscale: options.allow_downscale,
             expected_votes_tracking: settings.expected_votes_tracking,
-            device: self.arbiter_settings(&settings).or_else(|| self.qdevice_settings(&settings)),
+            device: self
+                .arbiter_settings(&settings)
+                .or_else(|| self.qdevice_settings(&settings)),
             settings,
         })
     }
@@ -159,8 +179,16 @@ impl Checker<'_> {
         };
         if self.device.is_some() || !self.arbiters.is_empty() {
             self.turned_off("two_node", &mut features.two_node, "a quorum device");
-            self.turned_off("last_man_standing", &mut features.last_man_standing, "a quorum device");
-            self.turned_off("allow_downscale", &mut features.allow_downscale, "a quorum device");
+            self.turned_off(
+                "last_man_standing",
+                &mut features.last_man_standing,
+                "a quorum device",
+            );
+            self.turned_off(
+                "allow_downscale",
+                &mut features.allow_downscale,
+                "a quorum device",
+            );
             let mut has_tie_breaker = features.tie_breaker.is_some();
             self.turned_off("auto_tie_breaker", &mut has_tie_breaker, "a quorum device");
             features.tie_breaker = None;
@@ -171,7 +199,11 @@ impl Checker<'_> {
                 self.turned_off("two_node", &mut features.two_node, "auto_tie_breaker");
                 features.wait_for_all = features.wait_for_all.or(Some(true));
             } else {
-                self.turned_off("last_man_standing", &mut features.last_man_standing, "two_node");
+                self.turned_off(
+                    "last_man_standing",
+                    &mut features.last_man_standing,
+                    "two_node",
+                );
                 self.turned_off("allow_downscale", &mut features.allow_downscale, "two_node");
             }
         }
@@ -187,19 +219,30 @@ impl Checker<'_> {
         if std::mem::take(feature)
             && let Some(location) = self.location(key)
         {
-            self.report.warning(&location, format!("{key} has no effect with {other}"));
+            self.report
+                .warning(&location, format!("{key} has no effect with {other}"));
         }
     }
 
     /// Converts the keys of the file to the options of the `votes` crate.
     fn options(&mut self, features: &Features) -> Options {
         let flag = |name| self.section.boolean(name).value;
-        let (lease, tracking) = (flag("lease"), flag("expected_votes_tracking") || features.allow_downscale);
+        let (lease, tracking) = (
+            flag("lease"),
+            flag("expected_votes_tracking") || features.allow_downscale,
+        );
         let window = self.section.integer("last_man_standing_window");
-        let voters = self.cluster.nodes.iter().map(|node| Voter { node: node.node.get(), votes: node.votes });
+        let voters = self.cluster.nodes.iter().map(|node| Voter {
+            node: node.node.get(),
+            votes: node.votes,
+        });
         let qdevice = self.device.map(|device| DeviceOptions {
             // A single voter could not have a majority without the device.
-            votes: if self.has_one_voter() { Some(0) } else { count(&device.integer("votes")) },
+            votes: if self.has_one_voter() {
+                Some(0)
+            } else {
+                count(&device.integer("votes"))
+            },
             timeout: match device.integer("timeout") {
                 timeout if timeout.is_given() => Some(milliseconds(&timeout)),
                 _ => (self.detection == FailureDetection::Fast).then_some(FAST_DEVICE_TIMEOUT),
@@ -247,18 +290,33 @@ impl Checker<'_> {
 
     /// Whether all nodes together have one vote: a cluster that is just being set up.
     fn has_one_voter(&self) -> bool {
-        self.cluster.nodes.iter().map(|node| node.votes).sum::<u32>() == 1
+        self.cluster
+            .nodes
+            .iter()
+            .map(|node| node.votes)
+            .sum::<u32>()
+            == 1
     }
 
     /// `expected_votes`, but at least the sum of all votes: with fewer, two partitions could both have a majority.
     /// crmsh adds a node to the list first and corrects `expected_votes` later.
-    fn expected_votes(&mut self, features: &Features, device: Option<DeviceOptions>) -> Option<u32> {
+    fn expected_votes(
+        &mut self,
+        features: &Features,
+        device: Option<DeviceOptions>,
+    ) -> Option<u32> {
         let setting = self.section.integer("expected_votes");
         let expected = count(&setting)?;
         let nodes = self.cluster.nodes.len();
         let usual = u32::try_from(nodes).unwrap_or(u32::MAX).saturating_sub(1);
         let device_votes = device.map_or(0, |device| device.votes.unwrap_or(usual));
-        let total: u32 = self.cluster.nodes.iter().map(|node| node.votes).sum::<u32>() + device_votes;
+        let total: u32 = self
+            .cluster
+            .nodes
+            .iter()
+            .map(|node| node.votes)
+            .sum::<u32>()
+            + device_votes;
         let why = if expected < total && !features.allow_downscale {
             "with fewer, two partitions could both have quorum"
         } else if expected > total && features.two_node && nodes == 2 {
@@ -291,20 +349,28 @@ impl Checker<'_> {
     /// The nodes of a list that can break a tie. `None` if there are none.
     fn tie_breaker_list(&mut self, text: &str, location: &Location) -> Option<TieBreaker> {
         let mut list = Vec::new();
-        for number in text.split(' ').filter_map(|word| word.parse().ok()).filter_map(NodeId::new) {
+        for number in text
+            .split(' ')
+            .filter_map(|word| word.parse().ok())
+            .filter_map(NodeId::new)
+        {
             if !self.cluster.nodes.iter().any(|node| node.node == number) {
-                let message =
-                    format!("auto_tie_breaker_node names nodeid {number}, but no node of the list has it");
+                let message = format!(
+                    "auto_tie_breaker_node names nodeid {number}, but no node of the list has it"
+                );
                 self.report.warning(location, message);
             } else if !list.contains(&number) {
                 list.push(number);
             }
         }
-        let has_votes =
-            |number: &NodeId| self.cluster.nodes.iter().any(|node| node.node == *number && node.votes > 0);
+        let has_votes = |number: &NodeId| {
+            self.cluster
+                .nodes
+                .iter()
+                .any(|node| node.node == *number && node.votes > 0)
+        };
         if !list.iter().any(has_votes) {
-            let message =
-                "auto_tie_breaker has no effect: auto_tie_breaker_node names no node that has votes";
+            let message = "auto_tie_breaker has no effect: auto_tie_breaker_node names no node that has votes";
             self.report.warning(location, message);
             return None;
         }
@@ -345,11 +411,12 @@ impl Checker<'_> {
         let (device, checked) = (self.device?, settings.device?);
         let model = device.text("model");
         if self.has_one_voter() {
-            self.report
-                .note(&device.location, "the quorum device has no vote as long as only one node has one");
+            self.report.note(
+                &device.location,
+                "the quorum device has no vote as long as only one node has one",
+            );
         } else if checked.votes == 0 {
-            let message =
-                "the quorum device has 0 votes and no effect; remove [quorum.device] or set its votes";
+            let message = "the quorum device has 0 votes and no effect; remove [quorum.device] or set its votes";
             self.report.warning(&device.location, message);
         }
         if let Some(location) = model.location().filter(|_| model.value == "net") {
@@ -391,7 +458,9 @@ impl Checker<'_> {
         let total = settings.voter_set.total() + settings.device.map_or(0, |device| device.votes);
         let majority = expected / 2 + 1;
         let remedy = format!("remove expected_votes, or set it to {total}");
-        let Some(location) = self.location("expected_votes").filter(|_| expected > total) else { return };
+        let Some(location) = self.location("expected_votes").filter(|_| expected > total) else {
+            return;
+        };
         if majority > total {
             let message = format!(
                 "expected_votes is {expected} and quorum is {majority}, but there are only {total} votes: the \
@@ -399,7 +468,11 @@ impl Checker<'_> {
             );
             self.report.error(&location, message);
         } else if settings.wait_for_all {
-            let key = if options.wait_for_all.is_some() { "wait_for_all" } else { "two_node" };
+            let key = if options.wait_for_all.is_some() {
+                "wait_for_all"
+            } else {
+                "two_node"
+            };
             let line = self.location(key).map_or(0, |location| location.line);
             let message = format!(
                 "expected_votes is {expected}, but there are only {total} votes, and wait_for_all (line {line}) \
@@ -411,17 +484,26 @@ impl Checker<'_> {
 
     /// Reports keys that have no effect because of another key.
     fn without_effect(&mut self, features: &Features) {
-        for (key, needs) in
-            [("last_man_standing_window", "last_man_standing"), ("auto_tie_breaker_node", "auto_tie_breaker")]
-        {
-            if let (Some(location), false) = (self.location(key), self.section.boolean(needs).value) {
-                self.report.note(&location, format!("{key} has no effect without {needs}"));
+        for (key, needs) in [
+            ("last_man_standing_window", "last_man_standing"),
+            ("auto_tie_breaker_node", "auto_tie_breaker"),
+        ] {
+            if let (Some(location), false) = (self.location(key), self.section.boolean(needs).value)
+            {
+                self.report
+                    .note(&location, format!("{key} has no effect without {needs}"));
             }
         }
         let tracking = self.section.boolean("expected_votes_tracking");
-        if let (Some(location), true, false) = (tracking.location(), features.allow_downscale, tracking.value)
-        {
-            self.report.note(location, "expected_votes_tracking stays on, because allow_downscale needs it");
+        if let (Some(location), true, false) = (
+            tracking.location(),
+            features.allow_downscale,
+            tracking.value,
+        ) {
+            self.report.note(
+                location,
+                "expected_votes_tracking stays on, because allow_downscale needs it",
+            );
         }
     }
 
@@ -437,7 +519,9 @@ impl Checker<'_> {
             Caution::MasterBesideMajority { .. } => ("master_wins", false),
             Caution::NoVotes => ("provider", true),
         };
-        let location = self.location(key).unwrap_or_else(|| self.section.location.clone());
+        let location = self
+            .location(key)
+            .unwrap_or_else(|| self.section.location.clone());
         if is_note {
             self.report.note(&location, caution.to_string());
         } else {
@@ -451,11 +535,13 @@ impl Checker<'_> {
             Contradiction::ExpectedTooFew { .. } => self.location("expected_votes"),
             Contradiction::TwoNodeAnd(key) | Contradiction::DeviceAnd(key) => self.on(key),
             Contradiction::DeviceVotesMissing(_) => device(),
-            Contradiction::DeviceVotesTooMany { .. } => self.location("expected_votes").or_else(device),
-            Contradiction::LastManStandingVotes { .. } => self.location("last_man_standing"),
-            Contradiction::TieBreakerWithoutVotes => {
-                self.location("auto_tie_breaker_node").or_else(|| self.location("auto_tie_breaker"))
+            Contradiction::DeviceVotesTooMany { .. } => {
+                self.location("expected_votes").or_else(device)
             }
+            Contradiction::LastManStandingVotes { .. } => self.location("last_man_standing"),
+            Contradiction::TieBreakerWithoutVotes => self
+                .location("auto_tie_breaker_node")
+                .or_else(|| self.location("auto_tie_breaker")),
             Contradiction::Votes(_) | Contradiction::NotListed(_) => None,
         };
         location.unwrap_or_else(|| self.section.location.clone())
@@ -463,13 +549,19 @@ impl Checker<'_> {
 
     /// The position of a key, if this section or the device section has it.
     fn location(&self, name: &str) -> Option<Location> {
-        let mut given = [Some(self.section), self.device].into_iter().flatten().flat_map(Found::given);
-        given.find(|(key, ..)| key.name == name).map(|(_, location, _)| location.clone())
+        let mut given = [Some(self.section), self.device]
+            .into_iter()
+            .flatten()
+            .flat_map(Found::given);
+        given
+            .find(|(key, ..)| key.name == name)
+            .map(|(_, location, _)| location.clone())
     }
 
     /// The position of a boolean key, if the section has it and it is true.
     fn on(&self, name: &'static str) -> Option<Location> {
-        self.location(name).filter(|_| self.section.boolean(name).value)
+        self.location(name)
+            .filter(|_| self.section.boolean(name).value)
     }
 }
 
@@ -479,5 +571,9 @@ fn milliseconds(setting: &Setting<u64>) -> Duration {
 
 /// The value of a key, if the file has it.
 fn count(setting: &Setting<u64>) -> Option<u32> {
-    if setting.is_given() { u32::try_from(setting.value).ok() } else { None }
+    if setting.is_given() {
+        u32::try_from(setting.value).ok()
+    } else {
+        None
+    }
 }

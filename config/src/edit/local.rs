@@ -21,16 +21,29 @@ const LINE_BYTES_MAX: usize = 16 * 1024;
 const DEVICE: &str = "quorum.device";
 
 /// See [`ConfigText::keep_local`].
-pub(super) fn keep(text: &mut ConfigText, own: Option<&ConfigText>) -> Result<Vec<String>, EditError> {
+pub(super) fn keep(
+    text: &mut ConfigText,
+    own: Option<&ConfigText>,
+) -> Result<Vec<String>, EditError> {
     check_lines(text)?;
-    let (theirs, own) = (Settings::of(text), own.map(Settings::of).unwrap_or_default());
+    let (theirs, own) = (
+        Settings::of(text),
+        own.map(Settings::of).unwrap_or_default(),
+    );
     let names = theirs.differences(&own);
     if names.is_empty() {
         return Ok(Vec::new());
     }
-    let mut edited = ConfigText { text: outline::without(&text.text, &text.parts(), &names), ..text.clone() };
+    let mut edited = ConfigText {
+        text: outline::without(&text.text, &text.parts(), &names),
+        ..text.clone()
+    };
     for local in names.iter().flat_map(|name| own.local_in(name, &theirs)) {
-        insert(&mut edited, local, theirs.repeated.get(&local.place).copied());
+        insert(
+            &mut edited,
+            local,
+            theirs.repeated.get(&local.place).copied(),
+        );
     }
     let is_right = edited.statements(&edited.text).is_ok() && {
         let result = Settings::of(&edited);
@@ -51,19 +64,28 @@ pub(super) fn differences(text: &ConfigText, own: &ConfigText) -> Vec<String> {
 
 /// See [`ConfigText::shared_settings`].
 pub(super) fn shared(text: &ConfigText) -> String {
-    Settings::of(text).shared.into_iter().map(|(key, values)| format!("{key} {values:?}\n")).collect()
+    Settings::of(text)
+        .shared
+        .into_iter()
+        .map(|(key, values)| format!("{key} {values:?}\n"))
+        .collect()
 }
 
 /// pcs, crmsh and Proxmox read corosync.conf too, and write it back. What ends a line or a value only for them would turn the
 /// rest of it into keys and sections.
 fn check_lines(file: &ConfigText) -> Result<(), EditError> {
-    let is_odd = |letter: char| letter.is_control() && letter != '\t' || "\u{2028}\u{2029}".contains(letter);
+    let is_odd =
+        |letter: char| letter.is_control() && letter != '\t' || "\u{2028}\u{2029}".contains(letter);
     for (number, line) in (1..).zip(file.text.lines()) {
         if line.len() > LINE_BYTES_MAX {
-            return Err(EditError::Value(format!("line {number} has more than {LINE_BYTES_MAX} bytes")));
+            return Err(EditError::Value(format!(
+                "line {number} has more than {LINE_BYTES_MAX} bytes"
+            )));
         }
         if file.dialect == Dialect::Conf && line.contains(is_odd) {
-            return Err(EditError::Value(format!("line {number} has a control character: remove it")));
+            return Err(EditError::Value(format!(
+                "line {number} has a control character: remove it"
+            )));
         }
         if file.dialect == Dialect::Conf && !is_plain(line.trim_matches([' ', '\t'])) {
             return Err(EditError::Value(format!(
@@ -80,9 +102,13 @@ fn is_plain(line: &str) -> bool {
     let is_word = |text: &str| {
         let text = text.trim_matches([' ', '\t']);
         !text.is_empty()
-            && !text.contains(|letter: char| "{}".contains(letter) || letter.is_whitespace() && letter != ' ')
+            && !text.contains(|letter: char| {
+                "{}".contains(letter) || letter.is_whitespace() && letter != ' '
+            })
     };
-    let is_key = line.split_once(':').is_some_and(|(key, value)| is_word(key) && is_word(value));
+    let is_key = line
+        .split_once(':')
+        .is_some_and(|(key, value)| is_word(key) && is_word(value));
     let is_section = line
         .strip_suffix('{')
         .is_some_and(|name| is_word(name) && !name.trim_end_matches([':', ' ']).contains(':'));
@@ -92,13 +118,24 @@ fn is_plain(line: &str) -> bool {
 /// Adds a local setting. `index`: which of the sections of its name gets it, if there can be several.
 fn insert(file: &mut ConfigText, local: &Local, index: Option<usize>) {
     let (parts, (path, _)) = (file.parts(), &local.place);
-    let part = parts.iter().filter(|part| part.path == *path).nth(index.unwrap_or(0));
+    let part = parts
+        .iter()
+        .filter(|part| part.path == *path)
+        .nth(index.unwrap_or(0));
     let has_header = file.dialect == Dialect::Toml && local.text.starts_with('[');
     match part {
-        Some(part) if has_header && index.is_some() => file.text.insert_str(part.lines.end, &local.text),
+        Some(part) if has_header && index.is_some() => {
+            file.text.insert_str(part.lines.end, &local.text)
+        }
         _ if has_header => file.text += &format!("\n{}", local.text),
         Some(part) => part.append(&mut file.text, file.dialect, &local.text),
-        None => outline::add_section(&mut file.text, file.dialect, &parts, path, local.text.trim_end()),
+        None => outline::add_section(
+            &mut file.text,
+            file.dialect,
+            &parts,
+            path,
+            local.text.trim_end(),
+        ),
     }
 }
 
@@ -145,18 +182,31 @@ impl Settings {
         }
         for item in &table.items {
             let name = full_name(section.path, &item.name);
-            match (section.section(&item.name), section.key(&item.name), &item.content) {
+            match (
+                section.section(&item.name),
+                section.key(&item.name),
+                &item.content,
+            ) {
                 (Some(inner), _, content) if inner.changed_by == ChangedBy::Member => {
-                    content.sections().into_iter().for_each(|table| self.add(table, inner, dialect));
+                    content
+                        .sections()
+                        .into_iter()
+                        .for_each(|table| self.add(table, inner, dialect));
                 }
                 (_, Some(key), Content::Scalar(scalar, _) | Content::List(scalar, ..))
                     if key.changed_by == ChangedBy::Member && !item.content.is_section() =>
                 {
-                    self.shared.entry(format!("{name} {index}")).or_default().push(written(*scalar));
+                    self.shared
+                        .entry(format!("{name} {index}"))
+                        .or_default()
+                        .push(written(*scalar));
                 }
                 _ => {
                     let text = lines(item, section.path, dialect);
-                    self.local.entry(name).or_default().push(Local { place: place.clone(), text });
+                    self.local.entry(name).or_default().push(Local {
+                        place: place.clone(),
+                        text,
+                    });
                 }
             }
         }
@@ -169,14 +219,23 @@ impl Settings {
             (DEVICE, _) => other.has_device,
             place => place.1.is_empty() || other.repeated.contains_key(place),
         };
-        let mut found: Vec<&Local> = self.local.get(name).into_iter().flatten().filter(has_place).collect();
+        let mut found: Vec<&Local> = self
+            .local
+            .get(name)
+            .into_iter()
+            .flatten()
+            .filter(has_place)
+            .collect();
         found.sort_by_key(|local| &local.place);
         found
     }
 
     fn differences(&self, own: &Self) -> BTreeSet<String> {
         let names = self.local.keys().chain(own.local.keys());
-        names.filter(|name| self.local_in(name, self) != own.local_in(name, self)).cloned().collect()
+        names
+            .filter(|name| self.local_in(name, self) != own.local_in(name, self))
+            .cloned()
+            .collect()
     }
 }
 
@@ -207,7 +266,10 @@ fn lines(item: &Item<'_>, path: &str, dialect: Dialect) -> String {
     let section = |table: &Table<'_>| {
         let mut items: Vec<&Item<'_>> = table.items.iter().collect();
         items.sort_by_key(|item| item.content.is_section());
-        let body: String = items.into_iter().map(|item| lines(item, &path, dialect)).collect();
+        let body: String = items
+            .into_iter()
+            .map(|item| lines(item, &path, dialect))
+            .collect();
         match (dialect, &item.content) {
             (Dialect::Conf, _) => format!("{name} {{\n{}}}\n", outline::indented(&body, "  ")),
             (Dialect::Toml, Content::Table(_)) => format!("[{path}]\n{body}"),
@@ -224,8 +286,10 @@ fn written(scalar: Scalar<'_>) -> String {
         Scalar::Typed(DeValue::String(text)) => quoted_toml(text),
         Scalar::Typed(DeValue::Boolean(truth)) => truth.to_string(),
         Scalar::Typed(DeValue::Array(list)) => {
-            let texts: Vec<String> =
-                list.iter().map(|value| written(Scalar::Typed(value.get_ref()))).collect();
+            let texts: Vec<String> = list
+                .iter()
+                .map(|value| written(Scalar::Typed(value.get_ref())))
+                .collect();
             format!("[{}]", texts.join(", "))
         }
         Scalar::Typed(DeValue::Table(_)) => "{}".to_owned(),
@@ -257,7 +321,9 @@ mod tests {
     /// What a node with the file `own` makes of `theirs`.
     fn received(file: &str, own: &str, theirs: &str) -> Result<String, EditError> {
         let mut theirs = text(file, theirs);
-        theirs.keep_local(Some(&text(file, own))).map(|_| theirs.text)
+        theirs
+            .keep_local(Some(&text(file, own)))
+            .map(|_| theirs.text)
     }
 
     const CONF: &str = "\
@@ -324,9 +390,12 @@ uid = \"own\"
                     !key.common || key.changed_by == ChangedBy::Member,
                     "{name} must be the same on all nodes"
                 );
-                let may_manage =
-                    services::executive::right_to_set(&name) == Some(services::executive::Right::Manage);
-                assert!(!may_manage || key.changed_by == ChangedBy::Member, "{name} in cmap");
+                let may_manage = services::executive::right_to_set(&name)
+                    == Some(services::executive::Right::Manage);
+                assert!(
+                    !may_manage || key.changed_by == ChangedBy::Member,
+                    "{name} in cmap"
+                );
             }
         }
     }
@@ -349,34 +418,61 @@ uid = \"own\"
             format!("system.state_dir = \"/evil\"\n{TOML}"),
             format!("system = {{ metrics_address = \"evil\" }}\n{TOML}"),
             format!("\"logging.logfile\" = \"/evil\"\n{TOML}"),
-            TOML.replace("logfile = \"/var/log/corosync/own.log", "\"log\\u0066ile\" = \"/evil"),
-            TOML.replace("model = \"net\"", "model = \"net\"\nnet.host = '''\nevil'''"),
+            TOML.replace(
+                "logfile = \"/var/log/corosync/own.log",
+                "\"log\\u0066ile\" = \"/evil",
+            ),
+            TOML.replace(
+                "model = \"net\"",
+                "model = \"net\"\nnet.host = '''\nevil'''",
+            ),
             TOML.replace("own", "evil"),
         ];
-        for (file, own, theirs) in conf.into_iter().chain(toml.map(|theirs| ("corosync.toml", TOML, theirs)))
+        for (file, own, theirs) in conf
+            .into_iter()
+            .chain(toml.map(|theirs| ("corosync.toml", TOML, theirs)))
         {
-            let result = received(file, own, &theirs).unwrap_or_else(|error| panic!("{error}\n{theirs}"));
+            let result =
+                received(file, own, &theirs).unwrap_or_else(|error| panic!("{error}\n{theirs}"));
             assert!(!result.contains("evil"), "{result}");
-            assert_eq!(result.matches("own").count(), own.matches("own").count(), "{result}");
+            assert_eq!(
+                result.matches("own").count(),
+                own.matches("own").count(),
+                "{result}"
+            );
             let mut joined = text(file, &theirs);
-            joined.keep_local(None).unwrap_or_else(|error| panic!("{error}\n{theirs}"));
-            assert!(!joined.text.contains("evil") && !joined.text.contains("own"), "{}", joined.text);
+            joined
+                .keep_local(None)
+                .unwrap_or_else(|error| panic!("{error}\n{theirs}"));
+            assert!(
+                !joined.text.contains("evil") && !joined.text.contains("own"),
+                "{}",
+                joined.text
+            );
         }
     }
 
     #[test]
     fn a_text_that_cannot_be_made_safe_is_refused() {
         let hidden = format!("{CONF}# a comment\rquorum.device.heuristics.exec_x: /evil\n");
-        let refused = received("corosync.conf", CONF, &hidden).expect_err("crmsh would see two lines");
-        assert!(refused.to_string().contains("control character"), "{refused}");
+        let refused =
+            received("corosync.conf", CONF, &hidden).expect_err("crmsh would see two lines");
+        assert!(
+            refused.to_string().contains("control character"),
+            "{refused}"
+        );
         for line in [
             "transport: knet\u{a0}}\u{a0}uidgid {\u{a0}uid: 7",
             "cluster_name: a\tuid: 7",
             "secauth:\n#\tuid: 7",
         ] {
             let split = CONF.replace("token: 1000", line);
-            let refused = received("corosync.conf", CONF, &split).expect_err("crmsh would see more keys");
-            assert!(refused.to_string().contains("read line 2 differently"), "{refused}");
+            let refused =
+                received("corosync.conf", CONF, &split).expect_err("crmsh would see more keys");
+            assert!(
+                refused.to_string().contains("read line 2 differently"),
+                "{refused}"
+            );
         }
         // Removing the line would remove a shared setting too.
         let inline = format!("system = {{ sched_rr = false, state_dir = \"/evil\" }}\n{TOML}");
@@ -388,23 +484,35 @@ uid = \"own\"
 
     #[test]
     fn the_settings_of_a_quorum_device_leave_with_it() {
-        let kept = received("corosync.conf", CONF, "totem {\n  token: 1000\n}\n").expect("a usual layout");
-        assert!(kept.contains("own.log") && !kept.contains("heuristics"), "{kept}");
+        let kept =
+            received("corosync.conf", CONF, "totem {\n  token: 1000\n}\n").expect("a usual layout");
+        assert!(
+            kept.contains("own.log") && !kept.contains("heuristics"),
+            "{kept}"
+        );
     }
 
     #[test]
     fn nodes_with_different_local_settings_exchange_the_shared_ones_without_end() {
         let dotted = format!("system.sched_rr = false\nsystem.local_nodeid = 1\n{TOML}");
-        for (file, first) in [("corosync.conf", CONF), ("corosync.toml", TOML), ("corosync.toml", &dotted)] {
+        for (file, first) in [
+            ("corosync.conf", CONF),
+            ("corosync.toml", TOML),
+            ("corosync.toml", &dotted),
+        ] {
             let mut second = text(file, first);
             second.keep_local(None).expect("a usual layout");
             let (mut files, mut lengths) = ([text(file, first), second], Vec::new());
             for round in 0..8 {
                 let (from, to) = (round % 2, 1 - round % 2);
-                files[from].set("totem.token", &(2000 + round).to_string()).expect("a key");
+                files[from]
+                    .set("totem.token", &(2000 + round).to_string())
+                    .expect("a key");
                 let mut sent = files[from].clone();
                 assert!(
-                    sent.keep_local(Some(&files[to])).expect("a usual layout").contains(&"uidgid".to_owned())
+                    sent.keep_local(Some(&files[to]))
+                        .expect("a usual layout")
+                        .contains(&"uidgid".to_owned())
                 );
                 assert_eq!(sent.local_differences(&files[to]), [""; 0]);
                 assert_eq!(sent.shared_settings(), files[from].shared_settings());
@@ -424,7 +532,12 @@ uid = \"own\"
             let mut theirs = text("corosync.conf", &CONF.replace("    rack: own\n", ""));
             theirs.remove_node(removed).expect("a usual layout");
             theirs.keep_local(Some(&own)).expect("a usual layout");
-            assert_eq!(theirs.text.matches("nodeid: 2\n    rack: own\n").count(), racks, "{}", theirs.text);
+            assert_eq!(
+                theirs.text.matches("nodeid: 2\n    rack: own\n").count(),
+                racks,
+                "{}",
+                theirs.text
+            );
         }
     }
 }

@@ -58,8 +58,16 @@ impl Part {
 
     /// Another section of the same kind, with these lines.
     pub(super) fn like(&self, dialect: Dialect, name: &str, lines: &[String]) -> String {
-        let Self { path, indent, header_indent, .. } = self;
-        let lines: String = lines.iter().map(|line| format!("{indent}{line}\n")).collect();
+        let Self {
+            path,
+            indent,
+            header_indent,
+            ..
+        } = self;
+        let lines: String = lines
+            .iter()
+            .map(|line| format!("{indent}{line}\n"))
+            .collect();
         match dialect {
             Dialect::Toml => format!("\n{header_indent}[[{path}]]\n{lines}"),
             Dialect::Conf => format!("{header_indent}{name} {{\n{lines}{header_indent}}}\n"),
@@ -75,7 +83,10 @@ impl Part {
             (Dialect::Toml, None, last) => {
                 let Some(last) = last else { return };
                 let name = &text[last.lines.start..last.value.start];
-                (last.lines.end, name.rfind('.').map_or("", |dot| &name[..=dot]))
+                (
+                    last.lines.end,
+                    name.rfind('.').map_or("", |dot| &name[..=dot]),
+                )
             }
         };
         let lines = indented(lines, prefix);
@@ -92,7 +103,11 @@ impl Part {
             self.end = Some(lines.end);
             self.lines.end = self.lines.end.max(lines.end);
         }
-        self.entries.push(Entry { name: name.to_owned(), value, lines });
+        self.entries.push(Entry {
+            name: name.to_owned(),
+            value,
+            lines,
+        });
     }
 }
 
@@ -106,7 +121,13 @@ pub(super) fn of_toml(text: &str) -> Vec<Part> {
     parts
 }
 
-fn toml_part(text: &str, table: &DeTable<'_>, path: &str, header: &Range<usize>, parts: &mut Vec<Part>) {
+fn toml_part(
+    text: &str,
+    table: &DeTable<'_>,
+    path: &str,
+    header: &Range<usize>,
+    parts: &mut Vec<Part>,
+) {
     let mut part = Part::new(path, lines_of(text, header), text);
     // An inline table, or one that only dotted keys create, has no header.
     if !text[header.clone()].starts_with('[') {
@@ -130,7 +151,9 @@ fn toml_part(text: &str, table: &DeTable<'_>, path: &str, header: &Range<usize>,
     }
     // The parser sorts them by name.
     entries.sort_by_key(|(_, value)| value.start);
-    entries.into_iter().for_each(|(name, value)| part.add(text, name, value));
+    entries
+        .into_iter()
+        .for_each(|(name, value)| part.add(text, name, value));
     if part.end.is_some() || !part.entries.is_empty() {
         parts.push(part);
     }
@@ -142,7 +165,11 @@ fn is_table(value: &Spanned<DeValue<'_>>) -> bool {
 
 /// The sections of a `corosync.conf`, in the order of the text.
 pub(super) fn of_conf(text: &str) -> Vec<Part> {
-    let mut open = vec![Part { end: None, close: text.len(), ..Part::new("", 0..0, text) }];
+    let mut open = vec![Part {
+        end: None,
+        close: text.len(),
+        ..Part::new("", 0..0, text)
+    }];
     let mut parts = Vec::new();
     let mut start = 0;
     for line in text.split_inclusive('\n') {
@@ -152,7 +179,9 @@ pub(super) fn of_conf(text: &str) -> Vec<Part> {
         if trimmed.is_empty() || trimmed.starts_with('#') {
             continue;
         }
-        let Some(section) = open.last_mut() else { return parts };
+        let Some(section) = open.last_mut() else {
+            return parts;
+        };
         if trimmed == "}" {
             section.lines.end = lines.end;
             section.close = lines.start;
@@ -160,7 +189,9 @@ pub(super) fn of_conf(text: &str) -> Vec<Part> {
             continue;
         }
         // As in the parser: `section {`, `section: {` or `key: value`.
-        let Some(at) = trimmed.find([':', '{']) else { continue };
+        let Some(at) = trimmed.find([':', '{']) else {
+            continue;
+        };
         let (name, rest) = (trimmed[..at].trim_end(), trimmed[at + 1..].trim());
         if trimmed[at..].starts_with('{') || rest == "{" {
             let mut inner = Part::new(&full_name(&section.path, name), lines, text);
@@ -181,15 +212,25 @@ pub(super) fn of_conf(text: &str) -> Vec<Part> {
 pub(super) fn without(text: &str, parts: &[Part], names: &BTreeSet<String>) -> String {
     let mut ranges = Vec::new();
     for part in parts {
-        let mut ends = part.path.match_indices('.').map(|(at, _)| at).chain([part.path.len()]);
+        let mut ends = part
+            .path
+            .match_indices('.')
+            .map(|(at, _)| at)
+            .chain([part.path.len()]);
         let is_inside = ends.any(|end| names.contains(&part.path[..end]));
         if is_inside && part.end.is_some() {
             // With the empty line above it.
             let start = part.lines.start - usize::from(text[..part.lines.start].ends_with("\n\n"));
             ranges.push(start..part.lines.end);
         }
-        let is_named = |entry: &&Entry| is_inside || names.contains(&full_name(&part.path, &entry.name));
-        ranges.extend(part.entries.iter().filter(is_named).map(|entry| entry.lines.clone()));
+        let is_named =
+            |entry: &&Entry| is_inside || names.contains(&full_name(&part.path, &entry.name));
+        ranges.extend(
+            part.entries
+                .iter()
+                .filter(is_named)
+                .map(|entry| entry.lines.clone()),
+        );
     }
     ranges.sort_by_key(|range| range.start);
     let (mut rest, mut at) = (String::new(), 0);
@@ -202,12 +243,21 @@ pub(super) fn without(text: &str, parts: &[Part], names: &BTreeSet<String>) -> S
 
 /// These lines, each with a prefix.
 pub(super) fn indented(lines: &str, prefix: &str) -> String {
-    lines.lines().map(|line| format!("{prefix}{line}\n")).collect()
+    lines
+        .lines()
+        .map(|line| format!("{prefix}{line}\n"))
+        .collect()
 }
 
 /// Adds a section that the text does not have, with these lines. In corosync.conf it goes into the section that contains
 /// it.
-pub(super) fn add_section(text: &mut String, dialect: Dialect, parts: &[Part], path: &str, lines: &str) {
+pub(super) fn add_section(
+    text: &mut String,
+    dialect: Dialect,
+    parts: &[Part],
+    path: &str,
+    lines: &str,
+) {
     if dialect == Dialect::Toml {
         text.push_str(&format!("\n[{path}]\n{lines}\n"));
         return;
@@ -215,7 +265,10 @@ pub(super) fn add_section(text: &mut String, dialect: Dialect, parts: &[Part], p
     let names: Vec<&str> = path.split('.').collect();
     let outer = (1..names.len()).rev().find_map(|depth| {
         let outer = names[..depth].join(".");
-        parts.iter().find(|part| part.path == outer).map(|part| (depth, part.close))
+        parts
+            .iter()
+            .find(|part| part.path == outer)
+            .map(|part| (depth, part.close))
     });
     let (depth, at) = outer.unwrap_or((0, text.len()));
     let spaces = |depth: usize| "  ".repeat(depth);
@@ -233,7 +286,9 @@ pub(super) fn add_section(text: &mut String, dialect: Dialect, parts: &[Part], p
 /// The whole lines that contain this range, with the last line break.
 fn lines_of(text: &str, range: &Range<usize>) -> Range<usize> {
     let start = text[..range.start].rfind('\n').map_or(0, |end| end + 1);
-    let end = text[range.end..].find('\n').map_or(text.len(), |end| range.end + end + 1);
+    let end = text[range.end..]
+        .find('\n')
+        .map_or(text.len(), |end| range.end + end + 1);
     start..end
 }
 
@@ -241,5 +296,9 @@ fn lines_of(text: &str, range: &Range<usize>) -> Range<usize> {
 fn indent(text: &str, lines: &Range<usize>) -> String {
     // Each section of a line keeps a copy.
     const BYTES_MAX: usize = 64;
-    text[lines.clone()].chars().take(BYTES_MAX).take_while(|letter| [' ', '\t'].contains(letter)).collect()
+    text[lines.clone()]
+        .chars()
+        .take(BYTES_MAX)
+        .take_while(|letter| [' ', '\t'].contains(letter))
+        .collect()
 }

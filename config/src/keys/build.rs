@@ -65,12 +65,24 @@ pub(super) const fn address(name: &'static str) -> Key {
 }
 
 /// A key for the address of a node on an additional link.
-pub(super) const fn link_address(name: &'static str, example: &'static str, doc: &'static str) -> Key {
-    address(name).absent("the node does not have this link", example).reloads().common().doc(doc)
+pub(super) const fn link_address(
+    name: &'static str,
+    example: &'static str,
+    doc: &'static str,
+) -> Key {
+    address(name)
+        .absent("the node does not have this link", example)
+        .reloads()
+        .common()
+        .doc(doc)
 }
 
 /// A key for the address of this machine that a node uses on a link, if the others reach it at another one.
-pub(super) const fn local_address(name: &'static str, example: &'static str, doc: &'static str) -> Key {
+pub(super) const fn local_address(
+    name: &'static str,
+    example: &'static str,
+    doc: &'static str,
+) -> Key {
     address(name)
         .absent("the node binds to the address that the others use", example)
         .ours()
@@ -93,20 +105,33 @@ pub(super) const fn tie_breaker(name: &'static str) -> Key {
 
 /// A corosync key that this daemon does not need, and that no other program reads.
 pub(super) const fn no_effect(name: &'static str, reason: &'static str) -> Key {
-    Key { support: Support::Moot(reason), ..key(name, Kind::Any).shared() }
+    Key {
+        support: Support::Moot(reason),
+        ..key(name, Kind::Any).shared()
+    }
 }
 
 /// A corosync key that this daemon does not need, but another program does.
 pub(super) const fn foreign(name: &'static str, reader: &'static str) -> Key {
-    Key { support: Support::Foreign(reader), ..key(name, Kind::Any) }
+    Key {
+        support: Support::Foreign(reader),
+        ..key(name, Kind::Any)
+    }
 }
 
 /// A corosync key that this daemon rejects.
 pub(super) const fn refused(name: &'static str, reason: &'static str) -> Key {
-    Key { support: Support::Refused(reason), ..key(name, Kind::Any) }
+    Key {
+        support: Support::Refused(reason),
+        ..key(name, Kind::Any)
+    }
 }
 
 /// A section without effect. Its content is not checked.
 pub(super) const fn moot(path: &'static str, support: Support) -> Section {
-    Section { support, changed_by: ChangedBy::Root, ..Section::once(path) }
+    Section {
+        support,
+        changed_by: ChangedBy::Root,
+        ..Section::once(path)
+    }
 }

@@ -53,10 +53,12 @@ pub(super) static LOGGING: Section = Section {
 
 /// The facilities of syslog(3), ordered by their numbers. 12 to 15 have no names.
 pub(crate) const FACILITIES: &[&str] = &[
-    "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp",
-    "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
+    "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv",
+    "ftp", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
 ];
-const PRIORITIES: &[&str] = &["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
+const PRIORITIES: &[&str] = &[
+    "emerg", "alert", "crit", "err", "warning", "notice", "info", "debug",
+];
 const PRIORITY: &str = "The lowest priority that is written there; it cannot add lines that level excludes. The \
                         daemon has four levels: emerg, alert and crit are treated as err, notice as info. No \
                         effect if debug is on.";
@@ -88,8 +90,10 @@ static LOGGER_SUBSYS: Section = Section {
     ..Section::repeated("logging.logger_subsys")
 };
 
-static LOGGING_DAEMON: Section =
-    moot("logging.logging_daemon", Support::Moot("the log level of a subsystem is set in logger_subsys"));
+static LOGGING_DAEMON: Section = moot(
+    "logging.logging_daemon",
+    Support::Moot("the log level of a subsystem is set in logger_subsys"),
+);
 
 const LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
 const SAME_DESTINATIONS: &str = "all subsystems log to the same destinations";

@@ -5,8 +5,11 @@ use super::{
     build::{account, address, choice, integer, link_address, local_address, text},
 };
 
-pub(super) static NODELIST: Section =
-    Section { doc: "The list of nodes.", sections: &[&NODE], ..Section::once("nodelist") };
+pub(super) static NODELIST: Section = Section {
+    doc: "The list of nodes.",
+    sections: &[&NODE],
+    ..Section::once("nodelist")
+};
 
 static NODE: Section = Section {
     doc: "A node of the cluster. The list must have one section for each node, including this one, and must be the \

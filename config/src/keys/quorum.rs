@@ -152,17 +152,27 @@ static NET: Section = Section {
         passed_on("host")
             .absent("corosync-qdevice does not start", "\"qnetd.example.org\"")
             .doc("The host name or address of the server."),
-        passed_on("port").absent("5403", "5403").doc("The TCP port of the server."),
+        passed_on("port")
+            .absent("5403", "5403")
+            .doc("The TCP port of the server."),
         passed_on("algorithm")
             .absent("corosync-qdevice does not start", "\"ffsplit\"")
             .doc("`ffsplit` or `lms`."),
-        passed_on("tie_breaker").absent("lowest", "\"lowest\"").doc("`lowest`, `highest` or a nodeid."),
-        passed_on("tls").absent("on", "\"on\"").doc("`on`, `off` or `required`."),
+        passed_on("tie_breaker")
+            .absent("lowest", "\"lowest\"")
+            .doc("`lowest`, `highest` or a nodeid."),
+        passed_on("tls")
+            .absent("on", "\"on\"")
+            .doc("`on`, `off` or `required`."),
         passed_on("connect_timeout")
             .absent("0.8 * quorum.device.timeout", "8000")
             .doc("Timeout for the connection to the server, in milliseconds."),
-        passed_on("force_ip_version").absent("0, which prefers IPv6", "0").doc("0, 4 or 6."),
-        passed_on("keep_active_partition_tie_breaker").absent("on", "\"on\"").doc("`on` or `off`."),
+        passed_on("force_ip_version")
+            .absent("0, which prefers IPv6", "0")
+            .doc("0, 4 or 6."),
+        passed_on("keep_active_partition_tie_breaker")
+            .absent("on", "\"on\"")
+            .doc("`on` or `off`."),
     ],
     changed_by: ChangedBy::Root,
     others: Some(""),
@@ -173,7 +183,9 @@ static HEURISTICS: Section = Section {
     doc: "Commands whose results corosync-qdevice(8) includes when it requests a decision; its manual page \
           explains them. A key exec_NAME holds a command.",
     keys: &[
-        passed_on("mode").absent("off", "\"sync\"").doc("`on`, `sync` or `off`."),
+        passed_on("mode")
+            .absent("off", "\"sync\"")
+            .doc("`on`, `sync` or `off`."),
         passed_on("timeout")
             .absent("half of quorum.device.timeout", "5000")
             .doc("Timeout of the commands, in milliseconds."),

@@ -5,7 +5,8 @@ use protocol::links::LinkSettings;
 use super::{
     MapType, OLD, STOP_ALL, Section, Support, Unit,
     build::{
-        boolean, choice, dscp, foreign, integer, millis, milliseconds, moot, no_effect, path, refused, text,
+        boolean, choice, dscp, foreign, integer, millis, milliseconds, moot, no_effect, path,
+        refused, text,
     },
 };
 
@@ -270,7 +271,10 @@ static INTERFACE: Section = Section {
     ..Section::repeated("totem.interface")
 };
 
-static MEMBER: Section = moot("totem.interface.member", Support::Moot("the nodes are defined in nodelist"));
+static MEMBER: Section = moot(
+    "totem.interface.member",
+    Support::Moot("the nodes are defined in nodelist"),
+);
 
 const HEARTBEAT: &str = "heartbeats are always sent; see totem.heartbeat and totem.peer_timeout";
 const COMPRESSION: &str = "packets are not compressed";

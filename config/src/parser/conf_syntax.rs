@@ -11,11 +11,36 @@ use crate::diagnostic::{Location, Report, quoted};
 
 /// Alternative names that corosync accepts: a key, or one value of a key, that has another name in the table of keys.
 const ALIASES: &[Alias] = &[
-    Alias { section: "totem.interface", name: "ringnumber", value: None, new_name: "linknumber" },
-    Alias { section: "logging", name: "to_file", value: None, new_name: "to_logfile" },
-    Alias { section: "logging", name: "syslog_level", value: None, new_name: "syslog_priority" },
-    Alias { section: "logging", name: "debug", value: Some("trace"), new_name: "level" },
-    Alias { section: "logging.logger_subsys", name: "debug", value: Some("trace"), new_name: "level" },
+    Alias {
+        section: "totem.interface",
+        name: "ringnumber",
+        value: None,
+        new_name: "linknumber",
+    },
+    Alias {
+        section: "logging",
+        name: "to_file",
+        value: None,
+        new_name: "to_logfile",
+    },
+    Alias {
+        section: "logging",
+        name: "syslog_level",
+        value: None,
+        new_name: "syslog_priority",
+    },
+    Alias {
+        section: "logging",
+        name: "debug",
+        value: Some("trace"),
+        new_name: "level",
+    },
+    Alias {
+        section: "logging.logger_subsys",
+        name: "debug",
+        value: Some("trace"),
+        new_name: "level",
+    },
 ];
 
 /// An entry of [`ALIASES`].
@@ -39,19 +64,35 @@ pub(crate) struct Parsed<'t> {
 /// Parses `text` and reports syntax errors.
 pub(crate) fn parse<'t>(text: &'t str, file: &str, report: &mut Report) -> Parsed<'t> {
     let file: Arc<str> = file.into();
-    let start = Location { file: file.clone(), line: 1, column: 1 };
+    let start = Location {
+        file: file.clone(),
+        line: 1,
+        column: 1,
+    };
     let mut reader = Reader {
         open: vec![Open {
             name: "",
             path: String::new(),
-            table: Table { location: start, items: Vec::new() },
+            table: Table {
+                location: start,
+                items: Vec::new(),
+            },
         }],
         too_deep: 0,
         complete: true,
         report,
     };
-    for (index, line) in text.strip_prefix('\u{feff}').unwrap_or(text).split('\n').enumerate() {
-        reader.line(&Line { file: &file, number: index + 1, text: line });
+    for (index, line) in text
+        .strip_prefix('\u{feff}')
+        .unwrap_or(text)
+        .split('\n')
+        .enumerate()
+    {
+        reader.line(&Line {
+            file: &file,
+            number: index + 1,
+            text: line,
+        });
     }
     let (tree, complete) = reader.end();
     Parsed { tree, complete }
@@ -61,13 +102,20 @@ pub(crate) fn parse<'t>(text: &'t str, file: &str, report: &mut Report) -> Parse
 pub(crate) fn looks_like_it(line: &str) -> bool {
     let line = line.trim();
     line == "}"
-        || line.strip_suffix('{').is_some_and(|name| is_word(name.trim()))
-        || line.split_once(':').is_some_and(|(name, _)| is_word(name.trim()))
+        || line
+            .strip_suffix('{')
+            .is_some_and(|name| is_word(name.trim()))
+        || line
+            .split_once(':')
+            .is_some_and(|(name, _)| is_word(name.trim()))
 }
 
 /// Whether the first line that is neither empty nor a comment has this syntax.
 pub(crate) fn is_text_of_it(text: &str) -> bool {
-    let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let mut lines = text
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.next().is_some_and(looks_like_it)
 }
 
@@ -78,17 +126,24 @@ pub(crate) fn usual_name<'n>(section: &str, name: &'n str, value: &str) -> &'n s
 
 fn alias(section: &str, name: &str, value: &str) -> Option<&'static Alias> {
     ALIASES.iter().find(|alias| {
-        alias.section == section && alias.name == name && alias.value.is_none_or(|wanted| wanted == value)
+        alias.section == section
+            && alias.name == name
+            && alias.value.is_none_or(|wanted| wanted == value)
     })
 }
 
 /// Whether a text has only comments and empty lines.
 pub(crate) fn is_only_comments(text: &str) -> bool {
-    text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#'))
+    text.lines()
+        .map(str::trim)
+        .all(|line| line.is_empty() || line.starts_with('#'))
 }
 
 fn is_word(text: &str) -> bool {
-    !text.is_empty() && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-".contains(letter))
+    !text.is_empty()
+        && text
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || "_-".contains(letter))
 }
 
 /// A line of the file with its position.
@@ -104,8 +159,16 @@ impl Line<'_, '_> {
         let offset = (part.as_ptr() as usize).saturating_sub(self.text.as_ptr() as usize);
         let before = self.text.get(..offset).unwrap_or_default();
         // As for TOML: counting the characters of a single line as large as the file would take seconds.
-        let column = if before.len() > 4096 { before.len() } else { before.chars().count() };
-        Location { file: self.file.clone(), line: self.number, column: column + 1 }
+        let column = if before.len() > 4096 {
+            before.len()
+        } else {
+            before.chars().count()
+        };
+        Location {
+            file: self.file.clone(),
+            line: self.number,
+            column: column + 1,
+        }
     }
 }
 
@@ -134,7 +197,10 @@ impl<'t> Reader<'_, 't> {
         if text == "}" {
             return self.close(line, text);
         }
-        match text.find([':', '{']).map(|at| (text.as_bytes()[at], text.split_at(at))) {
+        match text
+            .find([':', '{'])
+            .map(|at| (text.as_bytes()[at], text.split_at(at)))
+        {
             Some((b'{', (name, rest))) => self.begin(line, name.trim_end(), rest),
             // corosync accepts `totem: {` for `totem {`.
             Some((_, (name, rest))) if rest.get(1..).map(str::trim) == Some("{") => {
@@ -155,7 +221,10 @@ impl<'t> Reader<'_, 't> {
     fn begin(&mut self, line: &Line<'_, 't>, name: &'t str, rest: &str) {
         let location = line.location(name);
         if !is_word(name) {
-            self.broken(&location, format!("{} is not a valid section name", quoted(name)));
+            self.broken(
+                &location,
+                format!("{} is not a valid section name", quoted(name)),
+            );
         } else if let Some(more) = rest.get(1..).map(str::trim).filter(|more| !more.is_empty()) {
             self.broken(&line.location(more), "unexpected text after `{`".to_owned());
         }
@@ -168,8 +237,19 @@ impl<'t> Reader<'_, 't> {
             self.too_deep = 1;
             return self.broken(&location, message);
         }
-        let path = if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") };
-        self.open.push(Open { name, path, table: Table { location, items: Vec::new() } });
+        let path = if parent.is_empty() {
+            name.to_owned()
+        } else {
+            format!("{parent}.{name}")
+        };
+        self.open.push(Open {
+            name,
+            path,
+            table: Table {
+                location,
+                items: Vec::new(),
+            },
+        });
     }
 
     fn close(&mut self, line: &Line<'_, 't>, text: &str) {
@@ -178,7 +258,10 @@ impl<'t> Reader<'_, 't> {
         } else if self.open.len() > 1 {
             self.pop();
         } else {
-            self.broken(&line.location(text), "unexpected `}`: no section is open".to_owned());
+            self.broken(
+                &line.location(text),
+                "unexpected `}`: no section is open".to_owned(),
+            );
         }
     }
 
@@ -188,7 +271,12 @@ impl<'t> Reader<'_, 't> {
         if let Some(outer) = self.open.last_mut() {
             let location = inner.table.location.clone();
             let (name, content) = (Cow::Borrowed(inner.name), Content::Table(inner.table));
-            outer.table.items.push(Item { name, alias: None, location, content });
+            outer.table.items.push(Item {
+                name,
+                alias: None,
+                location,
+                content,
+            });
         }
     }
 
@@ -201,12 +289,19 @@ impl<'t> Reader<'_, 't> {
         if self.too_deep > 0 {
             return;
         }
-        let Some(open) = self.open.last_mut() else { return };
+        let Some(open) = self.open.last_mut() else {
+            return;
+        };
         let alias = alias(&open.path, name, value);
         let name = alias.map_or(name, |alias| alias.new_name);
         let content = Content::Scalar(Scalar::Text(value), line.location(value));
         let alias = alias.map(|alias| alias.name);
-        open.table.items.push(Item { name: Cow::Borrowed(name), alias, location, content });
+        open.table.items.push(Item {
+            name: Cow::Borrowed(name),
+            alias,
+            location,
+            content,
+        });
     }
 
     fn broken(&mut self, location: &Location, message: String) {
@@ -219,11 +314,18 @@ impl<'t> Reader<'_, 't> {
         while self.open.len() > 1 {
             if let Some(open) = self.open.last() {
                 let (location, name) = (open.table.location.clone(), open.name);
-                self.broken(&location, format!("section `{name}` is not closed: missing `}}`"));
+                self.broken(
+                    &location,
+                    format!("section `{name}` is not closed: missing `}}`"),
+                );
             }
             self.pop();
         }
-        let tree = self.open.pop().map(|open| open.table).expect("the file itself is never closed");
+        let tree = self
+            .open
+            .pop()
+            .map(|open| open.table)
+            .expect("the file itself is never closed");
         (tree, self.complete)
     }
 }

@@ -68,9 +68,22 @@ impl Document {
     ) -> Self {
         if let Some(message) = other_syntax(dialect, text) {
             // All other errors would be consequences of this one.
-            let location = Location { file: file.into(), line: 1, column: 1 };
+            let location = Location {
+                file: file.into(),
+                line: 1,
+                column: 1,
+            };
             report.error(&location, message);
-            return Self::of(&Table { location, items: Vec::new() }, false, dialect, root, report);
+            return Self::of(
+                &Table {
+                    location,
+                    items: Vec::new(),
+                },
+                false,
+                dialect,
+                root,
+                report,
+            );
         }
         match dialect {
             Dialect::Toml => {
@@ -91,18 +104,33 @@ impl Document {
         root: &'static Section,
         report: &mut Report,
     ) -> Self {
-        let mut document =
-            Self { start: tree.location.clone(), dialect, sections: BTreeMap::new(), complete };
-        Reader { dialect, document: &mut document, report }.section(tree, root);
+        let mut document = Self {
+            start: tree.location.clone(),
+            dialect,
+            sections: BTreeMap::new(),
+            complete,
+        };
+        Reader {
+            dialect,
+            document: &mut document,
+            report,
+        }
+        .section(tree, root);
         document.remove_idle(report);
         document
     }
 
     /// A section that can occur once. If the file does not have it, an empty one at the start of the file.
     pub(crate) fn once(&self, path: &str) -> Found {
-        let section = keys::ROOT.all().into_iter().find(|section| section.path == path);
+        let section = keys::ROOT
+            .all()
+            .into_iter()
+            .find(|section| section.path == path);
         let section = section.expect("the table of keys has every section that is asked for");
-        self.repeated(path).first().cloned().unwrap_or_else(|| Found::new(self.start.clone(), section))
+        self.repeated(path)
+            .first()
+            .cloned()
+            .unwrap_or_else(|| Found::new(self.start.clone(), section))
     }
 
     /// All occurrences of a section, in the order of the file.
@@ -119,10 +147,18 @@ impl Document {
         let required = |key: &&Key| matches!(key.fallback, Fallback::Required(_));
         for list in self.sections.values_mut() {
             list.retain(|found| {
-                let missing = found.section.keys.iter().filter(required).find(|key| !found.has(key.name));
+                let missing = found
+                    .section
+                    .keys
+                    .iter()
+                    .filter(required)
+                    .find(|key| !found.has(key.name));
                 if let Some(key) = missing {
                     let header = found.section.header();
-                    report.warning(&found.location, format!("{header} has no effect without `{}`", key.name));
+                    report.warning(
+                        &found.location,
+                        format!("{header} has no effect without `{}`", key.name),
+                    );
                 }
                 missing.is_none()
             });
@@ -156,24 +192,35 @@ impl Reader<'_> {
                     self.again(item, &found, &entry);
                     found.insert(key, entry);
                 }
-            } else if section.others.is_some_and(|prefix| name.starts_with(prefix)) {
+            } else if section
+                .others
+                .is_some_and(|prefix| name.starts_with(prefix))
+            {
                 self.other(item, &mut found);
             } else {
                 self.unknown(item, section);
                 keep_unknown(item, &mut found);
             }
         }
-        self.document.sections.entry(section.path).or_default().push(found);
+        self.document
+            .sections
+            .entry(section.path)
+            .or_default()
+            .push(found);
     }
 
     /// Reports a key that is defined a second time. The last value wins, as in corosync.
     fn again(&mut self, item: &Item<'_>, found: &Found, entry: &Entry) {
         let name = item.name.as_ref();
-        let Some(before) = found.value(name) else { return };
+        let Some(before) = found.value(name) else {
+            return;
+        };
         match entry {
             Entry::Valid { value, .. } if value == before => {
-                self.report
-                    .note(&item.location, format!("`{name}` is already defined above, with the same value"));
+                self.report.note(
+                    &item.location,
+                    format!("`{name}` is already defined above, with the same value"),
+                );
             }
             Entry::Valid { .. } => {
                 let message = format!(
@@ -190,14 +237,22 @@ impl Reader<'_> {
         match section.support {
             Support::Now | Support::Foreign(_) => {}
             Support::Moot(reason) => {
-                return self.report.note(&item.location, format!("{header} has no effect here: {reason}"));
+                return self.report.note(
+                    &item.location,
+                    format!("{header} has no effect here: {reason}"),
+                );
             }
             Support::Missing(_) if is_off(&item.content) => return,
             Support::Missing(reason) => {
-                return self.report.warning(&item.location, format!("{header} has no effect here: {reason}"));
+                return self.report.warning(
+                    &item.location,
+                    format!("{header} has no effect here: {reason}"),
+                );
             }
             Support::Refused(reason) => {
-                return self.report.error(&item.location, format!("{header} is not allowed: {reason}"));
+                return self
+                    .report
+                    .error(&item.location, format!("{header} is not allowed: {reason}"));
             }
         }
         match (self.dialect, section.shape, &item.content) {
@@ -222,7 +277,10 @@ impl Reader<'_> {
             (Dialect::Toml, Shape::Once) => format!("{} once", section.header()),
             (Dialect::Toml, Shape::Repeated) => format!("{} for each one", section.header()),
         };
-        self.report.error(location, format!("`{}` is a section: write {header}", section.name()));
+        self.report.error(
+            location,
+            format!("`{}` is a section: write {header}", section.name()),
+        );
     }
 
     /// Converts a value. `None` if the key counts as missing.
@@ -234,17 +292,28 @@ impl Reader<'_> {
         match key.support {
             Support::Now => {}
             Support::Foreign(reader) => {
-                self.report
-                    .note(&item.location, format!("{} is only passed on to cmap: {reader}", full_name()));
+                self.report.note(
+                    &item.location,
+                    format!("{} is only passed on to cmap: {reader}", full_name()),
+                );
             }
             Support::Moot(reason) => {
-                self.report.note(&item.location, format!("{} has no effect here: {reason}", full_name()));
+                self.report.note(
+                    &item.location,
+                    format!("{} has no effect here: {reason}", full_name()),
+                );
             }
             Support::Missing(reason) => {
-                self.report.warning(&item.location, format!("{} has no effect here: {reason}", full_name()));
+                self.report.warning(
+                    &item.location,
+                    format!("{} has no effect here: {reason}", full_name()),
+                );
             }
             Support::Refused(reason) => {
-                self.report.error(&item.location, format!("{} is not allowed: {reason}", full_name()));
+                self.report.error(
+                    &item.location,
+                    format!("{} is not allowed: {reason}", full_name()),
+                );
                 return Some(Entry::Invalid);
             }
         }
@@ -253,7 +322,10 @@ impl Reader<'_> {
                 (*scalar, location.clone())
             }
             Content::Table(_) => {
-                self.report.error(&item.location, format!("{} is a key, not a section", full_name()));
+                self.report.error(
+                    &item.location,
+                    format!("{} is a key, not a section", full_name()),
+                );
                 return Some(Entry::Invalid);
             }
             Content::Broken => return Some(Entry::Invalid),
@@ -284,8 +356,10 @@ impl Reader<'_> {
             return self.report.error(&item.location, message);
         }
         if found.others.len() >= OTHERS_MAX {
-            let message =
-                format!("{} has more than {OTHERS_MAX} keys for other programs", found.section.header());
+            let message = format!(
+                "{} has more than {OTHERS_MAX} keys for other programs",
+                found.section.header()
+            );
             return self.report.error(&item.location, message);
         }
         if let Some(other) = found.others.iter().position(|other| other.name == name) {
@@ -299,7 +373,11 @@ impl Reader<'_> {
         match &item.content {
             Content::Scalar(scalar, location) => match free_text(name, *scalar) {
                 Ok(text) => {
-                    found.others.push(Other { name: name.to_owned(), location: location.clone(), text });
+                    found.others.push(Other {
+                        name: name.to_owned(),
+                        location: location.clone(),
+                        text,
+                    });
                 }
                 Err(problem) => self.report.error(location, problem),
             },
@@ -317,7 +395,11 @@ impl Reader<'_> {
             };
         }
         let name = item.name.as_ref();
-        let what = if item.content.is_section() { "section" } else { "key" };
+        let what = if item.content.is_section() {
+            "section"
+        } else {
+            "key"
+        };
         let mut message = format!("unknown {what} `{}`", quoted(name).trim_matches('"'));
         if self.dialect == Dialect::Conf {
             message.push_str(" has no effect");
@@ -340,8 +422,12 @@ impl Reader<'_> {
 /// top level is left out, because it could stand for a key of the daemon.
 fn keep_unknown(item: &Item<'_>, found: &mut Found) {
     let name = item.name.as_ref();
-    let Content::Scalar(scalar @ Scalar::Text(_), location) = &item.content else { return };
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    let Content::Scalar(scalar @ Scalar::Text(_), location) = &item.content else {
+        return;
+    };
+    let is_plain = name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
     found.others.retain(|other| other.name != name);
     let fits = (1..=OTHER_NAME_BYTES_MAX).contains(&name.len()) && found.others.len() < OTHERS_MAX;
     if is_plain
@@ -349,13 +435,19 @@ fn keep_unknown(item: &Item<'_>, found: &mut Found) {
         && !found.section.path.is_empty()
         && let Ok(text) = free_text(name, *scalar)
     {
-        found.others.push(Other { name: name.to_owned(), location: location.clone(), text });
+        found.others.push(Other {
+            name: name.to_owned(),
+            location: location.clone(),
+            text,
+        });
     }
 }
 
 /// Whether a section only turns its feature off, like `watchdog_device: off`, which crmsh writes.
 fn is_off(content: &Content<'_>) -> bool {
-    let Content::Table(table) = content else { return false };
+    let Content::Table(table) = content else {
+        return false;
+    };
     let off = |item: &Item<'_>| matches!(item.content, Content::Scalar(Scalar::Text("off"), _));
     !table.items.is_empty() && table.items.iter().all(off)
 }
@@ -375,8 +467,15 @@ pub(crate) fn similar(name: &str, section: &Section) -> Option<&'static str> {
     let lower = name.to_ascii_lowercase().replace('-', "_");
     let length = lower.chars().count();
     let distance_max = (length / 3).max(1);
-    let keys = section.keys.iter().filter(|key| key.support == Support::Now).map(|key| key.name);
-    let sections = section.sections.iter().filter(|inner| inner.support == Support::Now);
+    let keys = section
+        .keys
+        .iter()
+        .filter(|key| key.support == Support::Now)
+        .map(|key| key.name);
+    let sections = section
+        .sections
+        .iter()
+        .filter(|inner| inner.support == Support::Now);
     keys.chain(sections.map(|inner| inner.name()))
         // A cheap filter: the edit distance is never less than the difference of the lengths.
         .filter(|candidate| candidate.len().abs_diff(length) <= distance_max)

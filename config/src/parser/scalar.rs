@@ -44,13 +44,19 @@ pub(crate) struct Meaning {
 
 impl Meaning {
     fn missing(correction: String) -> Self {
-        Self { value: None, correction: Some(correction) }
+        Self {
+            value: None,
+            correction: Some(correction),
+        }
     }
 }
 
 impl From<Value> for Meaning {
     fn from(value: Value) -> Self {
-        Self { value: Some(value), correction: None }
+        Self {
+            value: Some(value),
+            correction: None,
+        }
     }
 }
 
@@ -75,17 +81,25 @@ fn typed(key: &Key, value: &DeValue<'_>) -> Result<Value, String> {
             integer(key, whole(number), min, max, unit).map(Value::Integer)
         }
         (Kind::Boolean, DeValue::Boolean(truth)) => Ok(Value::Boolean(*truth)),
-        (Kind::Choice(choices), DeValue::String(text)) => choice(key, text, choices).map(Value::Text),
-        (Kind::Text { bytes_max }, DeValue::String(text)) => plain(key, text, bytes_max).map(Value::Text),
+        (Kind::Choice(choices), DeValue::String(text)) => {
+            choice(key, text, choices).map(Value::Text)
+        }
+        (Kind::Text { bytes_max }, DeValue::String(text)) => {
+            plain(key, text, bytes_max).map(Value::Text)
+        }
         (Kind::Path, DeValue::String(text)) => plain(key, text, PATH_BYTES_MAX).map(Value::Text),
-        (Kind::Address, DeValue::String(text)) => plain(key, text, ADDRESS_BYTES_MAX).map(Value::Text),
+        (Kind::Address, DeValue::String(text)) => {
+            plain(key, text, ADDRESS_BYTES_MAX).map(Value::Text)
+        }
         (Kind::Dscp, DeValue::Integer(number)) => {
             integer(key, whole(number), 0, DSCP_MAX, Unit::None).map(Value::Integer)
         }
         (Kind::Dscp, DeValue::String(text)) => dscp(key, text).map(Value::Integer),
         (Kind::Account, DeValue::Integer(number)) => {
             let id = integer(key, whole(number), 0, ACCOUNT_MAX, Unit::None)?;
-            u32::try_from(id).map(|id| Value::Account(Account::Number(id))).map_err(|error| error.to_string())
+            u32::try_from(id)
+                .map(|id| Value::Account(Account::Number(id)))
+                .map_err(|error| error.to_string())
         }
         (Kind::Account, DeValue::String(text)) => account(key, text).map(Value::Account),
         (Kind::TieBreaker, DeValue::String(text)) => tie_breaker(key, text).map(Value::Text),
@@ -95,10 +109,16 @@ fn typed(key: &Key, value: &DeValue<'_>) -> Result<Value, String> {
                 DeValue::Integer(number) => nodeid(key, whole(number)),
                 _ => Err(mistyped(key, value)),
             });
-            Ok(Value::Text(numbers.collect::<Result<Vec<String>, String>>()?.join(" ")))
+            Ok(Value::Text(
+                numbers.collect::<Result<Vec<String>, String>>()?.join(" "),
+            ))
         }
         (Kind::Any, DeValue::Boolean(truth)) => {
-            let words = if key.map_type == MapType::OnOff { ["off", "on"] } else { ["no", "yes"] };
+            let words = if key.map_type == MapType::OnOff {
+                ["off", "on"]
+            } else {
+                ["no", "yes"]
+            };
             Ok(Value::Text(words[usize::from(*truth)].to_owned()))
         }
         (Kind::Any, _) => free_text(key.name, Scalar::Typed(value)).map(Value::Text),
@@ -109,20 +129,30 @@ fn typed(key: &Key, value: &DeValue<'_>) -> Result<Value, String> {
 /// Converts a text value of `corosync.conf`. Values that corosync accepts, or whose meaning is clear, are corrected
 /// instead of rejected.
 fn lenient(key: &Key, text: &str) -> Result<Meaning, String> {
-    let Some((value, _)) = text.split_once('#') else { return lenient_without_comment(key, text) };
+    let Some((value, _)) = text.split_once('#') else {
+        return lenient_without_comment(key, text);
+    };
     match key.kind {
         Kind::Any => lenient_without_comment(key, text),
         Kind::Text { .. } | Kind::Path => {
             let meaning = lenient_without_comment(key, text)?;
-            let correction =
-                format!("{}: only whole lines are comments, so `#` is part of the value", key.name);
-            Ok(Meaning { correction: Some(correction), ..meaning })
+            let correction = format!(
+                "{}: only whole lines are comments, so `#` is part of the value",
+                key.name
+            );
+            Ok(Meaning {
+                correction: Some(correction),
+                ..meaning
+            })
         }
         _ => {
             let meaning = lenient_without_comment(key, value.trim_end())?;
             let correction =
                 "the comment after the value is ignored; corosync accepts only whole-line comments";
-            Ok(Meaning { correction: meaning.correction.or(Some(correction.to_owned())), ..meaning })
+            Ok(Meaning {
+                correction: meaning.correction.or(Some(correction.to_owned())),
+                ..meaning
+            })
         }
     }
 }
@@ -130,25 +160,35 @@ fn lenient(key: &Key, text: &str) -> Result<Meaning, String> {
 fn lenient_without_comment(key: &Key, text: &str) -> Result<Meaning, String> {
     let name = key.name;
     match key.kind {
-        Kind::Text { .. } | Kind::Path | Kind::Address if text.is_empty() => {
-            Ok(Meaning::missing(format!("{name} has no value and is ignored")))
-        }
+        Kind::Text { .. } | Kind::Path | Kind::Address if text.is_empty() => Ok(Meaning::missing(
+            format!("{name} has no value and is ignored"),
+        )),
         Kind::Integer { min, max, unit } if key.any_number => {
             let Some(number) = without_unit(text, unit).parse::<u32>().ok().map(u64::from) else {
                 return from_text(key, text).map(Meaning::from);
             };
             if number == 0 && min > 0 {
-                return Ok(Meaning::missing(format!("{name} is 0, which selects the default")));
+                return Ok(Meaning::missing(format!(
+                    "{name} is 0, which selects the default"
+                )));
             }
             if number > max {
-                let correction = format!("{name} is reduced from {number} to {max}{}", unit.suffix());
-                return Ok(Meaning { value: Some(Value::Integer(max)), correction: Some(correction) });
+                let correction =
+                    format!("{name} is reduced from {number} to {max}{}", unit.suffix());
+                return Ok(Meaning {
+                    value: Some(Value::Integer(max)),
+                    correction: Some(correction),
+                });
             }
             from_text(key, text).map(Meaning::from)
         }
         Kind::TieBreaker => Ok(from_text(key, text).map_or_else(
             // corosync starts with such a value, but without a tie breaker.
-            |problem| Meaning::missing(format!("{problem}: the node with the lowest nodeid decides")),
+            |problem| {
+                Meaning::missing(format!(
+                    "{problem}: the node with the lowest nodeid decides"
+                ))
+            },
             Meaning::from,
         )),
         _ => from_text(key, text).map(Meaning::from),
@@ -171,7 +211,12 @@ pub(crate) fn from_text(key: &Key, text: &str) -> Result<Value, String> {
             match number.parse::<i128>() {
                 Ok(number) => integer(key, Some(number), min, max, unit).map(Value::Integer),
                 Err(_) if digits => integer(key, None, min, max, unit).map(Value::Integer),
-                Err(_) => Err(format!("{} must be {}, not {}", key.name, wanted(key), quoted(text))),
+                Err(_) => Err(format!(
+                    "{} must be {}, not {}",
+                    key.name,
+                    wanted(key),
+                    quoted(text)
+                )),
             }
         }
         Kind::Boolean => match text.to_ascii_lowercase().as_str() {
@@ -181,7 +226,13 @@ pub(crate) fn from_text(key: &Key, text: &str) -> Result<Value, String> {
             number => number
                 .parse::<u8>()
                 .map(|number| Value::Boolean(number != 0))
-                .map_err(|_| format!("{} must be \"yes\" or \"no\", not {}", key.name, quoted(text))),
+                .map_err(|_| {
+                    format!(
+                        "{} must be \"yes\" or \"no\", not {}",
+                        key.name,
+                        quoted(text)
+                    )
+                }),
         },
         Kind::Choice(choices) => choice(key, usual(text, choices), choices).map(Value::Text),
         Kind::Text { bytes_max } => plain(key, text, bytes_max).map(Value::Text),
@@ -202,8 +253,15 @@ fn usual<'t>(text: &'t str, choices: &[&'static str]) -> &'t str {
         "warn" => "warning",
         _ => text,
     };
-    let known = choices.iter().copied().find(|choice| choice.eq_ignore_ascii_case(usual));
-    if choices.contains(&text) { text } else { known.unwrap_or(text) }
+    let known = choices
+        .iter()
+        .copied()
+        .find(|choice| choice.eq_ignore_ascii_case(usual));
+    if choices.contains(&text) {
+        text
+    } else {
+        known.unwrap_or(text)
+    }
 }
 
 /// Converts a code point: a number as in C, or a name.
@@ -213,7 +271,9 @@ fn dscp(key: &Key, text: &str) -> Result<u64, String> {
         b"ef" => Some(46),
         // Class selectors (RFC 2474) and assured forwarding (RFC 2597).
         [b'c', b's', selector @ b'0'..=b'7'] => Some(8 * class(*selector)),
-        [b'a', b'f', queue @ b'1'..=b'4', drop @ b'1'..=b'3'] => Some(8 * class(*queue) + 2 * class(*drop)),
+        [b'a', b'f', queue @ b'1'..=b'4', drop @ b'1'..=b'3'] => {
+            Some(8 * class(*queue) + 2 * class(*drop))
+        }
         [b'0', b'x' | b'X', digits @ ..] => number(digits, 16),
         [b'0', digits @ ..] if !digits.is_empty() => number(digits, 8),
         digits => number(digits, 10),
@@ -262,7 +322,12 @@ fn choice(key: &Key, text: &str, choices: &[&str]) -> Result<String, String> {
     if choices.contains(&text) {
         return Ok(text.to_owned());
     }
-    Err(format!("{} is {}, but must be {}", key.name, quoted(text), alternatives(choices)))
+    Err(format!(
+        "{} is {}, but must be {}",
+        key.name,
+        quoted(text),
+        alternatives(choices)
+    ))
 }
 
 /// Checks `lowest`, `highest`, or a list of nodeids; the result has one space between the ids.
@@ -273,7 +338,12 @@ fn tie_breaker(key: &Key, text: &str) -> Result<String, String> {
     let words = text.split([' ', '\t', ',']).filter(|word| !word.is_empty());
     let numbers: Option<Vec<i128>> = words.map(|word| word.parse().ok()).collect();
     let Some(numbers) = numbers.filter(|numbers| !numbers.is_empty()) else {
-        return Err(format!("{} must be {}, not {}", key.name, wanted(key), quoted(text)));
+        return Err(format!(
+            "{} must be {}, not {}",
+            key.name,
+            wanted(key),
+            quoted(text)
+        ));
     };
     let numbers = numbers.into_iter().map(|number| nodeid(key, Some(number)));
     Ok(numbers.collect::<Result<Vec<String>, String>>()?.join(" "))
@@ -300,7 +370,9 @@ const ACCOUNT_MAX: u64 = u32::MAX as u64 - 1;
 
 /// Checks the range of an integer. `None` stands for a number that does not fit into 128 bits.
 fn integer(key: &Key, value: Option<i128>, min: u64, max: u64, unit: Unit) -> Result<u64, String> {
-    if let Some(value) = value.and_then(|value| u64::try_from(value).ok()).filter(|v| (min..=max).contains(v))
+    if let Some(value) = value
+        .and_then(|value| u64::try_from(value).ok())
+        .filter(|v| (min..=max).contains(v))
     {
         return Ok(value);
     }
@@ -309,7 +381,10 @@ fn integer(key: &Key, value: Option<i128>, min: u64, max: u64, unit: Unit) -> Re
     if min == max {
         return Err(format!("{} is {given}, but must be {min}", key.name));
     }
-    Err(format!("{} is {given}, but must be between {min} and {max}{unit}", key.name))
+    Err(format!(
+        "{} is {given}, but must be between {min} and {max}{unit}",
+        key.name
+    ))
 }
 
 /// Checks that a text is not empty, not too long, and without control characters.
@@ -324,7 +399,10 @@ fn plain(key: &Key, text: &str, bytes_max: usize) -> Result<String, String> {
 /// Checks the length of a text, and that it has no control characters.
 fn bounded(name: &str, text: &str, bytes_max: usize) -> Result<(), String> {
     if text.len() > bytes_max {
-        return Err(format!("{name} has {} bytes, but must not have more than {bytes_max}", text.len()));
+        return Err(format!(
+            "{name} has {} bytes, but must not have more than {bytes_max}",
+            text.len()
+        ));
     }
     if text.chars().any(char::is_control) {
         return Err(format!("{name} must not contain control characters"));
@@ -338,10 +416,16 @@ fn account(key: &Key, text: &str) -> Result<Account, String> {
     if !name.bytes().all(|byte| byte.is_ascii_digit()) {
         return Ok(Account::Name(name));
     }
-    let number = name.parse().ok().filter(|number| u64::from(*number) <= ACCOUNT_MAX);
-    number
-        .map(Account::Number)
-        .ok_or_else(|| format!("{} is {name}, but must be between 0 and {ACCOUNT_MAX}", key.name))
+    let number = name
+        .parse()
+        .ok()
+        .filter(|number| u64::from(*number) <= ACCOUNT_MAX);
+    number.map(Account::Number).ok_or_else(|| {
+        format!(
+            "{} is {name}, but must be between 0 and {ACCOUNT_MAX}",
+            key.name
+        )
+    })
 }
 
 fn mistyped(key: &Key, value: &DeValue<'_>) -> String {
@@ -350,8 +434,13 @@ fn mistyped(key: &Key, value: &DeValue<'_>) -> String {
 
 fn wanted(key: &Key) -> String {
     match key.kind {
-        Kind::Integer { unit: Unit::Milliseconds, .. } => "a whole number of milliseconds".to_owned(),
-        Kind::Integer { unit: Unit::Bytes, .. } => "a whole number of bytes".to_owned(),
+        Kind::Integer {
+            unit: Unit::Milliseconds,
+            ..
+        } => "a whole number of milliseconds".to_owned(),
+        Kind::Integer {
+            unit: Unit::Bytes, ..
+        } => "a whole number of bytes".to_owned(),
         Kind::Integer { .. } => "a whole number".to_owned(),
         Kind::Boolean => "true or false".to_owned(),
         Kind::Choice(choices) => alternatives(choices),
@@ -377,6 +466,9 @@ fn kind(value: &DeValue<'_>) -> String {
 }
 
 fn alternatives(choices: &[&str]) -> String {
-    let list: Vec<String> = choices.iter().map(|choice| format!("\"{choice}\"")).collect();
+    let list: Vec<String> = choices
+        .iter()
+        .map(|choice| format!("\"{choice}\""))
+        .collect();
     list.join(" or ")
 }

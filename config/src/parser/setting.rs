@@ -85,13 +85,25 @@ impl Setting<u64> {
     pub(crate) fn derived(&self, value: u64, how: String, inputs: &[&Self]) -> Self {
         let invalid = inputs.iter().any(|input| input.is_invalid());
         let location = inputs.iter().find_map(|input| input.location().cloned());
-        let source = if invalid { Source::Invalid } else { Source::Derived(how, location) };
-        Self { value, source, ..self.clone() }
+        let source = if invalid {
+            Source::Invalid
+        } else {
+            Source::Derived(how, location)
+        };
+        Self {
+            value,
+            source,
+            ..self.clone()
+        }
     }
 
     /// The setting itself if the file has it, otherwise [`Self::derived`].
     pub(crate) fn or_derived(self, value: u64, how: String, inputs: &[&Self]) -> Self {
-        if self.is_given() || self.is_invalid() { self } else { self.derived(value, how, inputs) }
+        if self.is_given() || self.is_invalid() {
+            self
+        } else {
+            self.derived(value, how, inputs)
+        }
     }
 
     /// The value as a statement, for example `consensus is 40 ms`.
@@ -101,7 +113,12 @@ impl Setting<u64> {
             Source::Default => " by default".to_owned(),
             Source::Derived(how, _) => format!(" ({how})"),
         };
-        format!("{} is {}{}{origin}", self.name, self.value, self.unit.suffix())
+        format!(
+            "{} is {}{}{origin}",
+            self.name,
+            self.value,
+            self.unit.suffix()
+        )
     }
 }
 
@@ -111,9 +128,15 @@ impl fmt::Display for Setting<u64> {
         let unit = self.unit.suffix();
         match &self.source {
             Source::File(location) => {
-                write!(f, "{} ({}{unit}, line {})", self.name, self.value, location.line)
+                write!(
+                    f,
+                    "{} ({}{unit}, line {})",
+                    self.name, self.value, location.line
+                )
             }
-            Source::Default | Source::Invalid => write!(f, "{} ({}{unit} by default)", self.name, self.value),
+            Source::Default | Source::Invalid => {
+                write!(f, "{} ({}{unit} by default)", self.name, self.value)
+            }
             Source::Derived(how, _) => write!(f, "{} ({}{unit}: {how})", self.name, self.value),
         }
     }
@@ -122,7 +145,12 @@ impl fmt::Display for Setting<u64> {
 impl Found {
     /// An empty section at this position.
     pub(crate) fn new(location: Location, section: &'static Section) -> Self {
-        Self { location, section, entries: BTreeMap::new(), others: Vec::new() }
+        Self {
+            location,
+            section,
+            entries: BTreeMap::new(),
+            others: Vec::new(),
+        }
     }
 
     /// Adds a key.
@@ -154,7 +182,10 @@ impl Found {
     pub(crate) fn integer_as_in_corosync(&self, name: &'static str) -> Setting<u64> {
         let setting = self.integer(name);
         let theirs = self.key(name).elsewhere.and_then(|text| text.parse().ok());
-        Setting { value: theirs.filter(|_| !self.has(name)).unwrap_or(setting.value), ..setting }
+        Setting {
+            value: theirs.filter(|_| !self.has(name)).unwrap_or(setting.value),
+            ..setting
+        }
     }
 
     /// The value of a boolean key.
@@ -190,15 +221,20 @@ impl Found {
 
     /// All keys with valid values, in the order of the table.
     pub(crate) fn given(&self) -> impl Iterator<Item = (&'static Key, &Location, &Value)> {
-        self.section.keys.iter().filter_map(|key| match self.entries.get(key.name) {
-            Some(Entry::Valid { location, value }) => Some((key, location, value)),
-            Some(Entry::Invalid) | None => None,
-        })
+        self.section
+            .keys
+            .iter()
+            .filter_map(|key| match self.entries.get(key.name) {
+                Some(Entry::Valid { location, value }) => Some((key, location, value)),
+                Some(Entry::Invalid) | None => None,
+            })
     }
 
     /// Whether a key has an invalid value; the error was reported.
     pub(crate) fn has_invalid(&self) -> bool {
-        self.entries.values().any(|entry| matches!(entry, Entry::Invalid))
+        self.entries
+            .values()
+            .any(|entry| matches!(entry, Entry::Invalid))
     }
 
     /// The valid value that the file has for this key.
@@ -223,7 +259,9 @@ impl Found {
     }
 
     fn key(&self, name: &str) -> &'static Key {
-        self.section.key(name).expect("the table of keys has every key that is asked for")
+        self.section
+            .key(name)
+            .expect("the table of keys has every key that is asked for")
     }
 
     fn setting<T>(
@@ -236,7 +274,8 @@ impl Found {
         let key = self.key(name);
         let (value, source) = match self.entries.get(name) {
             Some(Entry::Valid { location, value }) => {
-                let value = take(value).expect("a value is of the kind that the table of keys names");
+                let value =
+                    take(value).expect("a value is of the kind that the table of keys names");
                 (value, Source::File(location.clone()))
             }
             Some(Entry::Invalid) => (zero, Source::Invalid),
@@ -246,6 +285,11 @@ impl Found {
                 Fallback::Required(_) => (zero, Source::Invalid),
             },
         };
-        Setting { name, value, source, unit: Unit::None }
+        Setting {
+            name,
+            value,
+            source,
+            unit: Unit::None,
+        }
     }
 }

@@ -35,11 +35,19 @@ impl<'t> Parsed<'t> {
         let lines = Lines::new(text, file);
         if let Some((at, message)) = first_excess(text) {
             report.error(&lines.location(at), message);
-            return Self { lines, table: Spanned::new(0..0, DeTable::default()), complete: false };
+            return Self {
+                lines,
+                table: Spanned::new(0..0, DeTable::default()),
+                complete: false,
+            };
         }
         let (table, problems) = DeTable::parse_recoverable(text);
         report_syntax(&lines, &problems, report);
-        Self { lines, table, complete: problems.is_empty() }
+        Self {
+            lines,
+            table,
+            complete: problems.is_empty(),
+        }
     }
 
     /// The sections and keys.
@@ -54,7 +62,10 @@ impl<'t> Parsed<'t> {
             location: self.lines.location(name.span().start),
             content: self.content(value),
         });
-        Table { location: self.lines.location(header.start), items: items.collect() }
+        Table {
+            location: self.lines.location(header.start),
+            items: items.collect(),
+        }
     }
 
     fn content<'s>(&'s self, value: &'s Spanned<DeValue<'t>>) -> Content<'s> {
@@ -86,14 +97,18 @@ fn first_excess(text: &str) -> Option<(usize, String)> {
     let mut is_header = false;
     for event in events {
         match event.kind() {
-            EventKind::StdTableOpen | EventKind::ArrayTableOpen => (here, is_header) = ((1, 0), true),
+            EventKind::StdTableOpen | EventKind::ArrayTableOpen => {
+                (here, is_header) = ((1, 0), true)
+            }
             EventKind::SimpleKey => here.1 += event.span().len(),
             EventKind::KeySep => here.0 += 1,
             EventKind::InlineTableOpen | EventKind::ArrayOpen => {
                 here.0 += 1;
                 open.push(here);
             }
-            EventKind::InlineTableClose | EventKind::ArrayClose => here = open.pop().unwrap_or(header),
+            EventKind::InlineTableClose | EventKind::ArrayClose => {
+                here = open.pop().unwrap_or(header)
+            }
             EventKind::ValueSep => here = open.last().copied().unwrap_or(header),
             // A header counts even if its bracket is not closed.
             EventKind::Newline if std::mem::take(&mut is_header) => header = here,
@@ -109,7 +124,10 @@ fn first_excess(text: &str) -> Option<(usize, String)> {
 
 /// Whether the first line that is neither empty nor a comment has this syntax: `[section]` or `key = value`.
 pub(crate) fn is_text_of_it(text: &str) -> bool {
-    let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let mut lines = text
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.next().is_some_and(|line| {
         let is_key = |(name, _): (&str, &str)| !name.is_empty() && !name.contains([':', '{']);
         line.starts_with('[') || line.split_once('=').is_some_and(is_key)

@@ -16,7 +16,9 @@ pub(crate) const PATH_BYTES_MAX: usize = 512;
 /// What a text that exceeds one of these limits is told.
 pub(crate) fn excess(depth: usize, path_bytes: usize) -> Option<String> {
     if depth > DEPTH_MAX {
-        return Some(format!("sections are nested more than {DEPTH_MAX} levels deep"));
+        return Some(format!(
+            "sections are nested more than {DEPTH_MAX} levels deep"
+        ));
     }
     (path_bytes > PATH_BYTES_MAX)
         .then(|| format!("this name has more than {PATH_BYTES_MAX} bytes with its sections"))

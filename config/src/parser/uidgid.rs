@@ -20,19 +20,33 @@ const LEFT_BEHIND: [&str; 6] = ["~", ".bak", ".orig", ".swp", ".rpmsave", ".dpkg
 pub(crate) fn read_directory(directory: &Path, report: &mut Report) -> Vec<Document> {
     let names = match names(directory) {
         Ok(names) => names,
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+            ) =>
+        {
             return Vec::new();
         }
         Err(error) => {
-            report.error(&start(directory), format!("cannot read the directory: {error}"));
+            report.error(
+                &start(directory),
+                format!("cannot read the directory: {error}"),
+            );
             return Vec::new();
         }
     };
     if names.len() > FILES_MAX {
-        report.error(&start(directory), format!("it has more than {FILES_MAX} files"));
+        report.error(
+            &start(directory),
+            format!("it has more than {FILES_MAX} files"),
+        );
         return Vec::new();
     }
-    names.iter().filter_map(|name| read_file(&directory.join(name), report)).collect()
+    names
+        .iter()
+        .filter_map(|name| read_file(&directory.join(name), report))
+        .collect()
 }
 
 fn names(directory: &Path) -> io::Result<Vec<std::ffi::OsString>> {
@@ -48,7 +62,10 @@ fn read_file(path: &Path, report: &mut Report) -> Option<Document> {
     let start = start(path);
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     if name.starts_with('.') || LEFT_BEHIND.iter().any(|end| name.ends_with(end)) {
-        report.warning(&start, "not read: it looks like a backup file of an editor or package manager");
+        report.warning(
+            &start,
+            "not read: it looks like a backup file of an editor or package manager",
+        );
         return None;
     }
     // As corosync does.
@@ -61,12 +78,21 @@ fn read_file(path: &Path, report: &mut Report) -> Option<Document> {
     }
     match read_text(path) {
         Ok(text) => {
-            let dialect = if path.extension().is_some_and(|extension| extension == "toml") {
+            let dialect = if path
+                .extension()
+                .is_some_and(|extension| extension == "toml")
+            {
                 Dialect::Toml
             } else {
                 Dialect::Conf
             };
-            Some(Document::read(&text, dialect, &start.file, &keys::UIDGID_ROOT, report))
+            Some(Document::read(
+                &text,
+                dialect,
+                &start.file,
+                &keys::UIDGID_ROOT,
+                report,
+            ))
         }
         Err(error) => {
             report.error(&start, format!("cannot read the file: {error}"));
@@ -76,5 +102,9 @@ fn read_file(path: &Path, report: &mut Report) -> Option<Document> {
 }
 
 fn start(path: &Path) -> Location {
-    Location { file: path.to_string_lossy().into(), line: 1, column: 1 }
+    Location {
+        file: path.to_string_lossy().into(),
+        line: 1,
+        column: 1,
+    }
 }

@@ -7,7 +7,10 @@ use crate::{
 };
 
 fn get(config: &Config, name: &str) -> Option<TypedValue> {
-    config.cmap_entries().find(|(key, _)| *key == name).map(|(_, value)| value.clone())
+    config
+        .cmap_entries()
+        .find(|(key, _)| *key == name)
+        .map(|(_, value)| value.clone())
 }
 
 fn text(value: &str) -> Option<TypedValue> {
@@ -85,8 +88,14 @@ fn what_a_device_needs_is_text_whatever_its_type_in_the_file() {
     assert_eq!(get(&config, "quorum.device.net.port"), text("5403"));
     assert_eq!(get(&config, "quorum.device.net.tls"), text("off"));
     assert_eq!(get(&config, "quorum.device.net.own_key"), text("on"));
-    assert_eq!(get(&config, "quorum.device.heuristics.timeout"), text("4000"));
-    assert_eq!(get(&config, "quorum.device.heuristics.exec_ping"), text("/bin/ping -c 1 q"));
+    assert_eq!(
+        get(&config, "quorum.device.heuristics.timeout"),
+        text("4000")
+    );
+    assert_eq!(
+        get(&config, "quorum.device.heuristics.exec_ping"),
+        text("/bin/ping -c 1 q")
+    );
 }
 
 #[test]
@@ -95,16 +104,29 @@ fn a_part_of_the_log_stands_there_by_its_name() {
         "[[logging.logger_subsys]]\nsubsys = \"QDEVICE\"\ndebug = true\n\
          [[logging.logger_subsys]]\nsubsys = \"CPG\"\nlevel = \"trace\"\nto_syslog = true\n",
     );
-    assert_eq!(get(&config, "logging.logger_subsys.QDEVICE.debug"), text("on"));
-    assert_eq!(get(&config, "logging.logger_subsys.QDEVICE.subsys"), text("QDEVICE"));
-    assert_eq!(get(&config, "logging.logger_subsys.CPG.debug"), text("trace"));
-    assert_eq!(get(&config, "logging.logger_subsys.CPG.to_syslog"), text("yes"));
+    assert_eq!(
+        get(&config, "logging.logger_subsys.QDEVICE.debug"),
+        text("on")
+    );
+    assert_eq!(
+        get(&config, "logging.logger_subsys.QDEVICE.subsys"),
+        text("QDEVICE")
+    );
+    assert_eq!(
+        get(&config, "logging.logger_subsys.CPG.debug"),
+        text("trace")
+    );
+    assert_eq!(
+        get(&config, "logging.logger_subsys.CPG.to_syslog"),
+        text("yes")
+    );
 }
 
 #[test]
 fn users_stand_there_by_number() {
-    let config =
-        good("[[uidgid]]\nuid = \"hacluster\"\n[[uidgid]]\ngid = 190\n[logging]\nlevel = \"trace\"\n");
+    let config = good(
+        "[[uidgid]]\nuid = \"hacluster\"\n[[uidgid]]\ngid = 190\n[logging]\nlevel = \"trace\"\n",
+    );
     assert_eq!(get(&config, "uidgid.config.uid.189"), Some(U8(1)));
     assert_eq!(get(&config, "uidgid.config.gid.190"), Some(U8(1)));
     assert_eq!(get(&config, "logging.debug"), text("trace"));

@@ -15,7 +15,9 @@ fn said(more: &str) -> Vec<String> {
         Ok(config) => config.warnings.iter().map(ToString::to_string).collect(),
         Err(problems) => problems.iter().map(ToString::to_string).collect(),
     };
-    let lines = lines.into_iter().filter(|line| !line.contains("whose defaults differ"));
+    let lines = lines
+        .into_iter()
+        .filter(|line| !line.contains("whose defaults differ"));
     lines.map(|line| line.replace("c.conf:", "c:")).collect()
 }
 
@@ -78,12 +80,21 @@ timestamp = \"off\"
 qb_ipc_type = \"socket\"
 sched_rr = false
 ";
-    let before = as_conf(&format!("{CONF_NODES}{conf}")).unwrap_or_else(|problems| panic!("{problems}"));
+    let before =
+        as_conf(&format!("{CONF_NODES}{conf}")).unwrap_or_else(|problems| panic!("{problems}"));
     let after = good(toml);
     assert_same(&before, &after);
     assert_same(&after, &before);
-    let warnings = before.warnings.iter().filter(|line| line.severity == Severity::Warning);
-    assert_eq!(warnings.count(), 1, "two_node without wait_for_all: {:?}", before.warnings);
+    let warnings = before
+        .warnings
+        .iter()
+        .filter(|line| line.severity == Severity::Warning);
+    assert_eq!(
+        warnings.count(),
+        1,
+        "two_node without wait_for_all: {:?}",
+        before.warnings
+    );
 }
 
 #[test]
@@ -118,8 +129,14 @@ fn faults_have_the_same_words_as_in_the_other_syntax_at_their_location() {
             "c:15:2: warning: `token` is already defined above, with a different value: this one takes precedence"
         ]
     );
-    assert_eq!(said("totem: 5\n"), ["c:13:1: `totem` is a section: write totem {"]);
-    assert_eq!(said("totem {\n token {\n }\n}\n"), ["c:14:2: `totem.token` is a key, not a section"]);
+    assert_eq!(
+        said("totem: 5\n"),
+        ["c:13:1: `totem` is a section: write totem {"]
+    );
+    assert_eq!(
+        said("totem {\n token {\n }\n}\n"),
+        ["c:14:2: `totem.token` is a key, not a section"]
+    );
     // A cluster that runs on corosync must start, whatever its file has besides.
     assert_eq!(
         said("token: 5\n"),
@@ -129,7 +146,11 @@ fn faults_have_the_same_words_as_in_the_other_syntax_at_their_location() {
         said("totem {\n token: 5000\n token: 5000\n}\n"),
         ["c:15:2: note: `token` is already defined above, with the same value"]
     );
-    assert_eq!(said("totem {\n cluster_uuid: 2e4f\n}\n"), [""; 0], "pcs writes it");
+    assert_eq!(
+        said("totem {\n cluster_uuid: 2e4f\n}\n"),
+        [""; 0],
+        "pcs writes it"
+    );
     assert_eq!(
         said("totem {\n token: -1\n}\n"),
         ["c:14:9: token is -1, but must be between 30 and 600000 ms"]
@@ -138,10 +159,15 @@ fn faults_have_the_same_words_as_in_the_other_syntax_at_their_location() {
         said("totem {\n token: 99999999999999999999999999999999999999999\n}\n"),
         ["c:14:9: token is too large, but must be between 30 and 600000 ms"]
     );
-    assert_eq!(said("uidgid {\n uid:\n}\n"), ["c:14:6: uid must not be empty"]);
+    assert_eq!(
+        said("uidgid {\n uid:\n}\n"),
+        ["c:14:6: uid must not be empty"]
+    );
     assert_eq!(
         said("nodelist {\n node {\n  ring0_addr: 192.0.2.3\n }\n}\n"),
-        ["c:15:15: note: the node on line 14 has no `nodeid`: 3221225987 is computed from its address"]
+        [
+            "c:15:15: note: the node on line 14 has no `nodeid`: 3221225987 is computed from its address"
+        ]
     );
     assert_eq!(
         said(
@@ -154,7 +180,9 @@ fn faults_have_the_same_words_as_in_the_other_syntax_at_their_location() {
 #[test]
 fn every_line_of_broken_syntax_is_reported_and_the_rest_is_read_all_the_same() {
     assert_eq!(
-        said("}\ntotem {\n what is this\n token = 5\n : 7\n more { token: 5\n }\n merge: 0\n\nend {\n"),
+        said(
+            "}\ntotem {\n what is this\n token = 5\n : 7\n more { token: 5\n }\n merge: 0\n\nend {\n"
+        ),
         [
             "c:13:1: unexpected `}`: no section is open",
             "c:14:1: section `totem` is not closed: missing `}`",
@@ -168,10 +196,15 @@ fn every_line_of_broken_syntax_is_reported_and_the_rest_is_read_all_the_same() {
             "c:22:1: warning: unknown section `end` has no effect",
         ]
     );
-    assert_eq!(said("a b {\n}\n")[0], "c:13:1: \"a b\" is not a valid section name");
+    assert_eq!(
+        said("a b {\n}\n")[0],
+        "c:13:1: \"a b\" is not a valid section name"
+    );
     assert_eq!(
         said("[totem]\n"),
-        ["c:13:1: this is the syntax of corosync.toml; corosync.conf uses `section {` and `key: value`"]
+        [
+            "c:13:1: this is the syntax of corosync.toml; corosync.conf uses `section {` and `key: value`"
+        ]
     );
 }
 
@@ -179,7 +212,10 @@ fn every_line_of_broken_syntax_is_reported_and_the_rest_is_read_all_the_same() {
 fn sections_are_not_inside_each_other_without_end() {
     let deep = format!("{}{}", "x {\n".repeat(100_000), "}\n".repeat(100_000));
     let said = said(&deep);
-    assert!(said.contains(&"c:21:1: sections are nested more than 8 levels deep".to_owned()), "{said:?}");
+    assert!(
+        said.contains(&"c:21:1: sections are nested more than 8 levels deep".to_owned()),
+        "{said:?}"
+    );
 }
 
 #[test]
@@ -196,23 +232,40 @@ fn a_value_is_all_that_stands_behind_the_first_colon() {
 #[test]
 fn names_that_corosync_takes_for_others_are_taken_for_them() {
     let level = |debug: &str| {
-        as_conf(&format!("{CONF_NODES}logging {{\n debug: {debug}\n}}\n")).expect("good").logging.level
+        as_conf(&format!("{CONF_NODES}logging {{\n debug: {debug}\n}}\n"))
+            .expect("good")
+            .logging
+            .level
     };
     assert_eq!(level("trace"), LogLevel::Trace);
     assert_eq!(level("on"), LogLevel::Debug);
     assert_eq!(level("off"), LogLevel::Info);
     let port = "totem {\n interface {\n ringnumber: 0\n mcastport: 6000\n }\n}\n";
     let config = as_conf(&format!("{CONF_NODES}{port}")).expect("good");
-    assert_eq!(config.cluster.local.addresses.first().expect("an address").port(), 6000);
+    assert_eq!(
+        config
+            .cluster
+            .local
+            .addresses
+            .first()
+            .expect("an address")
+            .port(),
+        6000
+    );
 }
 
 #[test]
 fn a_list_of_tie_breakers_has_blanks_between() {
-    let text =
-        "quorum {\n provider: corosync_votequorum\n auto_tie_breaker: 1\n auto_tie_breaker_node:  2  1 \n}\n";
-    let config = as_conf(&format!("{CONF_NODES}{text}")).unwrap_or_else(|problems| panic!("{problems}"));
-    let entry = config.cmap_entries().find(|(key, _)| *key == "quorum.auto_tie_breaker_node");
-    assert_eq!(entry.map(|(_, value)| value.clone()), Some(TypedValue::String("2 1".to_owned())));
+    let text = "quorum {\n provider: corosync_votequorum\n auto_tie_breaker: 1\n auto_tie_breaker_node:  2  1 \n}\n";
+    let config =
+        as_conf(&format!("{CONF_NODES}{text}")).unwrap_or_else(|problems| panic!("{problems}"));
+    let entry = config
+        .cmap_entries()
+        .find(|(key, _)| *key == "quorum.auto_tie_breaker_node");
+    assert_eq!(
+        entry.map(|(_, value)| value.clone()),
+        Some(TypedValue::String("2 1".to_owned()))
+    );
 }
 
 #[test]
@@ -224,15 +277,36 @@ fn old_and_foreign_keys_are_noted_and_never_errors() {
          system {\n memory_used {\n max: 80\n }\n }\n}\nsystem {\n move_to_root_cgroup: auto\n}\n",
     );
     assert_eq!(said.len(), 12, "{said:?}");
-    assert!(said.iter().all(|line| line.contains(" has no effect here: ")), "{said:?}");
-    assert_eq!(said.iter().filter(|line| line.contains(": warning: ")).count(), 2, "{said:?}");
+    assert!(
+        said.iter()
+            .all(|line| line.contains(" has no effect here: ")),
+        "{said:?}"
+    );
+    assert_eq!(
+        said.iter()
+            .filter(|line| line.contains(": warning: "))
+            .count(),
+        2,
+        "{said:?}"
+    );
 }
 
 #[test]
 fn priority_is_a_nice_value_as_in_corosync() {
-    for (text, nice) in [("max", -20), ("min", 19), ("-5", -5), ("+3", 3), ("-100", -20)] {
-        let config = as_conf(&format!("{CONF_NODES}system {{\n priority: {text}\n}}\n")).expect("valid");
-        assert_eq!((config.system.nice, config.system.sched_rr_priority), (nice, 99), "{text}");
+    for (text, nice) in [
+        ("max", -20),
+        ("min", 19),
+        ("-5", -5),
+        ("+3", 3),
+        ("-100", -20),
+    ] {
+        let config =
+            as_conf(&format!("{CONF_NODES}system {{\n priority: {text}\n}}\n")).expect("valid");
+        assert_eq!(
+            (config.system.nice, config.system.sched_rr_priority),
+            (nice, 99),
+            "{text}"
+        );
     }
     assert!(said("system {\n priority: high\n}\n")[0].contains("priority must be"));
 }
@@ -241,24 +315,33 @@ fn priority_is_a_nice_value_as_in_corosync() {
 fn without_any_protection_a_file_has_to_say_so() {
     let none = "totem {\n crypto_cipher: none\n crypto_hash: none\n";
     assert!(
-        said(&format!("{none}}}\n"))[0].starts_with("c:15:15: crypto_cipher and crypto_hash are \"none\"")
+        said(&format!("{none}}}\n"))[0]
+            .starts_with("c:15:15: crypto_cipher and crypto_hash are \"none\"")
     );
     assert!(
         said(&format!("{none} insecure_cleartext: yes\n}}\n"))[0]
             .contains("warning: cluster traffic is not authenticated")
     );
     let weaker = "totem {\n crypto_cipher: aes128\n crypto_hash: sha1\n}\n";
-    assert_eq!(said(weaker), ["c:14:17: note: crypto_cipher aes128 is treated as aes256 (AES-256-GCM)"]);
+    assert_eq!(
+        said(weaker),
+        ["c:14:17: note: crypto_cipher aes128 is treated as aes256 (AES-256-GCM)"]
+    );
 }
 
 #[test]
 fn the_name_of_a_file_or_else_its_text_says_how_it_is_written() {
-    let read = |text: &str, name: &str| parse_on(&FakeHost::default(), text, name, Path::new("/nonexistent"));
+    let read = |text: &str, name: &str| {
+        parse_on(&FakeHost::default(), text, name, Path::new("/nonexistent"))
+    };
     for name in ["c.toml", "c", "c.bak"] {
         assert!(read(NODES, name).is_ok(), "{name}");
     }
     for name in ["c.conf", "c", "c.bak"] {
-        assert!(read(&format!("# comment\n\n{CONF_NODES}"), name).is_ok(), "{name}");
+        assert!(
+            read(&format!("# comment\n\n{CONF_NODES}"), name).is_ok(),
+            "{name}"
+        );
     }
     assert!(lines(read(NODES, "c.conf"))[0].contains("the syntax of corosync.toml"));
     assert!(lines(read(CONF_NODES, "c.toml"))[0].contains("the syntax of corosync.conf"));
@@ -267,15 +350,26 @@ fn the_name_of_a_file_or_else_its_text_says_how_it_is_written() {
 #[test]
 fn corosync_conf_is_found_only_where_there_is_no_corosync_toml() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (native, conf) = (directory.path().join("corosync.toml"), directory.path().join("corosync.conf"));
-    assert_eq!(find(directory.path()), native, "the file that is reported as missing");
+    let (native, conf) = (
+        directory.path().join("corosync.toml"),
+        directory.path().join("corosync.conf"),
+    );
+    assert_eq!(
+        find(directory.path()),
+        native,
+        "the file that is reported as missing"
+    );
     fs::write(&conf, "").expect("the directory is ours");
     assert_eq!(find(directory.path()), conf);
     fs::write(&native, "").expect("the directory is ours");
     assert_eq!(find(directory.path()), native);
     fs::remove_file(&native).expect("it is there");
     std::os::unix::fs::symlink("nowhere", &native).expect("the directory is ours");
-    assert_eq!(find(directory.path()), native, "a broken link is an error, not a missing file");
+    assert_eq!(
+        find(directory.path()),
+        native,
+        "a broken link is an error, not a missing file"
+    );
 }
 
 #[test]
@@ -307,11 +401,19 @@ fn a_value_is_understood_where_its_meaning_is_clear() {
 
 #[test]
 fn a_code_point_is_a_number_or_a_name() {
-    let dscp =
-        |value: &str| as_conf(&format!("{CONF_NODES}totem {{\n ip_dscp: {value}\n}}\n")).map(|c| c.ip_dscp);
-    for (value, expected) in
-        [("0", 0), ("46", 46), ("0x2e", 46), ("056", 46), ("ef", 46), ("cs6", 48), ("af11", 10), ("af43", 38)]
-    {
+    let dscp = |value: &str| {
+        as_conf(&format!("{CONF_NODES}totem {{\n ip_dscp: {value}\n}}\n")).map(|c| c.ip_dscp)
+    };
+    for (value, expected) in [
+        ("0", 0),
+        ("46", 46),
+        ("0x2e", 46),
+        ("056", 46),
+        ("ef", 46),
+        ("cs6", 48),
+        ("af11", 10),
+        ("af43", 38),
+    ] {
         assert_eq!(dscp(value).ok(), Some(expected), "{value}");
     }
     for value in ["64", "-1", "cs8", "af14", "best", ""] {
@@ -325,35 +427,65 @@ fn a_code_point_is_a_number_or_a_name() {
 fn nodes_without_a_number_get_it_from_their_address() {
     let numbers = |more: &str| -> Vec<u32> {
         let node = |last| format!("nodelist {{\n node {{\n ring0_addr: 192.0.2.{last}\n }}\n}}\n");
-        let config = as_conf(&format!("{}{}{more}", node(1), node(2))).unwrap_or_else(|p| panic!("{p}"));
-        let listed = config.cmap_entries().filter(|(key, _)| key.ends_with(".nodeid"));
+        let config =
+            as_conf(&format!("{}{}{more}", node(1), node(2))).unwrap_or_else(|p| panic!("{p}"));
+        let listed = config
+            .cmap_entries()
+            .filter(|(key, _)| key.ends_with(".nodeid"));
         assert_eq!(listed.count(), 2, "the tools read them in the map");
-        config.cluster.nodes.iter().map(|node| node.node.get()).collect()
+        config
+            .cluster
+            .nodes
+            .iter()
+            .map(|node| node.node.get())
+            .collect()
     };
     assert_eq!(numbers(""), [0xc000_0201, 0xc000_0202]);
-    assert_eq!(numbers("totem {\n clear_node_high_bit: yes\n}\n"), [0x4000_0201, 0x4000_0202]);
+    assert_eq!(
+        numbers("totem {\n clear_node_high_bit: yes\n}\n"),
+        [0x4000_0201, 0x4000_0202]
+    );
     let taken = "nodelist {\n node {\n ring0_addr: 192.0.2.3\n }\n node {\n nodeid: 3221225987\n ring0_addr: \
                  192.0.2.4\n }\n}\n";
     let claimed = "nodeid 3221225987 is already used by the node on line 14";
-    assert!(said(taken).iter().any(|line| line.contains(claimed)), "{:?}", said(taken));
+    assert!(
+        said(taken).iter().any(|line| line.contains(claimed)),
+        "{:?}",
+        said(taken)
+    );
 }
 
 #[test]
 fn what_a_file_leaves_to_other_defaults_is_said_once() {
-    let first = |text: &str| as_conf(text).expect("good").warnings.first().map(ToString::to_string);
+    let first = |text: &str| {
+        as_conf(text)
+            .expect("good")
+            .warnings
+            .first()
+            .map(ToString::to_string)
+    };
     let note = first(CONF_NODES).expect("there is a note");
     assert!(!note.contains("totem.token"), "{note}");
     let fast = format!("{CONF_NODES}totem {{\n failure_detection: fast\n}}\n");
     let note = first(&fast).expect("there is a note");
-    assert!(note.starts_with("c.conf:1:1: note: the file omits keys whose defaults differ"), "{note}");
-    for part in
-        ["totem.token 1000 (3000)", "totem.token_coefficient 125 (650)", "logging.to_syslog false (true)"]
-    {
+    assert!(
+        note.starts_with("c.conf:1:1: note: the file omits keys whose defaults differ"),
+        "{note}"
+    );
+    for part in [
+        "totem.token 1000 (3000)",
+        "totem.token_coefficient 125 (650)",
+        "logging.to_syslog false (true)",
+    ] {
         assert!(note.contains(part), "{part}: {note}");
     }
     let note = first(&format!("{fast}totem {{\n token: 3000\n}}\n")).expect("there is a note");
     assert!(!note.contains("totem.token 1000"), "{note}");
-    assert_eq!(good("").warnings, vec![], "TOML files are written for this daemon");
+    assert_eq!(
+        good("").warnings,
+        vec![],
+        "TOML files are written for this daemon"
+    );
 }
 
 #[test]
@@ -366,17 +498,28 @@ fn a_silent_node_stays_as_long_as_with_corosync() {
         ("token: 5000\nconsensus: 20000", 5_000, 20_000),
     ] {
         let config = as_conf(&format!("{CONF_NODES}totem {{\n{totem}\n}}\n")).expect("good");
-        let (waits, ring) = (config.executive.links.peer_timeout, config.executive.ring_in_use());
+        let (waits, ring) = (
+            config.executive.links.peer_timeout,
+            config.executive.ring_in_use(),
+        );
         let window = token + consensus - token / 4..=token + consensus - token * 19 / 100;
         assert!(window.contains(&waits.as_millis()), "{totem}: {waits:?}");
-        assert!(ring.token_timeout == waits && ring.consensus >= waits, "{totem}");
-        let shown = config.cmap_entries().find(|(key, _)| *key == "runtime.config.totem.token");
+        assert!(
+            ring.token_timeout == waits && ring.consensus >= waits,
+            "{totem}"
+        );
+        let shown = config
+            .cmap_entries()
+            .find(|(key, _)| *key == "runtime.config.totem.token");
         assert_eq!(
             shown.map(|(_, value)| value),
             Some(&TypedValue::U32(u32::try_from(token).expect("small")))
         );
     }
-    let fast = as_conf(&format!("{CONF_NODES}totem {{\nfailure_detection: fast\n}}\n")).expect("good");
+    let fast = as_conf(&format!(
+        "{CONF_NODES}totem {{\nfailure_detection: fast\n}}\n"
+    ))
+    .expect("good");
     assert_eq!(fast.executive.ring_in_use(), good("").executive.ring);
     assert_eq!(fast.executive.links.peer_timeout, Duration::from_secs(1));
 }
@@ -385,9 +528,13 @@ fn a_silent_node_stays_as_long_as_with_corosync() {
 fn comments_may_have_any_character_set() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("corosync.conf");
-    fs::write(&file, b"# f\xfcr den Cluster\ntotem {\n token: 5x\n}\n").expect("the directory is ours");
+    fs::write(&file, b"# f\xfcr den Cluster\ntotem {\n token: 5x\n}\n")
+        .expect("the directory is ours");
     let problems = load(&file).expect_err("the token is wrong").to_string();
-    assert!(problems.contains("corosync.conf:3:9: token must be"), "{problems}");
+    assert!(
+        problems.contains("corosync.conf:3:9: token must be"),
+        "{problems}"
+    );
 }
 
 /// A reload by a daemon that has found the file by itself.
@@ -398,49 +545,92 @@ fn reload(path: &Path) -> Result<Config, Diagnostics> {
 #[test]
 fn of_two_files_the_one_that_is_not_read_must_not_be_the_newer_one() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (native, conf) = (directory.path().join("corosync.toml"), directory.path().join("corosync.conf"));
+    let (native, conf) = (
+        directory.path().join("corosync.toml"),
+        directory.path().join("corosync.conf"),
+    );
     let node = "[[nodelist.node]]\nnodeid = 1\nring0_addr = \"127.0.0.1\"\n";
     fs::write(
         &native,
-        format!("[totem]\nkeyfile = \"none\"\ncrypto_cipher = \"none\"\ncrypto_hash = \"none\"\n{node}"),
+        format!(
+            "[totem]\nkeyfile = \"none\"\ncrypto_cipher = \"none\"\ncrypto_hash = \"none\"\n{node}"
+        ),
     )
     .expect("the directory is ours");
     let write = |text: &str, seconds: u64| {
         fs::write(&conf, text).expect("the directory is ours");
-        let native = native.metadata().and_then(|metadata| metadata.modified()).expect("it has a time");
-        let file = fs::File::options().write(true).open(&conf).expect("the directory is ours");
-        file.set_modified(native + Duration::from_secs(seconds)).expect("the directory is ours");
+        let native = native
+            .metadata()
+            .and_then(|metadata| metadata.modified())
+            .expect("it has a time");
+        let file = fs::File::options()
+            .write(true)
+            .open(&conf)
+            .expect("the directory is ours");
+        file.set_modified(native + Duration::from_secs(seconds))
+            .expect("the directory is ours");
     };
-    let stale =
-        |config: &Config| config.warnings.iter().any(|line| line.message.contains("was changed after"));
+    let stale = |config: &Config| {
+        config
+            .warnings
+            .iter()
+            .any(|line| line.message.contains("was changed after"))
+    };
     write("totem {\n}\n", 0);
-    assert!(!stale(&reload(&native).unwrap_or_else(|problems| panic!("{problems}"))));
+    assert!(!stale(
+        &reload(&native).unwrap_or_else(|problems| panic!("{problems}"))
+    ));
     write("totem {\n}\n", 1);
-    assert!(stale(&load(&native).unwrap_or_else(|problems| panic!("{problems}"))), "a start only warns");
-    let refused = reload(&native).expect_err("a program has changed the wrong file").to_string();
-    assert!(refused.contains("corosync.conf:1:1: this file was changed after corosync.toml"), "{refused}");
-    assert!(crate::conflicting_file(&native, FileChoice::Found).is_some(), "nor may it be replaced");
+    assert!(
+        stale(&load(&native).unwrap_or_else(|problems| panic!("{problems}"))),
+        "a start only warns"
+    );
+    let refused = reload(&native)
+        .expect_err("a program has changed the wrong file")
+        .to_string();
+    assert!(
+        refused.contains("corosync.conf:1:1: this file was changed after corosync.toml"),
+        "{refused}"
+    );
+    assert!(
+        crate::conflicting_file(&native, FileChoice::Found).is_some(),
+        "nor may it be replaced"
+    );
     assert!(
         load_for_reload(&native, FileChoice::Named).is_ok(),
         "the other file can be that of another daemon"
     );
     // What `corosyncctl convert --pointer` leaves.
     write("# see corosync.toml\n\n", 1);
-    assert!(!stale(&reload(&native).unwrap_or_else(|problems| panic!("{problems}"))));
+    assert!(!stale(
+        &reload(&native).unwrap_or_else(|problems| panic!("{problems}"))
+    ));
 }
 
 #[test]
 fn a_daemon_that_will_read_the_other_file_after_its_next_start_changes_nothing_before() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (native, conf) = (directory.path().join("corosync.toml"), directory.path().join("corosync.conf"));
+    let (native, conf) = (
+        directory.path().join("corosync.toml"),
+        directory.path().join("corosync.conf"),
+    );
     let text = "totem {\n crypto_cipher: none\n crypto_hash: none\n}\n\
                 nodelist {\n node {\n nodeid: 1\n ring0_addr: 127.0.0.1\n }\n}\n";
     fs::write(&conf, text).expect("the directory is ours");
     assert!(reload(&conf).is_ok());
     // What `corosyncctl convert -o` does while the daemon runs.
-    fs::write(&native, convert(text, "c").expect("a good file").text).expect("the directory is ours");
-    let refused = reload(&conf).expect_err("the next start reads the other file").to_string();
-    assert!(refused.contains("corosync.toml:1:1: the daemon still uses corosync.conf"), "{refused}");
+    fs::write(&native, convert(text, "c").expect("a good file").text)
+        .expect("the directory is ours");
+    let refused = reload(&conf)
+        .expect_err("the next start reads the other file")
+        .to_string();
+    assert!(
+        refused.contains("corosync.toml:1:1: the daemon still uses corosync.conf"),
+        "{refused}"
+    );
     assert!(reload(&native).is_ok());
-    assert!(load_for_reload(&conf, FileChoice::Named).is_ok(), "the next start reads the same file");
+    assert!(
+        load_for_reload(&conf, FileChoice::Named).is_ok(),
+        "the next start reads the same file"
+    );
 }

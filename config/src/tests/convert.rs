@@ -57,7 +57,9 @@ nozzle {
 ";
 
 fn changes(text: &str) -> Vec<Change> {
-    convert(text, "c").unwrap_or_else(|problems| panic!("{problems}")).changes
+    convert(text, "c")
+        .unwrap_or_else(|problems| panic!("{problems}"))
+        .changes
 }
 
 #[test]
@@ -65,9 +67,15 @@ fn a_converted_file_has_the_same_settings() {
     let text = format!("{CONF_NODES}{FULL}");
     let before = as_conf(&text).unwrap_or_else(|problems| panic!("{problems}"));
     let converted = convert(&text, "c").unwrap_or_else(|problems| panic!("{problems}"));
-    let after = parse(&converted.text).unwrap_or_else(|problems| panic!("{problems}\n{}", converted.text));
+    let after =
+        parse(&converted.text).unwrap_or_else(|problems| panic!("{problems}\n{}", converted.text));
     assert_same(&before, &after);
-    assert_eq!(after.warnings.len(), 0, "what has no effect is a comment: {:?}", after.warnings);
+    assert_eq!(
+        after.warnings.len(),
+        0,
+        "what has no effect is a comment: {:?}",
+        after.warnings
+    );
     assert!(before.quorum.expect("a provider").device.is_some());
 }
 
@@ -119,10 +127,19 @@ fn every_key_that_is_changed_or_dropped_is_accounted_for() {
         "c:44:5: dropped: nozzle.name: \"noz\" has no effect here: nozzle network devices are not supported",
         "c:1:1: default: totem.window_size is not set: corosync's default is 50, here it is 512",
     ] {
-        assert!(lines.contains(&expected.to_owned()), "{expected}\n{lines:#?}");
+        assert!(
+            lines.contains(&expected.to_owned()),
+            "{expected}\n{lines:#?}"
+        );
     }
     let named = |name: &str| lines.iter().any(|line| line.contains(name));
-    for unchanged in ["cluster_name", "totem.token:", "quorum.device.net", "provider", "heuristics"] {
+    for unchanged in [
+        "cluster_name",
+        "totem.token:",
+        "quorum.device.net",
+        "provider",
+        "heuristics",
+    ] {
         assert!(!named(unchanged), "{unchanged}: {lines:#?}");
     }
 }
@@ -130,39 +147,87 @@ fn every_key_that_is_changed_or_dropped_is_accounted_for() {
 #[test]
 fn flags_and_lists_are_respelt() {
     let text = "quorum {\n two_node: 1\n auto_tie_breaker_node: 3 1\n}\n";
-    let fates: Vec<Fate> = changes(text).into_iter().map(|change| change.fate).take(2).collect();
-    assert_eq!(fates, [Fate::Respelt("true".to_owned()), Fate::Respelt("[3, 1]".to_owned())]);
+    let fates: Vec<Fate> = changes(text)
+        .into_iter()
+        .map(|change| change.fate)
+        .take(2)
+        .collect();
+    assert_eq!(
+        fates,
+        [
+            Fate::Respelt("true".to_owned()),
+            Fate::Respelt("[3, 1]".to_owned())
+        ]
+    );
 }
 
 #[test]
 fn what_is_wrong_is_not_converted() {
-    let problems = convert("totem {\n token: 5x\n}\n", "c").expect_err("it is wrong").to_string();
-    assert_eq!(problems, "c:2:9: token must be a whole number of milliseconds, not \"5x\"");
+    let problems = convert("totem {\n token: 5x\n}\n", "c")
+        .expect_err("it is wrong")
+        .to_string();
+    assert_eq!(
+        problems,
+        "c:2:9: token must be a whole number of milliseconds, not \"5x\""
+    );
     let dropped = &changes("totem {\n tokn: 5\n}\n")[0];
-    assert_eq!((dropped.key.as_str(), &dropped.fate), ("totem.tokn", &Fate::Dropped("the key is unknown")));
+    assert_eq!(
+        (dropped.key.as_str(), &dropped.fate),
+        ("totem.tokn", &Fate::Dropped("the key is unknown"))
+    );
 }
 
 #[test]
 fn a_key_that_another_program_reads_is_kept() {
     let conf = format!("totem {{\n rrp_mode: passive\n}}\n{CONF_NODES}");
     let conversion = convert(&conf, "c").expect("a good file");
-    assert!(conversion.changes.iter().all(|change| change.key != "totem.rrp_mode"));
+    assert!(
+        conversion
+            .changes
+            .iter()
+            .all(|change| change.key != "totem.rrp_mode")
+    );
     for config in [as_conf(&conf), parse(&conversion.text)] {
         let config = config.expect("a good file");
         let value = TypedValue::String("passive".to_owned());
-        assert!(config.cmap_entries().any(|entry| entry == ("totem.rrp_mode", &value)));
-        assert!(config.warnings.iter().any(|note| note.message.contains("dlm_controld reads it")));
+        assert!(
+            config
+                .cmap_entries()
+                .any(|entry| entry == ("totem.rrp_mode", &value))
+        );
+        assert!(
+            config
+                .warnings
+                .iter()
+                .any(|note| note.message.contains("dlm_controld reads it"))
+        );
     }
 }
 
 #[test]
 fn an_unknown_key_is_in_cmap_until_the_file_is_converted() {
-    let conf = format!("stray: 1\n{}", CONF_NODES.replace("name: beta", "name: beta\n site: east\n a.b: c"));
+    let conf = format!(
+        "stray: 1\n{}",
+        CONF_NODES.replace("name: beta", "name: beta\n site: east\n a.b: c")
+    );
     let config = as_conf(&conf).expect("a good file");
     let value = TypedValue::String("east".to_owned());
-    assert!(config.cmap_entries().any(|entry| entry == ("nodelist.node.1.site", &value)));
-    assert!(!config.cmap_entries().any(|(key, _)| key == "stray" || key.ends_with("a.b")));
+    assert!(
+        config
+            .cmap_entries()
+            .any(|entry| entry == ("nodelist.node.1.site", &value))
+    );
+    assert!(
+        !config
+            .cmap_entries()
+            .any(|(key, _)| key == "stray" || key.ends_with("a.b"))
+    );
     let conversion = convert(&conf, "c").expect("a good file");
-    assert!(conversion.changes.iter().any(|change| change.key == "nodelist.node.site"));
+    assert!(
+        conversion
+            .changes
+            .iter()
+            .any(|change| change.key == "nodelist.node.site")
+    );
     parse(&conversion.text).expect("the result has no unknown key");
 }

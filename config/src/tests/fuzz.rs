@@ -8,7 +8,10 @@ use crate::{convert, example::example, keys, parser::document::FILE_BYTES_MAX};
 /// Parses a text. An error must have at least one message.
 fn survives(text: &str) {
     if let Err(problems) = parse(text) {
-        assert!(problems.iter().next().is_some(), "refused without a word: {text}");
+        assert!(
+            problems.iter().next().is_some(),
+            "refused without a word: {text}"
+        );
     }
 }
 
@@ -16,14 +19,19 @@ fn survives(text: &str) {
 fn survives_as_conf(text: &str) {
     let before = as_conf(text);
     if let Err(problems) = &before {
-        assert!(problems.iter().next().is_some(), "refused without a word: {text}");
+        assert!(
+            problems.iter().next().is_some(),
+            "refused without a word: {text}"
+        );
     }
     let converted = convert::convert(text, "c.conf");
     let after = converted.as_ref().map(|converted| parse(&converted.text));
     match (before, after) {
         (Ok(before), Ok(Ok(after))) => assert_same(&before, &after),
         (Ok(_), Err(problems)) => panic!("good, but not to be converted: {problems}"),
-        (Ok(_), Ok(Err(problems))) => panic!("good before, but not after the conversion: {problems}"),
+        (Ok(_), Ok(Err(problems))) => {
+            panic!("good before, but not after the conversion: {problems}")
+        }
         (Err(_), Ok(Ok(_))) => panic!("wrong before, but good after the conversion"),
         (Err(_), _) => {}
     }
@@ -37,7 +45,11 @@ fn conf_line() -> impl Strategy<Value = String> {
         .flat_map(|section| section.keys.iter().map(|key| key.name))
         .chain(["ringnumber", "exec_a", "x"])
         .collect();
-    let sections: Vec<&str> = keys::ROOT.all().iter().map(|section| section.name()).collect();
+    let sections: Vec<&str> = keys::ROOT
+        .all()
+        .iter()
+        .map(|section| section.name())
+        .collect();
     let values = prop_oneof![
         "yes|no|on|off|1|0|trace|lowest|[12] [12]|corosync_votequorum|none|aes256",
         (0..2000_u32).prop_map(|number| number.to_string()),
@@ -53,8 +65,10 @@ fn conf_line() -> impl Strategy<Value = String> {
 
 /// A complete section with some of its keys and values that may be valid.
 fn conf_section() -> impl Strategy<Value = String> {
-    let sections =
-        keys::ROOT.all().into_iter().filter(|section| !section.keys.is_empty() && !section.path.is_empty());
+    let sections = keys::ROOT
+        .all()
+        .into_iter()
+        .filter(|section| !section.keys.is_empty() && !section.path.is_empty());
     let section = proptest::sample::select(sections.collect::<Vec<_>>());
     let keys = section.prop_flat_map(|section| {
         let key = (proptest::sample::select(section.keys), 0..6_usize).prop_map(|(key, choice)| {
@@ -78,7 +92,11 @@ fn line() -> impl Strategy<Value = String> {
         .flat_map(|section| section.keys.iter().map(|key| key.name))
         .chain(["node", "totem", "x"])
         .collect();
-    let headers: Vec<String> = keys::ROOT.all().iter().map(|section| section.header()).collect();
+    let headers: Vec<String> = keys::ROOT
+        .all()
+        .iter()
+        .map(|section| section.header())
+        .collect();
     let values = prop_oneof![
         Just("true".to_owned()),
         any::<i64>().prop_map(|number| number.to_string()),
@@ -156,7 +174,9 @@ fn large_nonsense_in_the_other_syntax_is_refused_in_bounded_work() {
         "nodelist {\nnode {\nnodeid: 1\nring0_addr: x\n}\n}\n".repeat(size / 45),
         format!(
             "quorum {{\ndevice {{\nnet {{\n{}",
-            (0..size / 12).map(|n| format!("k{n}: 1\n")).collect::<String>()
+            (0..size / 12)
+                .map(|n| format!("k{n}: 1\n"))
+                .collect::<String>()
         ),
     ] {
         survives_as_conf(&text);
@@ -177,8 +197,12 @@ fn a_large_file_of_nonsense_is_refused_in_bounded_work() {
         "x\n".repeat(size / 2),
         format!("{} = 1", "k".repeat(size)),
         format!("totem = {{ {} }}", "a=1,".repeat(size / 4)),
-        (0..size / 12).map(|number| format!("k{number} = 1\n")).collect(),
-        (0..size / 12).map(|number| format!("k{number} = , ")).collect(),
+        (0..size / 12)
+            .map(|number| format!("k{number} = 1\n"))
+            .collect(),
+        (0..size / 12)
+            .map(|number| format!("k{number} = , "))
+            .collect(),
         "[[uidgid]]\nuid=0\n".repeat(size / 17),
         "[[nodelist.node]]\nnodeid=1\nring0_addr=\"x\"\n".repeat(size / 45),
     ] {
@@ -192,8 +216,9 @@ const STACK_BYTES: usize = 512 * 1024;
 #[test]
 fn no_text_chooses_the_depth_of_the_recursion() {
     let key = ["a"; 79].join(".");
-    let nested =
-        |open: &str, close: &str, count| format!("x = {}1{}\n", open.repeat(count), close.repeat(count));
+    let nested = |open: &str, close: &str, count| {
+        format!("x = {}1{}\n", open.repeat(count), close.repeat(count))
+    };
     let texts = [
         nested(&format!("{{{key} = "), "}", 79),
         nested(&format!("[{{{key} = "), "}]", 39),
@@ -203,7 +228,9 @@ fn no_text_chooses_the_depth_of_the_recursion() {
         nested("[", "]", 50_000),
         format!("[{key}]\n{key} = 1\n"),
         "[a.a.a.a.a.a\nb.b.b.b.b = 1\n".to_owned(),
-        (1..79).map(|parts| format!("[[{}]]\n", &key[..2 * parts - 1])).collect(),
+        (1..79)
+            .map(|parts| format!("[[{}]]\n", &key[..2 * parts - 1]))
+            .collect(),
     ];
     let check = move || {
         for text in texts {
@@ -227,19 +254,38 @@ fn a_large_text_from_another_machine_takes_bounded_work_and_memory() {
     let many = |line: &dyn Fn(usize) -> String| (0..half / 12).map(line).collect::<String>();
     let (name, spaces) = ("n".repeat(half), " ".repeat(half));
     for (file, text, is_usable) in [
-        ("corosync.toml", format!("[{name}]\n{}", many(&|n| format!("k{n}=1\n"))), false),
-        ("corosync.conf", format!("{name} {{\n{}}}\n", many(&|n| format!("k{n}:1\n"))), false),
-        ("corosync.toml", format!("{spaces}x = {{{}a=1}}\n", many(&|n| format!("k{n}={{}},"))), false),
-        ("corosync.toml", many(&|n| format!("[k{n}]\na=1\n")), true),
-        ("corosync.conf", format!("totem {{\n{}}}\n", many(&|n| format!("k{n}:1\n"))), true),
+        (
+            "corosync.toml",
+            format!("[{name}]\n{}", many(&|n| format!("k{n}=1\n"))),
+            false,
+        ),
         (
             "corosync.conf",
-            format!("nodelist {{\n{}}}\n", many(&|n| format!("node{{\nname:{n}\nk:1\n}}\n"))),
+            format!("{name} {{\n{}}}\n", many(&|n| format!("k{n}:1\n"))),
+            false,
+        ),
+        (
+            "corosync.toml",
+            format!("{spaces}x = {{{}a=1}}\n", many(&|n| format!("k{n}={{}},"))),
+            false,
+        ),
+        ("corosync.toml", many(&|n| format!("[k{n}]\na=1\n")), true),
+        (
+            "corosync.conf",
+            format!("totem {{\n{}}}\n", many(&|n| format!("k{n}:1\n"))),
+            true,
+        ),
+        (
+            "corosync.conf",
+            format!(
+                "nodelist {{\n{}}}\n",
+                many(&|n| format!("node{{\nname:{n}\nk:1\n}}\n"))
+            ),
             true,
         ),
     ] {
-        let used =
-            crate::edit::ConfigText::new(&text, file.as_ref()).and_then(|mut text| text.keep_local(None));
+        let used = crate::edit::ConfigText::new(&text, file.as_ref())
+            .and_then(|mut text| text.keep_local(None));
         assert_eq!(used.is_ok(), is_usable, "{file}: {used:?}");
     }
 }

@@ -18,7 +18,10 @@ fn read(text: &str) -> Config {
 
 /// The links and addresses as text, for example `0 192.0.2.1:5405`.
 fn listed(addresses: &Addresses) -> Vec<String> {
-    addresses.iter().map(|(link, address)| format!("{link} {address}")).collect()
+    addresses
+        .iter()
+        .map(|(link, address)| format!("{link} {address}"))
+        .collect()
 }
 
 #[test]
@@ -30,15 +33,26 @@ fn each_link_has_its_address_port_and_priority_and_its_ip_version() {
     let more = "[totem]\nlink_mode = \"rr\"\n[[totem.interface]]\nlinknumber = 1\nmcastport = 7000\nknet_link_priority = 20\n";
     let config = read(&format!("{text}{more}"));
     assert_eq!(config.warnings, vec![]);
-    let own = ["0 192.0.2.1:5405", "1 [2001:db8::1]:7000", "7 198.51.100.1:5412"];
+    let own = [
+        "0 192.0.2.1:5405",
+        "1 [2001:db8::1]:7000",
+        "7 198.51.100.1:5412",
+    ];
     assert_eq!(listed(&config.cluster.local.addresses), own);
     assert_eq!(listed(&config.executive.addresses), own);
     let links = &config.executive.links;
     assert_eq!(
         listed(&links.peers[0].addresses),
-        ["0 192.0.2.2:5405", "1 [2001:db8::2]:7000", "7 198.51.100.2:5412"]
+        [
+            "0 192.0.2.2:5405",
+            "1 [2001:db8::2]:7000",
+            "7 198.51.100.2:5412"
+        ]
     );
-    assert_eq!((links.mode, links.priorities), (LinkMode::RoundRobin, [1, 20, 1, 1, 1, 1, 1, 1]));
+    assert_eq!(
+        (links.mode, links.priorities),
+        (LinkMode::RoundRobin, [1, 20, 1, 1, 1, 1, 1, 1])
+    );
     assert_eq!(good("").executive.links.mode, LinkMode::Passive);
     let bound = |number| {
         let name = format!("totem.interface.{number}.bindnetaddr");
@@ -54,9 +68,14 @@ fn a_link_may_connect_only_some_nodes_and_each_two_need_one() {
     let notes: Vec<String> = config.warnings.iter().map(ToString::to_string).collect();
     assert_eq!(
         notes,
-        ["c:6:1: warning: only 1 of 2 nodes have a `ring1_addr`: the others are unreachable on link 1"]
+        [
+            "c:6:1: warning: only 1 of 2 nodes have a `ring1_addr`: the others are unreachable on link 1"
+        ]
     );
-    let apart = lines(parse(&nodes("ring0_addr = \"192.0.2.1\"", "ring1_addr = \"198.51.100.2\"")));
+    let apart = lines(parse(&nodes(
+        "ring0_addr = \"192.0.2.1\"",
+        "ring1_addr = \"198.51.100.2\"",
+    )));
     let error = "node \"beta\" and node \"alpha\" (line 1) have no link in common: both need an address with the same key, \
                  such as `ring0_addr`";
     assert!(apart.contains(&format!("c:5:1: {error}")), "{apart:?}");
@@ -69,12 +88,19 @@ fn a_link_may_connect_only_some_nodes_and_each_two_need_one() {
 #[test]
 fn a_host_name_that_stands_for_this_machine_alone_is_a_warning() {
     // Debian writes such a line into /etc/hosts.
-    let config = read(&nodes("ring0_addr = \"127.0.1.1\"", "ring0_addr = \"192.0.2.2\""));
+    let config = read(&nodes(
+        "ring0_addr = \"127.0.1.1\"",
+        "ring0_addr = \"192.0.2.2\"",
+    ));
     let notes: Vec<String> = config.warnings.iter().map(ToString::to_string).collect();
     assert_eq!(notes.len(), 1, "{notes:?}");
-    let expected = "c:4:14: warning: \"127.0.1.1\" is the loopback address 127.0.1.1, which the other nodes";
+    let expected =
+        "c:4:14: warning: \"127.0.1.1\" is the loopback address 127.0.1.1, which the other nodes";
     assert!(notes[0].starts_with(expected), "{notes:?}");
-    let local = read(&nodes("ring0_addr = \"127.0.1.1\"", "ring0_addr = \"127.0.1.2\""));
+    let local = read(&nodes(
+        "ring0_addr = \"127.0.1.1\"",
+        "ring0_addr = \"127.0.1.2\"",
+    ));
     assert_eq!(local.warnings, vec![]);
 }
 
@@ -87,10 +113,13 @@ fn two_links_over_one_address_are_no_redundancy() {
     // The ports differ, so the nodes can start.
     let found = lines(parse(&text));
     assert_eq!(found.len(), 2, "{found:?}");
-    assert!(
-        found[0].contains("is also the ring0_addr of node \"alpha\" (line 4): the two links fail together")
+    assert!(found[0].contains(
+        "is also the ring0_addr of node \"alpha\" (line 4): the two links fail together"
+    ));
+    assert_eq!(
+        found[1],
+        "c:10:14: ring1_addr 192.0.2.1 is already used by node \"alpha\" on line 5"
     );
-    assert_eq!(found[1], "c:10:14: ring1_addr 192.0.2.1 is already used by node \"alpha\" on line 5");
 }
 
 #[test]
@@ -103,13 +132,22 @@ fn a_node_behind_a_router_binds_to_another_address() {
     let local = &config.cluster.local;
     assert_eq!(local.node.get(), 1, "found by the address of this machine");
     assert_eq!(listed(&local.bound), ["0 192.0.2.1:5405", "1 0.0.0.0:5406"]);
-    assert_eq!(config.executive.addresses.on(LinkId::default()), Some(([203, 0, 113, 1], 5405).into()));
+    assert_eq!(
+        config.executive.addresses.on(LinkId::default()),
+        Some(([203, 0, 113, 1], 5405).into())
+    );
     // What only concerns the node itself is no difference between the files.
     let other = read(&text.replace("ring0_bind = \"192.0.2.1\"", "ring0_bind = \"0.0.0.0\""));
-    assert_eq!(config.executive.common_digest(), other.executive.common_digest());
+    assert_eq!(
+        config.executive.common_digest(),
+        other.executive.common_digest()
+    );
 
     let wrong = |bind: &str| {
-        lines(parse(&nodes(&format!("ring0_addr = \"192.0.2.1\"\n{bind}"), "ring0_addr = \"192.0.2.2\"")))
+        lines(parse(&nodes(
+            &format!("ring0_addr = \"192.0.2.1\"\n{bind}"),
+            "ring0_addr = \"192.0.2.2\"",
+        )))
     };
     assert_eq!(
         wrong("ring0_bind = \"::\""),
@@ -123,12 +161,21 @@ fn a_node_behind_a_router_binds_to_another_address() {
 
 #[test]
 fn a_node_finds_itself_by_the_address_of_any_link() {
-    let host = FakeHost { addresses: vec![address(77)], name: "gamma", ..FakeHost::default() };
+    let host = FakeHost {
+        addresses: vec![address(77)],
+        name: "gamma",
+        ..FakeHost::default()
+    };
     let text = nodes(
         "ring0_addr = \"198.51.100.1\"\nring1_addr = \"192.0.2.66\"",
         "ring0_addr = \"198.51.100.2\"\nring1_addr = \"192.0.2.77\"",
     );
-    assert_eq!(on(&host, &text).map(|config| config.cluster.local.node.get()).ok(), Some(2));
+    assert_eq!(
+        on(&host, &text)
+            .map(|config| config.cluster.local.node.get())
+            .ok(),
+        Some(2)
+    );
 }
 
 #[test]
@@ -138,7 +185,13 @@ fn a_converted_file_keeps_its_links() {
                 nodelist {\n node {\n nodeid: 1\n ring1_addr: 192.0.2.1\n ring2_addr: 198.51.100.1\n }\n node {\n nodeid: 2\n \
                 ring1_addr: 192.0.2.2\n ring2_addr: 198.51.100.2\n }\n}\n";
     let config = as_conf(text).unwrap_or_else(|problems| panic!("{problems}"));
-    assert_eq!(listed(&config.cluster.local.addresses), ["1 192.0.2.1:5500", "2 198.51.100.1:5407"]);
+    assert_eq!(
+        listed(&config.cluster.local.addresses),
+        ["1 192.0.2.1:5500", "2 198.51.100.1:5407"]
+    );
     let converted = convert(text, "c.conf").expect("it is good").text;
-    assert_same(&config, &parse(&converted).unwrap_or_else(|problems| panic!("{problems}\n{converted}")));
+    assert_same(
+        &config,
+        &parse(&converted).unwrap_or_else(|problems| panic!("{problems}\n{converted}")),
+    );
 }

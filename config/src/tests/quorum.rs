@@ -9,12 +9,19 @@ use crate::{QuorumSettings, TieBreaker};
 
 /// The settings of two nodes with a provider and `more`. The provider is on line 10.
 fn quorum(more: &str) -> QuorumSettings {
-    good(&format!("[quorum]\nprovider = \"corosync_votequorum\"\n{more}")).quorum.expect("it has a provider")
+    good(&format!(
+        "[quorum]\nprovider = \"corosync_votequorum\"\n{more}"
+    ))
+    .quorum
+    .expect("it has a provider")
 }
 
 /// The errors or warnings about the same file.
 fn said(more: &str) -> Vec<String> {
-    let text = format!("{}[quorum]\nprovider = \"corosync_votequorum\"\n{more}", super::NODES);
+    let text = format!(
+        "{}[quorum]\nprovider = \"corosync_votequorum\"\n{more}",
+        super::NODES
+    );
     said_of(&text)
 }
 
@@ -62,7 +69,10 @@ fn without_a_provider_there_is_no_quorum_and_settings_for_it_are_warned_about() 
 fn the_shortest_section_counts_one_vote_for_each_node() {
     let quorum = quorum("");
     assert_eq!(quorum.expected_votes, 2);
-    assert_eq!(quorum.votes.into_iter().collect::<Vec<_>>(), [(node(1), 1), (node(2), 1)]);
+    assert_eq!(
+        quorum.votes.into_iter().collect::<Vec<_>>(),
+        [(node(1), 1), (node(2), 1)]
+    );
     assert!(!quorum.two_node && !quorum.wait_for_all && !quorum.last_man_standing);
     assert!(!quorum.allow_downscale && !quorum.expected_votes_tracking);
     assert_eq!(quorum.last_man_standing_window, Duration::from_secs(10));
@@ -72,7 +82,13 @@ fn the_shortest_section_counts_one_vote_for_each_node() {
 
 #[test]
 fn votes_add_up_unless_the_file_says_what_to_expect() {
-    let expected = |text: &str| parse(text).expect("good").quorum.expect("a provider").expected_votes;
+    let expected = |text: &str| {
+        parse(text)
+            .expect("good")
+            .quorum
+            .expect("a provider")
+            .expected_votes
+    };
     assert_eq!(expected(&nodes(&[3, 1, 0], "")), 4);
     assert_eq!(expected(&nodes(&[3, 1, 0], "expected_votes = 5\n")), 5);
     assert_eq!(expected(&nodes(&[1_000_000; 128], "")), 128_000_000);
@@ -93,26 +109,42 @@ fn some_keys_turn_others_on() {
 fn a_tie_is_broken_by_the_lowest_the_highest_or_a_list() {
     let breaker = |more: &str| quorum(&format!("auto_tie_breaker = true\n{more}")).auto_tie_breaker;
     assert_eq!(breaker(""), Some(TieBreaker::Lowest));
-    assert_eq!(breaker("auto_tie_breaker_node = \"highest\"\n"), Some(TieBreaker::Highest));
+    assert_eq!(
+        breaker("auto_tie_breaker_node = \"highest\"\n"),
+        Some(TieBreaker::Highest)
+    );
     let list = Some(TieBreaker::List(vec![node(2), node(1)]));
     assert_eq!(breaker("auto_tie_breaker_node = [2, 1]\n"), list);
     assert_eq!(breaker("auto_tie_breaker_node = \"2  1\"\n"), list);
-    assert_eq!(breaker("auto_tie_breaker_node = 2\n"), Some(TieBreaker::List(vec![node(2)])));
+    assert_eq!(
+        breaker("auto_tie_breaker_node = 2\n"),
+        Some(TieBreaker::List(vec![node(2)]))
+    );
 }
 
 #[test]
 fn a_list_of_tie_breakers_names_nodes_of_the_cluster() {
-    let said = |value: &str| said(&format!("auto_tie_breaker = true\nauto_tie_breaker_node = {value}\n"));
+    let said = |value: &str| {
+        said(&format!(
+            "auto_tie_breaker = true\nauto_tie_breaker_node = {value}\n"
+        ))
+    };
     assert_eq!(
         said("[1, 3]"),
         ["c:12:25: warning: auto_tie_breaker_node names nodeid 3, but no node of the list has it"]
     );
-    let rest = quorum("auto_tie_breaker = true\nauto_tie_breaker_node = [3, 2, 2]\n").auto_tie_breaker;
+    let rest =
+        quorum("auto_tie_breaker = true\nauto_tie_breaker_node = [3, 2, 2]\n").auto_tie_breaker;
     assert_eq!(rest, Some(TieBreaker::List(vec![node(2)])));
-    assert_eq!(said("[0]"), ["c:12:25: auto_tie_breaker_node is 0, but must be between 1 and 4294967295"]);
+    assert_eq!(
+        said("[0]"),
+        ["c:12:25: auto_tie_breaker_node is 0, but must be between 1 and 4294967295"]
+    );
     assert_eq!(
         said("\"lowst\""),
-        ["c:12:25: auto_tie_breaker_node must be \"lowest\", \"highest\" or nodeids, not \"lowst\""]
+        [
+            "c:12:25: auto_tie_breaker_node must be \"lowest\", \"highest\" or nodeids, not \"lowst\""
+        ]
     );
     assert_eq!(said("[]").len(), 1);
     assert_eq!(said("[[1]]").len(), 1);
@@ -125,19 +157,26 @@ fn a_device_has_its_own_votes_and_times() {
     );
     assert_eq!(device.expected_votes, 3);
     let device = device.device.expect("it is there");
-    assert_eq!((device.model.as_str(), device.votes, device.master_wins), ("net", 1, false));
+    assert_eq!(
+        (device.model.as_str(), device.votes, device.master_wins),
+        ("net", 1, false)
+    );
     assert_eq!(device.timeout, Duration::from_secs(5));
     assert_eq!(device.sync_timeout, Duration::from_secs(30));
     let five = parse(&nodes(&[1; 5], "[quorum.device]\nmodel = \"own\"\n"))
         .expect("good")
         .quorum
         .expect("a provider");
-    assert_eq!((five.expected_votes, five.device.expect("it is there").votes), (9, 4));
+    assert_eq!(
+        (five.expected_votes, five.device.expect("it is there").votes),
+        (9, 4)
+    );
 }
 
 #[test]
 fn a_device_that_wins_against_a_majority_is_warned_of() {
-    let device = |votes| format!("[quorum.device]\nmodel = \"own\"\nvotes = {votes}\nmaster_wins = true\n");
+    let device =
+        |votes| format!("[quorum.device]\nmodel = \"own\"\nvotes = {votes}\nmaster_wins = true\n");
     assert_eq!(
         said_of(&nodes(&[1; 4], &device(1))),
         [
@@ -152,20 +191,41 @@ fn a_device_that_wins_against_a_majority_is_warned_of() {
 fn of_features_that_exclude_each_other_the_stricter_one_stays_on() {
     // corosync does not start with some of these files, but accepts them at a reload.
     let device = "[quorum.device]\nmodel = \"own\"\n";
-    for key in ["two_node", "last_man_standing", "allow_downscale", "auto_tie_breaker"] {
+    for key in [
+        "two_node",
+        "last_man_standing",
+        "allow_downscale",
+        "auto_tie_breaker",
+    ] {
         let said = said(&format!("{key} = true\n{device}"));
         let column = key.len() + 4;
-        assert_eq!(said, [format!("c:11:{column}: warning: {key} has no effect with a quorum device")]);
+        assert_eq!(
+            said,
+            [format!(
+                "c:11:{column}: warning: {key} has no effect with a quorum device"
+            )]
+        );
     }
     let all = "two_node = true\nlast_man_standing = true\nallow_downscale = true\nauto_tie_breaker = true\n";
     let with_device = quorum(&format!("{all}{device}"));
-    assert!(!with_device.two_node && !with_device.last_man_standing && !with_device.allow_downscale);
-    assert_eq!((with_device.auto_tie_breaker, with_device.expected_votes), (None, 3));
+    assert!(
+        !with_device.two_node && !with_device.last_man_standing && !with_device.allow_downscale
+    );
+    assert_eq!(
+        (with_device.auto_tie_breaker, with_device.expected_votes),
+        (None, 3)
+    );
 
     let both = "two_node = true\nauto_tie_breaker = true\n";
-    assert_eq!(said(both), ["c:11:12: warning: two_node has no effect with auto_tie_breaker"]);
+    assert_eq!(
+        said(both),
+        ["c:11:12: warning: two_node has no effect with auto_tie_breaker"]
+    );
     let both = quorum(both);
-    assert!(!both.two_node && both.wait_for_all, "a node that restarts alone waits, as in corosync");
+    assert!(
+        !both.two_node && both.wait_for_all,
+        "a node that restarts alone waits, as in corosync"
+    );
     assert_eq!(both.auto_tie_breaker, Some(TieBreaker::Lowest));
     assert_eq!(
         said_of(&nodes(&[2, 1], "last_man_standing = true\n")),
@@ -174,14 +234,19 @@ fn of_features_that_exclude_each_other_the_stricter_one_stays_on() {
         ]
     );
     assert_eq!(
-        said_of(&nodes(&[1, 1, 0, 1], "auto_tie_breaker = true\nauto_tie_breaker_node = 3\n")),
+        said_of(&nodes(
+            &[1, 1, 0, 1],
+            "auto_tie_breaker = true\nauto_tie_breaker_node = 3\n"
+        )),
         [
             "c:20:25: warning: auto_tie_breaker has no effect: auto_tie_breaker_node names no node that has votes"
         ]
     );
     let tracking = said("allow_downscale = true\nexpected_votes_tracking = false\n");
     assert!(tracking.iter().any(|line| {
-        line.starts_with("c:12:27: note: expected_votes_tracking stays on, because allow_downscale needs it")
+        line.starts_with(
+            "c:12:27: note: expected_votes_tracking stays on, because allow_downscale needs it",
+        )
     }));
 }
 
@@ -198,8 +263,15 @@ fn expected_votes_that_trail_the_list_count_as_the_sum() {
         ]
     );
     let device = "[quorum.device]\nmodel = \"own\"\nvotes = 3\n";
-    assert_eq!(quorum(&format!("expected_votes = 4\n{device}")).expected_votes, 5);
-    assert_eq!(quorum("expected_votes = 3\ntwo_node = true\n").expected_votes, 2, "there are only two nodes");
+    assert_eq!(
+        quorum(&format!("expected_votes = 4\n{device}")).expected_votes,
+        5
+    );
+    assert_eq!(
+        quorum("expected_votes = 3\ntwo_node = true\n").expected_votes,
+        2,
+        "there are only two nodes"
+    );
 }
 
 #[test]
@@ -208,7 +280,13 @@ fn the_only_node_needs_no_device() {
     let device = "[quorum.device]\nmodel = \"net\"\nvotes = 1\n[quorum.device.net]\nhost = \"q\"\nalgorithm = \"ffsplit\"\n";
     let alone = parse(&nodes(&[1], device)).unwrap_or_else(|problems| panic!("{problems}"));
     let quorum = alone.quorum.expect("a provider");
-    assert_eq!((quorum.expected_votes, quorum.device.expect("it is there").votes), (1, 0));
+    assert_eq!(
+        (
+            quorum.expected_votes,
+            quorum.device.expect("it is there").votes
+        ),
+        (1, 0)
+    );
     assert_eq!(
         said_of(&nodes(&[1], device)),
         ["c:7:1: note: the quorum device has no vote as long as only one node has one"]
@@ -245,13 +323,22 @@ fn votes_that_can_never_be_enough_are_refused() {
 #[test]
 fn what_is_dangerous_or_useless_is_told() {
     let begins = |said: Vec<String>, start: &str| assert!(said[0].starts_with(start), "{said:?}");
-    assert_eq!(said_of(&nodes(&[1; 4], "expected_votes = 4\n")), Vec::<String>::new());
-    begins(said("two_node = true\n"), "c:11:12: note: two_node: if the connection between the nodes is lost");
+    assert_eq!(
+        said_of(&nodes(&[1; 4], "expected_votes = 4\n")),
+        Vec::<String>::new()
+    );
+    begins(
+        said("two_node = true\n"),
+        "c:11:12: note: two_node: if the connection between the nodes is lost",
+    );
     begins(
         said("two_node = true\nwait_for_all = false\n"),
         "c:12:16: warning: two_node without wait_for_all risks split brain: two nodes that start",
     );
-    begins(said("last_man_standing = true\n"), "c:11:21: warning: last_man_standing: quorum depends");
+    begins(
+        said("last_man_standing = true\n"),
+        "c:11:21: warning: last_man_standing: quorum depends",
+    );
     assert_eq!(
         said_of(&nodes(&[1; 3], "two_node = true\n")),
         ["c:15:12: note: two_node has no effect with 3 nodes"]
@@ -271,12 +358,16 @@ fn what_is_dangerous_or_useless_is_told() {
     );
     assert_eq!(
         said("votes = 3\n"),
-        ["c:11:1: note: `quorum.votes` has no effect here: the votes of a node are set by quorum_votes in \
-             nodelist"]
+        [
+            "c:11:1: note: `quorum.votes` has no effect here: the votes of a node are set by quorum_votes in \
+             nodelist"
+        ]
     );
-    begins(said("[quorum.device]\nmodel = \"net\"\n"), "c:12:9: warning: model \"net\" has no `host`");
-    let net =
-        "[quorum.device]\nmodel = \"net\"\n[quorum.device.net]\nhost = \"q\"\nalgorithm = \"ffsplit\"\n";
+    begins(
+        said("[quorum.device]\nmodel = \"net\"\n"),
+        "c:12:9: warning: model \"net\" has no `host`",
+    );
+    let net = "[quorum.device]\nmodel = \"net\"\n[quorum.device.net]\nhost = \"q\"\nalgorithm = \"ffsplit\"\n";
     assert_eq!(
         said_of(&nodes(&[1; 4], net)),
         [
@@ -288,20 +379,32 @@ fn what_is_dangerous_or_useless_is_told() {
 #[test]
 fn keys_for_the_devices_program_are_passed_on_and_others_are_unknown() {
     let device = "[quorum.device]\nmodel = \"own\"\n";
-    assert_eq!(said(&format!("{device}[quorum.device.net]\nlater = 3\n")), Vec::<String>::new());
     assert_eq!(
-        said(&format!("{device}[quorum.device.heuristics]\nexec_a = \"/bin/true\"\n")),
+        said(&format!("{device}[quorum.device.net]\nlater = 3\n")),
         Vec::<String>::new()
     );
     assert_eq!(
-        said(&format!("{device}[quorum.device.heuristics]\nexecute = \"/bin/true\"\n")),
+        said(&format!(
+            "{device}[quorum.device.heuristics]\nexec_a = \"/bin/true\"\n"
+        )),
+        Vec::<String>::new()
+    );
+    assert_eq!(
+        said(&format!(
+            "{device}[quorum.device.heuristics]\nexecute = \"/bin/true\"\n"
+        )),
         ["c:14:1: unknown key `execute`"]
     );
     assert_eq!(
-        said(&format!("{device}[quorum.device.net]\n\"a b\" = 3\n"))[0].split(" is not").next(),
+        said(&format!("{device}[quorum.device.net]\n\"a b\" = 3\n"))[0]
+            .split(" is not")
+            .next(),
         Some("c:14:1: \"a b\"")
     );
-    assert_eq!(said(&format!("{device}[quorum.device.net]\nlist = [1]\n")).len(), 1);
+    assert_eq!(
+        said(&format!("{device}[quorum.device.net]\nlist = [1]\n")).len(),
+        1
+    );
     let many: String = (0..257).map(|number| format!("k{number} = 1\n")).collect();
     assert_eq!(
         said(&format!("{device}[quorum.device.net]\n{many}")),
@@ -317,9 +420,18 @@ const ARBITER: &str = "arbiters = \"5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.9\"
 
 #[test]
 fn arbiters_have_a_vote_only_where_the_nodes_can_tie() {
-    for (votes, expected) in [(&[1, 1][..], 3), (&[1, 1, 1], 3), (&[1, 1, 1, 1], 5), (&[2, 1, 1], 5)] {
+    for (votes, expected) in [
+        (&[1, 1][..], 3),
+        (&[1, 1, 1], 3),
+        (&[1, 1, 1, 1], 5),
+        (&[2, 1, 1], 5),
+    ] {
         let config = parse(&nodes(votes, ARBITER)).unwrap_or_else(|problems| panic!("{problems}"));
-        assert_eq!(config.quorum.expect("it has a provider").expected_votes, expected, "{votes:?}");
+        assert_eq!(
+            config.quorum.expect("it has a provider").expected_votes,
+            expected,
+            "{votes:?}"
+        );
         assert_eq!(config.executive.arbiters.arbiters.len(), 1);
     }
 }
@@ -329,8 +441,16 @@ fn sbd_sees_neither_a_device_nor_two_node_beside_arbiters() {
     for more in ["", "two_node = true\n"] {
         let config = parse(&nodes(&[1, 1], &format!("{ARBITER}{more}")))
             .unwrap_or_else(|problems| panic!("{problems}"));
-        assert!(config.cmap_entries().all(|(key, _)| !key.starts_with("quorum.device.")));
-        assert!(config.cmap_entries().any(|entry| entry == ("quorum.two_node", &crate::TypedValue::U8(0))));
+        assert!(
+            config
+                .cmap_entries()
+                .all(|(key, _)| !key.starts_with("quorum.device."))
+        );
+        assert!(
+            config
+                .cmap_entries()
+                .any(|entry| entry == ("quorum.two_node", &crate::TypedValue::U8(0)))
+        );
     }
 }
 
@@ -340,17 +460,33 @@ fn mistakes_about_arbiters_are_named() {
     for (more, words) in [
         ("preferred_node = 1\n", "no effect without arbiters"),
         (&ARBITER.replace("192.0.2.9", "gamma"), "is not an arbiter"),
-        (&format!("{ARBITER}[quorum.device]\nmodel = \"net\"\n"), "cannot be combined with a quorum device"),
-        (&format!("{ARBITER}preferred_node = 7\n"), "preferred_node is 7"),
+        (
+            &format!("{ARBITER}[quorum.device]\nmodel = \"net\"\n"),
+            "cannot be combined with a quorum device",
+        ),
+        (
+            &format!("{ARBITER}preferred_node = 7\n"),
+            "preferred_node is 7",
+        ),
         (&second, "use an odd number"),
     ] {
-        assert!(matches!(&said(more)[..], [only] if only.contains(words)), "{:?}", said(more));
+        assert!(
+            matches!(&said(more)[..], [only] if only.contains(words)),
+            "{:?}",
+            said(more)
+        );
     }
 }
 
 #[test]
 fn corosync_qdevice_gets_a_timeout_that_fits_the_failure_detection() {
-    let config = good("[quorum]\nprovider = \"corosync_votequorum\"\n[quorum.device]\nmodel = \"net\"\n");
-    let published = config.cmap_entries().find(|(key, _)| *key == "quorum.device.timeout");
-    assert_eq!(published.map(|(_, value)| value), Some(&crate::TypedValue::U32(3_000)));
+    let config =
+        good("[quorum]\nprovider = \"corosync_votequorum\"\n[quorum.device]\nmodel = \"net\"\n");
+    let published = config
+        .cmap_entries()
+        .find(|(key, _)| *key == "quorum.device.timeout");
+    assert_eq!(
+        published.map(|(_, value)| value),
+        Some(&crate::TypedValue::U32(3_000))
+    );
 }

@@ -83,7 +83,10 @@ const FILES: &[(&str, &str, Outcome)] = &[
     (
         "crmsh 4: cluster join, first reload",
         "totem { version: 2; transport: knet }; @2; quorum { provider: corosync_votequorum; expected_votes: 1; two_node: 1 }",
-        Starts(&["expected_votes is 1, but the sum of all votes, 2,", "fencing is required"]),
+        Starts(&[
+            "expected_votes is 1, but the sum of all votes, 2,",
+            "fencing is required",
+        ]),
     ),
     (
         "crmsh 4: cluster init qdevice on the first node",
@@ -107,7 +110,11 @@ const FILES: &[(&str, &str, Outcome)] = &[
          token_retransmits_before_loss_const: 10; join: 60; consensus: 36000; max_messages: 20; transport: udpu }; \
          nodelist { node { # the first; ring0_addr:192.0.2.1 }; node { ring0_addr:192.0.2.2 } }; quorum { provider: \
          corosync_votequorum; expected_votes: 2; two_node: 1 }",
-        Starts(&["line 14 has no `nodeid`", "line 18 has no `nodeid`", "fencing is required"]),
+        Starts(&[
+            "line 14 has no `nodeid`",
+            "line 18 has no `nodeid`",
+            "fencing is required",
+        ]),
     ),
     (
         "the same manual: scale-out with a majority maker",
@@ -203,7 +210,10 @@ const FILES: &[(&str, &str, Outcome)] = &[
     (
         "a home page about Proxmox VE: comments behind values",
         "totem { version: 2; token: 10000   # was 3000; consensus: 12000 # 1.2 * token }; @2",
-        Starts(&["the comment after the value is ignored", "the comment after the value is ignored"]),
+        Starts(&[
+            "the comment after the value is ignored",
+            "the comment after the value is ignored",
+        ]),
     ),
     (
         "a home page about Proxmox VE: a slip of the pen",
@@ -214,7 +224,10 @@ const FILES: &[(&str, &str, Outcome)] = &[
         "corosync 3: the example, without addresses",
         "totem { version: 2; cluster_name: ExampleCluster }; nodelist { node { name: node1; nodeid: 1 }; node { name: node2; \
          nodeid: 2 } }",
-        Refused(&["[[nodelist.node]] has no `ring0_addr`", "[[nodelist.node]] has no `ring0_addr`"]),
+        Refused(&[
+            "[[nodelist.node]] has no `ring0_addr`",
+            "[[nodelist.node]] has no `ring0_addr`",
+        ]),
     ),
     (
         "a tutorial for Ubuntu: cleartext between machines",
@@ -226,7 +239,10 @@ const FILES: &[(&str, &str, Outcome)] = &[
         "a much-copied tutorial: everything for two nodes",
         "totem { version: 2; transport: udpu }; @2; quorum { provider: corosync_votequorum; two_node: 1; wait_for_all: 1; \
          last_man_standing: 1; auto_tie_breaker: 0 }",
-        Starts(&["fencing is required", "last_man_standing has no effect with two_node"]),
+        Starts(&[
+            "fencing is required",
+            "last_man_standing has no effect with two_node",
+        ]),
     ),
     (
         "a tutorial for containers: a tie breaker as well",
@@ -298,7 +314,11 @@ const FILES: &[(&str, &str, Outcome)] = &[
          hacluster; gid: haclient }; system { sched_rr: yes; priority: max; move_to_root_cgroup: auto; qb_ipc_type: shm }",
         Starts(&[]),
     ),
-    ("an empty quorum section", "totem { version: 2 }; @2; quorum {; }", Starts(&[])),
+    (
+        "an empty quorum section",
+        "totem { version: 2 }; @2; quorum {; }",
+        Starts(&[]),
+    ),
     (
         "a copied node keeps its number",
         "totem { version: 2 }; nodelist { node { nodeid: 1; ring0_addr: 192.0.2.1 }; node { nodeid: 1; ring0_addr: 192.0.2.2 \
@@ -324,9 +344,16 @@ fn text(short: &str) -> String {
     for count in 1..=7 {
         let node = |id| format!("node {{ ring0_addr: 192.0.2.{id}; name: n{id}; nodeid: {id} }}");
         let nodes: Vec<String> = (1..=count).map(node).collect();
-        text = text.replace(&format!("@{count}"), &format!("nodelist {{ {} }}", nodes.join("; ")));
+        text = text.replace(
+            &format!("@{count}"),
+            &format!("nodelist {{ {} }}", nodes.join("; ")),
+        );
     }
-    text.replace("{ ", "{\n").replace(" }", "\n}").replace("; ", "\n").replace(";\n", "\n") + "\n"
+    text.replace("{ ", "{\n")
+        .replace(" }", "\n}")
+        .replace("; ", "\n")
+        .replace(";\n", "\n")
+        + "\n"
 }
 
 /// The messages about a file, and whether the node starts.
@@ -346,7 +373,9 @@ fn messages(host: &FakeHost, text: &str) -> (bool, Vec<String>) {
                     .any(|it| message.contains(it))
         }
     };
-    let counted = all.iter().filter(|line| counts(line.severity, &line.message));
+    let counted = all
+        .iter()
+        .filter(|line| counts(line.severity, &line.message));
     (starts, counted.map(ToString::to_string).collect())
 }
 
@@ -358,9 +387,16 @@ fn check(name: &str, host: &FakeHost, text: &str, outcome: &Outcome) {
     };
     assert_eq!(starts, expected_start, "{name}: {messages:#?}\n{text}");
     for part in *expected {
-        assert!(messages.iter().any(|line| line.contains(part)), "{name}: {part}: {messages:#?}\n{text}");
+        assert!(
+            messages.iter().any(|line| line.contains(part)),
+            "{name}: {part}: {messages:#?}\n{text}"
+        );
     }
-    assert_eq!(messages.len(), expected.len(), "{name}: {messages:#?}\n{text}");
+    assert_eq!(
+        messages.len(),
+        expected.len(),
+        "{name}: {messages:#?}\n{text}"
+    );
 }
 
 #[test]
@@ -372,9 +408,17 @@ fn files_that_corosync_runs_are_refused_only_where_they_are_dangerous() {
 
 #[test]
 fn files_that_start_have_the_same_settings_after_a_conversion() {
-    for (name, short, _) in FILES.iter().filter(|(.., outcome)| matches!(outcome, Starts(_))) {
+    for (name, short, _) in FILES
+        .iter()
+        .filter(|(.., outcome)| matches!(outcome, Starts(_)))
+    {
         let text = text(short);
-        let before = parse_on(&FakeHost::default(), &text, "corosync.conf", Path::new("/nonexistent"));
+        let before = parse_on(
+            &FakeHost::default(),
+            &text,
+            "corosync.conf",
+            Path::new("/nonexistent"),
+        );
         let converted =
             convert(&text, "corosync.conf").unwrap_or_else(|problems| panic!("{name}: {problems}"));
         let after = parse(&converted.text).unwrap_or_else(|problems| panic!("{name}: {problems}"));
@@ -408,9 +452,25 @@ fn the_file_of_a_new_installation_starts_without_a_key() {
         &Starts(&["packets are neither encrypted nor authenticated: there is no key file"]),
     );
     // A file that asks for protection gets it, or an error.
-    let wish = debian.replace("crypto_cipher: none; crypto_hash: none", "crypto_cipher: aes256");
-    check("a wish", &loopback, &text(&wish), &Refused(&["create one with corosync-keygen"]));
-    let elsewhere = FakeHost { addresses: vec![address(1)], ..loopback };
+    let wish = debian.replace(
+        "crypto_cipher: none; crypto_hash: none",
+        "crypto_cipher: aes256",
+    );
+    check(
+        "a wish",
+        &loopback,
+        &text(&wish),
+        &Refused(&["create one with corosync-keygen"]),
+    );
+    let elsewhere = FakeHost {
+        addresses: vec![address(1)],
+        ..loopback
+    };
     let real = debian.replace("127.0.0.1", "192.0.2.1");
-    check("a real address", &elsewhere, &text(&real), &Refused(&["any machine in the network could join"]));
+    check(
+        "a real address",
+        &elsewhere,
+        &text(&real),
+        &Refused(&["any machine in the network could join"]),
+    );
 }

@@ -15,7 +15,15 @@ fn two_values(key: &Key) -> [Option<String>; 2] {
         Kind::Integer { min, max, .. } if min == max => [Some(min.to_string()), None],
         Kind::Integer { min, .. } => {
             let example: u64 = key.example().parse().expect("the example is a number");
-            both(&example.to_string(), &(if example > min { example - 1 } else { example + 1 }).to_string())
+            both(
+                &example.to_string(),
+                &(if example > min {
+                    example - 1
+                } else {
+                    example + 1
+                })
+                .to_string(),
+            )
         }
         Kind::Boolean => both("yes", "no"),
         Kind::Choice([only]) => [Some((*only).to_owned()), None],
@@ -32,15 +40,21 @@ fn two_values(key: &Key) -> [Option<String>; 2] {
 
 /// A file with this value, and all that the key needs to have an effect.
 fn with(section: &Section, key: &Key, value: Option<&str>) -> String {
-    let line = value.map(|value| format!("{}: {value}\n", key.name)).unwrap_or_default();
+    let line = value
+        .map(|value| format!("{}: {value}\n", key.name))
+        .unwrap_or_default();
     let quorum = "quorum {\nprovider: corosync_votequorum\n}\n";
     let beside = match (section.path, key.name) {
         ("totem", "token_coefficient") => {
             "nodelist {\nnode {\nnodeid: 3\nring0_addr: 192.0.2.3\n}\n}\n".to_owned()
         }
         ("quorum", "provider") => String::new(),
-        ("quorum", "auto_tie_breaker_node") => format!("{quorum}quorum {{\nauto_tie_breaker: 1\n}}\n"),
-        ("quorum", "last_man_standing_window") => format!("{quorum}quorum {{\nlast_man_standing: 1\n}}\n"),
+        ("quorum", "auto_tie_breaker_node") => {
+            format!("{quorum}quorum {{\nauto_tie_breaker: 1\n}}\n")
+        }
+        ("quorum", "last_man_standing_window") => {
+            format!("{quorum}quorum {{\nlast_man_standing: 1\n}}\n")
+        }
         ("quorum", "preferred_node") => format!("{quorum}quorum {{\narbiters: {ARBITER}\n}}\n"),
         ("quorum", _) => quorum.to_owned(),
         (path, _) if path.starts_with("quorum.") => {
@@ -48,9 +62,16 @@ fn with(section: &Section, key: &Key, value: Option<&str>) -> String {
         }
         _ => String::new(),
     };
-    let name = if section.path == "logging.logger_subsys" { "subsys: CPG\n" } else { "" };
-    let (open, close): (String, String) =
-        section.path.split('.').map(|part| (format!("{part} {{\n"), "}\n")).unzip();
+    let name = if section.path == "logging.logger_subsys" {
+        "subsys: CPG\n"
+    } else {
+        ""
+    };
+    let (open, close): (String, String) = section
+        .path
+        .split('.')
+        .map(|part| (format!("{part} {{\n"), "}\n"))
+        .unzip();
     format!("{CONF_NODES}{beside}{open}{name}{line}{close}")
 }
 
@@ -74,16 +95,28 @@ fn with_other_node(key: &Key) -> String {
 fn pairs() -> Vec<(String, &'static Key, Config, Config)> {
     let quorum = "quorum {\nprovider: corosync_votequorum\n}\n";
     let mut pairs = Vec::new();
-    for section in ROOT.all().into_iter().filter(|section| section.support == Support::Now) {
-        for key in section.keys.iter().filter(|key| key.support == Support::Now) {
+    for section in ROOT
+        .all()
+        .into_iter()
+        .filter(|section| section.support == Support::Now)
+    {
+        for key in section
+            .keys
+            .iter()
+            .filter(|key| key.support == Support::Now)
+        {
             let name = format!("{}.{}", section.path, key.name);
             let [one, other] = if section.path == "nodelist.node" {
-                [format!("{CONF_NODES}{quorum}"), format!("{}{quorum}", with_other_node(key))]
+                [
+                    format!("{CONF_NODES}{quorum}"),
+                    format!("{}{quorum}", with_other_node(key)),
+                ]
             } else {
                 two_values(key).map(|value| with(section, key, value.as_deref()))
             };
-            let read =
-                |text: &str| as_conf(text).unwrap_or_else(|problems| panic!("{name}: {problems}\n{text}"));
+            let read = |text: &str| {
+                as_conf(text).unwrap_or_else(|problems| panic!("{name}: {problems}\n{text}"))
+            };
             let (one, other) = (read(&one), read(&other));
             pairs.push((name, key, one, other));
         }
@@ -112,7 +145,11 @@ fn a_reload_changes_the_keys_that_the_table_says() {
             }
             (Reloadable::AtRestart, Ok((next, delta))) => {
                 assert_eq!(delta.lines(), [""; 0], "{name}");
-                assert_eq!(format!("{} {}", settings(&next), next.ip_dscp), in_use, "{name}");
+                assert_eq!(
+                    format!("{} {}", settings(&next), next.ip_dscp),
+                    in_use,
+                    "{name}"
+                );
             }
             // Some pairs of values have the same meaning.
             (Reloadable::Never(_), Ok((_, delta))) => assert_eq!(delta, Delta::default(), "{name}"),

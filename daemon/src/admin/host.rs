@@ -39,7 +39,12 @@ const LINE_BYTES_MAX: usize = 300;
 
 impl Host {
     pub(crate) fn new(state_dir: StateDir, is_memory_locked: bool) -> Self {
-        Self { started_ms: unix_ms(), is_memory_locked, state_dir, checks: Worker::overtaking("check") }
+        Self {
+            started_ms: unix_ms(),
+            is_memory_locked,
+            state_dir,
+            checks: Worker::overtaking("check"),
+        }
     }
 
     /// Adds what the loop knows without waiting. Call this on its thread.
@@ -69,7 +74,11 @@ impl Host {
         state.host = admin::Host {
             time_ms: unix_ms(),
             started_ms: self.started_ms,
-            cpu_ms: milliseconds(clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()),
+            cpu_ms: milliseconds(
+                clock_gettime(ClockId::ProcessCPUTime)
+                    .try_into()
+                    .unwrap_or_default(),
+            ),
             is_real_time: running.system.sched_rr.then(sys::is_real_time),
             is_memory_locked: Some(self.is_memory_locked),
             sockets: sockets.links.iter().map(socket).collect(),
@@ -86,7 +95,10 @@ impl Host {
             ..admin::Host::default()
         };
         for link in state.nodes.values_mut().flat_map(|node| &mut node.links) {
-            let unsent = sockets.unsent.iter().filter(|(to, _)| Some(to.address) == link.address);
+            let unsent = sockets
+                .unsent
+                .iter()
+                .filter(|(to, _)| Some(to.address) == link.address);
             link.unsent_packets = unsent.map(|(_, count)| count).sum();
         }
         state.ring.window_frames = running.executive.ring.window_size as usize;
@@ -104,29 +116,49 @@ impl Host {
         let (state_dir, preview) = (self.state_dir.clone(), reload.preview());
         // That thread may hang without keeping descriptors that the next daemon needs.
         store.run(move || drop(disk.send(check_disk(&state_dir))));
-        self.checks.run(move || drop(files.send(check_files(preview))));
+        self.checks
+            .run(move || drop(files.send(check_files(preview))));
     }
 }
 
 fn add_names(state: &mut NodeState, running: &Config) {
     state.cluster_name = Some(running.cluster.name.clone()).filter(|name| !name.is_empty());
-    state.nodes.values_mut().for_each(|node| node.is_removed = true);
+    state
+        .nodes
+        .values_mut()
+        .for_each(|node| node.is_removed = true);
     for listed in &running.cluster.nodes {
         let node = state.nodes.entry(listed.node.get()).or_default();
-        node.addresses = listed.addresses.iter().map(|(_, address)| address.ip()).collect();
+        node.addresses = listed
+            .addresses
+            .iter()
+            .map(|(_, address)| address.ip())
+            .collect();
         (node.is_removed, node.name) = (false, listed.is_named.then(|| listed.name.clone()));
     }
-    if let Some(device) = state.quorum.as_mut().and_then(|quorum| quorum.device.as_mut()) {
-        let configured = running.quorum.as_ref().and_then(|quorum| quorum.device.as_ref());
+    if let Some(device) = state
+        .quorum
+        .as_mut()
+        .and_then(|quorum| quorum.device.as_mut())
+    {
+        let configured = running
+            .quorum
+            .as_ref()
+            .and_then(|quorum| quorum.device.as_ref());
         device.model = configured.map(|device| device.model.clone());
     }
 }
 
 /// Writes to the state directory, and measures that.
-#[expect(clippy::disallowed_methods, reason = "runs on the thread of the state directory")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "runs on the thread of the state directory"
+)]
 fn check_disk(state_dir: &StateDir) -> Disk {
     let began = Instant::now();
-    let written = state_dir.probe().map(|()| u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX));
+    let written = state_dir
+        .probe()
+        .map(|()| u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX));
     Disk {
         free_bytes: rustix::fs::statvfs(state_dir.path())
             .ok()
@@ -141,7 +173,11 @@ fn check_disk(state_dir: &StateDir) -> Disk {
 fn check_files(preview: Preview) -> Files {
     let (running, found) = preview();
     let key = running.executive.links.cluster_key();
-    let key_file = running.key_file.metadata().ok().filter(|_| key != Fingerprint(0));
+    let key_file = running
+        .key_file
+        .metadata()
+        .ok()
+        .filter(|_| key != Fingerprint(0));
     // The service writes its step before it removes the request, and its failure before it removes the step. Reading them in
     // this order misses nothing.
     let request = systemd::restart_file().filter(|path| path.exists());
@@ -150,7 +186,8 @@ fn check_files(preview: Preview) -> Files {
             .or(request.map(|_| "waiting for corosync-restart.path".to_owned())),
         restart_failure: restart_status("failure"),
         loaded: shared_keys(&running),
-        next_file: config::next_file(&running.file, running.choice).map(|next| next.display().to_string()),
+        next_file: config::next_file(&running.file, running.choice)
+            .map(|next| next.display().to_string()),
         key_age_s: key_file.and_then(|file| Some(file.modified().ok()?.elapsed().ok()?.as_secs())),
         ..Files::default()
     };
@@ -163,7 +200,10 @@ fn check_files(preview: Preview) -> Files {
             has_other_key: candidate.config.executive.links.cluster_key() != key,
             ..files
         },
-        Err(Checked::Bad(lines)) => Files { errors: limited(lines), ..files },
+        Err(Checked::Bad(lines)) => Files {
+            errors: limited(lines),
+            ..files
+        },
         // These apply to a file that a reload introduces.
         Err(Checked::Good(_) | Checked::Unlisted) => files,
     }
@@ -195,7 +235,10 @@ fn shared_keys(config: &Config) -> BTreeMap<String, String> {
     };
     let entries = config.cmap_entries().filter(|(name, _)| is_shared(name));
     let entries = entries.map(|(name, value)| (name.to_owned(), text(value)));
-    entries.filter(|(name, value)| name.len() + value.len() <= LINE_BYTES_MAX).take(KEYS_MAX).collect()
+    entries
+        .filter(|(name, value)| name.len() + value.len() <= LINE_BYTES_MAX)
+        .take(KEYS_MAX)
+        .collect()
 }
 
 /// More than these sections have, unless the file has unknown keys.
@@ -203,6 +246,8 @@ const KEYS_MAX: usize = 64;
 
 fn limited(mut lines: Vec<String>) -> Vec<String> {
     lines.truncate(LINES_MAX);
-    lines.iter_mut().for_each(|line| line.truncate(cut(line, LINE_BYTES_MAX).len()));
+    lines
+        .iter_mut()
+        .for_each(|line| line.truncate(cut(line, LINE_BYTES_MAX).len()));
     lines
 }

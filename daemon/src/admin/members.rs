@@ -47,7 +47,13 @@ const OBJECTS_MAX: usize = 20_000;
 impl Queries {
     pub(super) fn new(main_loop: Loop, history: HistoryWriter) -> Self {
         let rest = Arc::new(Mutex::new(Instant::now()));
-        Self { main_loop, history, turn: Arc::default(), rest, checked: Arc::default() }
+        Self {
+            main_loop,
+            history,
+            turn: Arc::default(),
+            rest,
+            checked: Arc::default(),
+        }
     }
 
     /// Asks all members, once it is the caller's turn. `since_ms`: the start of the history, by this machine's clock.
@@ -66,12 +72,24 @@ impl Queries {
         let turn = Arc::clone(&self.turn).lock_owned().await;
         // It continues if the client disconnects, because the members answer anyway.
         let query = tokio::spawn(async move {
-            let history_ms = since_ms.map(|since_ms| crate::clock::unix_ms().saturating_sub(since_ms));
-            let (began, members) = (Instant::now(), self.collect(Question { with_checks, history_ms }).await);
+            let history_ms =
+                since_ms.map(|since_ms| crate::clock::unix_ms().saturating_sub(since_ms));
+            let (began, members) = (
+                Instant::now(),
+                self.collect(Question {
+                    with_checks,
+                    history_ms,
+                })
+                .await,
+            );
             let answer = members.map(|members| Answer::json(&members));
             drop(turn);
             if let Some(rest) = &mut rest {
-                let least = if with_checks { REST_CHECKED_MIN } else { Duration::ZERO };
+                let least = if with_checks {
+                    REST_CHECKED_MIN
+                } else {
+                    Duration::ZERO
+                };
                 **rest = Instant::now() + (began.elapsed() * REST_FACTOR).clamp(least, REST_MAX);
             }
             answer
@@ -80,10 +98,15 @@ impl Queries {
     }
 
     async fn collect(&self, question: Question) -> Result<Members, Error> {
-        let result = self.main_loop.call(|reply| Call::Ask(question, reply)).await?;
+        let result = self
+            .main_loop
+            .call(|reply| Call::Ask(question, reply))
+            .await?;
         let (own, _) = self.main_loop.state().await?;
         let (mut local, mut members) = (None, Members::default());
-        members.missing.extend(result.missing.into_iter().map(NodeId::get));
+        members
+            .missing
+            .extend(result.missing.into_iter().map(NodeId::get));
         for (node, parts) in result.answers {
             match parse(node.get(), &parts.concat(), node.get() == own.node) {
                 state if node.get() == own.node => local = state,
@@ -109,20 +132,33 @@ impl Queries {
             state.host.clients.clear();
             bytes_max = ANSWER_BYTES_MAX / 2;
         }
-        let answer: Bytes = Answer::json(&self.complete(state, asked.question, bytes_max).await).body;
+        let answer: Bytes =
+            Answer::json(&self.complete(state, asked.question, bytes_max).await).body;
         drop(self.main_loop.0.send(Call::Answer(asked, answer)).await);
     }
 
     /// Adds what takes time.
-    async fn complete(&self, mut state: NodeState, question: Question, bytes_max: usize) -> NodeState {
-        let history =
-            question.history_ms.map(|age_ms| self.history.read(Since::new(&state, age_ms), bytes_max));
+    async fn complete(
+        &self,
+        mut state: NodeState,
+        question: Question,
+        bytes_max: usize,
+    ) -> NodeState {
+        let history = question
+            .history_ms
+            .map(|age_ms| self.history.read(Since::new(&state, age_ms), bytes_max));
         let until = Instant::now() + HISTORY_MAX;
         if question.with_checks {
             let host = &mut state.host;
             (_, host.disk, host.files) = self.check().await;
-            let late = [(Check::Disk, host.disk.is_none()), (Check::Files, host.files.is_none())];
-            host.late = late.into_iter().filter_map(|(check, is_late)| is_late.then_some(check)).collect();
+            let late = [
+                (Check::Disk, host.disk.is_none()),
+                (Check::Files, host.files.is_none()),
+            ];
+            host.late = late
+                .into_iter()
+                .filter_map(|(check, is_late)| is_late.then_some(check))
+                .collect();
         }
         if let Some(history) = history {
             match timeout_at(until, history).await {
@@ -144,8 +180,14 @@ impl Queries {
         let (began, (disk, has_disk), (files, has_files)) =
             (Instant::now(), oneshot::channel(), oneshot::channel());
         drop(self.main_loop.0.send(Call::Check(disk, files)).await);
-        let (disk, files) = tokio::join!(timeout(CHECK_MAX, has_disk), timeout(CHECK_MAX, has_files));
-        last.insert((began, disk.ok().and_then(Result::ok), files.ok().and_then(Result::ok))).clone()
+        let (disk, files) =
+            tokio::join!(timeout(CHECK_MAX, has_disk), timeout(CHECK_MAX, has_files));
+        last.insert((
+            began,
+            disk.ok().and_then(Result::ok),
+            files.ok().and_then(Result::ok),
+        ))
+        .clone()
     }
 }
 
@@ -164,10 +206,18 @@ mod tests {
 
     #[test]
     fn a_member_speaks_only_for_itself_and_cannot_fill_the_memory() {
-        let parsed = |answer: &str| parse(2, answer.as_bytes(), false).map(|state| state.events.len());
-        let later = r#"{"node":2,"new":1,"events":[{"node":2,"kind":"new","cause":"new"},{"node":3}]}"#;
+        let parsed =
+            |answer: &str| parse(2, answer.as_bytes(), false).map(|state| state.events.len());
+        let later =
+            r#"{"node":2,"new":1,"events":[{"node":2,"kind":"new","cause":"new"},{"node":3}]}"#;
         assert_eq!(parsed(later), Some(1));
-        let huge = format!(r#"{{"node":2,"events":[{}{{}}]}}"#, "{},".repeat(OBJECTS_MAX));
-        assert_eq!([r#"{"node":3}"#, r#"{"node":2,"ring":7}"#, "", &huge].map(parsed), [None; 4]);
+        let huge = format!(
+            r#"{{"node":2,"events":[{}{{}}]}}"#,
+            "{},".repeat(OBJECTS_MAX)
+        );
+        assert_eq!(
+            [r#"{"node":3}"#, r#"{"node":2,"ring":7}"#, "", &huge].map(parsed),
+            [None; 4]
+        );
     }
 }

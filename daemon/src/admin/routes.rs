@@ -69,29 +69,56 @@ impl Routes {
     }
 
     /// Answers a local client.
-    pub(super) async fn route(&self, caller: Caller, request: &Parts, body: Bytes) -> Result<Answer, Error> {
+    pub(super) async fn route(
+        &self,
+        caller: Caller,
+        request: &Parts,
+        body: Bytes,
+    ) -> Result<Answer, Error> {
         if caller.right < Right::Own {
             let _turn = self.pace.lock().await;
             sleep(USER_INTERVAL).await;
         }
         match target(request) {
             ("GET", "/v1/node") => Ok(Answer::json(&self.main_loop.state().await?.0)),
-            ("GET", "/v1/members") => self.members.clone().ask(caller.right, true, since(request)?).await,
+            ("GET", "/v1/members") => {
+                self.members
+                    .clone()
+                    .ask(caller.right, true, since(request)?)
+                    .await
+            }
             ("GET", "/v1/history") => {
-                self.members.clone().ask(caller.right, false, since(request)?.or(Some(0))).await
+                self.members
+                    .clone()
+                    .ask(caller.right, false, since(request)?.or(Some(0)))
+                    .await
             }
             ("GET", path) if path.starts_with(CONFIG) => {
                 let key = path[CONFIG.len()..].to_owned();
-                Ok(Answer::json(&self.main_loop.call(|reply| Call::Setting(key, reply)).await?))
+                Ok(Answer::json(
+                    &self
+                        .main_loop
+                        .call(|reply| Call::Setting(key, reply))
+                        .await?,
+                ))
             }
             ("POST", "/v1/commands") => {
                 let command = command(&body).map_err(|error| {
-                    Error::new(ErrorKind::BadRequest, format!("this is not a command: {error}"))
+                    Error::new(
+                        ErrorKind::BadRequest,
+                        format!("this is not a command: {error}"),
+                    )
                 })?;
-                let outcome =
-                    self.main_loop.call(|reply| Call::Command(caller.process, command, reply)).await;
-                outcome
-                    .unwrap_or_else(|stopping| Err(Error { kind: ErrorKind::OutcomeUnknown, ..stopping }))?;
+                let outcome = self
+                    .main_loop
+                    .call(|reply| Call::Command(caller.process, command, reply))
+                    .await;
+                outcome.unwrap_or_else(|stopping| {
+                    Err(Error {
+                        kind: ErrorKind::OutcomeUnknown,
+                        ..stopping
+                    })
+                })?;
                 Ok(Answer::json(&serde_json::Map::new()))
             }
             _ => self.route_public(request).await,
@@ -113,21 +140,41 @@ impl Routes {
         if path == "/health" {
             return Ok(public.health.clone());
         }
-        let format = Format::accepted(request.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()));
+        let format = Format::accepted(
+            request
+                .headers
+                .get(ACCEPT)
+                .and_then(|accept| accept.to_str().ok()),
+        );
         let body = public.metrics.clone()?[format as usize].clone();
-        Ok(Answer { status: StatusCode::OK, content_type: format.content_type(), body })
+        Ok(Answer {
+            status: StatusCode::OK,
+            content_type: format.content_type(),
+            body,
+        })
     }
 
     async fn take_public(&self) -> Public {
         let taken = self.main_loop.state().await;
         let health = match &taken {
             Ok((state, _)) => health(state),
-            Err(error) => Health { is_healthy: false, reason: error.to_string() },
+            Err(error) => Health {
+                is_healthy: false,
+                reason: error.to_string(),
+            },
         };
-        let status = if health.is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        let status = if health.is_healthy {
+            StatusCode::OK
+        } else {
+            StatusCode::SERVICE_UNAVAILABLE
+        };
         Public {
-            health: Answer { status, ..Answer::json(&health) },
-            metrics: taken.map(|(state, counts)| Metrics::of(&state, &counts).encode().map(Bytes::from)),
+            health: Answer {
+                status,
+                ..Answer::json(&health)
+            },
+            metrics: taken
+                .map(|(state, counts)| Metrics::of(&state, &counts).encode().map(Bytes::from)),
             taken: Instant::now(),
         }
     }
@@ -141,7 +188,13 @@ fn health(state: &NodeState) -> Health {
         (Some(Wait::Start { .. }), _) => "no quorum: the node is starting".to_owned(),
         (Some(wait), _) => format!("no quorum: {wait}"),
         (None, quorum) => {
-            format!("no quorum: {}", quorum.as_ref().and_then(|it| it.reason.as_deref()).unwrap_or("no ring"))
+            format!(
+                "no quorum: {}",
+                quorum
+                    .as_ref()
+                    .and_then(|it| it.reason.as_deref())
+                    .unwrap_or("no ring")
+            )
         }
     };
     Health { is_healthy, reason }
@@ -149,7 +202,14 @@ fn health(state: &NodeState) -> Health {
 
 /// Method and path. The server leaves out the body of a response to `HEAD`.
 fn target(request: &Parts) -> (&str, &str) {
-    (if request.method == Method::HEAD { "GET" } else { request.method.as_str() }, request.uri.path())
+    (
+        if request.method == Method::HEAD {
+            "GET"
+        } else {
+            request.method.as_str()
+        },
+        request.uri.path(),
+    )
 }
 
 /// Parses a command. serde lets a variant without fields ignore all, but `"dry_run": true` must not cause a reload.
@@ -158,24 +218,39 @@ fn command(body: &[u8]) -> serde_json::Result<Command> {
     let command: Command = serde_json::from_slice(body)?;
     let known = serde_json::to_value(&command)?;
     match fields.keys().find(|name| known.get(name).is_none()) {
-        Some(name) => Err(serde::de::Error::custom(format_args!("unknown field {name:?}"))),
+        Some(name) => Err(serde::de::Error::custom(format_args!(
+            "unknown field {name:?}"
+        ))),
         None => Ok(command),
     }
 }
 
 fn since(request: &Parts) -> Result<Option<u64>, Error> {
-    let value =
-        request.uri.query().unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("since_ms="));
-    let malformed = |_| Error::new(ErrorKind::BadRequest, "since_ms must be Unix time in milliseconds");
+    let value = request
+        .uri
+        .query()
+        .unwrap_or_default()
+        .split('&')
+        .find_map(|pair| pair.strip_prefix("since_ms="));
+    let malformed = |_| {
+        Error::new(
+            ErrorKind::BadRequest,
+            "since_ms must be Unix time in milliseconds",
+        )
+    };
     value.map(str::parse).transpose().map_err(malformed)
 }
 
 impl Answer {
     pub(super) fn json(value: &impl Serialize) -> Self {
-        let mut body =
-            serde_json::to_vec(value).expect("the types of the API have no keys but numbers and strings");
+        let mut body = serde_json::to_vec(value)
+            .expect("the types of the API have no keys but numbers and strings");
         body.push(b'\n');
-        Self { status: StatusCode::OK, content_type: "application/json", body: body.into() }
+        Self {
+            status: StatusCode::OK,
+            content_type: "application/json",
+            body: body.into(),
+        }
     }
 }
 
@@ -185,15 +260,19 @@ impl From<Error> for Answer {
             ErrorKind::BadRequest => StatusCode::BAD_REQUEST,
             ErrorKind::Forbidden => StatusCode::FORBIDDEN,
             ErrorKind::NotFound => StatusCode::NOT_FOUND,
-            ErrorKind::Refused | ErrorKind::Rejected | ErrorKind::NoQuorum | ErrorKind::InProgress => {
-                StatusCode::CONFLICT
-            }
+            ErrorKind::Refused
+            | ErrorKind::Rejected
+            | ErrorKind::NoQuorum
+            | ErrorKind::InProgress => StatusCode::CONFLICT,
             ErrorKind::Busy => StatusCode::SERVICE_UNAVAILABLE,
             ErrorKind::Failed | ErrorKind::OutcomeUnknown | ErrorKind::Unknown => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
         };
-        Self { status, ..Self::json(&error) }
+        Self {
+            status,
+            ..Self::json(&error)
+        }
     }
 }
 
@@ -201,7 +280,9 @@ impl From<Answer> for Response<Full<Bytes>> {
     fn from(answer: Answer) -> Self {
         let mut response = Self::new(Full::new(answer.body));
         *response.status_mut() = answer.status;
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(answer.content_type));
+        response
+            .headers_mut()
+            .insert(CONTENT_TYPE, HeaderValue::from_static(answer.content_type));
         response
     }
 }

@@ -80,13 +80,19 @@ pub(super) fn start_local(
         let listener = StdUnixListener::bind_addr(&UnixAddress::from_abstract_name(&name)?)?;
         listener.set_nonblocking(true).map(|()| listener)
     });
-    spawn("admin", tasks, async move { serve_local(listener.await, routes, &access).await })
+    spawn("admin", tasks, async move {
+        serve_local(listener.await, routes, &access).await
+    })
 }
 
 /// Serves the metrics and the health check on TCP.
 pub(super) fn start_network(address: SocketAddr, routes: Routes) -> io::Result<()> {
-    let listener = bind(address.to_string(), TcpListener::from_std, move || crate::net::listen_tcp(address));
-    spawn("metrics", Tasks::new()?, async move { serve_network(listener.await, routes).await })
+    let listener = bind(address.to_string(), TcpListener::from_std, move || {
+        crate::net::listen_tcp(address)
+    });
+    spawn("metrics", Tasks::new()?, async move {
+        serve_network(listener.await, routes).await
+    })
 }
 
 async fn serve_local(listener: UnixListener, routes: Routes, access: &Mutex<Access>) {
@@ -98,9 +104,15 @@ async fn serve_local(listener: UnixListener, routes: Routes, access: &Mutex<Acce
         budget.skip();
         match accepted.map(|(stream, _)| (identify(&stream, access), stream)) {
             Ok((Some(caller), stream)) => {
-                let connections = if caller.right == Right::Own { &mut root } else { &mut users };
-                connections
-                    .admit(caller.process.uid, serve(Untrusted(Some(stream)), routes.clone(), Some(caller)));
+                let connections = if caller.right == Right::Own {
+                    &mut root
+                } else {
+                    &mut users
+                };
+                connections.admit(
+                    caller.process.uid,
+                    serve(Untrusted(Some(stream)), routes.clone(), Some(caller)),
+                );
             }
             Ok((None, stream)) => {
                 // If it were closed at once, curl would fail to send its request, and not read the reason.
@@ -119,7 +131,10 @@ async fn serve_network(listener: TcpListener, routes: Routes) {
         budget.limit().await;
         match listener.accept().await {
             Ok((stream, from)) => {
-                machines.admit(from.ip().to_canonical(), serve(stream, routes.clone(), None));
+                machines.admit(
+                    from.ip().to_canonical(),
+                    serve(stream, routes.clone(), None),
+                );
             }
             Err(_) => sleep(RETRY).await,
         }
@@ -129,10 +144,15 @@ async fn serve_network(listener: TcpListener, routes: Routes) {
 /// `None` if the client has no right.
 fn identify(stream: &UnixStream, access: &Mutex<Access>) -> Option<Caller> {
     let peer = getsockopt(stream, PeerCredentials).ok()?;
-    let process =
-        ClientProcess { pid: u32::try_from(peer.pid()).unwrap_or(0), uid: peer.uid(), gid: peer.gid() };
-    let right =
-        access.lock().unwrap_or_else(PoisonError::into_inner).right_of(process, geteuid().as_raw())?;
+    let process = ClientProcess {
+        pid: u32::try_from(peer.pid()).unwrap_or(0),
+        uid: peer.uid(),
+        gid: peer.gid(),
+    };
+    let right = access
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .right_of(process, geteuid().as_raw())?;
     Some(Caller { process, right })
 }
 
@@ -146,19 +166,29 @@ fn forbid(stream: UnixStream) -> Untrusted {
         body.len()
     );
     // The socket buffer has room for it.
-    let _ = send(&stream, &[head.as_bytes(), &body].concat(), SendFlags::NOSIGNAL);
+    let _ = send(
+        &stream,
+        &[head.as_bytes(), &body].concat(),
+        SendFlags::NOSIGNAL,
+    );
     let _ = shutdown(&stream, Shutdown::Write);
     Untrusted(Some(stream))
 }
 
 /// Reads one request and responds. `caller` is `None` on TCP.
-async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, routes: Routes, caller: Option<Caller>) {
+async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    routes: Routes,
+    caller: Option<Caller>,
+) {
     let answered = Arc::new(Notify::new());
     let has_answer = Arc::clone(&answered);
     let service = service_fn(move |request| {
         let (routes, has_answer) = (routes.clone(), Arc::clone(&has_answer));
         async move {
-            let answer = respond(&routes, caller, request).await.unwrap_or_else(Answer::from);
+            let answer = respond(&routes, caller, request)
+                .await
+                .unwrap_or_else(Answer::from);
             has_answer.notify_one();
             Ok::<Response<Full<_>>, Infallible>(answer.into())
         }
@@ -180,8 +210,14 @@ async fn respond(
     request: Request<Incoming>,
 ) -> Result<Answer, Error> {
     let (request, body) = request.into_parts();
-    let Some(caller) = caller else { return routes.route_public(&request).await };
-    let bytes_max = if caller.right >= Right::Manage { BODY_BYTES_MAX } else { HEAD_BYTES_MAX };
+    let Some(caller) = caller else {
+        return routes.route_public(&request).await;
+    };
+    let bytes_max = if caller.right >= Right::Manage {
+        BODY_BYTES_MAX
+    } else {
+        HEAD_BYTES_MAX
+    };
     let Ok(Ok(body)) = timeout(REQUEST_MAX, Limited::new(body, bytes_max).collect()).await else {
         let text = format!(
             "the body of a request must arrive within {REQUEST_MAX:?}, and have at most {bytes_max} bytes"
@@ -209,9 +245,9 @@ impl AsyncRead for Untrusted {
         let stream = self.stream();
         loop {
             ready!(stream.poll_read_ready(cx))?;
-            match stream
-                .try_io(Interest::READABLE, || read_untrusted(stream.as_fd(), into.initialize_unfilled()))
-            {
+            match stream.try_io(Interest::READABLE, || {
+                read_untrusted(stream.as_fd(), into.initialize_unfilled())
+            }) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 read => return Poll::Ready(read.map(|bytes| into.advance(bytes))),
             }
@@ -220,7 +256,11 @@ impl AsyncRead for Untrusted {
 }
 
 impl AsyncWrite for Untrusted {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.stream().poll_write(cx, bytes)
     }
 
@@ -263,8 +303,15 @@ fn bind<S, T>(
     }
 }
 
-fn spawn(name: &str, tasks: Tasks, server: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
-    thread::Builder::new().name(name.to_owned()).spawn(move || tasks.0.block_on(server)).map(drop)
+fn spawn(
+    name: &str,
+    tasks: Tasks,
+    server: impl Future<Output = ()> + Send + 'static,
+) -> io::Result<()> {
+    thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(move || tasks.0.block_on(server))
+        .map(drop)
 }
 
 #[cfg(test)]
@@ -284,8 +331,17 @@ mod tests {
         let descriptors = [descriptor.as_fd()];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
-        assert!(control.push(SendAncillaryMessage::ScmRights(&descriptors)), "there is room");
-        sendmsg(socket, &[IoSlice::new(b"x")], &mut control, SendFlags::empty()).expect("sent");
+        assert!(
+            control.push(SendAncillaryMessage::ScmRights(&descriptors)),
+            "there is room"
+        );
+        sendmsg(
+            socket,
+            &[IoSlice::new(b"x")],
+            &mut control,
+            SendFlags::empty(),
+        )
+        .expect("sent");
     }
 
     #[tokio::test]
@@ -300,7 +356,10 @@ mod tests {
             silent.push(TcpStream::connect(address).await.expect("connected"));
         }
         let mut client = TcpStream::connect(address).await.expect("connected");
-        client.write_all(b"GET /v1/node HTTP/1.1\r\n\r\n").await.expect("sent");
+        client
+            .write_all(b"GET /v1/node HTTP/1.1\r\n\r\n")
+            .await
+            .expect("sent");
         let mut answer = String::new();
         client.read_to_string(&mut answer).await.expect("an answer");
         assert!(answer.starts_with("HTTP/1.1 404 "), "{answer}");
@@ -329,9 +388,16 @@ mod tests {
         drop(lingering);
         let begin = Instant::now();
         let mut connection = Untrusted(Some(server));
-        connection.read(&mut [0; 8]).await.expect_err("the descriptor is not received");
+        connection
+            .read(&mut [0; 8])
+            .await
+            .expect_err("the descriptor is not received");
         drop(connection);
-        assert!(begin.elapsed() < LINGER / 2, "it waited for {:?}", begin.elapsed());
+        assert!(
+            begin.elapsed() < LINGER / 2,
+            "it waited for {:?}",
+            begin.elapsed()
+        );
         drop((client, listener));
     }
 }

@@ -47,13 +47,20 @@ const DISPATCH_MAX: usize = 256;
 impl Member {
     /// Joins the group on a node.
     pub(super) fn join(node: u32, client: Client) -> Result<Self, DemoError> {
-        let group =
-            GroupName::new(b"demo").ok_or_else(|| DemoError::Wrong("no such group name".to_owned()))?;
+        let group = GroupName::new(b"demo")
+            .ok_or_else(|| DemoError::Wrong("no such group name".to_owned()))?;
         client
             .join_with(group, JOIN_INITIAL_TOTEM_CONF)
             .map_err(|error| DemoError::Client { node, error })?;
         let (group, seen) = (BTreeSet::new(), Delivered::default());
-        Ok(Self { node, client, group, ring: None, left: Vec::new(), seen })
+        Ok(Self {
+            node,
+            client,
+            group,
+            ring: None,
+            left: Vec::new(),
+            seen,
+        })
     }
 
     /// Takes events that were delivered so far, at most [`DISPATCH_MAX`].
@@ -62,7 +69,12 @@ impl Member {
             match self.client.dispatch(Some(Duration::ZERO)) {
                 Ok(Some(event)) => self.take(event),
                 Ok(None) => return Ok(()),
-                Err(error) => return Err(DemoError::Client { node: self.node, error }),
+                Err(error) => {
+                    return Err(DemoError::Client {
+                        node: self.node,
+                        error,
+                    });
+                }
             }
         }
         Ok(())
@@ -73,13 +85,18 @@ impl Member {
         match self.client.try_multicast(guarantee, message) {
             Ok(()) => Ok(true),
             Err(Error::WouldBlock) => Ok(false),
-            Err(error) => Err(DemoError::Client { node: self.node, error }),
+            Err(error) => Err(DemoError::Client {
+                node: self.node,
+                error,
+            }),
         }
     }
 
     /// Whether its last ring has exactly these nodes.
     pub(super) fn is_in_ring_of(&self, nodes: &[u32]) -> bool {
-        self.ring.as_ref().is_some_and(|(_, members)| members == nodes)
+        self.ring
+            .as_ref()
+            .is_some_and(|(_, members)| members == nodes)
     }
 
     /// Whether the group has members on exactly these nodes.
@@ -89,10 +106,13 @@ impl Member {
 
     fn take(&mut self, event: Event) {
         match event {
-            Event::Deliver { nodeid, message, .. } => self.seen.take(nodeid, &message),
+            Event::Deliver {
+                nodeid, message, ..
+            } => self.seen.take(nodeid, &message),
             Event::ConfigurationChange { members, left, .. } => {
                 self.group = members.iter().map(|member| member.nodeid).collect();
-                self.left.extend(left.iter().map(|gone| (gone.nodeid, gone.reason)));
+                self.left
+                    .extend(left.iter().map(|gone| (gone.nodeid, gone.reason)));
             }
             Event::TotemConfigurationChange { ring, members } => self.ring = Some((ring, members)),
         }
@@ -115,7 +135,11 @@ impl Delivered {
 
     /// Describes the first runs, for example `3 from node 1, 16 from node 2`.
     pub(super) fn runs(&self) -> String {
-        let runs = self.runs.iter().take(RUNS).map(|(node, count)| format!("{count} from node {node}"));
+        let runs = self
+            .runs
+            .iter()
+            .take(RUNS)
+            .map(|(node, count)| format!("{count} from node {node}"));
         runs.collect::<Vec<_>>().join(", ")
     }
 

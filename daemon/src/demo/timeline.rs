@@ -26,7 +26,10 @@ impl Timeline {
         let colours = std::io::stdout().is_terminal()
             && std::env::var_os("NO_COLOR").is_none_or(|no| no.is_empty())
             && std::env::var_os("TERM").is_none_or(|term| term != "dumb");
-        Self { start: Instant::now(), colours }
+        Self {
+            start: Instant::now(),
+            colours,
+        }
     }
 
     /// The first line, without a time.
@@ -52,17 +55,27 @@ impl Timeline {
 
     /// Prints the successful check at the end of a step.
     pub(super) fn checked(&self, text: impl Display) {
-        self.print(format_args!("{:11}{} {text}\n", "", self.paint(Colour::Green, "ok      ")));
+        self.print(format_args!(
+            "{:11}{} {text}\n",
+            "",
+            self.paint(Colour::Green, "ok      ")
+        ));
     }
 
     pub(super) fn failed(&self, text: &str) {
-        self.print(format_args!("\n{:11}{} {text}", "", self.paint(Colour::Red, "FAILED  ")));
+        self.print(format_args!(
+            "\n{:11}{} {text}",
+            "",
+            self.paint(Colour::Red, "FAILED  ")
+        ));
     }
 
     /// Prints log lines of a node's daemon.
     pub(super) fn log(&self, node: u32, lines: &[String]) {
         self.print(format_args!("\nlog of node {node}:"));
-        lines.iter().for_each(|line| self.print(format_args!("  {}", self.paint(Colour::Dim, line))));
+        lines
+            .iter()
+            .for_each(|line| self.print(format_args!("  {}", self.paint(Colour::Dim, line))));
     }
 
     pub(super) fn end(&self) {
@@ -74,7 +87,10 @@ impl Timeline {
     }
 
     /// Errors are ignored: if the reader has closed the pipe, the rest is not needed.
-    #[expect(clippy::unused_self, reason = "everything that is printed goes through a timeline")]
+    #[expect(
+        clippy::unused_self,
+        reason = "everything that is printed goes through a timeline"
+    )]
     fn print(&self, line: Arguments<'_>) {
         let _ = writeln!(std::io::stdout(), "{line}");
     }
@@ -110,7 +126,12 @@ mod tests {
 
     #[test]
     fn thousands_are_set_apart() {
-        for (number, text) in [(0, "0"), (999, "999"), (1000, "1,000"), (1_234_567, "1,234,567")] {
+        for (number, text) in [
+            (0, "0"),
+            (999, "999"),
+            (1000, "1,000"),
+            (1_234_567, "1,234,567"),
+        ] {
             assert_eq!(thousands(number), text);
         }
     }

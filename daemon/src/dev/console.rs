@@ -31,7 +31,9 @@ struct Line {
 
 impl Console {
     pub(super) fn new(name: &str) -> Self {
-        Self { name: name.to_owned() }
+        Self {
+            name: name.to_owned(),
+        }
     }
 
     /// Carries out a command. A fault is in effect when this returns, but the nodes may not have noticed it yet.
@@ -39,7 +41,9 @@ impl Console {
         match action {
             Action::Status => say(describe(&self.request(action)?)),
             Action::Wait => say(describe(&self.wait()?)),
-            Action::Run { node, command } => return Err(execute_on(&self.request(action)?, *node, command)),
+            Action::Run { node, command } => {
+                return Err(execute_on(&self.request(action)?, *node, command));
+            }
             _ => drop(self.request(action)?),
         }
         Ok(())
@@ -57,7 +61,8 @@ impl Console {
         say(self.instructions(&snapshot));
         let input = io::stdin();
         // A background job that reads from its terminal is stopped.
-        if rustix::termios::tcgetpgrp(&input).is_ok_and(|group| group != rustix::process::getpgrp()) {
+        if rustix::termios::tcgetpgrp(&input).is_ok_and(|group| group != rustix::process::getpgrp())
+        {
             return Ok(());
         }
         let mut line = String::new();
@@ -81,8 +86,13 @@ impl Console {
             };
             match action {
                 Action::Quit => return self.execute(&action),
-                Action::Run { .. } => say(format_args!("Use `{} run` in another terminal.", self.command())),
-                _ => self.execute(&action).unwrap_or_else(|error| say(format_args!("error: {error}"))),
+                Action::Run { .. } => say(format_args!(
+                    "Use `{} run` in another terminal.",
+                    self.command()
+                )),
+                _ => self
+                    .execute(&action)
+                    .unwrap_or_else(|error| say(format_args!("error: {error}"))),
             }
         }
     }
@@ -100,7 +110,9 @@ impl Console {
                     )));
                 }
                 // A script may have started the supervisor just now.
-                Err(error) if error.kind() != io::ErrorKind::NotFound || start.elapsed() > START_MAX => {
+                Err(error)
+                    if error.kind() != io::ErrorKind::NotFound || start.elapsed() > START_MAX =>
+                {
                     return Err(error);
                 }
                 _ => thread::sleep(Duration::from_millis(25)),
@@ -110,8 +122,11 @@ impl Console {
 
     fn request(&self, action: &Action) -> io::Result<Snapshot> {
         let mut stream = UnixStream::connect_addr(&socket_address(&self.name)?).map_err(|_| {
-            let text =
-                format!("no cluster named \"{}\" is running; `{}` starts one", self.name, self.command());
+            let text = format!(
+                "no cluster named \"{}\" is running; `{}` starts one",
+                self.name,
+                self.command()
+            );
             io::Error::new(io::ErrorKind::NotFound, text)
         })?;
         check_user(&stream)?;
@@ -170,39 +185,80 @@ fn execute_on(snapshot: &Snapshot, node: u32, command: &[OsString]) -> io::Error
 
 fn is_settled(snapshot: &Snapshot) -> bool {
     let runs = |node: &Node| node.pid.is_some() && !node.is_paused;
-    snapshot.nodes.values().filter(|node| runs(node)).all(|node| {
-        let expected = node.side.iter().filter(|other| runs(&snapshot.nodes[other]));
-        state_of(node).is_some_and(|NodeState { ring, view, quorum, .. }| {
-            // Quorum follows the view, once the node has a lease.
-            let awaits_quorum = quorum
-                .is_some_and(|votes| votes.is_changing || votes.total >= votes.needed && !view.is_quorate);
-            ring.waits_for.is_none() && !awaits_quorum && expected.eq(&view.members)
+    snapshot
+        .nodes
+        .values()
+        .filter(|node| runs(node))
+        .all(|node| {
+            let expected = node
+                .side
+                .iter()
+                .filter(|other| runs(&snapshot.nodes[other]));
+            state_of(node).is_some_and(
+                |NodeState {
+                     ring, view, quorum, ..
+                 }| {
+                    // Quorum follows the view, once the node has a lease.
+                    let awaits_quorum = quorum.is_some_and(|votes| {
+                        votes.is_changing || votes.total >= votes.needed && !view.is_quorate
+                    });
+                    ring.waits_for.is_none() && !awaits_quorum && expected.eq(&view.members)
+                },
+            )
         })
-    })
 }
 
 /// One line for each node.
 fn describe(snapshot: &Snapshot) -> String {
-    let list = |nodes: &[u32]| nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+    let list = |nodes: &[u32]| {
+        nodes
+            .iter()
+            .map(u32::to_string)
+            .collect::<Vec<_>>()
+            .join(",")
+    };
     let line = |(id, node): (&u32, &Node)| {
         let state = match node {
             Node { pid: None, .. } => "stopped".to_owned(),
-            Node { is_paused: true, .. } => "paused".to_owned(),
-            _ => match state_of(node).map(|state| state.view).filter(|view| !view.members.is_empty()) {
-                Some(view) if view.is_quorate => format!("members {}, quorate", list(&view.members)),
+            Node {
+                is_paused: true, ..
+            } => "paused".to_owned(),
+            _ => match state_of(node)
+                .map(|state| state.view)
+                .filter(|view| !view.members.is_empty())
+            {
+                Some(view) if view.is_quorate => {
+                    format!("members {}, quorate", list(&view.members))
+                }
                 Some(view) => format!("members {}, no quorum", list(&view.members)),
                 None => "starting".to_owned(),
             },
         };
-        let cut: Vec<_> = snapshot.nodes.keys().copied().filter(|other| !node.side.contains(other)).collect();
-        let cut = if cut.is_empty() { String::new() } else { format!(", cut off from {}", list(&cut)) };
+        let cut: Vec<_> = snapshot
+            .nodes
+            .keys()
+            .copied()
+            .filter(|other| !node.side.contains(other))
+            .collect();
+        let cut = if cut.is_empty() {
+            String::new()
+        } else {
+            format!(", cut off from {}", list(&cut))
+        };
         format!("node {id}: {state}{cut}")
     };
-    snapshot.nodes.iter().map(line).collect::<Vec<_>>().join("\n")
+    snapshot
+        .nodes
+        .iter()
+        .map(line)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 fn state_of(node: &Node) -> Option<NodeState> {
-    admin::Client::new(Some(&node.instance), Duration::from_secs(5)).node().ok()
+    admin::Client::new(Some(&node.instance), Duration::from_secs(5))
+        .node()
+        .ok()
 }
 
 /// How long `wait` waits for a supervisor to appear, and for the nodes.

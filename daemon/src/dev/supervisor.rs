@@ -37,33 +37,45 @@ pub(super) fn run(name: &str, nodes: u8) -> io::Result<()> {
     for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
     }
-    let listener = UnixListener::bind_addr(&socket_address(name)?).map_err(|error| match error.kind() {
-        io::ErrorKind::AddrInUse => io::Error::other(format!(
-            "a cluster named \"{name}\" is already running; quit it, or choose another --name"
-        )),
-        _ => error,
-    })?;
+    let listener =
+        UnixListener::bind_addr(&socket_address(name)?).map_err(|error| match error.kind() {
+            io::ErrorKind::AddrInUse => io::Error::other(format!(
+                "a cluster named \"{name}\" is already running; quit it, or choose another --name"
+            )),
+            _ => error,
+        })?;
     listener.set_nonblocking(true)?;
     let cluster = LocalCluster::prepare(name.to_owned(), nodes, Topology::Partitionable)?;
-    let mut supervisor = Supervisor { cluster, paused: BTreeSet::new() };
+    let mut supervisor = Supervisor {
+        cluster,
+        paused: BTreeSet::new(),
+    };
     for node in supervisor.cluster.nodes() {
         supervisor.cluster.start(node)?;
     }
     let console = Console::new(name);
-    let mut console =
-        Some(thread::Builder::new().name("console".to_owned()).spawn(move || console.interact())?);
+    let mut console = Some(
+        thread::Builder::new()
+            .name("console".to_owned())
+            .spawn(move || console.interact())?,
+    );
     let quitter = loop {
         if interrupted.load(Ordering::Relaxed) {
             break None;
         }
         if let Some(console) = console.take_if(|console| console.is_finished()) {
-            console.join().unwrap_or_else(|_| Err(io::Error::other("the console has failed")))?;
+            console
+                .join()
+                .unwrap_or_else(|_| Err(io::Error::other("the console has failed")))?;
         }
         supervisor.reap()?;
         match next_request(&listener) {
             Some((Action::Quit, stream)) => break Some(stream),
             Some((action, stream)) => {
-                answer(&stream, supervisor.apply(action).map(|()| supervisor.snapshot()));
+                answer(
+                    &stream,
+                    supervisor.apply(action).map(|()| supervisor.snapshot()),
+                );
             }
             None => {}
         }
@@ -115,12 +127,19 @@ impl Supervisor {
     /// Reports daemons that have exited by themselves. Like the service manager, it restarts those that ask for it.
     fn reap(&mut self) -> io::Result<()> {
         for node in self.cluster.nodes() {
-            let Some(status) = self.cluster.ended(node) else { continue };
+            let Some(status) = self.cluster.ended(node) else {
+                continue;
+            };
             if status.code() == Some(Exit::Restart as i32) {
                 self.cluster.start(node)?;
             } else {
-                say(format_args!("The daemon of node {node} has ended ({status}). Its last log lines:"));
-                self.cluster.log(node, 5).iter().for_each(|line| say(format_args!("  {line}")));
+                say(format_args!(
+                    "The daemon of node {node} has ended ({status}). Its last log lines:"
+                ));
+                self.cluster
+                    .log(node, 5)
+                    .iter()
+                    .for_each(|line| say(format_args!("  {line}")));
             }
         }
         Ok(())
@@ -132,10 +151,17 @@ impl Supervisor {
             instance: cluster.instance(node),
             pid: cluster.pid(node),
             is_paused: self.paused.contains(&node),
-            side: all.iter().copied().filter(|&other| cluster.relay().connects(node, other)).collect(),
+            side: all
+                .iter()
+                .copied()
+                .filter(|&other| cluster.relay().connects(node, other))
+                .collect(),
         };
         let nodes = all.iter().map(|&node| (node, describe(node))).collect();
-        Snapshot { directory: cluster.directory().to_owned(), nodes }
+        Snapshot {
+            directory: cluster.directory().to_owned(),
+            nodes,
+        }
     }
 
     /// It is compiled on first use, so that this binary needs no C compiler to be built, and no other file to be installed.
@@ -147,7 +173,11 @@ impl Supervisor {
         let source = library.with_extension("c");
         fs::write(&source, include_str!("redirect.c"))?;
         let mut compiler = Command::new("cc");
-        compiler.args(["-shared", "-fPIC", "-o"]).args([library, source]).arg("-ldl").stdin(Stdio::null());
+        compiler
+            .args(["-shared", "-fPIC", "-o"])
+            .args([library, source])
+            .arg("-ldl")
+            .stdin(Stdio::null());
         let why = match compiler.output() {
             Ok(output) if output.status.success() => return Ok(()),
             Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -160,26 +190,45 @@ impl Supervisor {
 
     fn known(&self, node: u32) -> io::Result<u32> {
         let nodes = self.cluster.nodes();
-        let error = || io::Error::other(format!("there is no node {node}; the last one is {}", nodes.len()));
+        let error = || {
+            io::Error::other(format!(
+                "there is no node {node}; the last one is {}",
+                nodes.len()
+            ))
+        };
         nodes.contains(&node).then_some(node).ok_or_else(error)
     }
 
     fn running(&self, node: u32) -> io::Result<u32> {
-        let error = || io::Error::other(format!("node {node} is not running; `restart {node}` starts it"));
-        self.cluster.pid(self.known(node)?).map(|_| node).ok_or_else(error)
+        let error = || {
+            io::Error::other(format!(
+                "node {node} is not running; `restart {node}` starts it"
+            ))
+        };
+        self.cluster
+            .pid(self.known(node)?)
+            .map(|_| node)
+            .ok_or_else(error)
     }
 }
 
 /// A request is one line of JSON. This waits for a tenth of a second at most, or until a signal.
 fn next_request(listener: &UnixListener) -> Option<(Action, UnixStream)> {
     const REQUEST_BYTES_MAX: u64 = 4096;
-    let timeout = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
+    let timeout = Timespec {
+        tv_sec: 0,
+        tv_nsec: 100_000_000,
+    };
     poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&timeout)).ok()?;
     let (stream, _) = listener.accept().ok()?;
     check_user(&stream).ok()?;
-    stream.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
+    stream
+        .set_read_timeout(Some(Duration::from_secs(10)))
+        .ok()?;
     let mut line = String::new();
-    BufReader::new((&stream).take(REQUEST_BYTES_MAX)).read_line(&mut line).ok()?;
+    BufReader::new((&stream).take(REQUEST_BYTES_MAX))
+        .read_line(&mut line)
+        .ok()?;
     Some((serde_json::from_str(&line).ok()?, stream))
 }
 

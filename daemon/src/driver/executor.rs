@@ -81,7 +81,9 @@ impl<'a> Executor<'a> {
             while let Some(effect) = self.node.poll_effect() {
                 self.carry_out_one(now, effect);
             }
-            let Some(done) = self.done.pop_front() else { return };
+            let Some(done) = self.done.pop_front() else {
+                return;
+            };
             self.node.handle_done(now, done);
         }
     }
@@ -94,7 +96,11 @@ impl<'a> Executor<'a> {
                 batch.clear();
             }
             Effect::Claim { to, datagram } => {
-                self.io.network.arbiters.send(to, &datagram, &self.io.reload.running().cluster.local.bound);
+                self.io.network.arbiters.send(
+                    to,
+                    &datagram,
+                    &self.io.reload.running().cluster.local.bound,
+                );
             }
             Effect::StoreRingSeq(seq) => {
                 if self.io.store.request(seq) {
@@ -141,11 +147,15 @@ impl<'a> Executor<'a> {
             }
             Effect::Event(position, event) => self.io.observer.note(position, &event),
             Effect::Asked(asked) => self.io.admin.answer(asked, self.state(now)),
-            Effect::Answers(answers) => drop(self.io.admin.asker.take().map(|asker| asker.send(answers))),
+            Effect::Answers(answers) => {
+                drop(self.io.admin.asker.take().map(|asker| asker.send(answers)))
+            }
             Effect::Check(check) => self.io.reload.check(check, None),
             Effect::CheckKey(check, key) => self.io.reload.check(check, Some(Source::Key(key))),
             Effect::CheckFile(check, file, agreement) => {
-                self.io.reload.check(check, Some(Source::File(file, agreement)));
+                self.io
+                    .reload
+                    .check(check, Some(Source::File(file, agreement)));
             }
             Effect::KeepFile(check) => self.io.reload.keep(check),
             Effect::TakeFile(text, agreement) => self.io.reload.take_newer(text, agreement),
@@ -157,12 +167,16 @@ impl<'a> Executor<'a> {
                 self.io.reload.retire();
             }
             Effect::Invite(command, invitation) => {
-                if let Err(error) = self.invitations.ask(command, invitation, self.io.reload.running()) {
+                if let Err(error) =
+                    self.invitations
+                        .ask(command, invitation, self.io.reload.running())
+                {
                     self.io.admin.conclude(command, Err(error));
                 }
             }
             Effect::DrawKey { command, force } => {
-                self.done.push_back(Done::KeyDrawn(command, self.io.reload.draw_key(force)));
+                self.done
+                    .push_back(Done::KeyDrawn(command, self.io.reload.draw_key(force)));
             }
             Effect::KeyAdopted => {
                 if let Some(config) = self.io.reload.adopt_key() {
@@ -210,16 +224,25 @@ impl<'a> Executor<'a> {
 
     /// Applies a new configuration to the daemon itself: the log, and the cmap keys.
     fn apply(&mut self, now: Instant, check: CheckId) {
-        let Some((config, delta)) = self.io.reload.apply(check) else { return };
+        let Some((config, delta)) = self.io.reload.apply(check) else {
+            return;
+        };
         self.change_log(config.logging.clone());
         self.io.network.configure(&config);
         self.io.observer.configure(&config);
         // Until the move, the other nodes use the old addresses.
         let until = self.node.next_move().unwrap_or(now);
-        self.io.network.sockets.change(now, config.cluster.local.bound.clone(), until);
+        self.io
+            .network
+            .sockets
+            .change(now, config.cluster.local.bound.clone(), until);
         // Clients that track these keys are notified. The access rules of the IPC server are derived from them too.
-        self.node.configure(now, ConfigureReason::Reload, cmap_keys::of(&config));
-        config.warnings.iter().for_each(|warning| warn!("{warning}"));
+        self.node
+            .configure(now, ConfigureReason::Reload, cmap_keys::of(&config));
+        config
+            .warnings
+            .iter()
+            .for_each(|warning| warn!("{warning}"));
         for line in delta.lines() {
             info!("configuration changed: {line}");
         }
@@ -230,7 +253,11 @@ impl<'a> Executor<'a> {
 
     fn change_log(&self, settings: LoggingSettings) {
         let is_in_background = self.io.launch.is_in_background();
-        self.io.log.change(&if is_in_background { log::in_background(settings) } else { settings });
+        self.io.log.change(&if is_in_background {
+            log::in_background(settings)
+        } else {
+            settings
+        });
     }
 
     /// Updates the line for `systemctl status`, and reports a change in the health of the state directory.
@@ -238,21 +265,25 @@ impl<'a> Executor<'a> {
         let disk = self.io.store.trouble();
         self.io.observer.note_disk(StoredFiles::State, disk);
         let sockets = self.io.network.sockets.trouble();
-        self.service.publish(disk.into_iter().chain(sockets.as_deref()));
+        self.service
+            .publish(disk.into_iter().chain(sockets.as_deref()));
     }
 
     /// Passes the wall-clock time and the IPC statistics to the node, if a client has requested them.
     pub(super) fn submit_host_stats(&mut self, now: Instant) {
         if self.node.wants_host_stats(now) {
             self.node.handle_socket_stats(self.io.network.figures());
-            self.node.handle_host_stats(now, clock::unix_time(), self.io.clients.figures());
+            self.node
+                .handle_host_stats(now, clock::unix_time(), self.io.clients.figures());
         }
     }
 
     /// Gives the crash notifier a new notice if the current one is outdated.
     pub(super) fn refresh_crash_notice(&mut self) {
         if self.node.wants_crash_notice() || self.io.crash_notifier.wants_notice() {
-            self.io.crash_notifier.keep(&self.node.crash_notice(cluster_key::salt()));
+            self.io
+                .crash_notifier
+                .keep(&self.node.crash_notice(cluster_key::salt()));
         }
     }
 
@@ -277,7 +308,9 @@ impl<'a> Executor<'a> {
 
     /// A write to the state directory has completed or failed.
     fn take_stored(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
-        let Poll::Ready(done) = self.io.store.poll_done(cx) else { return false };
+        let Poll::Ready(done) = self.io.store.poll_done(cx) else {
+            return false;
+        };
         if let Some(done) = done {
             self.node.handle_done(now, done);
             self.carry_out(now);
@@ -288,7 +321,9 @@ impl<'a> Executor<'a> {
 
     /// A configuration was checked.
     fn take_checked(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
-        let Poll::Ready((check, checked)) = self.io.reload.poll_checked(cx) else { return false };
+        let Poll::Ready((check, checked)) = self.io.reload.poll_checked(cx) else {
+            return false;
+        };
         if let (Checked::Good(settings), true) = (&checked, self.io.reload.has_proposal(check)) {
             self.node.propose_key(now, settings);
         }
@@ -299,10 +334,16 @@ impl<'a> Executor<'a> {
 
     /// Handles a request of the admin API.
     fn take_call(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
-        let Poll::Ready(call) = self.io.admin.poll_call(cx) else { return false };
+        let Poll::Ready(call) = self.io.admin.poll_call(cx) else {
+            return false;
+        };
         match call {
             Call::State(reply) => drop(reply.send((self.state(now), self.io.observer.counts()))),
-            Call::Check(disk, files) => self.io.host.check(&self.io.store, &self.io.reload, disk, files),
+            Call::Check(disk, files) => {
+                self.io
+                    .host
+                    .check(&self.io.store, &self.io.reload, disk, files)
+            }
             Call::Ask(question, reply) => {
                 self.io.admin.asker = Some(reply);
                 self.node.ask_members(now, question);
@@ -313,7 +354,9 @@ impl<'a> Executor<'a> {
                     self.node.handle_command(now, id, process, command);
                 }
             }
-            Call::Answer(asked, answer) => self.node.handle_done(now, Done::Answered(asked, answer)),
+            Call::Answer(asked, answer) => {
+                self.node.handle_done(now, Done::Answered(asked, answer))
+            }
         }
         self.carry_out(now);
         true
@@ -322,7 +365,12 @@ impl<'a> Executor<'a> {
     /// All that the loop knows of this node.
     fn state(&self, now: Instant) -> NodeState {
         let (mut state, io) = (self.node.state(now), &self.io);
-        io.host.describe(&mut state, io.reload.running(), &io.network.figures(), io.clients.figures());
+        io.host.describe(
+            &mut state,
+            io.reload.running(),
+            &io.network.figures(),
+            io.clients.figures(),
+        );
         io.observer.describe(&mut state);
         state.host.network.clone_from(&io.network.monitor.links);
         state
@@ -330,8 +378,12 @@ impl<'a> Executor<'a> {
 
     /// The kernel says something new about this node's links.
     fn take_network(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(changed) = self.io.network.monitor.poll_changes(cx) else { return false };
-        changed.into_iter().for_each(|link| self.io.observer.note_own(&NodeEvent::Network(link)));
+        let Some(changed) = self.io.network.monitor.poll_changes(cx) else {
+            return false;
+        };
+        changed
+            .into_iter()
+            .for_each(|link| self.io.observer.note_own(&NodeEvent::Network(link)));
         true
     }
 
@@ -348,7 +400,9 @@ impl<'a> Executor<'a> {
 
     /// The reply to a client's invitation request is ready, or an invitation was used twice.
     fn take_invitation(&mut self, cx: &mut Context<'_>) -> bool {
-        let Poll::Ready(Some(outcome)) = self.invitations.poll_outcome(cx) else { return false };
+        let Poll::Ready(Some(outcome)) = self.invitations.poll_outcome(cx) else {
+            return false;
+        };
         match outcome {
             InvitationOutcome::Reply(command, outcome) => self.io.admin.conclude(command, outcome),
             InvitationOutcome::Alarm(event) => self.io.observer.note_own(&event),

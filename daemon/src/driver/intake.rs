@@ -33,7 +33,11 @@ impl Intake {
         if inputs.is_empty() {
             left = executor.io.clients.poll(&mut inputs);
             if !inputs.is_empty() {
-                let wait = if inputs.iter().all(is_multicast) { BATCH_INTERVAL } else { Duration::ZERO };
+                let wait = if inputs.iter().all(is_multicast) {
+                    BATCH_INTERVAL
+                } else {
+                    Duration::ZERO
+                };
                 self.readiness.may_wait_until(now + wait);
                 detect_stream(now, &inputs, executor);
             }
@@ -42,7 +46,12 @@ impl Intake {
         let mut waiting = inputs.drain(..);
         for input in waiting.by_ref() {
             executor.submit_host_stats(now);
-            if let Input::Gone { credentials, name, cause, .. } = &input
+            if let Input::Gone {
+                credentials,
+                name,
+                cause,
+                ..
+            } = &input
                 && cause.is_fault()
             {
                 executor.io.observer.note_cut_off(*credentials, name, cause);
@@ -78,5 +87,11 @@ fn detect_stream(now: Instant, inputs: &[Input], executor: &mut Executor<'_>) {
 
 /// Whether this request is a multicast. It waits for the token, and the client does not wait for a reply.
 fn is_multicast(input: &Input) -> bool {
-    matches!(input, Input::Request { request: Request::Cpg(cpg::Request::Multicast { .. }), .. })
+    matches!(
+        input,
+        Input::Request {
+            request: Request::Cpg(cpg::Request::Multicast { .. }),
+            ..
+        }
+    )
 }

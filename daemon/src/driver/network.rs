@@ -68,10 +68,16 @@ impl Network {
 
     /// Whether each link has a socket, and how many datagrams the kernel has refused to send.
     pub(super) fn figures(&self) -> SocketStats {
-        SocketStats { links: self.sockets.links(), unsent: self.endpoint.unsent() }
+        SocketStats {
+            links: self.sockets.links(),
+            unsent: self.endpoint.unsent(),
+        }
     }
 }
 
 fn options(config: &Config) -> SocketOptions {
-    SocketOptions { dscp: config.ip_dscp, offload: config.udp_offload }
+    SocketOptions {
+        dscp: config.ip_dscp,
+        offload: config.udp_offload,
+    }
 }

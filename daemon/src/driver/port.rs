@@ -1,6 +1,10 @@
 //! Finds the user whose process has bound a UDP port.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "runs on a thread of its own")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs on a thread of its own"
+)]
 
 use std::{
     fs::File,
@@ -24,11 +28,15 @@ pub(super) fn look_up(address: SocketAddr) -> mpsc::Receiver<Option<u32>> {
 
 /// The user who has bound this address, or the wildcard address with its port. `None` if the kernel does not report it.
 fn user_of(address: SocketAddr) -> Option<u32> {
-    ["/proc/self/net/udp", "/proc/self/net/udp6"].iter().find_map(|table| {
-        let mut text = String::new();
-        File::open(table).and_then(|table| table.take(TABLE_BYTES_MAX).read_to_string(&mut text)).ok()?;
-        text.lines().find_map(|line| user_in(line, address))
-    })
+    ["/proc/self/net/udp", "/proc/self/net/udp6"]
+        .iter()
+        .find_map(|table| {
+            let mut text = String::new();
+            File::open(table)
+                .and_then(|table| table.take(TABLE_BYTES_MAX).read_to_string(&mut text))
+                .ok()?;
+            text.lines().find_map(|line| user_in(line, address))
+        })
 }
 
 /// The user in one line of the kernel's table, if the line is about this address.
@@ -70,18 +78,39 @@ mod tests {
     #[test]
     fn the_user_of_a_port_is_found_in_the_kernels_table() {
         for address in ["127.0.0.1:0", "[::1]:0"] {
-            let Ok(socket) = UdpSocket::bind(address) else { continue };
+            let Ok(socket) = UdpSocket::bind(address) else {
+                continue;
+            };
             let address = socket.local_addr().expect("bound");
-            assert_eq!(user_of(address), Some(rustix::process::geteuid().as_raw()), "{address}");
+            assert_eq!(
+                user_of(address),
+                Some(rustix::process::geteuid().as_raw()),
+                "{address}"
+            );
         }
         let line = " 7: 0100007F:151D 00000000:0000 07 00000000:00000000 00:00000000 00000000  65534        0 1 2 0 0";
-        assert_eq!(user_in(line, "127.0.0.1:5405".parse().expect("an address")), Some(65_534));
-        assert_eq!(user_in(line, "127.0.0.2:5405".parse().expect("an address")), None);
-        assert_eq!(user_in(line, "127.0.0.1:5406".parse().expect("an address")), None);
-        let all = "8: 00000000000000000000000000000000:151D 0:0 07 0:0 0:0 0 33 0 1 2 0 0";
-        assert_eq!(user_in(all, "10.0.0.1:5405".parse().expect("an address")), Some(33));
         assert_eq!(
-            user_in("  sl  local_address rem_address   st", "10.0.0.1:5405".parse().expect("an address")),
+            user_in(line, "127.0.0.1:5405".parse().expect("an address")),
+            Some(65_534)
+        );
+        assert_eq!(
+            user_in(line, "127.0.0.2:5405".parse().expect("an address")),
+            None
+        );
+        assert_eq!(
+            user_in(line, "127.0.0.1:5406".parse().expect("an address")),
+            None
+        );
+        let all = "8: 00000000000000000000000000000000:151D 0:0 07 0:0 0:0 0 33 0 1 2 0 0";
+        assert_eq!(
+            user_in(all, "10.0.0.1:5405".parse().expect("an address")),
+            Some(33)
+        );
+        assert_eq!(
+            user_in(
+                "  sl  local_address rem_address   st",
+                "10.0.0.1:5405".parse().expect("an address")
+            ),
             None
         );
     }

@@ -18,12 +18,19 @@ pub(super) struct ServiceStatus {
 impl ServiceStatus {
     pub(super) fn new(manager: Manager, now: Instant) -> Self {
         let watchdog_due = manager.alive_interval().map(|_| now);
-        Self { manager, node_status: String::new(), published: String::new(), watchdog_due }
+        Self {
+            manager,
+            node_status: String::new(),
+            published: String::new(),
+            watchdog_due,
+        }
     }
 
     /// Sends the node's status followed by the daemon's own problems, if that line has changed.
     pub(super) fn publish<'a>(&mut self, problems: impl Iterator<Item = &'a str>) {
-        let line = problems.fold(self.node_status.clone(), |line, problem| line + "; " + problem);
+        let line = problems.fold(self.node_status.clone(), |line, problem| {
+            line + "; " + problem
+        });
         if line != self.published {
             self.manager.status(&line);
             self.published = line;

@@ -65,7 +65,11 @@ impl Shutdown {
 
     /// The node has left the ring.
     pub(super) fn on_left(&mut self) {
-        self.exit.get_or_insert(if self.restarts { Exit::Restart } else { Exit::Done });
+        self.exit.get_or_insert(if self.restarts {
+            Exit::Restart
+        } else {
+            Exit::Done
+        });
     }
 
     /// Gives up leaving the ring if that takes too long.

@@ -62,7 +62,9 @@ impl Obstacle {
     fn of(error: io::Error, address: SocketAddr, before: Option<Self>) -> Self {
         match (error.kind(), before) {
             (io::ErrorKind::AddrNotAvailable, _) => Self::Missing,
-            (io::ErrorKind::AddrInUse, None | Some(Self::Missing)) => Self::InUse(port::look_up(address)),
+            (io::ErrorKind::AddrInUse, None | Some(Self::Missing)) => {
+                Self::InUse(port::look_up(address))
+            }
             (io::ErrorKind::AddrInUse, Some(Self::InUse(user))) => match user.try_recv() {
                 Err(mpsc::TryRecvError::Empty) => Self::InUse(user),
                 Ok(Some(uid)) if uid != 0 && uid != geteuid().as_raw() => Self::Taken { uid },
@@ -88,7 +90,12 @@ const REMINDER_MORE: Duration = Duration::from_secs(600);
 impl Sockets {
     /// No socket is open yet. The first attempt is due at once.
     pub(super) fn new(wanted: Addresses) -> Self {
-        Self { wanted, lacking: BTreeMap::new(), open_at: Some(Instant::ZERO), close_at: None }
+        Self {
+            wanted,
+            lacking: BTreeMap::new(),
+            open_at: Some(Instant::ZERO),
+            close_at: None,
+        }
     }
 
     /// Binds to these addresses from now on. Sockets that are not among them stay open, and in use, until `close_at`.
@@ -109,7 +116,12 @@ impl Sockets {
     }
 
     /// Opens the missing sockets where possible, and closes obsolete ones. `prepare` is called for each new one.
-    pub(super) fn open(&mut self, now: Instant, endpoint: &mut Endpoint, prepare: impl Fn(&mut Socket)) {
+    pub(super) fn open(
+        &mut self,
+        now: Instant,
+        endpoint: &mut Endpoint,
+        prepare: impl Fn(&mut Socket),
+    ) {
         if self.close_at.take_if(|at| *at <= now).is_some() {
             endpoint.retain(|open| self.wanted.on(open.link) == Some(open.address));
         }
@@ -119,9 +131,12 @@ impl Sockets {
             if endpoint.is_open(to) {
                 continue;
             }
-            let known = before.remove(&link).filter(|unbound| unbound.address == address);
-            let (logged_at, is_reported) =
-                known.as_ref().map_or((None, false), |unbound| (unbound.logged_at, unbound.is_reported));
+            let known = before
+                .remove(&link)
+                .filter(|unbound| unbound.address == address);
+            let (logged_at, is_reported) = known.as_ref().map_or((None, false), |unbound| {
+                (unbound.logged_at, unbound.is_reported)
+            });
             let socket = Socket::bind(to).map(|mut socket| {
                 prepare(&mut socket);
                 socket
@@ -132,8 +147,17 @@ impl Sockets {
                 }
                 Ok(()) => {}
                 Err(error) => {
-                    let obstacle = Obstacle::of(error, address, known.map(|unbound| unbound.obstacle));
-                    self.lacking.insert(link, Unbound { address, obstacle, logged_at, is_reported });
+                    let obstacle =
+                        Obstacle::of(error, address, known.map(|unbound| unbound.obstacle));
+                    self.lacking.insert(
+                        link,
+                        Unbound {
+                            address,
+                            obstacle,
+                            logged_at,
+                            is_reported,
+                        },
+                    );
                 }
             }
         }
@@ -148,12 +172,17 @@ impl Sockets {
 
     /// The links of the node, and whether each has a socket.
     pub(super) fn links(&self) -> BTreeMap<LinkId, bool> {
-        self.wanted.iter().map(|(link, _)| (link, !self.lacking.contains_key(&link))).collect()
+        self.wanted
+            .iter()
+            .map(|(link, _)| (link, !self.lacking.contains_key(&link)))
+            .collect()
     }
 
     /// Whether it is not known yet who has taken a port. It may be another daemon.
     pub(super) fn is_undecided(&self) -> bool {
-        self.lacking.values().any(|unbound| matches!(unbound.obstacle, Obstacle::InUse(_)))
+        self.lacking
+            .values()
+            .any(|unbound| matches!(unbound.obstacle, Obstacle::InUse(_)))
     }
 
     /// Why the daemon must exit: no link works, and waiting will not help.
@@ -163,7 +192,14 @@ impl Sockets {
             return None;
         }
         match self.lacking.pop_first()? {
-            (_, Unbound { address, obstacle: Obstacle::Other(error), .. }) => Some(match error.kind() {
+            (
+                _,
+                Unbound {
+                    address,
+                    obstacle: Obstacle::Other(error),
+                    ..
+                },
+            ) => Some(match error.kind() {
                 io::ErrorKind::AddrInUse => StartError::Running(address),
                 _ => StartError::Socket(address, error),
             }),
@@ -174,16 +210,21 @@ impl Sockets {
     /// Describes what the node is waiting for when no link is up.
     pub(super) fn awaited(&self) -> String {
         let what = |unbound: &Unbound| match unbound.obstacle {
-            Obstacle::Missing => {
-                Some(format!("this node's address {}, which no interface has", unbound.address.ip()))
-            }
+            Obstacle::Missing => Some(format!(
+                "this node's address {}, which no interface has",
+                unbound.address.ip()
+            )),
             Obstacle::Taken { uid } => Some(format!(
                 "this node's UDP port {}, which a process of user {uid} is using",
                 unbound.address.port()
             )),
             Obstacle::InUse(_) | Obstacle::Other(_) => None,
         };
-        self.lacking.values().filter_map(what).collect::<Vec<String>>().join(", or for ")
+        self.lacking
+            .values()
+            .filter_map(what)
+            .collect::<Vec<String>>()
+            .join(", or for ")
     }
 
     /// The links that are missing while others work, for the status line.
@@ -191,8 +232,14 @@ impl Sockets {
         if self.lacking.is_empty() || !self.any_open() || self.close_at.is_some() {
             return None;
         }
-        let links = self.lacking.iter().map(|(link, unbound)| format!("{link} ({})", unbound.address));
-        Some(format!("no socket for link {}", links.collect::<Vec<_>>().join(", ")))
+        let links = self
+            .lacking
+            .iter()
+            .map(|(link, unbound)| format!("{link} ({})", unbound.address));
+        Some(format!(
+            "no socket for link {}",
+            links.collect::<Vec<_>>().join(", ")
+        ))
     }
 
     /// Returns one event for each link that has newly failed to bind, and logs reminders about the others.
@@ -203,7 +250,11 @@ impl Sockets {
             return events;
         }
         let has_other_links = self.any_open();
-        let reminder = if has_other_links { REMINDER_MORE } else { REMINDER };
+        let reminder = if has_other_links {
+            REMINDER_MORE
+        } else {
+            REMINDER
+        };
         for (&link, unbound) in &mut self.lacking {
             let address = unbound.address;
             let cause = match &unbound.obstacle {
@@ -217,9 +268,14 @@ impl Sockets {
             };
             let waited = unbound.logged_at.map(|logged_at| now.since(logged_at));
             // An address often appears a few seconds after the daemon starts, which is not worth an event.
-            let is_early =
-                cause == SocketObstacle::NoAddress && waited.is_none_or(|waited| waited < ADDRESS_MAX);
-            let event = NodeEvent::NoSocket { link, address, cause, has_other_links };
+            let is_early = cause == SocketObstacle::NoAddress
+                && waited.is_none_or(|waited| waited < ADDRESS_MAX);
+            let event = NodeEvent::NoSocket {
+                link,
+                address,
+                cause,
+                has_other_links,
+            };
             if is_early && waited.is_none() {
                 warn!(%link, %address, "no interface has this node's address yet: retrying");
             } else if !is_early && !unbound.is_reported {
@@ -244,7 +300,12 @@ mod tests {
 
     /// These addresses on the links from 0 on.
     fn addresses(list: &[&str]) -> Addresses {
-        LinkId::all().zip(list.iter().map(|address| address.parse().expect("an address"))).collect()
+        LinkId::all()
+            .zip(
+                list.iter()
+                    .map(|address| address.parse().expect("an address")),
+            )
+            .collect()
     }
 
     #[test]
@@ -253,8 +314,14 @@ mod tests {
         let mut sockets = Sockets::new(addresses(&["127.0.0.1:0", "192.0.2.77:0"]));
         sockets.open(now, &mut endpoint, |_| {});
         assert!(sockets.any_open() && sockets.failure().is_none());
-        assert_eq!(sockets.links().into_values().collect::<Vec<_>>(), [true, false]);
-        assert_eq!(sockets.trouble().as_deref(), Some("no socket for link 1 (192.0.2.77:0)"));
+        assert_eq!(
+            sockets.links().into_values().collect::<Vec<_>>(),
+            [true, false]
+        );
+        assert_eq!(
+            sockets.trouble().as_deref(),
+            Some("no socket for link 1 (192.0.2.77:0)")
+        );
         assert_eq!(sockets.due(), Some(now + RETRY_MORE));
     }
 
@@ -279,14 +346,20 @@ mod tests {
         let mut sockets = Sockets::new(addresses(&[&taken.0, "192.0.2.77:0"]));
         sockets.open(now, &mut endpoint, |_| {});
         assert!(!sockets.any_open() && sockets.failure().is_none());
-        assert_eq!(sockets.awaited(), "this node's address 192.0.2.77, which no interface has");
+        assert_eq!(
+            sockets.awaited(),
+            "this node's address 192.0.2.77, which no interface has"
+        );
         let mut sockets = Sockets::new(addresses(&[&taken.0]));
         sockets.open(now, &mut endpoint, |_| {});
         while sockets.is_undecided() {
             std::thread::yield_now();
             sockets.open(now, &mut endpoint, |_| {});
         }
-        assert!(matches!(sockets.failure(), Some(StartError::Running(_))), "another daemon of this user");
+        assert!(
+            matches!(sockets.failure(), Some(StartError::Running(_))),
+            "another daemon of this user"
+        );
     }
 
     #[test]
@@ -299,7 +372,9 @@ mod tests {
         let mut open = |sockets: &mut Sockets, now| {
             sockets.open(now, &mut endpoint, |_| {});
             [&old, &new].map(|addresses| {
-                addresses.iter().any(|(link, address)| endpoint.is_open(LinkAddress { link, address }))
+                addresses
+                    .iter()
+                    .any(|(link, address)| endpoint.is_open(LinkAddress { link, address }))
             })
         };
         sockets.change(at(2), new.clone(), at(4));

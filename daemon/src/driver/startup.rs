@@ -40,7 +40,11 @@ const READ_MAX: Duration = Duration::from_secs(3);
 impl Startup {
     /// Creates the startup state for a node with this configuration and state directory.
     pub(crate) fn new(config: &Config, state: StateDir) -> Self {
-        Self { state, has_votes: config.quorum.is_some(), step: Step::Nothing }
+        Self {
+            state,
+            has_votes: config.quorum.is_some(),
+            step: Step::Nothing,
+        }
     }
 
     /// When to call [`Self::advance`] at the latest.
@@ -54,16 +58,24 @@ impl Startup {
     /// Starts to read the stored state.
     pub(super) fn begin(&mut self, now: Instant, executor: &mut Executor<'_>) {
         executor.io.store.read();
-        self.step = Step::State { until: now + READ_MAX };
+        self.step = Step::State {
+            until: now + READ_MAX,
+        };
         let file = self.state.ring_seq_file();
-        executor.node.wait_for(now, &format!("this node's stored state in {}", file.display()));
+        executor.node.wait_for(
+            now,
+            &format!("this node's stored state in {}", file.display()),
+        );
     }
 
     /// Runs the startup steps that can proceed now.
     pub(super) fn advance(&mut self, now: Instant, executor: &mut Executor<'_>) {
         if let Step::State { until } = self.step {
-            if let Some((file, cause)) =
-                executor.io.store.found().and_then(|found| self.state.later_file(found))
+            if let Some((file, cause)) = executor
+                .io
+                .store
+                .found()
+                .and_then(|found| self.state.later_file(found))
             {
                 let failed = StartError::LaterState(file, cause.to_string());
                 return executor.shutdown.exit_now(failed.exit(executor.io.launch));
@@ -75,11 +87,21 @@ impl Startup {
             };
             log_loaded(&self.state, &found.ring_seq);
             if self.has_votes {
-                executor.node.restore_votes(history(&self.state, found.votes));
+                executor
+                    .node
+                    .restore_votes(history(&self.state, found.votes));
             }
-            self.step = Step::Socket { stored: found.ring_seq.ring_seq };
+            self.step = Step::Socket {
+                stored: found.ring_seq.ring_seq,
+            };
         }
-        if executor.io.network.sockets.due().is_some_and(|at| at <= now) {
+        if executor
+            .io
+            .network
+            .sockets
+            .due()
+            .is_some_and(|at| at <= now)
+        {
             self.bind(now, executor);
         }
     }
@@ -117,7 +139,9 @@ fn log_loaded(state: &StateDir, loaded: &Loaded) {
         Origin::Stored => {
             info!(ring.seq = %loaded.ring_seq, "loaded the ring sequence from the state directory");
         }
-        Origin::Missing => info!(%file, "no ring sequence is stored: this is the first start of this node"),
+        Origin::Missing => {
+            info!(%file, "no ring sequence is stored: this is the first start of this node")
+        }
         Origin::Unusable(Unusable::Corosync) => info!(
             %file, ring.seq = %loaded.ring_seq,
             "the stored ring sequence was written by the original corosync: continuing with a number far above any \

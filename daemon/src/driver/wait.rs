@@ -31,7 +31,9 @@ pub(super) fn wait(
     signals: BorrowedFd<'_>,
     threads: BorrowedFd<'_>,
     clients: Option<BorrowedFd<'_>>,
-    Network { endpoint, arbiters, .. }: &mut Network,
+    Network {
+        endpoint, arbiters, ..
+    }: &mut Network,
     timeout: Option<Duration>,
 ) -> Woken {
     let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
@@ -40,8 +42,9 @@ pub(super) fn wait(
         .chain(clients)
         .chain(arbiters.descriptors())
         .chain(endpoint.descriptors());
-    let mut sources: SmallVec<[PollFd<'_>; SOURCES_MAX]> =
-        all.map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN)).collect();
+    let mut sources: SmallVec<[PollFd<'_>; SOURCES_MAX]> = all
+        .map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN))
+        .collect();
     // This fails if a signal arrives meanwhile. Its descriptor is readable in the next turn.
     let _ = poll(&mut sources, timeout.as_ref());
     let found: SmallVec<[PollFlags; SOURCES_MAX]> =

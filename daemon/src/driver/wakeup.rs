@@ -26,7 +26,10 @@ impl Wakeup {
     ///
     /// If the process is out of file descriptors.
     pub(crate) fn new() -> io::Result<Arc<Self>> {
-        Ok(Arc::new(Self(eventfd(1, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?)))
+        Ok(Arc::new(Self(eventfd(
+            1,
+            EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK,
+        )?)))
     }
 
     /// Makes the descriptor unreadable until the next wake-up. Call this before the channels are polled: a message that
@@ -75,7 +78,10 @@ mod tests {
     #[test]
     fn a_message_from_another_thread_wakes_the_loop_once_for_each_time_the_channel_was_polled() {
         let is_readable = |wakeup: &Wakeup, seconds| {
-            let limit = Timespec { tv_sec: seconds, tv_nsec: 0 };
+            let limit = Timespec {
+                tv_sec: seconds,
+                tv_nsec: 0,
+            };
             poll(&mut [PollFd::new(wakeup, PollFlags::IN)], Some(&limit)).expect("polled") == 1
         };
         let wakeup = Wakeup::new().expect("a descriptor");
@@ -94,7 +100,10 @@ mod tests {
                 sender.blocking_send(round)
             });
             assert!(is_readable(&wakeup, 10), "round {round}");
-            thread.join().expect("no panic").expect("the receiver exists");
+            thread
+                .join()
+                .expect("no panic")
+                .expect("the receiver exists");
             assert_eq!(messages.poll_recv(cx), Poll::Ready(Some(round)));
         }
     }

@@ -87,7 +87,11 @@ pub(crate) enum InvitationOutcome {
 impl Invitations {
     pub(crate) fn new() -> Self {
         let (done, outcomes) = mpsc::channel(REQUESTS_MAX + 1);
-        Self { requests: None, done, outcomes }
+        Self {
+            requests: None,
+            done,
+            outcomes,
+        }
     }
 
     /// Opens or revokes an invitation. [`Self::poll_outcome`] has the result.
@@ -102,9 +106,17 @@ impl Invitations {
     ) -> Result<(), Error> {
         if self.requests.as_ref().is_none_or(mpsc::Sender::is_closed) {
             let started = self.start(running);
-            self.requests = started.inspect_err(|error| error!(%error, "cannot start the join thread")).ok();
+            self.requests = started
+                .inspect_err(|error| error!(%error, "cannot start the join thread"))
+                .ok();
         }
-        let own = running.cluster.local.bound.iter().map(|(_, address)| address).collect();
+        let own = running
+            .cluster
+            .local
+            .bound
+            .iter()
+            .map(|(_, address)| address)
+            .collect();
         let requests = self.requests.as_ref().ok_or_else(cannot_listen)?;
         requests
             .try_send((command, invitation, own))
@@ -116,10 +128,19 @@ impl Invitations {
     }
 
     fn start(&self, running: &Config) -> io::Result<mpsc::Sender<InvitationRequest>> {
-        let list = NodeList { file: running.file.clone(), instance: running.ipc.instance.clone() };
-        let inviter = Inviter::new(Box::new(move |applicant| list.add(applicant)), self.done.clone());
+        let list = NodeList {
+            file: running.file.clone(),
+            instance: running.ipc.instance.clone(),
+        };
+        let inviter = Inviter::new(
+            Box::new(move |applicant| list.add(applicant)),
+            self.done.clone(),
+        );
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
-        let runtime = runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build()?;
+        let runtime = runtime::Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(1)
+            .build()?;
         thread::Builder::new()
             .name("join".to_owned())
             .spawn(move || runtime.block_on(inviter.run(requests)))?;
@@ -143,8 +164,16 @@ struct Inviter {
 impl Inviter {
     fn new(enlist: Enlist, done: mpsc::Sender<InvitationOutcome>) -> Self {
         let (invited, refusals) = (Connections::new(OPEN_MAX), Throttle::default());
-        let ledger = Ledger { issued: BTreeMap::new(), invited, refusals };
-        Self { ledger: Arc::new(Mutex::new(ledger)), enlist: Arc::new(TaskMutex::new(enlist)), done }
+        let ledger = Ledger {
+            issued: BTreeMap::new(),
+            invited,
+            refusals,
+        };
+        Self {
+            ledger: Arc::new(Mutex::new(ledger)),
+            enlist: Arc::new(TaskMutex::new(enlist)),
+            done,
+        }
     }
 
     /// The invitations that have not expired.
@@ -158,7 +187,12 @@ impl Inviter {
         let (mut strangers, mut budget) = (Connections::new(STRANGERS_MAX), CpuBudget::new());
         let mut listeners = Vec::new();
         loop {
-            let expiry = self.ledger().issued.values().map(|issued| issued.until).min();
+            let expiry = self
+                .ledger()
+                .issued
+                .values()
+                .map(|issued| issued.until)
+                .min();
             if expiry.is_none() {
                 listeners.clear();
             }
@@ -220,14 +254,24 @@ impl Inviter {
         if let Some((first, time)) = issued.used.clone() {
             let is_due = issued.alarms.admit(Instant::now(), ()).is_some();
             drop(ledger);
-            let alarm = NodeEvent::InvitationReused { name, first, time, second: from };
+            let alarm = NodeEvent::InvitationReused {
+                name,
+                first,
+                time,
+                second: from,
+            };
             let text = alarm.facts().text.clone();
             if is_due {
                 let _ = self.done.blocking_send(InvitationOutcome::Alarm(alarm));
             }
             return Err(text);
         }
-        let applicant = Applicant { name, given: issued.addresses.clone(), told, from };
+        let applicant = Applicant {
+            name,
+            given: issued.addresses.clone(),
+            told,
+            from,
+        };
         drop(ledger);
         let node = &applicant.name;
         let answer = enlist(&applicant).and_then(|welcome| {
@@ -277,13 +321,31 @@ struct Issued {
 
 impl Ledger {
     /// `listen` opens the port, and returns whether that has worked.
-    fn on_request(&mut self, invitation: Invitation, listen: impl FnOnce() -> bool) -> Result<(), Error> {
-        let Invitation { seconds, secret, name, addresses } = invitation;
+    fn on_request(
+        &mut self,
+        invitation: Invitation,
+        listen: impl FnOnce() -> bool,
+    ) -> Result<(), Error> {
+        let Invitation {
+            seconds,
+            secret,
+            name,
+            addresses,
+        } = invitation;
         if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
-            return Err(Error::new(ErrorKind::BadRequest, format!("{name:?} is not a valid node name")));
+            return Err(Error::new(
+                ErrorKind::BadRequest,
+                format!("{name:?} is not a valid node name"),
+            ));
         }
-        let open = || self.issued.iter().filter(|(_, issued)| issued.used.is_none());
-        let earlier = open().find(|(_, issued)| issued.name == name).map(|(id, _)| *id);
+        let open = || {
+            self.issued
+                .iter()
+                .filter(|(_, issued)| issued.used.is_none())
+        };
+        let earlier = open()
+            .find(|(_, issued)| issued.name == name)
+            .map(|(id, _)| *id);
         let refused = |message: String| Err(Error::new(ErrorKind::Refused, message));
         match (seconds, earlier) {
             (0, Some(_)) => info!(node = name, "invitation revoked"),
@@ -304,7 +366,10 @@ impl Ledger {
                 return refused("too many invitations are open: revoke one".to_owned());
             }
             _ if !listen() => return Err(cannot_listen()),
-            _ => info!(node = name, seconds, "created a single-use invitation for a new node"),
+            _ => info!(
+                node = name,
+                seconds, "created a single-use invitation for a new node"
+            ),
         }
         self.issued.retain(|id, _| Some(*id) != earlier);
         if seconds > 0 {
@@ -334,9 +399,16 @@ impl Ledger {
     /// Continues the handshake if the hello is new, and was made with an invitation.
     fn reply(&mut self, hello: &[u8; HELLO_BYTES]) -> io::Result<(InvitationId, Node, Vec<u8>)> {
         let uninvited = || io::Error::other("it has no valid invitation");
-        let issued = hello.first_chunk().and_then(|id: &InvitationId| self.issued.get_mut(id));
-        let issued = issued.filter(|issued| !issued.hellos.contains(hello)).ok_or_else(uninvited)?;
-        let (node, reply) = issued.credential.reply(hello, &ephemeral()?).map_err(|_| uninvited())?;
+        let issued = hello
+            .first_chunk()
+            .and_then(|id: &InvitationId| self.issued.get_mut(id));
+        let issued = issued
+            .filter(|issued| !issued.hellos.contains(hello))
+            .ok_or_else(uninvited)?;
+        let (node, reply) = issued
+            .credential
+            .reply(hello, &ephemeral()?)
+            .map_err(|_| uninvited())?;
         issued.hellos.truncate(HELLOS_MAX - 1);
         issued.hellos.push_front(*hello);
         Ok((issued.credential.id, node, reply))
@@ -362,7 +434,9 @@ fn listen(listeners: &mut Vec<(SocketAddr, TcpListener)>, own: &[SocketAddr]) ->
         if listeners.iter().all(|(known, _)| *known != address) {
             match net::listen_tcp(address).and_then(TcpListener::from_std) {
                 Ok(listener) => listeners.push((address, listener)),
-                Err(error) => warn!(%address, %error, "cannot accept new nodes on this TCP address"),
+                Err(error) => {
+                    warn!(%address, %error, "cannot accept new nodes on this TCP address")
+                }
             }
         }
     }
@@ -370,13 +444,18 @@ fn listen(listeners: &mut Vec<(SocketAddr, TcpListener)>, own: &[SocketAddr]) ->
 }
 
 /// The next connection. The links take turns.
-async fn accept(listeners: &mut [(SocketAddr, TcpListener)], budget: &mut CpuBudget) -> (TcpStream, IpAddr) {
+async fn accept(
+    listeners: &mut [(SocketAddr, TcpListener)],
+    budget: &mut CpuBudget,
+) -> (TcpStream, IpAddr) {
     const RETRY: Duration = Duration::from_millis(100);
     budget.limit().await;
     listeners.rotate_left(usize::from(!listeners.is_empty()));
     loop {
         let accepted = poll_fn(|cx| {
-            let mut polls = listeners.iter().map(|(_, listener)| listener.poll_accept(cx));
+            let mut polls = listeners
+                .iter()
+                .map(|(_, listener)| listener.poll_accept(cx));
             polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
         });
         match accepted.await {

@@ -1,6 +1,10 @@
 //! `corosync-rs join`: the new machine's side. It fetches its files from a node, checks them, and starts the daemon.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a command of its own")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "a command of its own"
+)]
 
 use std::{
     collections::BTreeSet,
@@ -114,13 +118,24 @@ enum JoinError {
 pub(crate) fn run(arguments: &[String], directory: &Path, force: bool) -> Exit {
     // As in the daemon: the key must not end up in a core dump.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
-    let joined =
-        if arguments.is_empty() { join(read_invitation, directory, force) } else { Err(JoinError::Argument) };
-    let Installed { file, config, left_out } = match joined {
+    let joined = if arguments.is_empty() {
+        join(read_invitation, directory, force)
+    } else {
+        Err(JoinError::Argument)
+    };
+    let Installed {
+        file,
+        config,
+        left_out,
+    } = match joined {
         Ok(installed) => installed,
         Err(failed) => {
             tell(format_args!("corosync: {failed}"));
-            return if matches!(failed, JoinError::Text(_)) { Exit::Config } else { Exit::Failed };
+            return if matches!(failed, JoinError::Text(_)) {
+                Exit::Config
+            } else {
+                Exit::Failed
+            };
         }
     };
     tell(format_args!(
@@ -155,7 +170,9 @@ fn printable(text: &str) -> String {
 
 /// Reads one line from standard input. A terminal gets a prompt, and does not echo it.
 fn read_invitation() -> Result<InvitationLine, JoinError> {
-    let (input, failed) = (rustix::stdio::stdin(), |error: rustix::io::Errno| JoinError::Input(error.into()));
+    let (input, failed) = (rustix::stdio::stdin(), |error: rustix::io::Errno| {
+        JoinError::Input(error.into())
+    });
     let terminal = tcgetattr(input).ok();
     if let Some(mut silent) = terminal.clone() {
         silent.local_modes = silent.local_modes.difference(LocalModes::ECHO) | LocalModes::ECHONL;
@@ -163,10 +180,15 @@ fn read_invitation() -> Result<InvitationLine, JoinError> {
         let _ = write!(io::stderr(), "Invitation (input is hidden): ");
     }
     // Without the buffer of `io::stdin`, which would keep a copy.
-    let (mut line, mut byte) = (Zeroizing::new(Vec::with_capacity(InvitationLine::TEXT_BYTES_MAX)), [0]);
+    let (mut line, mut byte) = (
+        Zeroizing::new(Vec::with_capacity(InvitationLine::TEXT_BYTES_MAX)),
+        [0],
+    );
     let read = loop {
         match rustix::io::read(input, &mut byte) {
-            Ok(1) if byte != *b"\n" && line.len() < InvitationLine::TEXT_BYTES_MAX => line.extend(byte),
+            Ok(1) if byte != *b"\n" && line.len() < InvitationLine::TEXT_BYTES_MAX => {
+                line.extend(byte)
+            }
             end => break end,
         }
     };
@@ -174,7 +196,9 @@ fn read_invitation() -> Result<InvitationLine, JoinError> {
         let _ = tcsetattr(input, OptionalActions::Flush, &terminal);
     }
     read.map_err(failed)?;
-    Ok(InvitationLine::from_text(str::from_utf8(&line).unwrap_or_default())?)
+    Ok(InvitationLine::from_text(
+        str::from_utf8(&line).unwrap_or_default(),
+    )?)
 }
 
 /// Fetches and writes the files.
@@ -188,7 +212,9 @@ fn join(
     }
     try_to_write(directory).map_err(|error| JoinError::Directory(directory.to_owned(), error))?;
     let line = invitation()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
     let runtime = runtime.map_err(|error| JoinError::Unreachable(format!(" {error}")))?;
     install(directory, runtime.block_on(ask(&line))?)
 }
@@ -208,19 +234,26 @@ fn try_to_write(directory: &Path) -> io::Result<()> {
 
 /// Tries the node's addresses in turn, until one of them proves that it knows the invitation.
 async fn ask(line: &InvitationLine) -> Result<Welcome, JoinError> {
-    let (credential, own) = (Credential::new(&line.secret), own_addresses(&line.addresses));
+    let (credential, own) = (
+        Credential::new(&line.secret),
+        own_addresses(&line.addresses),
+    );
     let mut faults = String::new();
     for &(_, address) in &line.addresses {
         for attempt in 1..=ATTEMPTS {
             let error = match exchange(address, &credential, &own).await {
                 Ok(Ok(answer)) => {
                     // Indented, so that no line of it looks like one of this program.
-                    return answer.map_err(|reason| JoinError::Refused(reason.replace('\n', "\n  ")));
+                    return answer
+                        .map_err(|reason| JoinError::Refused(reason.replace('\n', "\n  ")));
                 }
                 Ok(Err(error)) => return Err(JoinError::Broken(address, error)),
                 Err(error) => error,
             };
-            if !matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
+            if !matches!(
+                error.kind(),
+                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
+            ) {
                 faults += &format!("\n  {address}: {error}");
                 break;
             } else if attempt == ATTEMPTS {
@@ -246,12 +279,17 @@ async fn exchange(
     let admission = async {
         stream.write_all(&request).await?;
         let mut answer = Vec::new();
-        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
+        stream
+            .take(ANSWER_BYTES_MAX)
+            .read_to_end(&mut answer)
+            .await?;
         machine
             .read_answer(&answer)
             .map_err(|_| io::Error::other("the answer is incomplete or not authentic"))
     };
-    Ok(timeout(MESSAGE_MAX, admission).await.unwrap_or_else(|elapsed| Err(elapsed.into())))
+    Ok(timeout(MESSAGE_MAX, admission)
+        .await
+        .unwrap_or_else(|elapsed| Err(elapsed.into())))
 }
 
 /// The addresses from which this machine reaches those of the cluster, by link. A link without its own network is
@@ -283,22 +321,36 @@ struct Installed {
 
 /// Checks what the node has sent, and only then writes it. No path depends on it.
 fn install(directory: &Path, welcome: Welcome) -> Result<Installed, JoinError> {
-    let Welcome { nodeid, is_conf, text, key, pending_key } = welcome;
+    let Welcome {
+        nodeid,
+        is_conf,
+        text,
+        key,
+        pending_key,
+    } = welcome;
     let failed = |path: &Path| {
         let path = path.to_owned();
         move |error| JoinError::File(path, error)
     };
     let unusable = |error: EditError| JoinError::Text(error.to_string());
-    let file = directory.join(if is_conf { "corosync.conf" } else { "corosync.toml" });
+    let file = directory.join(if is_conf {
+        "corosync.conf"
+    } else {
+        "corosync.toml"
+    });
     let mut text = ConfigText::new(&text, &file).map_err(unusable)?;
     let left_out = text.keep_local(None).map_err(unusable)?;
     if directory != Path::new(CONFIG_DIR) {
         text.use_directory(key.is_some()).map_err(unusable)?;
     }
-    let checked = text.check_with_key(nodeid, directory, key.as_ref()).map_err(failed(directory))?;
+    let checked = text
+        .check_with_key(nodeid, directory, key.as_ref())
+        .map_err(failed(directory))?;
     let config = checked.map_err(|problems| JoinError::Text(problems.to_string()))?;
     if config.cluster.local.node.get() != nodeid {
-        return Err(JoinError::Text(format!("this machine cannot be its node {nodeid}")));
+        return Err(JoinError::Text(format!(
+            "this machine cannot be its node {nodeid}"
+        )));
     }
 
     if let Some(key) = &key {
@@ -309,23 +361,33 @@ fn install(directory: &Path, welcome: Welcome) -> Result<Installed, JoinError> {
         // Without a record, several new machines could found a second cluster.
         let state = StateDir::new(&config.system.state_dir, config.cluster.local.node);
         let record = |disk| StoredVotes::joining(config.executive.cluster_id(), DiskId(disk));
-        let stored =
-            getrandom::u64().map_err(io::Error::other).and_then(|disk| state.store_votes(&record(disk)));
+        let stored = getrandom::u64()
+            .map_err(io::Error::other)
+            .and_then(|disk| state.store_votes(&record(disk)));
         stored.map_err(failed(&state.votes_file()))?;
     }
     replace::create(&file, text.as_str()).map_err(failed(&file))?;
-    Ok(Installed { file, config, left_out })
+    Ok(Installed {
+        file,
+        config,
+        left_out,
+    })
 }
 
 /// Starts the daemon through the service manager, and waits until its node is a member of the cluster with its vote.
 fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
     if directory != Path::new(CONFIG_DIR) {
         // The service's daemon would read a different configuration.
-        tell(format_args!("To make it a member, start the daemon with `corosync -c {}`.", file.display()));
+        tell(format_args!(
+            "To make it a member, start the daemon with `corosync -c {}`.",
+            file.display()
+        ));
         return Exit::Done;
     }
     if let Err(error) = config::selection::select_this_daemon() {
-        tell(format_args!("corosync: the files were written, but {error}"));
+        tell(format_args!(
+            "corosync: the files were written, but {error}"
+        ));
         return Exit::Failed;
     }
     if !Path::new("/run/systemd/system").exists() {
@@ -340,7 +402,10 @@ fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
         ));
         Exit::Failed
     };
-    let mut starting = match Command::new("systemctl").args(["restart", "corosync"]).spawn() {
+    let mut starting = match Command::new("systemctl")
+        .args(["restart", "corosync"])
+        .spawn()
+    {
         Ok(starting) => starting,
         Err(error) => return failed(&error),
     };
@@ -386,7 +451,8 @@ impl Lack {
     fn ask(config: &Config) -> Result<Option<Self>, corosync_client::Error> {
         let quorum = quorum::Client::connect_within(None, ANSWER_MAX)?;
         quorum.track_start(TrackFlags::CURRENT)?;
-        let Some(quorum::Event::NodeList { members, .. }) = quorum.dispatch(Some(ANSWER_MAX))? else {
+        let Some(quorum::Event::NodeList { members, .. }) = quorum.dispatch(Some(ANSWER_MAX))?
+        else {
             return Ok(Some(Self::Ring));
         };
         if members.len() < 2 {
@@ -396,7 +462,9 @@ impl Lack {
             return Ok(None);
         }
         let map = cmap::Client::connect_within(None, ANSWER_MAX)?;
-        let text = |key: &str| Some(map.get(key).ok()?.as_str()?.to_owned()).filter(|text| !text.is_empty());
+        let text = |key: &str| {
+            Some(map.get(key).ok()?.as_str()?.to_owned()).filter(|text| !text.is_empty())
+        };
         let own = config.cluster.local.node.to_string();
         if quorum.quorate()?
             && map.get("runtime.quorum.changing")? == cmap::Value::U8(0)
@@ -405,17 +473,26 @@ impl Lack {
         {
             return Ok(None);
         }
-        let why =
-            ["waiting", "pending", "reason"].iter().find_map(|key| text(&format!("runtime.quorum.{key}")));
+        let why = ["waiting", "pending", "reason"]
+            .iter()
+            .find_map(|key| text(&format!("runtime.quorum.{key}")));
         Ok(Some(Self::Vote(why.unwrap_or_default())))
     }
 
     fn explain(&self, config: &Config) -> String {
         match self {
             Self::Ring => {
-                let ports = config.cluster.local.addresses.iter().map(|(_, address)| address.port());
-                let ports: Vec<String> =
-                    ports.collect::<BTreeSet<u16>>().iter().map(u16::to_string).collect();
+                let ports = config
+                    .cluster
+                    .local
+                    .addresses
+                    .iter()
+                    .map(|(_, address)| address.port());
+                let ports: Vec<String> = ports
+                    .collect::<BTreeSet<u16>>()
+                    .iter()
+                    .map(u16::to_string)
+                    .collect();
                 format!(
                     "is not in a ring with the other nodes. Check that no firewall blocks UDP port {} between them, in \
                      either direction",
@@ -452,8 +529,17 @@ ring0_addr = \"127.0.0.4\"
 ";
 
     fn welcome(text: &str) -> Welcome {
-        let (is_conf, key) = (text.starts_with("totem {"), Some(ClusterKey(vec![7; 256].into())));
-        Welcome { nodeid: 4, is_conf, text: text.to_owned(), key, pending_key: b"pending".to_vec() }
+        let (is_conf, key) = (
+            text.starts_with("totem {"),
+            Some(ClusterKey(vec![7; 256].into())),
+        );
+        Welcome {
+            nodeid: 4,
+            is_conf,
+            text: text.to_owned(),
+            key,
+            pending_key: b"pending".to_vec(),
+        }
     }
 
     fn names(directory: &Path) -> BTreeSet<String> {
@@ -466,16 +552,36 @@ ring0_addr = \"127.0.0.4\"
     #[test]
     fn a_machine_gets_its_files_and_knows_which_node_it_is() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        for (name, text) in [("corosync.conf", "totem {\n}\n"), ("authkey", "of another cluster")] {
+        for (name, text) in [
+            ("corosync.conf", "totem {\n}\n"),
+            ("authkey", "of another cluster"),
+        ] {
             fs::write(directory.path().join(name), text).expect("the directory is ours");
         }
         let installed = install(directory.path(), welcome(TEXT)).expect("written");
-        assert_eq!(keyfile::stored(&directory.path().join("authkey")), Some(b"pending".to_vec()));
+        assert_eq!(
+            keyfile::stored(&directory.path().join("authkey")),
+            Some(b"pending".to_vec())
+        );
         // Both addresses are on this machine, so the node id must select one.
         let config = config::load(&installed.file).expect("a good configuration");
         assert_eq!((config.cluster.local.node.get(), config.version()), (4, 0));
-        assert_eq!(config.executive.links.protection.key().map(|key| key.0.len()), Some(256));
-        let wanted = ["authkey", "authkey.new", "authkey.old", "corosync.conf.old", "corosync.toml"];
+        assert_eq!(
+            config
+                .executive
+                .links
+                .protection
+                .key()
+                .map(|key| key.0.len()),
+            Some(256)
+        );
+        let wanted = [
+            "authkey",
+            "authkey.new",
+            "authkey.old",
+            "corosync.conf.old",
+            "corosync.toml",
+        ];
         assert_eq!(names(directory.path()), wanted.map(str::to_owned).into());
     }
 
@@ -491,9 +597,19 @@ ring0_addr = \"127.0.0.4\"
              nodelist {{\nnode {{\nnodeid: 1\nring0_addr: 127.0.0.1\n}}\nnode {{\nnodeid: 4\nring0_addr: 127.0.0.4\n}}\n}}\n"
         );
         let toml = TEXT.replace("\"authkey\"", &format!("\"{there}/key\""));
-        for text in [toml, format!("{conf}system.state_dir: state\ntotem.keyfile: authkey\n"), conf] {
+        for text in [
+            toml,
+            format!("{conf}system.state_dir: state\ntotem.keyfile: authkey\n"),
+            conf,
+        ] {
             let installed = install(directory.path(), welcome(&text)).unwrap();
-            assert!(installed.left_out.iter().any(|name| name == "totem.keyfile"), "{text}");
+            assert!(
+                installed
+                    .left_out
+                    .iter()
+                    .any(|name| name == "totem.keyfile"),
+                "{text}"
+            );
             let config = config::load(&installed.file).unwrap();
             assert!(
                 !config.text.contains(&there.to_string()) && !config.text.contains("4711"),
@@ -510,7 +626,13 @@ ring0_addr = \"127.0.0.4\"
         let (directory, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let victim = outside.path().join("victim");
         fs::write(&victim, "# of root\n").unwrap();
-        for name in [SCRATCH_FILE, keyfile::NAME, "authkey.new", "corosync.toml", "corosync.conf"] {
+        for name in [
+            SCRATCH_FILE,
+            keyfile::NAME,
+            "authkey.new",
+            "corosync.toml",
+            "corosync.conf",
+        ] {
             for ending in ["", ".old", ".tmp"] {
                 symlink(&victim, directory.path().join(format!("{name}{ending}"))).unwrap();
             }
@@ -528,25 +650,40 @@ ring0_addr = \"127.0.0.4\"
         for unusable in [
             welcome("[totem"),
             welcome(&TEXT.replace("cluster_name", "token")),
-            Welcome { nodeid: 9, ..welcome(TEXT) },
-            Welcome { key: Some(ClusterKey(b"chosen\n".to_vec().into())), ..welcome(TEXT) },
+            Welcome {
+                nodeid: 9,
+                ..welcome(TEXT)
+            },
+            Welcome {
+                key: Some(ClusterKey(b"chosen\n".to_vec().into())),
+                ..welcome(TEXT)
+            },
         ] {
             let refused = install(directory.path(), unusable).map(drop).unwrap_err();
             assert!(matches!(refused, JoinError::Text(_)), "{refused}");
             assert_eq!(names(directory.path()), [keyfile::NAME.to_owned()].into());
-            assert_eq!(fs::read(directory.path().join(keyfile::NAME)).unwrap(), b"of another cluster");
+            assert_eq!(
+                fs::read(directory.path().join(keyfile::NAME)).unwrap(),
+                b"of another cluster"
+            );
         }
     }
 
     #[test]
     fn text_from_the_node_cannot_control_the_terminal() {
-        assert_eq!(printable("\"ü\"\n\x1b[2J\r\u{9b}\u{202e}"), "\"ü\"\n\\u{1b}[2J\\r\\u{9b}\\u{202e}");
+        assert_eq!(
+            printable("\"ü\"\n\x1b[2J\r\u{9b}\u{202e}"),
+            "\"ü\"\n\\u{1b}[2J\\r\\u{9b}\\u{202e}"
+        );
     }
 
     fn line() -> InvitationLine {
         // Nothing listens there.
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
-        InvitationLine { secret: [1; 16].into(), addresses: vec![(0, address)] }
+        InvitationLine {
+            secret: [1; 16].into(),
+            addresses: vec![(0, address)],
+        }
     }
 
     #[test]
@@ -555,7 +692,9 @@ ring0_addr = \"127.0.0.4\"
         // Not even root can make a directory where there is a file.
         let file = directory.path().join("file");
         fs::write(&file, "").expect("the directory is ours");
-        let refused = join(|| Ok(line()), &file, true).map(drop).expect_err("it is no directory");
+        let refused = join(|| Ok(line()), &file, true)
+            .map(drop)
+            .expect_err("it is no directory");
         assert!(matches!(refused, JoinError::Directory(..)), "{refused}");
 
         try_to_write(directory.path()).expect("the directory is ours");
@@ -565,10 +704,14 @@ ring0_addr = \"127.0.0.4\"
     #[test]
     fn a_node_of_a_cluster_stays_one() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let gone = join(|| Ok(line()), directory.path(), false).map(drop).expect_err("nothing answers");
+        let gone = join(|| Ok(line()), directory.path(), false)
+            .map(drop)
+            .expect_err("nothing answers");
         assert!(matches!(gone, JoinError::Unreachable(_)), "{gone}");
         fs::write(directory.path().join("corosync.toml"), TEXT).expect("the directory is ours");
-        let occupied = join(|| Ok(line()), directory.path(), false).map(drop).expect_err("a node");
+        let occupied = join(|| Ok(line()), directory.path(), false)
+            .map(drop)
+            .expect_err("a node");
         assert!(matches!(occupied, JoinError::Occupied(_)), "{occupied}");
     }
 }

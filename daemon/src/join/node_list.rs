@@ -1,6 +1,10 @@
 //! Adds a joining machine to the node list of all nodes.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "runs on the thread for invitations")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs on the thread for invitations"
+)]
 
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
@@ -29,20 +33,35 @@ pub(super) struct NodeList {
 
 impl NodeList {
     /// Blocks until the nodes have agreed.
-    pub(super) fn add(&self, Applicant { name, given, told, from }: &Applicant) -> Answer {
+    pub(super) fn add(
+        &self,
+        Applicant {
+            name,
+            given,
+            told,
+            from,
+        }: &Applicant,
+    ) -> Answer {
         let present = config::text_of(&self.file).map_err(|error| error.to_string())?;
         let mut text = ConfigText::new(&present, &self.file).map_err(|error| error.to_string())?;
-        let index = text.nodes().iter().position(|node| node.name.as_ref() == Some(name));
+        let index = text
+            .nodes()
+            .iter()
+            .position(|node| node.name.as_ref() == Some(name));
         let addresses = choose((given, &text.links(index, given.len())), told, *from)?;
         let nodeid = enlist(&mut text, name, &addresses).map_err(|error| error.to_string())?;
         // Also if the list stays as it is: only a quorate ring may replace a node.
         text.raise_version(0).map_err(|error| error.to_string())?;
         self.distribute(text.as_str())?;
         let config = config::load(&self.file).map_err(|problems| problems.to_string())?;
-        text.set_local_nodeid(None).map_err(|error| error.to_string())?;
+        text.set_local_nodeid(None)
+            .map_err(|error| error.to_string())?;
         Ok(Welcome {
             nodeid,
-            is_conf: self.file.extension().is_some_and(|extension| extension == "conf"),
+            is_conf: self
+                .file
+                .extension()
+                .is_some_and(|extension| extension == "conf"),
             text: text.as_str().to_owned(),
             key: config.executive.links.protection.key().cloned(),
             pending_key: config::keyfile::stored(&config.key_file).unwrap_or_default(),
@@ -52,7 +71,10 @@ impl NodeList {
     /// Replaces the configuration of all nodes, as a client of this daemon.
     fn distribute(&self, text: &str) -> Result<(), String> {
         const BUSY_MAX: Duration = Duration::from_secs(10);
-        let command = Command::ReplaceConfig { text: text.to_owned(), force: false };
+        let command = Command::ReplaceConfig {
+            text: text.to_owned(),
+            force: false,
+        };
         // Never `None`, which would let the environment choose another daemon.
         let instance = self.instance.as_deref().unwrap_or_default();
         Client::new(Some(instance), BUSY_MAX).run(&command).map_err(|error| match error {
@@ -81,14 +103,20 @@ fn choose(
         return Ok(links.iter().copied().zip(given.iter().cloned()).collect());
     }
     if !told.iter().any(|(_, address)| *address == from) {
-        let own: Vec<String> = told.iter().map(|(_, address)| address.to_string()).collect();
+        let own: Vec<String> = told
+            .iter()
+            .map(|(_, address)| address.to_string())
+            .collect();
         return Err(format!(
             "the machine has the address {}, but its packets come from {from}, probably through NAT: pass the address \
              at which the nodes reach it to `corosyncctl node add`",
             own.join(" and ")
         ));
     }
-    Ok(told.iter().map(|(link, address)| (*link, address.to_string())).collect())
+    Ok(told
+        .iter()
+        .map(|(link, address)| (*link, address.to_string()))
+        .collect())
 }
 
 /// Adds a node to the list, or sets the addresses of the node with this name. Returns its id.
@@ -98,10 +126,19 @@ fn enlist(
     addresses: &[(u8, String)],
 ) -> Result<u32, config::edit::EditError> {
     let nodes = text.nodes();
-    let known = nodes.iter().position(|node| node.name.as_deref() == Some(name));
+    let known = nodes
+        .iter()
+        .position(|node| node.name.as_deref() == Some(name));
     // An id that was used before may still appear in the logs and votes of other nodes.
-    let next = nodes.iter().filter_map(|node| node.nodeid).max().unwrap_or(0).saturating_add(1);
-    let nodeid = known.and_then(|index| nodes.get(index)?.nodeid).unwrap_or(next);
+    let next = nodes
+        .iter()
+        .filter_map(|node| node.nodeid)
+        .max()
+        .unwrap_or(0)
+        .saturating_add(1);
+    let nodeid = known
+        .and_then(|index| nodes.get(index)?.nodeid)
+        .unwrap_or(next);
     if let Some(index) = known {
         text.change_node(index, "nodeid", Some(&nodeid.to_string()))?;
         for (link, address) in addresses {
@@ -145,10 +182,16 @@ ring0_addr = \"127.0.0.2\"
         let address = |last| vec![(0, format!("127.0.0.{last}"))];
         assert_eq!(enlist(&mut text, "gamma", &address(3)), Ok(6));
         assert_eq!(enlist(&mut text, "beta", &address(4)), Ok(5));
-        let listed: Vec<_> =
-            text.nodes().into_iter().map(|node| (node.nodeid, node.addresses[&0].clone())).collect();
+        let listed: Vec<_> = text
+            .nodes()
+            .into_iter()
+            .map(|node| (node.nodeid, node.addresses[&0].clone()))
+            .collect();
         let wanted = [(1, "127.0.0.1"), (5, "127.0.0.4"), (6, "127.0.0.3")];
-        assert_eq!(listed, wanted.map(|(nodeid, address)| (Some(nodeid), address.to_owned())));
+        assert_eq!(
+            listed,
+            wanted.map(|(nodeid, address)| (Some(nodeid), address.to_owned()))
+        );
     }
 
     #[test]
@@ -157,8 +200,14 @@ ring0_addr = \"127.0.0.2\"
         let both = vec![(0, "10.0.0.4".to_owned()), (1, "10.1.0.4".to_owned())];
         assert_eq!(choose((&[], &[]), &told, ip("10.1.0.4")), Ok(both));
         let given = ["192.0.2.4".to_owned()];
-        assert_eq!(choose((&given, &[1]), &told, ip("192.0.2.4")), Ok(vec![(1, "192.0.2.4".to_owned())]));
+        assert_eq!(
+            choose((&given, &[1]), &told, ip("192.0.2.4")),
+            Ok(vec![(1, "192.0.2.4".to_owned())])
+        );
         let refused = choose((&[], &[]), &told, ip("192.0.2.4")).expect_err("behind a router");
-        assert!(refused.starts_with("the machine has the address 10.0.0.4 and 10.1.0.4, but"), "{refused}");
+        assert!(
+            refused.starts_with("the machine has the address 10.0.0.4 and 10.1.0.4, but"),
+            "{refused}"
+        );
     }
 }

@@ -16,7 +16,10 @@ use hkdf::Hkdf;
 use protocol::{
     crypto::{
         ClusterKey, TAG_BYTES,
-        noise::{HANDSHAKE_OVERHEAD_BYTES, Handshake, Key, MESSAGE_BYTES_MAX, NoiseError, Role, Transport},
+        noise::{
+            HANDSHAKE_OVERHEAD_BYTES, Handshake, Key, MESSAGE_BYTES_MAX, NoiseError, Role,
+            Transport,
+        },
     },
     links::LinkId,
 };
@@ -73,8 +76,9 @@ impl Credential {
     pub(super) fn new(secret: &[u8; 16]) -> Self {
         let (mut id, mut psk) = (InvitationId::default(), Key::default());
         let hkdf = Hkdf::<Sha256>::new(None, secret);
-        let expanded =
-            hkdf.expand(b"corosync join id", &mut id).and(hkdf.expand(b"corosync join psk", &mut *psk));
+        let expanded = hkdf
+            .expand(b"corosync join id", &mut id)
+            .and(hkdf.expand(b"corosync join psk", &mut *psk));
         expanded.expect("32 bytes are within HKDF's limit");
         Self { id, psk }
     }
@@ -135,17 +139,30 @@ impl Machine {
 }
 
 impl Node {
-    pub(super) fn read_request(&mut self, request: &[u8; REQUEST_BYTES]) -> Result<Addresses, NoiseError> {
+    pub(super) fn read_request(
+        &mut self,
+        request: &[u8; REQUEST_BYTES],
+    ) -> Result<Addresses, NoiseError> {
         let plain = self.0.read(request)?;
-        let addresses = plain.as_chunks::<16>().0.iter().map(|slot| Ipv6Addr::from(*slot).to_canonical());
-        Ok((0..).zip(addresses).filter(|(_, address)| !address.is_unspecified()).collect())
+        let addresses = plain
+            .as_chunks::<16>()
+            .0
+            .iter()
+            .map(|slot| Ipv6Addr::from(*slot).to_canonical());
+        Ok((0..)
+            .zip(addresses)
+            .filter(|(_, address)| !address.is_unspecified())
+            .collect())
     }
 
     /// Encrypts an answer. All its Noise messages but the last have the maximum length.
     pub(super) fn answer(mut self, answer: &Answer) -> Vec<u8> {
         let plain = encode_answer(answer);
         let encrypt = |part: &[u8]| self.0.write(part).expect("the part fits into a message");
-        plain.chunks(MESSAGE_BYTES_MAX - TAG_BYTES).flat_map(encrypt).collect()
+        plain
+            .chunks(MESSAGE_BYTES_MAX - TAG_BYTES)
+            .flat_map(encrypt)
+            .collect()
     }
 }
 
@@ -153,9 +170,19 @@ impl Node {
 fn encode_answer(answer: &Answer) -> Zeroizing<Vec<u8>> {
     let (kind, nodeid, parts): (u8, u32, [&[u8]; 3]) = match answer {
         Err(reason) => (0, 0, [reason.as_bytes(), &[], &[]]),
-        Ok(Welcome { nodeid, is_conf, text, key, pending_key }) => {
+        Ok(Welcome {
+            nodeid,
+            is_conf,
+            text,
+            key,
+            pending_key,
+        }) => {
             let key = key.as_ref().map_or(&[][..], |key| &key.0[..]);
-            (1 + u8::from(*is_conf), *nodeid, [text.as_bytes(), pending_key, key])
+            (
+                1 + u8::from(*is_conf),
+                *nodeid,
+                [text.as_bytes(), pending_key, key],
+            )
         }
     };
     let bytes = 5 + parts.iter().map(|part| 4 + part.len()).sum::<usize>();
@@ -175,11 +202,21 @@ pub(super) fn decode_answer(mut data: &[u8]) -> Option<Answer> {
         let bytes = usize::try_from(data.try_get_u32().ok()?).ok()?;
         data.split_off(..bytes).map(<[u8]>::to_vec)
     };
-    let (text, pending_key, key) = (String::from_utf8(part()?).ok()?, part()?, Zeroizing::new(part()?));
+    let (text, pending_key, key) = (
+        String::from_utf8(part()?).ok()?,
+        part()?,
+        Zeroizing::new(part()?),
+    );
     let key = (!key.is_empty()).then(|| ClusterKey(key));
     match kind {
         0 => Some(Err(text)),
-        1 | 2 => Some(Ok(Welcome { nodeid, is_conf: kind == 2, text, key, pending_key })),
+        1 | 2 => Some(Ok(Welcome {
+            nodeid,
+            is_conf: kind == 2,
+            text,
+            key,
+            pending_key,
+        })),
         _ => None,
     }
 }
@@ -200,7 +237,10 @@ mod tests {
     }
 
     fn addresses() -> Addresses {
-        vec![(0, "192.0.2.4".parse().unwrap()), (7, "::4".parse().unwrap())]
+        vec![
+            (0, "192.0.2.4".parse().unwrap()),
+            (7, "::4".parse().unwrap()),
+        ]
     }
 
     fn record(text: &str) -> Recording {
@@ -209,17 +249,40 @@ mod tests {
         let hello = hello.try_into().unwrap();
         let (mut node, reply) = credential.reply(&hello, &Key::new([3; 32])).unwrap();
         let reply = reply.try_into().unwrap();
-        let request = greeting.request(&reply, &addresses()).unwrap().1.try_into().unwrap();
+        let request = greeting
+            .request(&reply, &addresses())
+            .unwrap()
+            .1
+            .try_into()
+            .unwrap();
         assert_eq!(node.read_request(&request), Ok(addresses()));
         let key = Some(ClusterKey(CLUSTER_KEY.to_vec().into()));
-        let welcome = Welcome { nodeid: 4, is_conf: true, text: text.into(), key, pending_key: vec![8; 3] };
-        Recording { hello, reply, request, answer: node.answer(&Ok(welcome)) }
+        let welcome = Welcome {
+            nodeid: 4,
+            is_conf: true,
+            text: text.into(),
+            key,
+            pending_key: vec![8; 3],
+        };
+        Recording {
+            hello,
+            reply,
+            request,
+            answer: node.answer(&Ok(welcome)),
+        }
     }
 
     /// Reads the recorded answer in the role of the machine.
     fn read(recording: &Recording, psk: Key, ephemeral: u8) -> Result<Answer, NoiseError> {
-        let (greeting, _) = Credential { psk, ..Credential::new(&SECRET) }.hello(&Key::new([ephemeral; 32]));
-        greeting.request(&recording.reply, &[])?.0.read_answer(&recording.answer)
+        let (greeting, _) = Credential {
+            psk,
+            ..Credential::new(&SECRET)
+        }
+        .hello(&Key::new([ephemeral; 32]));
+        greeting
+            .request(&recording.reply, &[])?
+            .0
+            .read_answer(&recording.answer)
     }
 
     fn psk() -> Key {
@@ -231,9 +294,20 @@ mod tests {
         let text = "#".repeat(3 * MESSAGE_BYTES_MAX);
         let mut recording = record(&text);
         let welcome = read(&recording, psk(), 2).unwrap().unwrap();
-        assert_eq!((welcome.nodeid, welcome.is_conf, &welcome.text), (4, true, &text));
-        assert_eq!((&welcome.key.unwrap().0[..], welcome.pending_key), (&CLUSTER_KEY[..], vec![8; 3]));
-        for bytes in [recording.answer.len() - 1, 3 * MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX, 0] {
+        assert_eq!(
+            (welcome.nodeid, welcome.is_conf, &welcome.text),
+            (4, true, &text)
+        );
+        assert_eq!(
+            (&welcome.key.unwrap().0[..], welcome.pending_key),
+            (&CLUSTER_KEY[..], vec![8; 3])
+        );
+        for bytes in [
+            recording.answer.len() - 1,
+            3 * MESSAGE_BYTES_MAX,
+            MESSAGE_BYTES_MAX,
+            0,
+        ] {
             recording.answer.truncate(bytes);
             assert!(read(&recording, psk(), 2).is_err(), "{bytes}");
         }
@@ -245,14 +319,22 @@ mod tests {
         assert_eq!(encode_answer(&Err("no".to_owned()))[..], refusal[..]);
         assert_eq!(decode_answer(refusal).unwrap().unwrap_err(), "no");
         let welcome = b"\x01\0\0\0\x04\0\0\0\x01t\0\0\0\x01p\0\0\0\x01k";
-        assert_eq!(encode_answer(&decode_answer(welcome).unwrap())[..], welcome[..]);
+        assert_eq!(
+            encode_answer(&decode_answer(welcome).unwrap())[..],
+            welcome[..]
+        );
         assert!((0..welcome.len()).all(|bytes| decode_answer(&welcome[..bytes]).is_none()));
     }
 
     #[test]
     fn a_recording_reveals_nothing_with_the_used_invitation_or_the_cluster_key() {
         let recording = record("the configuration");
-        let Recording { hello, reply, request, answer } = &recording;
+        let Recording {
+            hello,
+            reply,
+            request,
+            answer,
+        } = &recording;
         let all = [&hello[..], reply, request, answer].concat();
         for secret in [&SECRET[..], &psk()[..], &CLUSTER_KEY, b"configuration"] {
             assert!(!all.windows(secret.len()).any(|bytes| bytes == secret));
@@ -261,30 +343,50 @@ mod tests {
         assert!(read(&recording, psk(), 2).is_ok());
         assert!(read(&recording, psk(), 9).is_err());
         assert!(read(&recording, Key::new(CLUSTER_KEY), 9).is_err());
-        let (mut node, _) = Credential::new(&SECRET).reply(hello, &Key::new([9; 32])).unwrap();
+        let (mut node, _) = Credential::new(&SECRET)
+            .reply(hello, &Key::new([9; 32]))
+            .unwrap();
         assert_eq!(node.read_request(request), Err(NoiseError));
     }
 
     #[test]
     fn the_id_of_an_invitation_is_not_enough_for_either_side() {
         let recording = record("");
-        let forged = Credential { psk: Key::default(), ..Credential::new(&SECRET) };
+        let forged = Credential {
+            psk: Key::default(),
+            ..Credential::new(&SECRET)
+        };
         let hello = forged.hello(&Key::new([2; 32])).1.try_into().unwrap();
-        assert!(Credential::new(&SECRET).reply(&hello, &Key::new([3; 32])).is_err());
+        assert!(
+            Credential::new(&SECRET)
+                .reply(&hello, &Key::new([3; 32]))
+                .is_err()
+        );
         assert!(forged.reply(&recording.hello, &Key::new([3; 32])).is_err());
         assert!(read(&recording, Key::default(), 2).is_err());
     }
 
     #[test]
     fn joins_of_earlier_releases_have_the_same_bytes() {
-        let Recording { hello, reply, request, answer } = record("text");
+        let Recording {
+            hello,
+            reply,
+            request,
+            answer,
+        } = record("text");
         samples::check_equal("join/exchange", [&hello[..], &reply, &request, &answer]);
         let welcome = |is_conf: bool| {
             let key = is_conf.then(|| ClusterKey(b"key".to_vec().into()));
-            Ok(Welcome { nodeid: 4, is_conf, text: "text".into(), key, pending_key: b"pending".into() })
+            Ok(Welcome {
+                nodeid: 4,
+                is_conf,
+                text: "text".into(),
+                key,
+                pending_key: b"pending".into(),
+            })
         };
-        let examples =
-            [Err("reason".to_owned()), welcome(false), welcome(true)].map(|answer| encode_answer(&answer));
+        let examples = [Err("reason".to_owned()), welcome(false), welcome(true)]
+            .map(|answer| encode_answer(&answer));
         samples::check_bytes("join/answers", &[0], examples, |bytes| {
             Some(encode_answer(&decode_answer(bytes)?).to_vec())
         });

@@ -26,12 +26,17 @@ pub(crate) struct Relay {
 
 impl Relay {
     pub(super) fn start(sockets: Vec<UdpSocket>) -> io::Result<Self> {
-        let relay = Self { sockets: sockets.into(), sides: Arc::default() };
+        let relay = Self {
+            sockets: sockets.into(),
+            sides: Arc::default(),
+        };
         for (node, socket) in (1..).zip(relay.sockets.iter()) {
             // The kernel grants less without an error.
             SockRef::from(socket).set_recv_buffer_size(8 << 20)?;
             let (relay, port) = (relay.clone(), socket.local_addr()?.port());
-            thread::Builder::new().name("relay".to_owned()).spawn(move || relay.forward_to(node, port))?;
+            thread::Builder::new()
+                .name("relay".to_owned())
+                .spawn(move || relay.forward_to(node, port))?;
         }
         Ok(relay)
     }
@@ -43,18 +48,27 @@ impl Relay {
 
     /// Whether datagrams pass between two nodes.
     pub(crate) fn connects(&self, one: u32, other: u32) -> bool {
-        self.sides().iter().all(|side| side.contains(&one) == side.contains(&other))
+        self.sides()
+            .iter()
+            .all(|side| side.contains(&one) == side.contains(&other))
     }
 
     fn forward_to(&self, node: u32, port: u16) {
-        let Some(public) = self.socket_of(node) else { return };
+        let Some(public) = self.socket_of(node) else {
+            return;
+        };
         let mut buffer = vec![0; 1 << 16];
         loop {
-            let Ok((len, from)) = public.recv_from(&mut buffer) else { continue };
+            let Ok((len, from)) = public.recv_from(&mut buffer) else {
+                continue;
+            };
             let datagram = &buffer[..len];
             // A crash notice does not come from its node's address.
-            let sender = (1..).take(self.sockets.len()).find(|&node| from.ip() == private_address(node));
-            let sender = sender.or_else(|| Some(Header::decode(datagram.first_chunk()?).ok()?.sender.get()));
+            let sender = (1..)
+                .take(self.sockets.len())
+                .find(|&node| from.ip() == private_address(node));
+            let sender =
+                sender.or_else(|| Some(Header::decode(datagram.first_chunk()?).ok()?.sender.get()));
             let reachable = sender.filter(|&sender| self.connects(sender, node));
             if let Some(socket) = reachable.and_then(|sender| self.socket_of(sender)) {
                 let _ = socket.send_to(datagram, (private_address(node), port));
@@ -63,7 +77,8 @@ impl Relay {
     }
 
     fn socket_of(&self, node: u32) -> Option<&UdpSocket> {
-        self.sockets.get(usize::try_from(node).ok()?.checked_sub(1)?)
+        self.sockets
+            .get(usize::try_from(node).ok()?.checked_sub(1)?)
     }
 
     fn sides(&self) -> MutexGuard<'_, Vec<Vec<u32>>> {

@@ -79,12 +79,30 @@ impl Destinations {
     /// # Errors
     ///
     /// If a thread cannot be started.
-    pub(super) fn start(settings: &LoggingSettings) -> io::Result<(Self, Outputs, Vec<OpenFailure>)> {
-        let Opened { outputs, streams, failures } = Opened::new(settings, Descriptors::Own)?;
+    pub(super) fn start(
+        settings: &LoggingSettings,
+    ) -> io::Result<(Self, Outputs, Vec<OpenFailure>)> {
+        let Opened {
+            outputs,
+            streams,
+            failures,
+        } = Opened::new(settings, Descriptors::Own)?;
         let (layer, outputs) = reload::Layer::new(outputs);
         let is_complete = failures.is_empty();
-        let state = Mutex::new(State { settings: settings.clone(), streams, is_complete });
-        Ok((Self { outputs, state, opener: Worker::overtaking("log-open") }, layer, failures))
+        let state = Mutex::new(State {
+            settings: settings.clone(),
+            streams,
+            is_complete,
+        });
+        Ok((
+            Self {
+                outputs,
+                state,
+                opener: Worker::overtaking("log-open"),
+            },
+            layer,
+            failures,
+        ))
     }
 
     /// Changes the destinations and the line format, if the settings differ from the latest ones.
@@ -114,7 +132,11 @@ impl Destinations {
             }
         };
         // The old streams are dropped last, after the state is unlocked, because dropping a blocked stream takes time.
-        let Opened { mut outputs, mut streams, failures } = opened;
+        let Opened {
+            mut outputs,
+            mut streams,
+            failures,
+        } = opened;
         {
             let mut state = self.state();
             if state.settings != *settings {
@@ -124,7 +146,9 @@ impl Destinations {
             mem::swap(&mut state.streams, &mut streams);
             state.is_complete = failures.is_empty();
             // This fails only without a subscriber, which lives as long as the process.
-            let _ = self.outputs.modify(|current| mem::swap(current, &mut outputs));
+            let _ = self
+                .outputs
+                .modify(|current| mem::swap(current, &mut outputs));
         }
         failures.iter().for_each(OpenFailure::log);
     }
@@ -192,25 +216,44 @@ impl Opened {
     fn new(settings: &LoggingSettings, descriptors: Descriptors) -> io::Result<Self> {
         let mut opened = Self::default();
         // If the level is `debug` or `trace`, the priorities of syslog and the log file are ignored.
-        let at_most =
-            |level: LogLevel| if settings.level > LogLevel::Info { Level::TRACE } else { threshold(level) };
-        let line = |prefix| Line { prefix, fileline: settings.fileline };
+        let at_most = |level: LogLevel| {
+            if settings.level > LogLevel::Info {
+                Level::TRACE
+            } else {
+                threshold(level)
+            }
+        };
+        let line = |prefix| Line {
+            prefix,
+            fileline: settings.fileline,
+        };
         let stderr = || -> Open { Box::new(|| Ok(Box::new(io::stderr()))) };
         let (is_journal, syslog_level) = (is_journal(io::stderr()), at_most(settings.syslog_level));
         let time = Prefix::Time(settings.timestamp);
         let stderr_stamp = if is_journal { Prefix::Priority } else { time };
         // The journal gets everything through standard error.
         if settings.to_stderr || is_journal && settings.to_syslog {
-            let level = if settings.to_stderr { Level::TRACE } else { syslog_level };
+            let level = if settings.to_stderr {
+                Level::TRACE
+            } else {
+                syslog_level
+            };
             let entries: Open = Box::new(|| Ok(Box::new(Syslog::connect(JOURNAL_SOCKET)?)));
-            let prefix = Prefix::Journal { facility: settings.syslog_facility };
-            let has_fields = is_journal && opened.add(entries, line(prefix), level, descriptors).is_ok();
+            let prefix = Prefix::Journal {
+                facility: settings.syslog_facility,
+            };
+            let has_fields = is_journal
+                && opened
+                    .add(entries, line(prefix), level, descriptors)
+                    .is_ok();
             if !has_fields {
                 opened.add(stderr(), line(stderr_stamp), level, descriptors)?;
             }
         }
         if settings.to_syslog && !is_journal {
-            let prefix = Prefix::Syslog { facility: settings.syslog_facility };
+            let prefix = Prefix::Syslog {
+                facility: settings.syslog_facility,
+            };
             let open: Open = Box::new(|| Ok(Box::new(Syslog::connect(SYSLOG_SOCKET)?)));
             if let Err(error) = opened.add(open, line(prefix), syslog_level, descriptors) {
                 opened.failures.push(OpenFailure::Syslog(error));
@@ -219,7 +262,12 @@ impl Opened {
         if let Some(path) = &settings.logfile {
             let name = path.clone();
             let open: Open = Box::new(move || Ok(Box::new(append(&name)?)));
-            if let Err(error) = opened.add(open, line(time), at_most(settings.logfile_level), descriptors) {
+            if let Err(error) = opened.add(
+                open,
+                line(time),
+                at_most(settings.logfile_level),
+                descriptors,
+            ) {
                 opened.failures.push(OpenFailure::File(path.clone(), error));
             }
         }
@@ -230,9 +278,19 @@ impl Opened {
         Ok(opened)
     }
 
-    fn add(&mut self, open: Open, line: Line, level: Level, descriptors: Descriptors) -> io::Result<()> {
+    fn add(
+        &mut self,
+        open: Open,
+        line: Line,
+        level: Level,
+        descriptors: Descriptors,
+    ) -> io::Result<()> {
         let (writer, stream) = Writer::start(open, line.prefix.warn(), descriptors)?;
-        self.outputs.push(Layer::new().event_format(line).with_writer(writer.with_max_level(level)));
+        self.outputs.push(
+            Layer::new()
+                .event_format(line)
+                .with_writer(writer.with_max_level(level)),
+        );
         self.streams.push(stream);
         Ok(())
     }
@@ -241,7 +299,13 @@ impl Opened {
 /// Opens the log file for appending. A new file has mode 0640, like other logs. If its directory is missing, it is
 /// created: many configurations name `/var/log/cluster`, which some packages of corosync contain.
 fn append(path: &Path) -> io::Result<File> {
-    let open = || OpenOptions::new().append(true).create(true).mode(0o640).open(path);
+    let open = || {
+        OpenOptions::new()
+            .append(true)
+            .create(true)
+            .mode(0o640)
+            .open(path)
+    };
     match (open(), path.parent()) {
         (Err(error), Some(directory)) if error.kind() == io::ErrorKind::NotFound => {
             DirBuilder::new().mode(0o750).create(directory)?;
@@ -254,7 +318,9 @@ fn append(path: &Path) -> io::Result<File> {
 /// Whether `stream` is connected to the journal. systemd sets its device and inode in `JOURNAL_STREAM`
 /// (systemd.exec(5)).
 fn is_journal(stream: impl AsFd) -> bool {
-    let Ok(named) = std::env::var("JOURNAL_STREAM") else { return false };
+    let Ok(named) = std::env::var("JOURNAL_STREAM") else {
+        return false;
+    };
     rustix::fs::fstat(stream).is_ok_and(|stat| named == format!("{}:{}", stat.st_dev, stat.st_ino))
 }
 
@@ -277,7 +343,10 @@ impl Write for Syslog {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let sent = self.socket.send(line);
         let is_gone = |error: &io::Error| {
-            matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotConnected)
+            matches!(
+                error.kind(),
+                io::ErrorKind::ConnectionRefused | io::ErrorKind::NotConnected
+            )
         };
         if sent.as_ref().is_err_and(is_gone) {
             // The syslog daemon has exited. After a restart, it has a new socket with the same name.
@@ -306,7 +375,10 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("log");
         // The kernel has disconnected this socket, because the other end was closed.
-        let mut log = Syslog { path: path.clone(), socket: UnixDatagram::unbound().expect("a socket") };
+        let mut log = Syslog {
+            path: path.clone(),
+            socket: UnixDatagram::unbound().expect("a socket"),
+        };
         assert!(log.write_all(b"lost").is_err(), "it does not run yet");
         let syslog = UnixDatagram::bind(&path).expect("bound");
         log.write_all(b"up").expect("it listens again");
@@ -332,7 +404,10 @@ mod tests {
             subsystems: BTreeMap::new(),
         };
         let (destinations, outputs, failures) = Destinations::start(&settings).expect("threads");
-        assert!(matches!(failures[..], [OpenFailure::File(..)]), "{failures:?}");
+        assert!(
+            matches!(failures[..], [OpenFailure::File(..)]),
+            "{failures:?}"
+        );
         let destinations = Arc::new(destinations);
         let (filter, _level) = reload::Layer::new(EnvFilter::new("info"));
         let log = tracing_subscriber::registry().with(filter).with(outputs);

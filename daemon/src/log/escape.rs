@@ -10,7 +10,12 @@ pub(super) fn escape(text: &str, line: &mut Writer<'_>) -> fmt::Result {
     for part in text.split_inclusive(char::is_control) {
         match part.char_indices().next_back() {
             Some((end, control)) if control.is_control() => {
-                write!(line, "{}{}", part.get(..end).unwrap_or_default(), control.escape_default())?;
+                write!(
+                    line,
+                    "{}{}",
+                    part.get(..end).unwrap_or_default(),
+                    control.escape_default()
+                )?;
             }
             _ => line.write_str(part)?,
         }

@@ -14,7 +14,10 @@ pub(crate) fn log_event(facts: &EventFacts, ring: Option<RingId>, suppressed: u6
     let (ring, cause) = (ring.map(display), facts.cause.map(display));
     let name = (!facts.names.is_empty()).then(|| display(facts.names.join(",")));
     let suppressed = (suppressed > 0).then_some(suppressed);
-    let text = facts.notes.iter().fold(facts.text.clone(), |text, note| text + "; " + note);
+    let text = facts
+        .notes
+        .iter()
+        .fold(facts.text.clone(), |text, note| text + "; " + note);
     // The target and the level of a `tracing` call must be constants.
     macro_rules! log {
         ($target:literal) => {

@@ -66,7 +66,12 @@ impl Prefix {
                 priority(level)
             ),
             Self::Syslog { facility } => {
-                write!(line, "<{}>corosync[{}]: ", facility << 3 | priority(level), std::process::id())
+                write!(
+                    line,
+                    "<{}>corosync[{}]: ",
+                    facility << 3 | priority(level),
+                    std::process::id()
+                )
             }
         }
     }
@@ -157,13 +162,21 @@ pub(super) mod tests {
     }
 
     pub(in crate::log) fn logged(prefix: Prefix, events: impl FnOnce()) -> String {
-        logged_as(Line { prefix, fileline: false }, events)
+        logged_as(
+            Line {
+                prefix,
+                fileline: false,
+            },
+            events,
+        )
     }
 
     fn logged_as(line: Line, events: impl FnOnce()) -> String {
         let lines = Lines::default();
         let made = lines.clone();
-        let layer = Layer::new().event_format(line).with_writer(move || lines.clone());
+        let layer = Layer::new()
+            .event_format(line)
+            .with_writer(move || lines.clone());
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), events);
         String::from_utf8(made.0.lock().expect("no panic while locked").clone()).expect("text")
     }
@@ -176,7 +189,10 @@ pub(super) mod tests {
             tracing::info!(ring.seq = 4, "three");
             tracing::debug!("four");
         });
-        assert_eq!(lines, "<3>log: one\n<4>log: two node=2\n<6>log: three ring.seq=4\n<7>log: four\n");
+        assert_eq!(
+            lines,
+            "<3>log: one\n<4>log: two node=2\n<6>log: three ring.seq=4\n<7>log: four\n"
+        );
     }
 
     #[test]
@@ -193,15 +209,25 @@ pub(super) mod tests {
         let prefix = Prefix::Journal { facility: 3 };
         let entry = logged(prefix, || tracing::warn!(event = "quorum_lost", "any text"));
         let id = crate::log::message_id(ipc::admin::EventKind::QuorumLost);
-        assert!(entry.ends_with(&format!("\nEVENT=quorum_lost\nMESSAGE_ID={id}\n")), "{entry}");
+        assert!(
+            entry.ends_with(&format!("\nEVENT=quorum_lost\nMESSAGE_ID={id}\n")),
+            "{entry}"
+        );
     }
 
     #[test]
     fn lines_for_people_begin_with_the_time() {
-        for (timestamp, len) in [(Timestamp::Off, 0), (Timestamp::On, 21), (Timestamp::Hires, 25)] {
+        for (timestamp, len) in [
+            (Timestamp::Off, 0),
+            (Timestamp::On, 21),
+            (Timestamp::Hires, 25),
+        ] {
             let line = logged(Prefix::Time(timestamp), || tracing::info!("up"));
             let (time, rest) = line.split_at(len);
-            assert!(time.is_empty() || time.starts_with("20") && time.ends_with("Z "), "{line}");
+            assert!(
+                time.is_empty() || time.starts_with("20") && time.ends_with("Z "),
+                "{line}"
+            );
             assert_eq!(rest, " INFO log: up\n");
         }
     }
@@ -210,13 +236,19 @@ pub(super) mod tests {
     fn lines_for_syslog_name_the_program() {
         for (facility, priority) in [(3, 30), (16, 134), (23, 190)] {
             let line = logged(Prefix::Syslog { facility }, || tracing::info!("up"));
-            assert_eq!(line, format!("<{priority}>corosync[{}]: log: up\n", std::process::id()));
+            assert_eq!(
+                line,
+                format!("<{priority}>corosync[{}]: log: up\n", std::process::id())
+            );
         }
     }
 
     #[test]
     fn lines_name_their_place_in_the_source_if_they_are_to() {
-        let line = Line { prefix: Prefix::Priority, fileline: true };
+        let line = Line {
+            prefix: Prefix::Priority,
+            fileline: true,
+        };
         let (text, number) = (logged_as(line, || tracing::info!("up")), line!());
         assert_eq!(text, format!("<6>{}:{number}: log: up\n", file!()));
     }
@@ -225,6 +257,9 @@ pub(super) mod tests {
     fn nothing_that_a_client_says_can_forge_a_line() {
         let name = "a\n<0>forged\u{1b}[2J\r\u{7f}";
         let line = logged(Prefix::Priority, || tracing::info!(group = %name, "joined"));
-        assert_eq!(line, "<6>log: joined group=a\\n<0>forged\\u{1b}[2J\\r\\u{7f}\n");
+        assert_eq!(
+            line,
+            "<6>log: joined group=a\\n<0>forged\\u{1b}[2J\\r\\u{7f}\n"
+        );
     }
 }

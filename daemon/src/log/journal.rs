@@ -29,7 +29,9 @@ pub(super) fn write_fields(event: &Event<'_>, entry: &mut Writer<'_>) -> fmt::Re
     let mut fields = Fields::default();
     event.record(&mut fields);
     if let [Some(rep), Some(seq)] = &fields.ring {
-        fields.others.push(("RING".to_owned(), format!("{rep}.{seq}")));
+        fields
+            .others
+            .push(("RING".to_owned(), format!("{rep}.{seq}")));
     }
     for (name, value) in &fields.others {
         write!(entry, "{name}=")?;
@@ -50,9 +52,13 @@ impl Fields {
             "ring.seq" => self.ring[1] = Some(value),
             name => {
                 if name == "event" {
-                    self.kind = EventKind::ALL.iter().copied().find(|kind| kind.name() == value);
+                    self.kind = EventKind::ALL
+                        .iter()
+                        .copied()
+                        .find(|kind| kind.name() == value);
                 }
-                self.others.push((name.to_ascii_uppercase().replace('.', "_"), value));
+                self.others
+                    .push((name.to_ascii_uppercase().replace('.', "_"), value));
             }
         }
     }

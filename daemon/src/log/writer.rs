@@ -60,25 +60,37 @@ const FLUSH_MAX: Duration = Duration::from_millis(500);
 
 impl Writer {
     /// Starts a thread that writes to the stream that `open` returns. `warn` is the prefix of the thread's own warnings.
-    pub(super) fn start(mut open: Open, warn: String, descriptors: Descriptors) -> io::Result<(Self, Flush)> {
+    pub(super) fn start(
+        mut open: Open,
+        warn: String,
+        descriptors: Descriptors,
+    ) -> io::Result<(Self, Flush)> {
         let (requests, queue) = sync_channel(LINES_MAX);
         let (tell, opened) = sync_channel(1);
         let lost = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&lost);
-        thread::Builder::new().name("log".to_owned()).spawn(move || {
-            if matches!(descriptors, Descriptors::Own) {
-                sys::separate_descriptors();
-            }
-            match open() {
-                Ok(stream) => {
-                    let _ = tell.try_send(Ok(()));
-                    write_lines(stream, open, &queue, &counter, &warn);
+        thread::Builder::new()
+            .name("log".to_owned())
+            .spawn(move || {
+                if matches!(descriptors, Descriptors::Own) {
+                    sys::separate_descriptors();
                 }
-                Err(error) => drop(tell.try_send(Err(error))),
-            }
-        })?;
+                match open() {
+                    Ok(stream) => {
+                        let _ = tell.try_send(Ok(()));
+                        write_lines(stream, open, &queue, &counter, &warn);
+                    }
+                    Err(error) => drop(tell.try_send(Err(error))),
+                }
+            })?;
         opened.recv_timeout(OPEN_MAX).unwrap_or(Ok(()))?;
-        Ok((Self { requests: requests.clone(), lost }, Flush { requests }))
+        Ok((
+            Self {
+                requests: requests.clone(),
+                lost,
+            },
+            Flush { requests },
+        ))
     }
 }
 
@@ -93,8 +105,9 @@ fn write_lines(
         let count = lost.swap(0, Ordering::Relaxed);
         if count > 0 {
             // A single write, because the destination may be a datagram socket.
-            let line =
-                format!("{warn}log: log stream was blocked or full, and lines were dropped lost={count}\n");
+            let line = format!(
+                "{warn}log: log stream was blocked or full, and lines were dropped lost={count}\n"
+            );
             if stream.write_all(line.as_bytes()).is_err() {
                 lost.fetch_add(count, Ordering::Relaxed);
             }
@@ -110,8 +123,9 @@ fn write_lines(
                 Ok(anew) => stream = anew,
                 // Keep the old stream, so that lines are not lost.
                 Err(error) => {
-                    let line =
-                        format!("{warn}log: cannot reopen the log, using the old stream error={error}\n");
+                    let line = format!(
+                        "{warn}log: cannot reopen the log, using the old stream error={error}\n"
+                    );
                     let _ = stream.write_all(line.as_bytes());
                 }
             },
@@ -137,7 +151,12 @@ pub(super) struct LineWriter<'a>(&'a Writer);
 
 impl Write for LineWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if self.0.requests.try_send(Request::Line(line.into())).is_err() {
+        if self
+            .0
+            .requests
+            .try_send(Request::Line(line.into()))
+            .is_err()
+        {
             self.0.lost.fetch_add(1, Ordering::Relaxed);
         }
         Ok(line.len())
@@ -203,20 +222,32 @@ mod tests {
         let (taken, lines) = channel();
         let mut gate = Some(Gate { open, taken });
         let open: Open = Box::new(move || Ok(Box::new(gate.take().expect("opened once")) as _));
-        let (writer, flush) = Writer::start(open, "<4>".to_owned(), Descriptors::Shared).expect("a thread");
+        let (writer, flush) =
+            Writer::start(open, "<4>".to_owned(), Descriptors::Shared).expect("a thread");
         // The stream is blocked, so this loop ends only if no write blocks.
         for number in 0..2 * LINES_MAX {
             let line = format!("{number}\n");
-            writer.make_writer().write_all(line.as_bytes()).expect("never refused");
+            writer
+                .make_writer()
+                .write_all(line.as_bytes())
+                .expect("never refused");
         }
         drop(release);
         // The same as dropping `flush`, but without its time limit.
         let (done, finished) = sync_channel(1);
-        flush.requests.send(Request::Flush(done)).expect("the thread runs");
+        flush
+            .requests
+            .send(Request::Flush(done))
+            .expect("the thread runs");
         finished.recv().expect("the thread runs");
         let lines: String = lines.try_iter().collect();
-        assert!(lines.lines().any(|line| line == "0"), "the first lines are kept");
-        let lost = lines.lines().filter_map(|line| line.split_once("lost=")?.1.parse::<usize>().ok());
+        assert!(
+            lines.lines().any(|line| line == "0"),
+            "the first lines are kept"
+        );
+        let lost = lines
+            .lines()
+            .filter_map(|line| line.split_once("lost=")?.1.parse::<usize>().ok());
         // The thread may have taken one line out of the queue before the queue filled up.
         let lost: usize = lost.sum();
         assert!((LINES_MAX - 1..=LINES_MAX).contains(&lost), "{lost}");
@@ -227,7 +258,9 @@ mod tests {
 
     impl Write for Numbered {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            let _ = self.1.send((self.0, String::from_utf8_lossy(bytes).into_owned()));
+            let _ = self
+                .1
+                .send((self.0, String::from_utf8_lossy(bytes).into_owned()));
             Ok(bytes.len())
         }
 
@@ -247,19 +280,33 @@ mod tests {
             }
             Ok(Box::new(Numbered(openings, taken.clone())) as _)
         });
-        let (writer, flush) = Writer::start(open, "<4>".to_owned(), Descriptors::Shared).expect("a thread");
+        let (writer, flush) =
+            Writer::start(open, "<4>".to_owned(), Descriptors::Shared).expect("a thread");
         for line in ["a\n", "b\n", "c\n"] {
-            writer.make_writer().write_all(line.as_bytes()).expect("never refused");
+            writer
+                .make_writer()
+                .write_all(line.as_bytes())
+                .expect("never refused");
             flush.reopen();
         }
-        writer.make_writer().write_all(b"d\n").expect("never refused");
+        writer
+            .make_writer()
+            .write_all(b"d\n")
+            .expect("never refused");
         drop(flush);
         let seen: Vec<_> = lines.try_iter().collect();
         let written = |number: usize| -> String {
-            seen.iter().filter(|(from, _)| *from == number).map(|(_, text)| text.as_str()).collect()
+            seen.iter()
+                .filter(|(from, _)| *from == number)
+                .map(|(_, text)| text.as_str())
+                .collect()
         };
         assert_eq!(written(1), "a\n");
-        assert!(written(2).starts_with("b\n<4>log: cannot reopen the log"), "{}", written(2));
+        assert!(
+            written(2).starts_with("b\n<4>log: cannot reopen the log"),
+            "{}",
+            written(2)
+        );
         assert!(written(2).ends_with("c\n"), "{}", written(2));
         assert_eq!(written(4), "d\n");
     }

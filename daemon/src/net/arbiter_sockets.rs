@@ -32,9 +32,20 @@ impl ArbiterSockets {
         }
         let Some((socket, state)) = slot else { return };
         let is_usable = |ip: &IpAddr| ip.is_ipv6() == destination.is_ipv6() && !ip.is_unspecified();
-        for src_ip in links.iter().map(|(_, address)| address.ip()).filter(is_usable).map(Some).chain([None])
+        for src_ip in links
+            .iter()
+            .map(|(_, address)| address.ip())
+            .filter(is_usable)
+            .map(Some)
+            .chain([None])
         {
-            let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip };
+            let transmit = Transmit {
+                destination,
+                ecn: None,
+                contents,
+                segment_size: None,
+                src_ip,
+            };
             if let Err(error) = state.try_send(UdpSockRef::from(&*socket), &transmit) {
                 debug!(%destination, ?src_ip, %error, "claim was not sent");
             }
@@ -51,7 +62,9 @@ impl ArbiterSockets {
         let mut buffer = [0; DATAGRAM_BYTES_MAX];
         for (socket, _) in self.0.iter().flatten() {
             for _ in 0..BATCH_MAX {
-                let Ok(length) = socket.recv(&mut buffer) else { break };
+                let Ok(length) = socket.recv(&mut buffer) else {
+                    break;
+                };
                 deliver(&buffer[..length]);
             }
         }
@@ -82,7 +95,11 @@ mod tests {
     fn answers_that_arrive_as_one_packet_are_delivered_one_by_one() {
         let arbiter = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there");
         let mut sockets = ArbiterSockets::default();
-        sockets.send(arbiter.local_addr().expect("bound"), b"claim", &Addresses::default());
+        sockets.send(
+            arbiter.local_addr().expect("bound"),
+            b"claim",
+            &Addresses::default(),
+        );
         let (_, node) = arbiter.recv_from(&mut [0; 16]).expect("the claim arrives");
         // Loopback carries a batch in one piece, as if a network card had merged it.
         setsockopt(&arbiter, UdpGsoSegment, &3).expect("a socket option");
@@ -90,9 +107,18 @@ mod tests {
 
         let mut answers: Vec<Vec<u8>> = Vec::new();
         while answers.concat() != b"onetwo" {
-            let socket = sockets.descriptors().next().expect("the claim has opened it");
-            let limit = Timespec { tv_sec: 60, tv_nsec: 0 };
-            assert_eq!(poll(&mut [PollFd::new(&socket, PollFlags::IN)], Some(&limit)), Ok(1));
+            let socket = sockets
+                .descriptors()
+                .next()
+                .expect("the claim has opened it");
+            let limit = Timespec {
+                tv_sec: 60,
+                tv_nsec: 0,
+            };
+            assert_eq!(
+                poll(&mut [PollFd::new(&socket, PollFlags::IN)], Some(&limit)),
+                Ok(1)
+            );
             sockets.receive(|answer| answers.push(answer.to_vec()));
         }
         assert_eq!(answers, [b"one", b"two"]);

@@ -20,7 +20,10 @@ pub(crate) struct Endpoint {
 impl Endpoint {
     /// An endpoint without a socket.
     pub(crate) fn new() -> Self {
-        Self { sockets: Vec::new(), receiver: Receiver::new() }
+        Self {
+            sockets: Vec::new(),
+            receiver: Receiver::new(),
+        }
     }
 
     /// Adds a socket for sending and receiving.
@@ -40,7 +43,9 @@ impl Endpoint {
 
     /// Applies these options to all sockets.
     pub(crate) fn configure(&mut self, options: SocketOptions) {
-        self.sockets.iter_mut().for_each(|socket| socket.configure(options));
+        self.sockets
+            .iter_mut()
+            .for_each(|socket| socket.configure(options));
     }
 
     /// The descriptors to wait on, for input.
@@ -61,7 +66,10 @@ impl Endpoint {
 
     /// Receives a batch of datagrams from each socket that is readable; see [`Receiver::receive`]. If none is known to be
     /// readable, all are tried.
-    pub(crate) fn receive(&mut self, mut deliver: impl FnMut(&mut [Received<'_>])) -> io::Result<Pending> {
+    pub(crate) fn receive(
+        &mut self,
+        mut deliver: impl FnMut(&mut [Received<'_>]),
+    ) -> io::Result<Pending> {
         let is_known = self.sockets.iter().any(|socket| !socket.ready.is_empty());
         let (mut left, mut failed) = (Pending::Drained, None);
         for socket in &self.sockets {
@@ -91,15 +99,20 @@ impl Endpoint {
 
     /// Removes and returns the reports about datagrams that were not delivered.
     pub(crate) fn take_reports(&mut self) -> impl Iterator<Item = Report> + use<> {
-        let reports: Vec<_> =
-            self.sockets.iter_mut().flat_map(|socket| socket.errors.take_reports()).collect();
+        let reports: Vec<_> = self
+            .sockets
+            .iter_mut()
+            .flat_map(|socket| socket.errors.take_reports())
+            .collect();
         reports.into_iter()
     }
 
     /// Whether there are reports that the loop has not taken. They were found while sending, so no descriptor signals
     /// them.
     pub(crate) fn has_reports(&self) -> bool {
-        self.sockets.iter().any(|socket| socket.errors.has_reports())
+        self.sockets
+            .iter()
+            .any(|socket| socket.errors.has_reports())
     }
 
     /// Number of datagrams to each destination that the system has refused to send.
@@ -109,6 +122,12 @@ impl Endpoint {
 
     /// Sends all datagrams of a batch.
     pub(crate) fn send_batch(&mut self, batch: &TransmitBatch) {
-        send_all(&mut self.sockets, batch.bytes(), batch.transmits(), batch.peers(), batch.spares());
+        send_all(
+            &mut self.sockets,
+            batch.bytes(),
+            batch.transmits(),
+            batch.peers(),
+            batch.spares(),
+        );
     }
 }

@@ -61,7 +61,12 @@ const CONTROL_BYTES: usize = 512;
 impl Report {
     /// A report that this node's own interface has refused a datagram.
     pub(super) fn interface(peer: LinkAddress, mtu: usize) -> Self {
-        Self { peer, reason: Reason::Interface { mtu }, bytes: [0; QUOTED_BYTES], len: 0 }
+        Self {
+            peer,
+            reason: Reason::Interface { mtu },
+            bytes: [0; QUOTED_BYTES],
+            len: 0,
+        }
     }
 
     /// The beginning of the datagram, as far as the error message contained it.
@@ -148,13 +153,22 @@ fn read_entry(link: LinkId, io: &impl AsRawFd) -> Result<Entry, Errno> {
     let mut slices = [IoSliceMut::new(&mut bytes)];
     let flags = MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT;
     let entry = recvmsg::<SockaddrStorage>(io.as_raw_fd(), &mut slices, Some(&mut control), flags)?;
-    let reason = entry.cmsgs().ok().and_then(|mut messages| messages.find_map(|message| reason(&message)));
-    let (peer, len) = (entry.address.as_ref().and_then(address), entry.bytes.min(QUOTED_BYTES));
+    let reason = entry
+        .cmsgs()
+        .ok()
+        .and_then(|mut messages| messages.find_map(|message| reason(&message)));
+    let (peer, len) = (
+        entry.address.as_ref().and_then(address),
+        entry.bytes.min(QUOTED_BYTES),
+    );
     Ok(match (reason, peer) {
         (Some(Reason::Interface { mtu }), _) => Entry::Interface { mtu },
-        (Some(reason), Some(address)) => {
-            Entry::Remote(Report { peer: LinkAddress { link, address }, reason, bytes, len })
-        }
+        (Some(reason), Some(address)) => Entry::Remote(Report {
+            peer: LinkAddress { link, address },
+            reason,
+            bytes,
+            len,
+        }),
         _ => Entry::Other,
     })
 }
@@ -162,18 +176,23 @@ fn read_entry(link: LinkId, io: &impl AsRawFd) -> Result<Entry, Errno> {
 /// Recognises "port unreachable", "fragmentation needed" and "packet too big" from other machines (RFC 792, RFC 1191,
 /// RFC 4443), and MTU errors of this machine's interfaces.
 fn reason(message: &ControlMessageOwned) -> Option<Reason> {
-    let (ControlMessageOwned::Ipv4RecvErr(error, _) | ControlMessageOwned::Ipv6RecvErr(error, _)) = message
+    let (ControlMessageOwned::Ipv4RecvErr(error, _) | ControlMessageOwned::Ipv6RecvErr(error, _)) =
+        message
     else {
         return None;
     };
     let mtu = usize::try_from(error.ee_info).unwrap_or(usize::MAX);
     match (error.ee_origin, error.ee_type, error.ee_code) {
-        (libc::SO_EE_ORIGIN_ICMP, 3, 3) | (libc::SO_EE_ORIGIN_ICMP6, 1, 4) => Some(Reason::PortClosed),
+        (libc::SO_EE_ORIGIN_ICMP, 3, 3) | (libc::SO_EE_ORIGIN_ICMP6, 1, 4) => {
+            Some(Reason::PortClosed)
+        }
         // Routers older than RFC 1191 report an MTU of 0.
         (libc::SO_EE_ORIGIN_ICMP, 3, 4) | (libc::SO_EE_ORIGIN_ICMP6, 2, 0) if mtu > 0 => {
             Some(Reason::PacketTooBig { mtu })
         }
-        (libc::SO_EE_ORIGIN_LOCAL, _, _) if error.ee_errno == libc::EMSGSIZE.cast_unsigned() && mtu > 0 => {
+        (libc::SO_EE_ORIGIN_LOCAL, _, _)
+            if error.ee_errno == libc::EMSGSIZE.cast_unsigned() && mtu > 0 =>
+        {
             Some(Reason::Interface { mtu })
         }
         _ => None,
@@ -181,6 +200,12 @@ fn reason(message: &ControlMessageOwned) -> Option<Reason> {
 }
 
 fn address(storage: &SockaddrStorage) -> Option<SocketAddr> {
-    let v4 = storage.as_sockaddr_in().map(|address| SocketAddr::V4(SocketAddrV4::from(*address)));
-    v4.or_else(|| storage.as_sockaddr_in6().map(|address| SocketAddr::V6(SocketAddrV6::from(*address))))
+    let v4 = storage
+        .as_sockaddr_in()
+        .map(|address| SocketAddr::V4(SocketAddrV4::from(*address)));
+    v4.or_else(|| {
+        storage
+            .as_sockaddr_in6()
+            .map(|address| SocketAddr::V6(SocketAddrV6::from(*address)))
+    })
 }

@@ -6,8 +6,8 @@
 use std::net::UdpSocket;
 
 use libc::{
-    BPF_ABS, BPF_ALU, BPF_AND, BPF_B, BPF_H, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_K, BPF_LD, BPF_LEN, BPF_RET,
-    BPF_W, SKF_AD_OFF, SKF_AD_RANDOM,
+    BPF_ABS, BPF_ALU, BPF_AND, BPF_B, BPF_H, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_K, BPF_LD, BPF_LEN,
+    BPF_RET, BPF_W, SKF_AD_OFF, SKF_AD_RANDOM,
 };
 use protocol::crypto::{Header, OVERHEAD_BYTES};
 use socket2::{SockFilter, SockRef};
@@ -29,7 +29,9 @@ fn program(cluster_tag: u16) -> [SockFilter; 13] {
     let shortest = UDP_BYTES + u32::try_from(OVERHEAD_BYTES).unwrap_or_default();
     let random = SKF_AD_OFF.wrapping_add(SKF_AD_RANDOM).cast_unsigned();
     let step = |code: u32, k| SockFilter::new(code as u16, 0, 0, k);
-    let jump = |condition: u32, k, yes, no| SockFilter::new((BPF_JMP | condition | BPF_K) as u16, yes, no, k);
+    let jump = |condition: u32, k, yes, no| {
+        SockFilter::new((BPF_JMP | condition | BPF_K) as u16, yes, no, k)
+    };
     [
         step(BPF_LD | BPF_W | BPF_LEN, 0),
         jump(BPF_JGE, shortest, 0, 6),
@@ -58,7 +60,9 @@ mod tests {
     fn the_kernel_drops_what_is_of_another_cluster_and_lets_a_sample_pass() {
         let [sender, receiver] =
             [(); 2].map(|()| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there"));
-        receiver.set_read_timeout(Some(Duration::from_secs(10))).expect("a socket option");
+        receiver
+            .set_read_timeout(Some(Duration::from_secs(10)))
+            .expect("a socket option");
         attach(&receiver, 0xabcd).expect("every process may filter its own sockets");
         let to = receiver.local_addr().expect("bound");
         let mut good = vec![0; OVERHEAD_BYTES];
@@ -68,7 +72,14 @@ mod tests {
             wrong[at] = byte;
             wrong
         };
-        for wrong in [with(0, 0x11), with(2, 0), with(3, 0), good[1..].to_vec(), vec![], vec![7; 1_400]] {
+        for wrong in [
+            with(0, 0x11),
+            with(2, 0),
+            with(3, 0),
+            good[1..].to_vec(),
+            vec![],
+            vec![7; 1_400],
+        ] {
             // Few enough for the socket's buffer, even if all of them passed.
             for _ in 0..100 {
                 sender.send_to(&wrong, to).expect("sent");
@@ -78,7 +89,9 @@ mod tests {
         let mut passed = 0;
         loop {
             let mut bytes = [0; 2_000];
-            let len = receiver.recv(&mut bytes).expect("the good datagram arrives");
+            let len = receiver
+                .recv(&mut bytes)
+                .expect("the good datagram arrives");
             if bytes[..len] == good {
                 break;
             }

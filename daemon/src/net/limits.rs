@@ -17,7 +17,10 @@ pub(crate) struct Connections<K> {
 
 impl<K: Ord> Connections<K> {
     pub(crate) fn new(max: usize) -> Self {
-        Self { open: VecDeque::new(), max }
+        Self {
+            open: VecDeque::new(),
+            max,
+        }
     }
 
     /// Serves one more connection. If there are too many, the source with the most connections loses its oldest one.
@@ -25,14 +28,20 @@ impl<K: Ord> Connections<K> {
         self.open.retain(|(_, task)| !task.is_finished());
         if self.open.len() >= self.max {
             let mut counts = BTreeMap::new();
-            self.open.iter().for_each(|(source, _)| *counts.entry(source).or_insert(0_usize) += 1);
+            self.open
+                .iter()
+                .for_each(|(source, _)| *counts.entry(source).or_insert(0_usize) += 1);
             let most = counts.values().max();
-            let surplus = self.open.iter().position(|(source, _)| counts.get(source) == most);
+            let surplus = self
+                .open
+                .iter()
+                .position(|(source, _)| counts.get(source) == most);
             if let Some((_, task)) = surplus.and_then(|index| self.open.remove(index)) {
                 task.abort();
             }
         }
-        self.open.push_back((from, tokio::spawn(answer).abort_handle()));
+        self.open
+            .push_back((from, tokio::spawn(answer).abort_handle()));
     }
 }
 
@@ -45,7 +54,10 @@ pub(crate) struct CpuBudget {
 
 impl CpuBudget {
     pub(crate) fn new() -> Self {
-        Self { share: Share::new(Instant::now()), counted: cpu_time() }
+        Self {
+            share: Share::new(Instant::now()),
+            counted: cpu_time(),
+        }
     }
 
     /// Excludes the CPU time that the thread has used so far.
@@ -56,7 +68,9 @@ impl CpuBudget {
     /// Waits if the thread has used more than its share.
     pub(crate) async fn limit(&mut self) {
         let total = cpu_time();
-        let rest = self.share.spend(Instant::now(), total.saturating_sub(self.counted));
+        let rest = self
+            .share
+            .spend(Instant::now(), total.saturating_sub(self.counted));
         self.counted = total;
         if !rest.is_zero() {
             sleep(rest).await;
@@ -66,7 +80,9 @@ impl CpuBudget {
 
 /// The CPU time that this thread has used.
 fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+    clock_gettime(ClockId::ThreadCPUTime)
+        .try_into()
+        .unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -86,13 +102,22 @@ mod tests {
                 let _closes = closes;
                 pending::<()>().await;
             });
-            (connections.open.iter().map(|(user, _)| *user).collect::<String>(), closed)
+            (
+                connections
+                    .open
+                    .iter()
+                    .map(|(user, _)| *user)
+                    .collect::<String>(),
+                closed,
+            )
         };
         admit('a');
         let (_, closed) = admit('b');
         admit('b');
         assert_eq!(admit('b').0, "abbb");
         assert_eq!(admit('c').0, "abbc");
-        closed.await.expect_err("the oldest connection of this user is closed");
+        closed
+            .await
+            .expect_err("the oldest connection of this user is closed");
     }
 }

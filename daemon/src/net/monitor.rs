@@ -71,13 +71,20 @@ impl Monitor {
         let ((clusters, changed), (found, findings)) = (blocking::channel(), mpsc::channel(1));
         let (filtered, cluster) = (Filtered::default(), config.cluster.clone());
         let (refused, (ready, is_ready)) = (filtered.clone(), blocking::channel::<()>());
-        thread::Builder::new().name("network".to_owned()).spawn(move || {
-            sys::separate_descriptors();
-            drop(ready);
-            watch(cluster, &changed, &refused, &found);
-        })?;
+        thread::Builder::new()
+            .name("network".to_owned())
+            .spawn(move || {
+                sys::separate_descriptors();
+                drop(ready);
+                watch(cluster, &changed, &refused, &found);
+            })?;
         let _ = is_ready.recv();
-        Ok(Self { links: Vec::new(), filtered, clusters, findings })
+        Ok(Self {
+            links: Vec::new(),
+            filtered,
+            clusters,
+            findings,
+        })
     }
 
     /// Watches the links of this configuration from now on.
@@ -87,14 +94,22 @@ impl Monitor {
 
     /// Takes new findings, and returns the links whose fault has changed.
     pub(crate) fn poll_changes(&mut self, cx: &mut Context<'_>) -> Option<Vec<LocalLink>> {
-        let Poll::Ready(Some(links)) = self.findings.poll_recv(cx) else { return None };
+        let Poll::Ready(Some(links)) = self.findings.poll_recv(cx) else {
+            return None;
+        };
         let before = std::mem::replace(&mut self.links, links);
         // An address that has never existed is reported by the code that binds the sockets.
         let fault = |link: &LocalLink| {
-            link.fault.clone().filter(|fault| link.interface.is_some() || *fault != NetworkFault::NoAddress)
+            link.fault
+                .clone()
+                .filter(|fault| link.interface.is_some() || *fault != NetworkFault::NoAddress)
         };
         let is_new = |link: &&LocalLink| {
-            before.iter().find(|old| old.link == link.link).and_then(fault) != fault(link)
+            before
+                .iter()
+                .find(|old| old.link == link.link)
+                .and_then(fault)
+                != fault(link)
         };
         Some(self.links.iter().filter(is_new).cloned().collect())
     }
@@ -114,7 +129,9 @@ impl Filtered {
     fn take(&self, is_interval_over: bool) -> BTreeSet<SocketAddr> {
         let mut refused = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         refused.retain(|_, left| {
-            left.checked_sub(is_interval_over.into()).inspect(|rest| *left = *rest).is_some()
+            left.checked_sub(is_interval_over.into())
+                .inspect(|rest| *left = *rest)
+                .is_some()
         });
         refused.keys().copied().collect()
     }
@@ -146,14 +163,23 @@ fn watch(
             let examine = |(link, bound): (LinkId, SocketAddr)| {
                 let address = bound.ip();
                 let known = links.iter().find(|known| known.address == address);
-                let interface =
-                    choose(&interfaces, address, known.and_then(|known| known.interface.as_deref()));
+                let interface = choose(
+                    &interfaces,
+                    address,
+                    known.and_then(|known| known.interface.as_deref()),
+                );
                 let fault = interface
                     .and_then(Interface::fault)
                     .or_else(|| path_fault(&cluster, link, bound, &refused));
-                let interface =
-                    interface.map(|interface| interface.name.clone()).or_else(|| known?.interface.clone());
-                LocalLink { link: link.get(), address, interface, fault }
+                let interface = interface
+                    .map(|interface| interface.name.clone())
+                    .or_else(|| known?.interface.clone());
+                LocalLink {
+                    link: link.get(),
+                    address,
+                    interface,
+                    fault,
+                }
             };
             let now: Vec<LocalLink> = cluster.local.bound.iter().map(examine).collect();
             if now != links {
@@ -174,7 +200,12 @@ fn subscribe() -> io::Result<OwnedFd> {
         | libc::RTMGRP_IPV4_ROUTE
         | libc::RTMGRP_IPV6_ROUTE
         | libc::RTMGRP_IPV4_RULE;
-    let socket = net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
+    let socket = net::socket_with(
+        AddressFamily::NETLINK,
+        SocketType::RAW,
+        SocketFlags::CLOEXEC,
+        None,
+    )?;
     net::bind(&socket, &SocketAddrNetlink::new(0, groups.cast_unsigned()))?;
     Ok(socket)
 }
@@ -197,20 +228,42 @@ fn has_changed(changes: Option<&OwnedFd>) -> bool {
 pub(super) fn interfaces() -> io::Result<Vec<Interface>> {
     let interface = |entry: nix::ifaddrs::InterfaceAddress| {
         let address = entry.address.and_then(|storage| {
-            let v4 = storage.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
-            v4.or_else(|| storage.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
+            let v4 = storage
+                .as_sockaddr_in()
+                .map(|address| IpAddr::V4(address.ip()));
+            v4.or_else(|| {
+                storage
+                    .as_sockaddr_in6()
+                    .map(|address| IpAddr::V6(address.ip()))
+            })
         });
-        Interface { name: entry.interface_name, address, flags: entry.flags }
+        Interface {
+            name: entry.interface_name,
+            address,
+            flags: entry.flags,
+        }
     };
     Ok(getifaddrs()?.map(interface).collect())
 }
 
 /// The interface with this address. In a routed mesh several have it, and one that works is enough. An address can go away with
 /// its interface's carrier, so without any, it is the `previous` one.
-fn choose<'a>(interfaces: &'a [Interface], address: IpAddr, previous: Option<&str>) -> Option<&'a Interface> {
-    let owners = interfaces.iter().filter(|interface| interface.address == Some(address));
-    let previous = || interfaces.iter().find(|interface| Some(interface.name.as_str()) == previous);
-    owners.min_by_key(|interface| interface.fault()).or_else(previous)
+fn choose<'a>(
+    interfaces: &'a [Interface],
+    address: IpAddr,
+    previous: Option<&str>,
+) -> Option<&'a Interface> {
+    let owners = interfaces
+        .iter()
+        .filter(|interface| interface.address == Some(address));
+    let previous = || {
+        interfaces
+            .iter()
+            .find(|interface| Some(interface.name.as_str()) == previous)
+    };
+    owners
+        .min_by_key(|interface| interface.fault())
+        .or_else(previous)
 }
 
 impl Interface {
@@ -233,20 +286,37 @@ fn path_fault(
     let socket = match bind_udp(bound) {
         Ok(socket) => socket,
         Err(error) => {
-            return (error.kind() == io::ErrorKind::AddrNotAvailable).then_some(NetworkFault::NoAddress);
+            return (error.kind() == io::ErrorKind::AddrNotAvailable)
+                .then_some(NetworkFault::NoAddress);
         }
     };
     let peers = |is_meant: &dyn Fn(SocketAddr) -> bool| {
-        let others = cluster.nodes.iter().filter(|peer| peer.node != cluster.local.node);
+        let others = cluster
+            .nodes
+            .iter()
+            .filter(|peer| peer.node != cluster.local.node);
         let meant = others.filter(|peer| peer.addresses.on(link).is_some_and(is_meant));
-        Some(meant.map(|peer| peer.node.get()).collect::<Vec<u32>>()).filter(|nodes| !nodes.is_empty())
+        Some(meant.map(|peer| peer.node.get()).collect::<Vec<u32>>())
+            .filter(|nodes| !nodes.is_empty())
     };
     // No route, or one of the types `unreachable`, `prohibit` and `blackhole`.
-    let no_route = [libc::ENETUNREACH, libc::EHOSTUNREACH, libc::EACCES, libc::EINVAL].map(Some);
-    let unrouted =
-        peers(&|to| socket.connect(to).is_err_and(|error| no_route.contains(&error.raw_os_error())));
-    let filtered = || peers(&|to| refused.contains(&to)).map(|nodes| NetworkFault::Filtered { nodes });
-    unrouted.map(|nodes| NetworkFault::NoRoute { nodes }).or_else(filtered)
+    let no_route = [
+        libc::ENETUNREACH,
+        libc::EHOSTUNREACH,
+        libc::EACCES,
+        libc::EINVAL,
+    ]
+    .map(Some);
+    let unrouted = peers(&|to| {
+        socket
+            .connect(to)
+            .is_err_and(|error| no_route.contains(&error.raw_os_error()))
+    });
+    let filtered =
+        || peers(&|to| refused.contains(&to)).map(|nodes| NetworkFault::Filtered { nodes });
+    unrouted
+        .map(|nodes| NetworkFault::NoRoute { nodes })
+        .or_else(filtered)
 }
 
 #[cfg(test)]
@@ -256,22 +326,37 @@ mod tests {
     #[test]
     fn an_address_on_several_interfaces_is_as_good_as_the_best_one() {
         let address = IpAddr::from([192, 0, 2, 1]);
-        let interface =
-            |name: &str, flags| Interface { name: name.to_owned(), address: Some(address), flags };
+        let interface = |name: &str, flags| Interface {
+            name: name.to_owned(),
+            address: Some(address),
+            flags,
+        };
         let all = [
             interface("down", InterfaceFlags::empty()),
             interface("unplugged", InterfaceFlags::IFF_UP),
-            interface("good", InterfaceFlags::IFF_UP | InterfaceFlags::IFF_LOWER_UP),
+            interface(
+                "good",
+                InterfaceFlags::IFF_UP | InterfaceFlags::IFF_LOWER_UP,
+            ),
         ];
-        assert_eq!(choose(&all, address, None).map(Interface::fault), Some(None));
+        assert_eq!(
+            choose(&all, address, None).map(Interface::fault),
+            Some(None)
+        );
         let gone = choose(&all, IpAddr::from([192, 0, 2, 2]), Some("unplugged"));
-        assert_eq!(gone.and_then(Interface::fault), Some(NetworkFault::NoCarrier));
+        assert_eq!(
+            gone.and_then(Interface::fault),
+            Some(NetworkFault::NoCarrier)
+        );
     }
 
     #[test]
     fn a_refusal_is_forgotten_after_whole_intervals_without_another() {
         let filtered = Filtered::default();
         filtered.note(SocketAddr::from(([192, 0, 2, 1], 5405)));
-        assert_eq!([true, false, true, true].map(|is_over| filtered.take(is_over).len()), [1, 1, 1, 0]);
+        assert_eq!(
+            [true, false, true, true].map(|is_over| filtered.take(is_over).len()),
+            [1, 1, 1, 0]
+        );
     }
 }

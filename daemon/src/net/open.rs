@@ -16,21 +16,32 @@ const RECEIVE_BYTES: usize = 4096;
 
 /// Binds a blocking UDP socket. Without `SO_REUSEADDR`, so that a second daemon on the same address gets an error.
 pub(crate) fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    let socket = Socket::new(
+        Domain::for_address(address),
+        Type::DGRAM,
+        Some(Protocol::UDP),
+    )?;
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
 
 /// Binds a UDP socket that can send to `peer`, to the wildcard address and an ephemeral port.
 pub(crate) fn bind_udp_for(peer: SocketAddr) -> io::Result<UdpSocket> {
-    let any: IpAddr =
-        if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any: IpAddr = if peer.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
     bind_udp((any, 0).into())
 }
 
 /// Opens a non-blocking TCP listener.
 pub(crate) fn listen_tcp(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
+    let socket = Socket::new(
+        Domain::for_address(address),
+        Type::STREAM.nonblocking(),
+        Some(Protocol::TCP),
+    )?;
     // Connections of the previous daemon may still be in TIME_WAIT.
     socket.set_reuse_address(true)?;
     socket.set_recv_buffer_size(RECEIVE_BYTES)?;

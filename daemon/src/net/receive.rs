@@ -57,27 +57,41 @@ impl Receiver {
         socket: &Socket,
         deliver: impl FnOnce(&mut [Received<'_>]),
     ) -> io::Result<Pending> {
-        let Poll::Ready(count) = self.fill(socket)? else { return Ok(Pending::Drained) };
+        let Poll::Ready(count) = self.fill(socket)? else {
+            return Ok(Pending::Drained);
+        };
         let mut datagrams = emptied(std::mem::take(&mut self.datagrams));
         for (buffer, meta) in buffers(&mut self.bytes).zip(&self.meta[..count]) {
             // A stride of zero cannot split the buffer; it occurs only with an empty datagram, which is ignored.
-            let (Some(filled), 1..) = (buffer.get_mut(..meta.len), meta.stride) else { continue };
+            let (Some(filled), 1..) = (buffer.get_mut(..meta.len), meta.stride) else {
+                continue;
+            };
             let cut = filled.chunks_mut(meta.stride);
-            let source = LinkAddress { link: socket.bound.link, address: meta.addr };
+            let source = LinkAddress {
+                link: socket.bound.link,
+                address: meta.addr,
+            };
             datagrams.extend(cut.map(|datagram| Received { source, datagram }));
         }
         if !datagrams.is_empty() {
             deliver(&mut datagrams);
         }
         self.datagrams = emptied(datagrams);
-        Ok(if (1..BATCH_SIZE).contains(&count) { Pending::Drained } else { Pending::More })
+        Ok(if (1..BATCH_SIZE).contains(&count) {
+            Pending::Drained
+        } else {
+            Pending::More
+        })
     }
 
     fn fill(&mut self, socket: &Socket) -> io::Result<Poll<usize>> {
         let mut buffers = buffers(&mut self.bytes);
         let mut slices: [IoSliceMut<'_>; BATCH_SIZE] =
             std::array::from_fn(|_| IoSliceMut::new(buffers.next().unwrap_or_default()));
-        match socket.state.recv(UdpSockRef::from(&socket.io), &mut slices, &mut self.meta) {
+        match socket
+            .state
+            .recv(UdpSockRef::from(&socket.io), &mut slices, &mut self.meta)
+        {
             Ok(count) => Ok(Poll::Ready(count)),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(Poll::Pending),
             // An ICMP error about an earlier datagram. The next call returns another error, or datagrams.
@@ -101,5 +115,8 @@ fn buffers(bytes: &mut [u8]) -> impl Iterator<Item = &mut [u8]> {
 /// Clears a vector and changes its lifetime. `collect` reuses the allocation of the emptied vector.
 fn emptied<'a>(mut datagrams: Vec<Received<'_>>) -> Vec<Received<'a>> {
     datagrams.clear();
-    datagrams.into_iter().map(|_| unreachable!("the vector was emptied")).collect()
+    datagrams
+        .into_iter()
+        .map(|_| unreachable!("the vector was emptied"))
+        .collect()
 }

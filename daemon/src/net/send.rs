@@ -99,13 +99,18 @@ pub(super) fn parcels<'a>(
     let mut parcels: PerMessage<Parcel<'a>> = PerMessage::new();
     let mut rest = transmits;
     while let (Some(first), Some(run)) = (rest.first(), Run::first(rest, segments_max)) {
-        let piece = bytes.get(run.start..run.start + run.len).unwrap_or_default();
+        let piece = bytes
+            .get(run.start..run.start + run.len)
+            .unwrap_or_default();
         let one;
         let recipients = match first.to {
             Recipients::All => peers,
             Recipients::Spares => spares,
             Recipients::One(to) => {
-                one = [Recipient { to, datagram_bytes: usize::MAX }];
+                one = [Recipient {
+                    to,
+                    datagram_bytes: usize::MAX,
+                }];
                 &one
             }
         };
@@ -115,9 +120,24 @@ pub(super) fn parcels<'a>(
                 continue;
             }
             let start = run.start + run.len - reaching.len();
-            let Run { segment, alone, probe, .. } = run;
-            let parcel = Parcel { to, start, bytes: reaching, segment, alone, probe };
-            match parcels.last_mut().filter(|last| last.takes(&parcel, segments_max)) {
+            let Run {
+                segment,
+                alone,
+                probe,
+                ..
+            } = run;
+            let parcel = Parcel {
+                to,
+                start,
+                bytes: reaching,
+                segment,
+                alone,
+                probe,
+            };
+            match parcels
+                .last_mut()
+                .filter(|last| last.takes(&parcel, segments_max))
+            {
                 Some(last) => last.bytes = &bytes[last.start..start + reaching.len()],
                 None => parcels.push(parcel),
             }
@@ -136,7 +156,8 @@ impl<'a> Parcel<'a> {
     /// Whether the next parcel can be the last datagram of this one.
     fn takes(&self, next: &Self, segments_max: usize) -> bool {
         let len = self.bytes.len();
-        let follows = next.to == self.to && next.start == self.start + len && !self.alone && !next.alone;
+        let follows =
+            next.to == self.to && next.start == self.start + len && !self.alone && !next.alone;
         let fits = next.count() == 1
             && next.bytes.len() <= self.segment
             && len.is_multiple_of(self.segment)
@@ -146,8 +167,14 @@ impl<'a> Parcel<'a> {
     }
 
     pub(super) fn message(&self) -> Message<'a> {
-        let segment = u16::try_from(self.segment).ok().filter(|_| self.count() > 1);
-        Message { to: self.to.address, bytes: self.bytes, segment }
+        let segment = u16::try_from(self.segment)
+            .ok()
+            .filter(|_| self.count() > 1);
+        Message {
+            to: self.to.address,
+            bytes: self.bytes,
+            segment,
+        }
     }
 }
 
@@ -155,12 +182,27 @@ impl Run {
     /// The longest run at the beginning of `transmits`.
     fn first(transmits: &[Transmit], count_max: usize) -> Option<Self> {
         let (first, rest) = transmits.split_first()?;
-        let Transmit { start, len, alone, probe, .. } = *first;
-        let mut run = Self { start, len, segment: len, count: 1, alone, probe };
+        let Transmit {
+            start,
+            len,
+            alone,
+            probe,
+            ..
+        } = *first;
+        let mut run = Self {
+            start,
+            len,
+            segment: len,
+            count: 1,
+            alone,
+            probe,
+        };
         for next in rest {
-            let follows = next.to == first.to && next.start == run.start + run.len && !alone && !next.alone;
-            let fits =
-                next.len <= run.segment && run.len + next.len <= RUN_BYTES_MAX && run.count < count_max;
+            let follows =
+                next.to == first.to && next.start == run.start + run.len && !alone && !next.alone;
+            let fits = next.len <= run.segment
+                && run.len + next.len <= RUN_BYTES_MAX
+                && run.count < count_max;
             if !follows || !fits {
                 break;
             }
@@ -201,13 +243,23 @@ impl SendFailure {
 
 impl SendLog {
     /// Logs that an interface has refused a datagram of a size that worked before, or that every link must support.
-    pub(super) fn refused(&mut self, to: SocketAddr, size: usize, mtu: usize, local: Option<IpAddr>) {
+    pub(super) fn refused(
+        &mut self,
+        to: SocketAddr,
+        size: usize,
+        mtu: usize,
+        local: Option<IpAddr>,
+    ) {
         let failure = SendFailure::TooLarge as usize;
         self.count(to, 1);
         let lost = &mut self.lost[failure];
         *lost = lost.saturating_add(1);
-        let Some(suppressed) = self.failures.admit(Instant::now(), failure) else { return };
-        let interface = local.and_then(interface_of).unwrap_or_else(|| "?".to_owned());
+        let Some(suppressed) = self.failures.admit(Instant::now(), failure) else {
+            return;
+        };
+        let interface = local
+            .and_then(interface_of)
+            .unwrap_or_else(|| "?".to_owned());
         let (lost, needed) = (*lost, LinkSettings::NETMTU_MIN);
         if mtu < usize::from(needed) {
             warn!(
@@ -247,7 +299,13 @@ impl SendLog {
 
 /// The name of the interface that has this address.
 fn interface_of(address: IpAddr) -> Option<String> {
-    Some(interfaces().ok()?.into_iter().find(|interface| interface.address == Some(address))?.name)
+    Some(
+        interfaces()
+            .ok()?
+            .into_iter()
+            .find(|interface| interface.address == Some(address))?
+            .name,
+    )
 }
 
 #[cfg(test)]
@@ -259,7 +317,13 @@ mod tests {
         lens.iter()
             .map(|&len| {
                 start += len;
-                Transmit { to: Recipients::All, start: start - len, len, alone: false, probe: false }
+                Transmit {
+                    to: Recipients::All,
+                    start: start - len,
+                    len,
+                    alone: false,
+                    probe: false,
+                }
             })
             .collect()
     }
@@ -277,7 +341,10 @@ mod tests {
 
     #[test]
     fn equal_datagrams_in_a_row_and_one_shorter_make_a_run() {
-        assert_eq!(runs(&transmits(&[1400, 1400, 1400, 200, 1400, 1400]), 64), [4, 2]);
+        assert_eq!(
+            runs(&transmits(&[1400, 1400, 1400, 200, 1400, 1400]), 64),
+            [4, 2]
+        );
         assert_eq!(runs(&transmits(&[100, 1400, 1400]), 64), [1, 2]);
         assert!(runs(&[], 64).is_empty());
     }
@@ -308,9 +375,18 @@ mod tests {
         batch[3].alone = true;
         assert_eq!(runs(&batch, 64), [2, 1, 1, 2]);
         let to: SocketAddr = "127.0.0.1:1".parse().expect("an address");
-        let (bytes, peers) = (vec![0; 8400], [Recipient { to: to.into(), datagram_bytes: 1400 }]);
+        let (bytes, peers) = (
+            vec![0; 8400],
+            [Recipient {
+                to: to.into(),
+                datagram_bytes: 1400,
+            }],
+        );
         let parcels = parcels(&bytes, &batch, 64, &peers, &[]);
-        assert_eq!(parcels.iter().map(Parcel::count).collect::<Vec<_>>(), [2, 1, 1, 2]);
+        assert_eq!(
+            parcels.iter().map(Parcel::count).collect::<Vec<_>>(),
+            [2, 1, 1, 2]
+        );
     }
 
     #[test]
@@ -331,12 +407,19 @@ mod tests {
         });
         let mut batch = transmits(&[1400, 1400, 600, 60]);
         batch[3].to = Recipients::One(next);
-        let peers = [(near, 1000), (next, 1400)].map(|(to, datagram_bytes)| Recipient { to, datagram_bytes });
+        let peers = [(near, 1000), (next, 1400)]
+            .map(|(to, datagram_bytes)| Recipient { to, datagram_bytes });
         let bytes = vec![0; 3460];
         let parcels = parcels(&bytes, &batch, 64, &peers, &[]);
-        let sent: Vec<_> = parcels.iter().map(|parcel| (parcel.to, parcel.bytes.len())).collect();
+        let sent: Vec<_> = parcels
+            .iter()
+            .map(|parcel| (parcel.to, parcel.bytes.len()))
+            .collect();
         assert_eq!(sent, [(near, 600), (next, 3400), (next, 60)]);
-        assert_eq!(parcels.iter().map(Parcel::count).collect::<Vec<_>>(), [1, 3, 1]);
+        assert_eq!(
+            parcels.iter().map(Parcel::count).collect::<Vec<_>>(),
+            [1, 3, 1]
+        );
         let segments = parcels.iter().map(|parcel| parcel.message().segment);
         assert_eq!(segments.collect::<Vec<_>>(), [None, Some(1400), None]);
     }
@@ -346,37 +429,67 @@ mod tests {
         let next: SocketAddr = "127.0.0.1:2".parse().expect("an address");
         let peers = ["127.0.0.1:1", "127.0.0.1:2"].map(|address| {
             let address: SocketAddr = address.parse().expect("an address");
-            Recipient { to: address.into(), datagram_bytes: 1400 }
+            Recipient {
+                to: address.into(),
+                datagram_bytes: 1400,
+            }
         });
         let sent = |lens: &[usize], segments_max| {
             let mut batch = transmits(lens);
             batch.last_mut().expect("the token").to = Recipients::One(next.into());
-            let bytes: Vec<u8> = (0..lens.iter().sum()).map(|index: usize| (index % 251) as u8).collect();
+            let bytes: Vec<u8> = (0..lens.iter().sum())
+                .map(|index: usize| (index % 251) as u8)
+                .collect();
             let parcels = parcels(&bytes, &batch, segments_max, &peers, &[]);
             let to_next = parcels.iter().filter(|parcel| parcel.to == next.into());
-            assert_eq!(to_next.flat_map(|parcel| parcel.bytes).copied().collect::<Vec<_>>(), bytes);
+            assert_eq!(
+                to_next
+                    .flat_map(|parcel| parcel.bytes)
+                    .copied()
+                    .collect::<Vec<_>>(),
+                bytes
+            );
             parcels.iter().map(Parcel::count).collect::<Vec<_>>()
         };
         assert_eq!(sent(&[600, 60], 64), [1, 2]);
         assert_eq!(sent(&[1400, 1400, 60], 64), [2, 3]);
-        assert_eq!(sent(&[1400, 1400, 60], 2), [2, 2, 1], "the kernel takes no more");
-        assert_eq!(sent(&[1400, 600, 60], 64), [2, 2, 1], "only the last datagram may be shorter");
+        assert_eq!(
+            sent(&[1400, 1400, 60], 2),
+            [2, 2, 1],
+            "the kernel takes no more"
+        );
+        assert_eq!(
+            sent(&[1400, 600, 60], 64),
+            [2, 2, 1],
+            "only the last datagram may be shorter"
+        );
         assert_eq!(sent(&[50, 60], 64), [1, 1, 1], "and none may be longer");
     }
 
     #[test]
     fn two_short_datagrams_behind_a_frame_are_a_message_of_their_own() {
         let next: SocketAddr = "127.0.0.1:2".parse().expect("an address");
-        let peers = [Recipient { to: next.into(), datagram_bytes: 1400 }];
+        let peers = [Recipient {
+            to: next.into(),
+            datagram_bytes: 1400,
+        }];
         let mut batch = transmits(&[1400, 60, 50]);
-        batch[1..].iter_mut().for_each(|datagram| datagram.to = Recipients::One(next.into()));
+        batch[1..]
+            .iter_mut()
+            .for_each(|datagram| datagram.to = Recipients::One(next.into()));
         let bytes = vec![0; 1510];
         let parcels = parcels(&bytes, &batch, 64, &peers, &[]);
-        assert_eq!(parcels.iter().map(Parcel::count).collect::<Vec<_>>(), [1, 2]);
+        assert_eq!(
+            parcels.iter().map(Parcel::count).collect::<Vec<_>>(),
+            [1, 2]
+        );
     }
 
     #[test]
     fn an_interface_is_found_by_its_address() {
-        assert_eq!(interface_of(std::net::Ipv4Addr::LOCALHOST.into()).as_deref(), Some("lo"));
+        assert_eq!(
+            interface_of(std::net::Ipv4Addr::LOCALHOST.into()).as_deref(),
+            Some("lo")
+        );
     }
 }

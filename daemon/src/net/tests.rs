@@ -7,7 +7,13 @@ use super::*;
 
 /// Recipients that every datagram reaches.
 fn wide(addresses: &[SocketAddr]) -> Vec<Recipient> {
-    addresses.iter().map(|&to| Recipient { to: to.into(), datagram_bytes: usize::MAX }).collect()
+    addresses
+        .iter()
+        .map(|&to| Recipient {
+            to: to.into(),
+            datagram_bytes: usize::MAX,
+        })
+        .collect()
 }
 
 impl Socket {
@@ -25,11 +31,22 @@ fn receive(socket: &Socket, receiver: &mut Receiver, count: usize) -> Vec<(Socke
     let mut arrived = Vec::new();
     while arrived.len() < count {
         let mut waiting = [PollFd::new(&socket.io, PollFlags::IN)];
-        let limit = Timespec { tv_sec: 10, tv_nsec: 0 };
-        assert_eq!(poll(&mut waiting, Some(&limit)).expect("polled"), 1, "only {} arrived", arrived.len());
+        let limit = Timespec {
+            tv_sec: 10,
+            tv_nsec: 0,
+        };
+        assert_eq!(
+            poll(&mut waiting, Some(&limit)).expect("polled"),
+            1,
+            "only {} arrived",
+            arrived.len()
+        );
         let left = receiver.receive(socket, |batch| {
-            arrived
-                .extend(batch.iter().map(|received| (received.source.address, received.datagram.to_vec())));
+            arrived.extend(
+                batch
+                    .iter()
+                    .map(|received| (received.source.address, received.datagram.to_vec())),
+            );
         });
         left.expect("received");
     }
@@ -41,8 +58,17 @@ fn pieces(lens: &[usize], to: Recipients) -> (Vec<u8>, Vec<Transmit>) {
     let mut bytes = Vec::new();
     let mut transmits = Vec::new();
     for (number, &len) in lens.iter().enumerate() {
-        transmits.push(Transmit { to, start: bytes.len(), len, alone: false, probe: false });
-        bytes.resize(bytes.len() + len, u8::try_from(number).expect("few datagrams"));
+        transmits.push(Transmit {
+            to,
+            start: bytes.len(),
+            len,
+            alone: false,
+            probe: false,
+        });
+        bytes.resize(
+            bytes.len() + len,
+            u8::try_from(number).expect("few datagrams"),
+        );
     }
     (bytes, transmits)
 }
@@ -63,7 +89,12 @@ fn datagrams_sent_in_one_call_arrive_as_they_were_sent_at_every_peer() {
             assert_eq!(*source, sender.local_addr());
             assert!(datagram == &bytes[transmit.start..transmit.start + transmit.len]);
         }
-        assert_eq!(receiver.receive(peer, |_| panic!("nothing more")).expect("received"), Pending::Drained);
+        assert_eq!(
+            receiver
+                .receive(peer, |_| panic!("nothing more"))
+                .expect("received"),
+            Pending::Drained
+        );
     }
 }
 
@@ -76,7 +107,9 @@ fn one_recipient_alone_gets_what_is_for_it() {
     let mut receiver = Receiver::new();
     assert_eq!(receive(&second, &mut receiver, 2).len(), 2);
     assert_eq!(
-        receiver.receive(&first, |_| panic!("nothing is for it")).expect("received"),
+        receiver
+            .receive(&first, |_| panic!("nothing is for it"))
+            .expect("received"),
         Pending::Drained
     );
 }
@@ -99,14 +132,17 @@ fn an_empty_datagram_is_skipped() {
     other.send_to(b"", peer.local_addr()).expect("sent");
     other.send_to(b"x", peer.local_addr()).expect("sent");
     let arrived = receive(&peer, &mut Receiver::new(), 1);
-    assert_eq!(arrived, [(other.local_addr().expect("bound"), b"x".to_vec())]);
+    assert_eq!(
+        arrived,
+        [(other.local_addr().expect("bound"), b"x".to_vec())]
+    );
 }
 
 #[test]
 fn an_address_that_no_interface_has_is_told_apart() {
     // TEST-NET-3 (RFC 5737): never on an interface.
-    let error =
-        Socket::bind(SocketAddr::from((Ipv4Addr::new(203, 0, 113, 9), 0)).into()).expect_err("not ours");
+    let error = Socket::bind(SocketAddr::from((Ipv4Addr::new(203, 0, 113, 9), 0)).into())
+        .expect_err("not ours");
     assert_eq!(error.kind(), io::ErrorKind::AddrNotAvailable);
 }
 
@@ -122,12 +158,18 @@ fn a_closed_port_is_told_with_the_beginning_of_the_datagram() {
     let (bytes, transmits) = pieces(&[1400], Recipients::One(closed.into()));
     sender.send(&bytes, &transmits, &[]);
     let mut waiting = [PollFd::new(&sender.io, PollFlags::ERR)];
-    let limit = Timespec { tv_sec: 10, tv_nsec: 0 };
+    let limit = Timespec {
+        tv_sec: 10,
+        tv_nsec: 0,
+    };
     assert_eq!(poll(&mut waiting, Some(&limit)).expect("polled"), 1);
     assert_eq!(sender.read_errors(), Pending::Drained);
     let told: Vec<_> = sender.errors.take_reports().collect();
     assert_eq!(told.len(), 1);
-    assert_eq!((told[0].peer, told[0].reason), (closed.into(), Reason::PortClosed));
+    assert_eq!(
+        (told[0].peer, told[0].reason),
+        (closed.into(), Reason::PortClosed)
+    );
     assert_eq!(told[0].quoted(), &bytes[..protocol::crypto::Header::BYTES]);
     assert_eq!(sender.errors.take_reports().count(), 0);
 }
@@ -140,12 +182,20 @@ fn datagrams_to_a_closed_port_stop_no_others() {
     for round in 0..200 {
         let (bytes, transmits) = pieces(&[40, 1400, 1400, 30], Recipients::All);
         sender.send(&bytes, &transmits, &wide(&addresses));
-        assert_eq!(receive(&peer, &mut Receiver::new(), 4).len(), 4, "round {round}");
+        assert_eq!(
+            receive(&peer, &mut Receiver::new(), 4).len(),
+            4,
+            "round {round}"
+        );
         // The sender must still be able to receive, too.
         let (bytes, transmits) = pieces(&[9], Recipients::One(sender.local_addr().into()));
         let mut peer_sender = socket();
         peer_sender.send(&bytes, &transmits, &[]);
-        assert_eq!(receive(&sender, &mut Receiver::new(), 1).len(), 1, "round {round}");
+        assert_eq!(
+            receive(&sender, &mut Receiver::new(), 1).len(),
+            1,
+            "round {round}"
+        );
     }
     assert!(sender.errors.take_reports().count() <= 64);
 }

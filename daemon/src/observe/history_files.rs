@@ -5,7 +5,11 @@
 //! Segments are opened for each access, because events are rare and an administrator may remove the directory while the
 //! daemon runs.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "runs on the history thread")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs on the history thread"
+)]
 
 use std::{
     collections::VecDeque,
@@ -36,7 +40,10 @@ pub(crate) struct EventLog {
 
 impl EventLog {
     pub(crate) fn events(&self) -> Vec<Event> {
-        self.rows.split(|byte| *byte == b'\n').filter_map(|row| serde_json::from_slice(row).ok()).collect()
+        self.rows
+            .split(|byte| *byte == b'\n')
+            .filter_map(|row| serde_json::from_slice(row).ok())
+            .collect()
     }
 }
 
@@ -52,9 +59,15 @@ pub(crate) struct Since {
 impl Since {
     /// So long before a state was taken.
     pub(crate) const fn new(state: &NodeState, age_ms: u64) -> Self {
-        let (time_ms, monotonic_ms) =
-            (state.host.time_ms.saturating_sub(age_ms), state.monotonic_ms.saturating_sub(age_ms));
-        Self { time_ms, run: state.run, monotonic_ms }
+        let (time_ms, monotonic_ms) = (
+            state.host.time_ms.saturating_sub(age_ms),
+            state.monotonic_ms.saturating_sub(age_ms),
+        );
+        Self {
+            time_ms,
+            run: state.run,
+            monotonic_ms,
+        }
     }
 
     const fn includes(self, row: Self) -> bool {
@@ -76,7 +89,10 @@ const ALIVE: &str = "alive";
 
 impl HistoryFiles {
     pub(super) fn new(directory: PathBuf, bytes_max: u64) -> Self {
-        Self { directory, bytes_max }
+        Self {
+            directory,
+            bytes_max,
+        }
     }
 
     /// Appends whole rows. Returns how many bytes were written before the disk refused more; they are whole rows, too.
@@ -93,7 +109,10 @@ impl HistoryFiles {
     }
 
     fn append_piece(&self, rows: &str) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.directory)?;
         let segments = self.segments()?;
         let share = self.bytes_max / SEGMENTS;
         let last = segments.last().copied().unwrap_or_default();
@@ -108,11 +127,17 @@ impl HistoryFiles {
             }
         }
         let is_cut = bytes > 0 && !ends_with_line_feed(&mut file)?;
-        let written = if is_cut { file.write_all(b"\n") } else { Ok(()) };
-        written.and_then(|()| file.write_all(rows.as_bytes())).inspect_err(|_| {
-            // A full disk may have accepted part of the rows.
-            let _ = file.set_len(bytes);
-        })
+        let written = if is_cut {
+            file.write_all(b"\n")
+        } else {
+            Ok(())
+        };
+        written
+            .and_then(|()| file.write_all(rows.as_bytes()))
+            .inspect_err(|_| {
+                // A full disk may have accepted part of the rows.
+                let _ = file.set_len(bytes);
+            })
     }
 
     /// Waits until the last segment is on stable storage.
@@ -131,15 +156,23 @@ impl HistoryFiles {
         let mut is_late = segments.first().is_some_and(|first| *first > 1);
         let (mut is_long, mut has_begun) = (false, false);
         for number in segments {
-            let Ok(file) = File::open(self.path(number)) else { continue };
+            let Ok(file) = File::open(self.path(number)) else {
+                continue;
+            };
             let mut reader = BufReader::new(file);
             loop {
                 let mut row = Vec::new();
-                match reader.by_ref().take(ROW_BYTES_MAX).read_until(b'\n', &mut row) {
+                match reader
+                    .by_ref()
+                    .take(ROW_BYTES_MAX)
+                    .read_until(b'\n', &mut row)
+                {
                     Ok(1..) => {}
                     Ok(0) | Err(_) => break,
                 }
-                let Some(time) = time_of(&row).filter(|_| row.ends_with(b"}\n")) else { continue };
+                let Some(time) = time_of(&row).filter(|_| row.ends_with(b"}\n")) else {
+                    continue;
+                };
                 has_begun |= since.includes(time);
                 if !has_begun {
                     is_late = false;
@@ -155,7 +188,10 @@ impl HistoryFiles {
                 }
             }
         }
-        EventLog { rows: rows.into_iter().flatten().collect(), is_cut: is_late || is_long }
+        EventLog {
+            rows: rows.into_iter().flatten().collect(),
+            is_cut: is_late || is_long,
+        }
     }
 
     /// The last whole row, if there is one.
@@ -167,23 +203,36 @@ impl HistoryFiles {
             let mut end = Vec::new();
             file.take(ROW_BYTES_MAX).read_to_end(&mut end).ok()?;
             let mut rows = end.split_inclusive(|byte| *byte == b'\n').rev();
-            rows.find(|row| row.ends_with(b"}\n") && time_of(row).is_some()).map(<[u8]>::to_vec)
+            rows.find(|row| row.ends_with(b"}\n") && time_of(row).is_some())
+                .map(<[u8]>::to_vec)
         })
     }
 
     /// Records that this run still lasts. The file is overwritten in place, so that it is never empty.
     pub(super) fn mark_alive(&self, run: u64, uptime_ms: u64) -> io::Result<()> {
-        let mut file =
-            File::options().write(true).create(true).truncate(false).open(self.directory.join(ALIVE))?;
+        let mut file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(self.directory.join(ALIVE))?;
         file.write_all(format!("{run:020} {uptime_ms:020}").as_bytes())
     }
 
     /// The uptime and the Unix time at the last sign of life of this run, in milliseconds.
     pub(super) fn last_alive(&self, run: u64) -> Option<(u64, u64)> {
         let (file, mut text) = (File::open(self.directory.join(ALIVE)).ok()?, String::new());
-        let time = file.metadata().ok()?.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
+        let time = file
+            .metadata()
+            .ok()?
+            .modified()
+            .ok()?
+            .duration_since(std::time::UNIX_EPOCH)
+            .ok()?;
         file.take(ROW_BYTES_MAX).read_to_string(&mut text).ok()?;
-        Some((text.strip_prefix(&format!("{run:020} "))?.parse().ok()?, services::event::milliseconds(time)))
+        Some((
+            text.strip_prefix(&format!("{run:020} "))?.parse().ok()?,
+            services::event::milliseconds(time),
+        ))
     }
 
     /// The numbers of the segments, ascending.
@@ -193,7 +242,13 @@ impl HistoryFiles {
             entries => entries?,
         };
         let number = |entry: io::Result<fs::DirEntry>| {
-            entry.ok()?.file_name().to_str()?.strip_suffix(SUFFIX)?.parse().ok()
+            entry
+                .ok()?
+                .file_name()
+                .to_str()?
+                .strip_suffix(SUFFIX)?
+                .parse()
+                .ok()
         };
         let mut numbers: Vec<u64> = entries.filter_map(number).collect();
         numbers.sort_unstable();
@@ -202,7 +257,12 @@ impl HistoryFiles {
 
     fn open(&self, number: u64) -> io::Result<File> {
         let mut options = OpenOptions::new();
-        options.read(true).append(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
+        options
+            .read(true)
+            .append(true)
+            .create(true)
+            .mode(0o600)
+            .custom_flags(libc::O_NOFOLLOW);
         options.open(self.path(number))
     }
 
@@ -216,9 +276,14 @@ const SUFFIX: &str = ".jsonl";
 
 /// The leading rows of a text made of whole rows: at most `bytes_max` bytes, but at least one row.
 fn whole_rows(rows: &str, bytes_max: usize) -> &str {
-    let fitting = services::text::cut(rows, bytes_max).rfind('\n').map(|at| at + 1);
+    let fitting = services::text::cut(rows, bytes_max)
+        .rfind('\n')
+        .map(|at| at + 1);
     let first = || rows.find('\n').map(|at| at + 1);
-    fitting.or_else(first).and_then(|end| rows.get(..end)).unwrap_or(rows)
+    fitting
+        .or_else(first)
+        .and_then(|end| rows.get(..end))
+        .unwrap_or(rows)
 }
 
 fn ends_with_line_feed(file: &mut File) -> io::Result<bool> {
@@ -235,7 +300,11 @@ fn time_of(row: &[u8]) -> Option<Since> {
         .split(|byte| !byte.is_ascii_digit())
         .filter(|digits| !digits.is_empty());
     let mut numbers = numbers.map(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-    Some(Since { time_ms: numbers.next()??, run: numbers.nth(1)??, monotonic_ms: numbers.next()?? })
+    Some(Since {
+        time_ms: numbers.next()??,
+        run: numbers.nth(1)??,
+        monotonic_ms: numbers.next()??,
+    })
 }
 
 #[cfg(test)]
@@ -243,7 +312,13 @@ mod tests {
     use super::*;
 
     fn line(time_ms: u64, run: u64, monotonic_ms: u64) -> String {
-        let event = Event { time_ms, node: 1, run, monotonic_ms, ..Event::default() };
+        let event = Event {
+            time_ms,
+            node: 1,
+            run,
+            monotonic_ms,
+            ..Event::default()
+        };
         serde_json::to_string(&event).expect("JSON") + "\n"
     }
 
@@ -252,11 +327,16 @@ mod tests {
     }
 
     fn since(time_ms: u64) -> Since {
-        Since { time_ms, ..Since::default() }
+        Since {
+            time_ms,
+            ..Since::default()
+        }
     }
 
     fn times(rows: &[u8]) -> Vec<u64> {
-        rows.split_inclusive(|byte| *byte == b'\n').filter_map(|row| Some(time_of(row)?.time_ms)).collect()
+        rows.split_inclusive(|byte| *byte == b'\n')
+            .filter_map(|row| Some(time_of(row)?.time_ms))
+            .collect()
     }
 
     fn history(bytes_max: u64) -> (tempfile::TempDir, HistoryFiles) {
@@ -267,7 +347,9 @@ mod tests {
 
     fn bytes(history: &HistoryFiles) -> u64 {
         let files = fs::read_dir(&history.directory).expect("it exists");
-        files.map(|file| file.expect("listed").metadata().expect("it exists").len()).sum()
+        files
+            .map(|file| file.expect("listed").metadata().expect("it exists").len())
+            .sum()
     }
 
     #[test]
@@ -283,11 +365,21 @@ mod tests {
         let kept = times(&all.rows);
         assert!(all.is_cut, "older rows were removed");
         assert!(kept.is_sorted() && kept.last() == Some(&19_999));
-        assert!(kept.len() as u64 > LIMIT / 2 / row(19_999).len() as u64, "{}", kept.len());
+        assert!(
+            kept.len() as u64 > LIMIT / 2 / row(19_999).len() as u64,
+            "{}",
+            kept.len()
+        );
         let latest = history.read(since(19_990), usize::MAX);
-        assert_eq!((times(&latest.rows), latest.is_cut), ((19_990..20_000).collect::<Vec<_>>(), false));
+        assert_eq!(
+            (times(&latest.rows), latest.is_cut),
+            ((19_990..20_000).collect::<Vec<_>>(), false)
+        );
         let latest = history.read(since(19_990), 3 * row(19_999).len());
-        assert_eq!((times(&latest.rows), latest.is_cut), (vec![19_997, 19_998, 19_999], true));
+        assert_eq!(
+            (times(&latest.rows), latest.is_cut),
+            (vec![19_997, 19_998, 19_999], true)
+        );
     }
 
     #[test]
@@ -300,8 +392,16 @@ mod tests {
             let mut file = history.open(1).expect("opened");
             file.write_all(&row(3).as_bytes()[..len]).expect("written");
             history.append(&row(4)).1.expect("written");
-            let expected: &[u64] = if len >= row(3).len() - 1 { &[1, 2, 3, 4] } else { &[1, 2, 4] };
-            assert_eq!(times(&history.read(since(0), usize::MAX).rows), expected, "{len}");
+            let expected: &[u64] = if len >= row(3).len() - 1 {
+                &[1, 2, 3, 4]
+            } else {
+                &[1, 2, 4]
+            };
+            assert_eq!(
+                times(&history.read(since(0), usize::MAX).rows),
+                expected,
+                "{len}"
+            );
             assert_eq!(history.last_row(), Some(row(4).into_bytes()));
         }
     }
@@ -309,19 +409,44 @@ mod tests {
     #[test]
     fn a_clock_that_was_set_back_hides_no_recent_row() {
         let (_directory, history) = history(1 << 20);
-        let rows = [(700, 6, 99), (800, 7, 10), (50, 7, 30), (950, 7, 40), (60, 8, 0)];
+        let rows = [
+            (700, 6, 99),
+            (800, 7, 10),
+            (50, 7, 30),
+            (950, 7, 40),
+            (60, 8, 0),
+        ];
         history
-            .append(&rows.map(|(time, run, monotonic)| line(time, run, monotonic)).concat())
+            .append(
+                &rows
+                    .map(|(time, run, monotonic)| line(time, run, monotonic))
+                    .concat(),
+            )
             .1
             .expect("written");
-        let found = history.read(Since { time_ms: 900, run: 7, monotonic_ms: 20 }, usize::MAX).events();
-        assert_eq!(found.iter().map(|event| event.time_ms).collect::<Vec<_>>(), [50, 950, 60]);
+        let found = history
+            .read(
+                Since {
+                    time_ms: 900,
+                    run: 7,
+                    monotonic_ms: 20,
+                },
+                usize::MAX,
+            )
+            .events();
+        assert_eq!(
+            found.iter().map(|event| event.time_ms).collect::<Vec<_>>(),
+            [50, 950, 60]
+        );
     }
 
     #[test]
     fn a_directory_that_is_removed_is_made_again() {
         let (_directory, history) = history(1 << 20);
-        assert_eq!((history.read(since(0), 100), history.last_row()), (EventLog::default(), None));
+        assert_eq!(
+            (history.read(since(0), 100), history.last_row()),
+            (EventLog::default(), None)
+        );
         for time in 1..3 {
             history.append(&row(time)).1.expect("written");
             history.sync().expect("written");

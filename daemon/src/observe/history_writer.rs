@@ -40,7 +40,11 @@ pub(super) enum News {
 enum Request {
     Begin,
     Row(Box<Event>),
-    Read { since: Since, bytes_max: usize, reply: oneshot::Sender<EventLog> },
+    Read {
+        since: Since,
+        bytes_max: usize,
+        reply: oneshot::Sender<EventLog>,
+    },
     End(SyncSender<()>),
 }
 
@@ -89,11 +93,13 @@ impl HistoryWriter {
             time: TimeOfDay::new(),
             has_begun: false,
         };
-        thread::Builder::new().name("history".to_owned()).spawn(move || {
-            sys::separate_descriptors();
-            let _ = ready.send(());
-            state.work(&queue);
-        })?;
+        thread::Builder::new()
+            .name("history".to_owned())
+            .spawn(move || {
+                sys::separate_descriptors();
+                let _ = ready.send(());
+                state.work(&queue);
+            })?;
         let _ = is_ready.recv();
         Ok(Self { requests, lost })
     }
@@ -114,7 +120,11 @@ impl HistoryWriter {
     /// Reads the latest `bytes_max` bytes of the rows from `since` on. If the disk does not respond, there is no reply.
     pub(crate) fn read(&self, since: Since, bytes_max: usize) -> oneshot::Receiver<EventLog> {
         let (reply, replied) = oneshot::channel();
-        let _ = self.requests.try_send(Request::Read { since, bytes_max, reply });
+        let _ = self.requests.try_send(Request::Read {
+            since,
+            bytes_max,
+            reply,
+        });
         replied
     }
 
@@ -155,11 +165,17 @@ struct WriterThread {
 impl WriterThread {
     /// Records the start, and how the previous run ended according to its last row.
     fn begin(&mut self) {
-        let last = self.history.last_row().and_then(|row| serde_json::from_slice::<Event>(&row).ok());
-        let alive = last.as_ref().and_then(|row| self.history.last_alive(row.run));
+        let last = self
+            .history
+            .last_row()
+            .and_then(|row| serde_json::from_slice::<Event>(&row).ok());
+        let alive = last
+            .as_ref()
+            .and_then(|row| self.history.last_alive(row.run));
         // The uptime shows a reboot even if the clock has gone back meanwhile.
         let has_rebooted = |row: &Event| {
-            let ((then, time_ms), now) = (alive.unwrap_or((0, row.time_ms)), milliseconds(uptime()));
+            let ((then, time_ms), now) =
+                (alive.unwrap_or((0, row.time_ms)), milliseconds(uptime()));
             now < then || time_ms < unix_ms().saturating_sub(now)
         };
         let previous = match &last {
@@ -168,15 +184,31 @@ impl WriterThread {
             Some(row) if has_rebooted(row) => PreviousRun::MachineRestarted,
             Some(_) => PreviousRun::Crashed,
         };
-        let (version, last_seen_ms) = (env!("CARGO_PKG_VERSION"), alive.map(|(_, time_ms)| time_ms));
-        self.add_at(NodeEvent::Started { version, previous, last_seen_ms }, self.position, self.started_ms);
+        let (version, last_seen_ms) =
+            (env!("CARGO_PKG_VERSION"), alive.map(|(_, time_ms)| time_ms));
+        self.add_at(
+            NodeEvent::Started {
+                version,
+                previous,
+                last_seen_ms,
+            },
+            self.position,
+            self.started_ms,
+        );
         self.has_begun = true;
     }
 
     /// Records an event that this thread has detected just now.
     fn add(&mut self, event: NodeEvent) {
         let at = protocol::Instant::ZERO + uptime() + self.ahead;
-        self.add_at(event, EventPosition { at, ..self.position }, unix_ms());
+        self.add_at(
+            event,
+            EventPosition {
+                at,
+                ..self.position
+            },
+            unix_ms(),
+        );
     }
 
     fn add_at(&mut self, event: NodeEvent, position: EventPosition, time_ms: u64) {
@@ -191,7 +223,9 @@ impl WriterThread {
         loop {
             if self.has_begun {
                 // Without this, the end of the run is only known less exactly.
-                let _ = self.history.mark_alive(self.position.run, milliseconds(uptime()));
+                let _ = self
+                    .history
+                    .mark_alive(self.position.run, milliseconds(uptime()));
             }
             let request = requests.recv_timeout(self.wait());
             // Before the next row, so that readers know where the shifted timestamps start.
@@ -201,8 +235,9 @@ impl WriterThread {
             match request {
                 Ok(Request::Begin) => self.begin(),
                 Ok(Request::Row(row)) => {
-                    self.ahead =
-                        self.ahead.max(Duration::from_millis(row.monotonic_ms).saturating_sub(uptime()));
+                    self.ahead = self
+                        .ahead
+                        .max(Duration::from_millis(row.monotonic_ms).saturating_sub(uptime()));
                     let row = line(&row);
                     let lost = self.lost.load(Ordering::Relaxed);
                     if lost > told && self.unwritten.is_empty() {
@@ -218,7 +253,11 @@ impl WriterThread {
                 }
                 // Reads that nobody waits for any more would fill the queue.
                 Ok(Request::Read { reply, .. }) if reply.is_closed() => {}
-                Ok(Request::Read { since, bytes_max, reply }) => {
+                Ok(Request::Read {
+                    since,
+                    bytes_max,
+                    reply,
+                }) => {
                     let mut log = self.history.read(since, bytes_max);
                     log.rows.extend_from_slice(self.unwritten.as_bytes());
                     drop(reply.send(log));
@@ -248,7 +287,9 @@ impl WriterThread {
     }
 
     fn write(&mut self) {
-        let is_early = self.refused.is_some_and(|refused| refused.elapsed() < RETRY);
+        let is_early = self
+            .refused
+            .is_some_and(|refused| refused.elapsed() < RETRY);
         if self.unwritten.is_empty() || is_early {
             return;
         }
@@ -292,19 +333,29 @@ mod tests {
 
     fn start(directory: &tempfile::TempDir) -> HistoryWriter {
         let history = HistoryFiles::new(directory.path().join("state/history"), 1 << 20);
-        let writer =
-            HistoryWriter::start(history, EventPosition::default(), mpsc::channel(1).0).expect("a thread");
+        let writer = HistoryWriter::start(history, EventPosition::default(), mpsc::channel(1).0)
+            .expect("a thread");
         writer.begin();
         writer
     }
 
     fn rows(writer: &HistoryWriter) -> Vec<String> {
-        let rows = writer.read(Since::default(), usize::MAX).blocking_recv().expect("the thread runs").rows;
-        String::from_utf8(rows).expect("text").lines().map(str::to_owned).collect()
+        let rows = writer
+            .read(Since::default(), usize::MAX)
+            .blocking_recv()
+            .expect("the thread runs")
+            .rows;
+        String::from_utf8(rows)
+            .expect("text")
+            .lines()
+            .map(str::to_owned)
+            .collect()
     }
 
     fn stopped() -> Event {
-        crate::cli::Exit::Done.event().row(EventPosition::default(), unix_ms())
+        crate::cli::Exit::Done
+            .event()
+            .row(EventPosition::default(), unix_ms())
     }
 
     #[test]
@@ -315,26 +366,43 @@ mod tests {
         // It exits without recording that.
         first.end();
         let second = start(&directory);
-        assert!(rows(&second)[1].contains("\"cause\":\"crash\""), "{:?}", rows(&second));
+        assert!(
+            rows(&second)[1].contains("\"cause\":\"crash\""),
+            "{:?}",
+            rows(&second)
+        );
         second.keep(stopped());
         second.end();
         let third = start(&directory);
         let told = rows(&third);
         assert_eq!(told.len(), 4);
-        assert!(told[3].contains("\"started\"") && !told[3].contains("cause"), "{told:?}");
+        assert!(
+            told[3].contains("\"started\"") && !told[3].contains("cause"),
+            "{told:?}"
+        );
     }
 
     #[test]
     fn a_reboot_is_recognised_by_the_uptime_although_the_clock_has_gone_back() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let history = HistoryFiles::new(directory.path().join("state/history"), 1 << 20);
-        let last =
-            NodeEvent::DeviceVotes.row(EventPosition { run: 7, ..EventPosition::default() }, unix_ms());
+        let last = NodeEvent::DeviceVotes.row(
+            EventPosition {
+                run: 7,
+                ..EventPosition::default()
+            },
+            unix_ms(),
+        );
         history.append(&line(&last)).1.expect("written");
         history.mark_alive(7, u64::MAX).expect("written");
         let started: Event = serde_json::from_str(&rows(&start(&directory))[1]).expect("a row");
         assert_eq!(started.cause, Some(ipc::admin::Cause::MachineRestart));
-        assert!(started.last_seen_ms.is_some_and(|time| time + 1_000 >= last.time_ms), "{started:?}");
+        assert!(
+            started
+                .last_seen_ms
+                .is_some_and(|time| time + 1_000 >= last.time_ms),
+            "{started:?}"
+        );
     }
 
     #[test]
@@ -344,7 +412,10 @@ mod tests {
         let last = stopped();
         (0..3).for_each(|_| writer.keep(last.clone()));
         assert_eq!(rows(&writer).len(), 4);
-        let log = writer.read(Since::default(), line(&last).len()).blocking_recv().expect("the thread runs");
+        let log = writer
+            .read(Since::default(), line(&last).len())
+            .blocking_recv()
+            .expect("the thread runs");
         assert_eq!((log.events(), log.is_cut), (vec![last], true));
     }
 

@@ -21,13 +21,19 @@ const READ_MAX: Duration = Duration::from_millis(100);
 
 impl TimeOfDay {
     pub(super) fn new() -> Self {
-        Self { start_ms: start_ms(unix_time(), uptime()) }
+        Self {
+            start_ms: start_ms(unix_time(), uptime()),
+        }
     }
 
     /// The step of the wall clock since the last call, in milliseconds. `None` if there was none.
     pub(super) fn look(&mut self) -> Option<i64> {
         let (before, unix, after) = (uptime(), unix_time(), uptime());
-        if after.saturating_sub(before) > READ_MAX { None } else { self.compare(unix, after) }
+        if after.saturating_sub(before) > READ_MAX {
+            None
+        } else {
+            self.compare(unix, after)
+        }
     }
 
     fn compare(&mut self, unix: Duration, up: Duration) -> Option<i64> {
@@ -55,13 +61,24 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_set_is_noticed_once_and_one_that_is_corrected_slowly_is_not() {
-        let (unix, up) = (Duration::from_secs(1_700_000_000), Duration::from_secs(5_000));
-        let mut time = TimeOfDay { start_ms: start_ms(unix, up) };
+        let (unix, up) = (
+            Duration::from_secs(1_700_000_000),
+            Duration::from_secs(5_000),
+        );
+        let mut time = TimeOfDay {
+            start_ms: start_ms(unix, up),
+        };
         let ms = Duration::from_millis;
         assert_eq!(time.compare(unix + ms(60_030), up + ms(60_000)), None);
-        assert_eq!(time.compare(unix + ms(3_720_030), up + ms(120_000)), Some(3_600_000));
+        assert_eq!(
+            time.compare(unix + ms(3_720_030), up + ms(120_000)),
+            Some(3_600_000)
+        );
         assert_eq!(time.compare(unix + ms(3_780_030), up + ms(180_000)), None);
-        assert_eq!(time.compare(unix + ms(235_030), up + ms(240_000)), Some(-3_605_000));
+        assert_eq!(
+            time.compare(unix + ms(235_030), up + ms(240_000)),
+            Some(-3_605_000)
+        );
     }
 
     #[test]

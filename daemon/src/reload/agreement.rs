@@ -15,9 +15,15 @@ use services::executive::{Agreement, InstalledFile};
 
 /// The file that this configuration was read from. Blocks on the disk.
 pub(super) fn file_of(config: &Config) -> InstalledFile {
-    let nodes = config.cluster.nodes.iter().map(|listed| listed.node).collect();
+    let nodes = config
+        .cluster
+        .nodes
+        .iter()
+        .map(|listed| listed.node)
+        .collect();
     let text = ConfigText::new(&config.text, &config.file);
-    text.map(|text| describe(&config.file, &text, nodes)).unwrap_or_default()
+    text.map(|text| describe(&config.file, &text, nodes))
+        .unwrap_or_default()
 }
 
 /// A text of the file at `path`, with its recorded agreement. Blocks on the disk.
@@ -25,7 +31,8 @@ pub(super) fn describe(path: &Path, text: &ConfigText, nodes: Vec<NodeId>) -> In
     let file = InstalledFile::new(text.shared_settings().into(), text.version(), nodes);
     let agreement = replace::recorded(path, file.digest).and_then(|line| {
         let mut words = line.split(' ');
-        let (forced, seq, rep, round) = (words.next()?, words.next()?, words.next()?, words.next()?);
+        let (forced, seq, rep, round) =
+            (words.next()?, words.next()?, words.next()?, words.next()?);
         Some(Agreement {
             forced: forced.parse().ok()?,
             seq: seq.parse().ok()?,
@@ -33,12 +40,24 @@ pub(super) fn describe(path: &Path, text: &ConfigText, nodes: Vec<NodeId>) -> In
             round: round.parse().ok()?,
         })
     });
-    InstalledFile { agreement, text: Bytes::copy_from_slice(text.as_str().as_bytes()), ..file }
+    InstalledFile {
+        agreement,
+        text: Bytes::copy_from_slice(text.as_str().as_bytes()),
+        ..file
+    }
 }
 
 /// Stores the agreement of a text of the file at `path`. Blocks on the disk.
 pub(super) fn record(path: &Path, file: &InstalledFile) -> io::Result<()> {
-    let Some(Agreement { forced, seq, rep, round }) = file.agreement else { return Ok(()) };
+    let Some(Agreement {
+        forced,
+        seq,
+        rep,
+        round,
+    }) = file.agreement
+    else {
+        return Ok(());
+    };
     replace::record(path, file.digest, &format!("{forced} {seq} {rep} {round}"))
 }
 
@@ -54,8 +73,20 @@ mod tests {
         let [path, records] =
             ["corosync.toml", "corosync.toml.agreed"].map(|name| directory.path().join(name));
         let text = ConfigText::new("[totem]\ntoken = 900\n", &path).expect("valid");
-        let agreement = Some(Agreement { forced: 1, seq: 2, rep: 3, round: 4 });
-        record(&path, &InstalledFile { agreement, ..describe(&path, &text, Vec::new()) }).expect("written");
+        let agreement = Some(Agreement {
+            forced: 1,
+            seq: 2,
+            rep: 3,
+            round: 4,
+        });
+        record(
+            &path,
+            &InstalledFile {
+                agreement,
+                ..describe(&path, &text, Vec::new())
+            },
+        )
+        .expect("written");
         for (_, sample) in samples::files("agreed.txt", &fs::read(&records).expect("it is there")) {
             fs::write(&records, sample).expect("written");
             assert_eq!(describe(&path, &text, Vec::new()).agreement, agreement);

@@ -1,6 +1,10 @@
 //! Checks configuration files received from another node, and installs them on this node.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "runs on a thread of the reload")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs on a thread of the reload"
+)]
 
 use std::{io, path::Path};
 
@@ -26,8 +30,8 @@ fn check(
 ) -> Result<(ConfigText, Config), Checked> {
     let file = &running.file;
     let refuse = |why: String| Checked::Bad(vec![format!("{}: {why}", file.display())]);
-    let text =
-        std::str::from_utf8(text).map_err(|_| refuse("the new configuration is not UTF-8".to_owned()))?;
+    let text = std::str::from_utf8(text)
+        .map_err(|_| refuse("the new configuration is not UTF-8".to_owned()))?;
     let mut text = ConfigText::new(text, file).map_err(|error| match error {
         EditError::Syntax(found) => Checked::Bad(problems(&found)),
         error => refuse(error.to_string()),
@@ -77,7 +81,9 @@ fn check_version(
     }
     // After the removal of a node, the file is newer than the active configuration, until that node has left. A text that is
     // already in the file may be received again.
-    let in_file = own.filter(|own| !is_same(own, text)).map_or(0, ConfigText::version);
+    let in_file = own
+        .filter(|own| !is_same(own, text))
+        .map_or(0, ConfigText::version);
     if next <= in_file {
         return Err(format!(
             "the new configuration has config_version {next}, but this node's file already has version {in_file}: \
@@ -108,7 +114,9 @@ pub(crate) fn check_and_store(
     (proposal, agreement): (&FileProposal, Agreement),
     validate: impl FnOnce(Config) -> Found,
 ) -> Found {
-    let own = config::text_of(&running.file).ok().and_then(|own| ConfigText::new(&own, &running.file).ok());
+    let own = config::text_of(&running.file)
+        .ok()
+        .and_then(|own| ConfigText::new(&own, &running.file).ok());
     let is_next = |text: &ConfigText| check_version(running, own.as_ref(), text, proposal.base);
     let (text, config) = check(running, (own.as_ref(), &proposal.text), is_next)?;
     let mut candidate = validate(config)?;
@@ -126,10 +134,14 @@ pub(crate) fn check_and_store(
 pub(crate) fn take(running: &Config, text: &[u8], agreement: Agreement) -> bool {
     let (path, file) = (&running.file, running.file.display());
     let before = config::text_of(path).ok();
-    let own = before.as_ref().and_then(|own| ConfigText::new(own, path).ok());
+    let own = before
+        .as_ref()
+        .and_then(|own| ConfigText::new(own, path).ok());
     // The file may have been edited, or replaced by a better one, since the node has read it.
     let is_next = |text: &ConfigText| match own.as_ref().filter(|own| !is_same(own, text)) {
-        Some(own) if !agreement::describe(path, own, Vec::new()).yields_to(text.version(), agreement) => {
+        Some(own)
+            if !agreement::describe(path, own, Vec::new()).yields_to(text.version(), agreement) =>
+        {
             Err(format!(
                 "it has config_version {}, and this node's file has version {} with another text: if that is an edit by hand, \
              put it on all nodes and run `corosyncctl reload`",
@@ -139,8 +151,9 @@ pub(crate) fn take(running: &Config, text: &[u8], agreement: Agreement) -> bool 
         }
         _ => Ok(()),
     };
-    let found = check(running, (own.as_ref(), text), is_next)
-        .and_then(|(text, config)| validate(running, config).map(|candidate| (text, candidate.file)));
+    let found = check(running, (own.as_ref(), text), is_next).and_then(|(text, config)| {
+        validate(running, config).map(|candidate| (text, candidate.file))
+    });
     match found {
         Ok((text, taken)) => {
             let agreement = taken.agreement.max(Some(agreement));
@@ -161,7 +174,9 @@ pub(crate) fn take(running: &Config, text: &[u8], agreement: Agreement) -> bool 
                 .is_ok()
         }
         Err(Checked::Bad(lines)) => {
-            lines.iter().for_each(|line| warn!("cannot use a newer configuration from another node: {line}"));
+            lines.iter().for_each(|line| {
+                warn!("cannot use a newer configuration from another node: {line}")
+            });
             false
         }
         Err(Checked::Unlisted | Checked::Good(_)) => {
@@ -218,13 +233,24 @@ ring0_addr = \"127.0.0.1\"
 
     /// A command of the ring with this sequence.
     fn ring(seq: u64) -> Agreement {
-        Agreement { forced: 0, seq, rep: 1, round: 1 }
+        Agreement {
+            forced: 0,
+            seq,
+            rep: 1,
+            round: 1,
+        }
     }
 
     /// Checks and stores a text that was made on a node with these settings.
     fn store_from(running: &Config, text: &str, base: [u64; 3]) -> Found {
-        let proposal = FileProposal { text: Bytes::copy_from_slice(text.as_bytes()), base, force: false };
-        check_and_store(running, (&proposal, ring(4)), |config| validate(running, config))
+        let proposal = FileProposal {
+            text: Bytes::copy_from_slice(text.as_bytes()),
+            base,
+            force: false,
+        };
+        check_and_store(running, (&proposal, ring(4)), |config| {
+            validate(running, config)
+        })
     }
 
     /// The same, from a node with the same settings.
@@ -241,7 +267,11 @@ ring0_addr = \"127.0.0.1\"
 
     /// The text with a version, and this line in the section `totem`.
     fn next(version: u64, line: &str) -> String {
-        TEXT.replacen("[totem]", &format!("[totem]\nconfig_version = {version}\n{line}"), 1)
+        TEXT.replacen(
+            "[totem]",
+            &format!("[totem]\nconfig_version = {version}\n{line}"),
+            1,
+        )
     }
 
     #[test]
@@ -254,8 +284,14 @@ ring0_addr = \"127.0.0.1\"
         assert!(candidate.has_new_file && candidate.config.version() == 3);
         assert_eq!(fs::read_to_string(&running.file).expect("there"), TEXT);
         install(&running.file, &candidate.file).expect("it is stored");
-        assert_eq!(fs::read_to_string(&running.file).expect("there"), next(3, "token = 2000"));
-        assert_eq!(fs::read_to_string(replace::old(&running.file)).expect("kept"), TEXT);
+        assert_eq!(
+            fs::read_to_string(&running.file).expect("there"),
+            next(3, "token = 2000")
+        );
+        assert_eq!(
+            fs::read_to_string(replace::old(&running.file)).expect("kept"),
+            TEXT
+        );
     }
 
     #[test]
@@ -323,12 +359,27 @@ ring0_addr = \"127.0.0.1\"
         let candidate = store(&running, &next(1, "token = 2000")).expect("a good text");
         install(&running.file, &candidate.file).expect("it is stored");
         let refused = lines(store(&running, &next(1, "join = 60")));
-        assert!(refused.contains("this node's file already has version 1"), "{refused}");
-        assert!(store(&running, &next(1, "token = 2000")).is_ok(), "the same again");
-        assert!(store(&running, &next(2, "token = 2000\njoin = 60")).is_ok(), "from the new text");
+        assert!(
+            refused.contains("this node's file already has version 1"),
+            "{refused}"
+        );
+        assert!(
+            store(&running, &next(1, "token = 2000")).is_ok(),
+            "the same again"
+        );
+        assert!(
+            store(&running, &next(2, "token = 2000\njoin = 60")).is_ok(),
+            "from the new text"
+        );
 
-        assert!(take(&running, next(1, "token = 2000").as_bytes(), ring(4)), "a reload can still apply it");
-        assert_eq!(fs::read_to_string(replace::old(&running.file)).expect("kept"), TEXT);
+        assert!(
+            take(&running, next(1, "token = 2000").as_bytes(), ring(4)),
+            "a reload can still apply it"
+        );
+        assert_eq!(
+            fs::read_to_string(replace::old(&running.file)).expect("kept"),
+            TEXT
+        );
     }
 
     #[test]
@@ -337,7 +388,10 @@ ring0_addr = \"127.0.0.1\"
         let running = running(&directory);
         let refused = lines(store_from(&running, &next(1, "token = 2000"), [1, 2, 3]));
         let remedy = "corosyncctl config set totem.config_version 1`";
-        assert!(refused.contains("both have config_version 0") && refused.contains(remedy), "{refused}");
+        assert!(
+            refused.contains("both have config_version 0") && refused.contains(remedy),
+            "{refused}"
+        );
         // What that command does on a node with version 0.
         assert!(store_from(&running, &next(2, "token = 2000"), [1, 2, 3]).is_ok());
     }
@@ -358,17 +412,24 @@ ring0_addr = \"127.0.0.1\"
         fs::write(directory.path().join("corosync.toml"), TEXT).expect("the directory is ours");
         assert!(!take(&running, text(2).as_bytes(), ring(4)));
         let refused = lines(store(&running, &text(2)));
-        assert!(refused.contains("corosync.toml:1:1: the daemon still uses corosync.conf"), "{refused}");
+        assert!(
+            refused.contains("corosync.toml:1:1: the daemon still uses corosync.conf"),
+            "{refused}"
+        );
         let mut named = running;
         named.choice = FileChoice::Named;
-        assert!(store(&named, &text(2)).is_ok(), "the next start reads the same file");
+        assert!(
+            store(&named, &text(2)).is_ok(),
+            "the next start reads the same file"
+        );
     }
 
     #[test]
     fn the_agreement_outlives_a_restart_but_not_an_edit() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let running = running(&directory);
-        let at_start = || agreement::file_of(&config::load(&running.file).expect("a good file")).agreement;
+        let at_start =
+            || agreement::file_of(&config::load(&running.file).expect("a good file")).agreement;
         let first = store(&running, &next(1, "token = 2000")).expect("a good text");
         assert_eq!(at_start(), None);
         install(&running.file, &first.file).expect("it is stored");
@@ -391,7 +452,10 @@ ring0_addr = \"127.0.0.1\"
         assert!(takes("token = 3000", 12));
         fs::write(&running.file, next(1, "token = 3001")).expect("the directory is ours");
         assert!(!takes("token = 4000", 16));
-        assert_eq!(fs::read_to_string(&running.file).expect("there"), next(1, "token = 3001"));
+        assert_eq!(
+            fs::read_to_string(&running.file).expect("there"),
+            next(1, "token = 3001")
+        );
     }
 
     #[test]
@@ -401,6 +465,9 @@ ring0_addr = \"127.0.0.1\"
         assert!(!take(&running, next(1, "token = 1").as_bytes(), ring(4)));
         assert_eq!(fs::read_to_string(&running.file).expect("there"), TEXT);
         assert!(take(&running, next(9, "token = 2000").as_bytes(), ring(4)));
-        assert_eq!(fs::read_to_string(&running.file).expect("there"), next(9, "token = 2000"));
+        assert_eq!(
+            fs::read_to_string(&running.file).expect("there"),
+            next(9, "token = 2000")
+        );
     }
 }

@@ -1,6 +1,10 @@
 //! Writes a cluster-wide change to a local file: a new configuration, or a new cluster key.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "runs on a thread of the reload")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs on a thread of the reload"
+)]
 
 use std::{
     io,
@@ -42,7 +46,11 @@ impl Installation {
     /// # Errors
     ///
     /// The file is still older than what the node uses.
-    pub(crate) fn finish(&self, file: &Path, install: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    pub(crate) fn finish(
+        &self,
+        file: &Path,
+        install: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
         let mut step = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = match &*step {
             Step::Due => true,
@@ -50,13 +58,20 @@ impl Installation {
             Step::Done => false,
         };
         let outcome = if is_due { install() } else { Ok(()) };
-        *step = if outcome.is_ok() { Step::Done } else { Step::Failed(Mark::of(file)) };
+        *step = if outcome.is_ok() {
+            Step::Done
+        } else {
+            Step::Failed(Mark::of(file))
+        };
         outcome
     }
 
     #[cfg(test)]
     pub(crate) fn has_failed(&self) -> bool {
-        matches!(*self.0.lock().unwrap_or_else(PoisonError::into_inner), Step::Failed(_))
+        matches!(
+            *self.0.lock().unwrap_or_else(PoisonError::into_inner),
+            Step::Failed(_)
+        )
     }
 }
 
@@ -65,7 +80,11 @@ impl Mark {
     fn of(file: &Path) -> Option<Self> {
         let metadata = file.metadata().ok()?;
         let modified = (metadata.mtime(), metadata.mtime_nsec());
-        Some(Self { inode: metadata.ino(), modified, bytes: metadata.len() })
+        Some(Self {
+            inode: metadata.ino(),
+            modified,
+            bytes: metadata.len(),
+        })
     }
 }
 
@@ -84,15 +103,21 @@ mod tests {
         fs::write(&file, "old").expect("the directory is ours");
 
         let installation = Installation::new();
-        assert!(installation.finish(&file, full).is_err() && installation.finish(&file, full).is_err());
-        installation.finish(&file, || fs::write(&file, "new")).expect("there is room now");
+        assert!(
+            installation.finish(&file, full).is_err() && installation.finish(&file, full).is_err()
+        );
+        installation
+            .finish(&file, || fs::write(&file, "new"))
+            .expect("there is room now");
         installation.finish(&file, full).expect("it is done");
         assert_eq!(text(), "new");
 
         let installation = Installation::new();
         assert!(installation.finish(&file, full).is_err());
         fs::write(&file, "by an administrator").expect("the directory is ours");
-        installation.finish(&file, || fs::write(&file, "newer")).expect("that file counts");
+        installation
+            .finish(&file, || fs::write(&file, "newer"))
+            .expect("that file counts");
         assert_eq!(text(), "by an administrator");
     }
 }

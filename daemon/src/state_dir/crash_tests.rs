@@ -75,7 +75,14 @@ impl Recorder {
         let names = base.keys().cloned().zip(0..).collect();
         let files = base.len();
         let faults = faults.to_vec();
-        Self(RefCell::new(Recording { base, names, files, faults, lie, ..Recording::default() }))
+        Self(RefCell::new(Recording {
+            base,
+            names,
+            files,
+            faults,
+            lie,
+            ..Recording::default()
+        }))
     }
 
     /// Counts a call, and returns its fault if it is to fail.
@@ -83,7 +90,10 @@ impl Recorder {
         let mut disk = self.0.borrow_mut();
         disk.calls += 1;
         let now = disk.calls;
-        disk.faults.iter().find(|(at, _)| *at == now).map(|&(_, fault)| fault)
+        disk.faults
+            .iter()
+            .find(|(at, _)| *at == now)
+            .map(|&(_, fault)| fault)
     }
 
     fn record(&self, step: Step) {
@@ -111,8 +121,10 @@ impl Recorder {
                 }
                 _ => {}
             }
-            let lied =
-                matches!((&step, disk.lie), (Step::Sync(_), Lie::Sync) | (Step::SyncNames, Lie::SyncNames));
+            let lied = matches!(
+                (&step, disk.lie),
+                (Step::Sync(_), Lie::Sync) | (Step::SyncNames, Lie::SyncNames)
+            );
             if !lied {
                 disk.steps.push(step);
             }
@@ -138,7 +150,10 @@ impl Disk for &Recorder {
     fn create(&self, name: &str) -> io::Result<FileNo> {
         let file = {
             let mut disk = self.0.borrow_mut();
-            assert!(!disk.names.contains_key(name), "a file that is there is not written over");
+            assert!(
+                !disk.names.contains_key(name),
+                "a file that is there is not written over"
+            );
             disk.files += 1;
             disk.files - 1
         };
@@ -233,7 +248,10 @@ struct Moment<'a> {
 
 impl<'a> Moment<'a> {
     fn after(base: &'a [(String, Vec<u8>)], steps: &'a [Step]) -> Self {
-        let mut moment = Self { base, ..Self::default() };
+        let mut moment = Self {
+            base,
+            ..Self::default()
+        };
         for (number, (_, bytes)) in base.iter().enumerate() {
             moment.contents.insert(number, (bytes.clone(), Vec::new()));
         }
@@ -251,35 +269,66 @@ impl<'a> Moment<'a> {
             }
             Step::Rename(..) | Step::Remove(_) => self.names.push((step, false)),
             Step::Write(file, bytes) => {
-                self.contents.entry(*file).or_default().1.extend_from_slice(bytes);
+                self.contents
+                    .entry(*file)
+                    .or_default()
+                    .1
+                    .extend_from_slice(bytes);
             }
             Step::Sync(file) => {
                 let (stable, pending) = self.contents.entry(*file).or_default();
                 stable.append(pending);
             }
-            Step::SyncNames => self.names.iter_mut().for_each(|(_, certain)| *certain = true),
+            Step::SyncNames => self
+                .names
+                .iter_mut()
+                .for_each(|(_, certain)| *certain = true),
             Step::Promise(mark) => self.promised = self.promised.max(*mark),
-            Step::PromiseVotes(expected) => self.promised_votes = self.promised_votes.max(*expected),
+            Step::PromiseVotes(expected) => {
+                self.promised_votes = self.promised_votes.max(*expected)
+            }
         }
     }
 
     /// Calls `each` with every directory that a crash at this moment can leave.
     fn images(&self, tearing: Tearing, mut each: impl FnMut(&Image)) {
-        let uncertain: Vec<usize> =
-            self.names.iter().enumerate().filter(|(_, (_, certain))| !certain).map(|(i, _)| i).collect();
-        assert!(uncertain.len() <= UNCERTAIN_MAX, "{} choices", uncertain.len());
+        let uncertain: Vec<usize> = self
+            .names
+            .iter()
+            .enumerate()
+            .filter(|(_, (_, certain))| !certain)
+            .map(|(i, _)| i)
+            .collect();
+        assert!(
+            uncertain.len() <= UNCERTAIN_MAX,
+            "{} choices",
+            uncertain.len()
+        );
         for choice in 0_u32..1 << uncertain.len() {
             let left_out = |i: usize| {
-                uncertain.iter().position(|&index| index == i).is_some_and(|bit| choice >> bit & 1 == 0)
+                uncertain
+                    .iter()
+                    .position(|&index| index == i)
+                    .is_some_and(|bit| choice >> bit & 1 == 0)
             };
             let names = self.names_without(left_out);
             let mut image = Image::new();
-            self.fill(&names.into_iter().collect::<Vec<_>>(), tearing, &mut image, &mut each);
+            self.fill(
+                &names.into_iter().collect::<Vec<_>>(),
+                tearing,
+                &mut image,
+                &mut each,
+            );
         }
     }
 
     fn names_without(&self, left_out: impl Fn(usize) -> bool) -> BTreeMap<String, FileNo> {
-        let mut names: BTreeMap<_, _> = self.base.iter().map(|(name, _)| name.clone()).zip(0..).collect();
+        let mut names: BTreeMap<_, _> = self
+            .base
+            .iter()
+            .map(|(name, _)| name.clone())
+            .zip(0..)
+            .collect();
         // A rename affects the file that has the old name at run time, even if that name is not on the disk yet.
         let mut running = names.clone();
         for (i, (step, _)) in self.names.iter().enumerate() {
@@ -319,7 +368,9 @@ impl<'a> Moment<'a> {
         image: &mut Image,
         each: &mut impl FnMut(&Image),
     ) {
-        let Some(((name, file), rest)) = names.split_first() else { return each(image) };
+        let Some(((name, file), rest)) = names.split_first() else {
+            return each(image);
+        };
         let (stable, pending) = &self.contents[file];
         for content in torn(stable, pending, tearing) {
             image.insert(name.clone(), content);
@@ -378,7 +429,11 @@ struct Crashes {
 
 impl Crashes {
     fn new() -> Self {
-        Self { points: 0, seen: BTreeSet::new(), reused: Vec::new() }
+        Self {
+            points: 0,
+            seen: BTreeSet::new(),
+            reused: Vec::new(),
+        }
     }
 
     fn try_all(&mut self, disk: Recorder, promised_before: Promised, tearing: Tearing) {
@@ -396,7 +451,11 @@ impl Crashes {
         if !self.seen.insert((image.clone(), promised)) {
             return;
         }
-        let loaded = StateDir { disk: image, node: node() }.load();
+        let loaded = StateDir {
+            disk: image,
+            node: node(),
+        }
+        .load();
         if loaded.ring_seq < promised {
             self.reused.push((image.clone(), promised, loaded.ring_seq));
         }
@@ -432,15 +491,24 @@ fn no_crash_leads_to_a_sequence_that_was_used_before() {
             (1..=calls(2)).flat_map(|first| (first + 1..=calls(2) + 4).map(move |at| (first, at)))
         {
             for other in FAULTS {
-                let disk = Recorder::new(Image::new(), &[(first, fault), (second, other)], Lie::None);
+                let disk =
+                    Recorder::new(Image::new(), &[(first, fault), (second, other)], Lie::None);
                 history(&disk, RingSeq(0), 2);
                 crashes.try_all(disk, RingSeq(0), Tearing::Sectors);
             }
         }
     }
     assert_eq!(crashes.reused, []);
-    println!("{} crashes, {} directories that differ", crashes.points, crashes.seen.len());
-    assert!(crashes.points >= 20_000, "{} crashes are few", crashes.points);
+    println!(
+        "{} crashes, {} directories that differ",
+        crashes.points,
+        crashes.seen.len()
+    );
+    assert!(
+        crashes.points >= 20_000,
+        "{} crashes are few",
+        crashes.points
+    );
 }
 
 #[test]
@@ -451,7 +519,11 @@ fn a_second_life_that_crashes_as_well_goes_on_above_the_first() {
     first.try_all(disk, RingSeq(0), Tearing::Bytes);
     let mut second = Crashes::new();
     for (image, promised) in &first.seen {
-        let loaded = StateDir { disk: image, node: node() }.load();
+        let loaded = StateDir {
+            disk: image,
+            node: node(),
+        }
+        .load();
         let disk = Recorder::new(image.clone(), &[], Lie::None);
         history(&disk, loaded.ring_seq, 2);
         second.try_all(disk, *promised, Tearing::Sectors);
@@ -467,7 +539,10 @@ fn what_a_crash_leaves_reads_the_same_on_a_real_disk() {
     history(&disk, RingSeq(0), 2);
     crashes.try_all(disk, RingSeq(0), Tearing::Bytes);
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let real = StateDir { disk: Directory(directory.path().to_owned()), node: node() };
+    let real = StateDir {
+        disk: Directory(directory.path().to_owned()),
+        node: node(),
+    };
     for (image, _) in &crashes.seen {
         for entry in std::fs::read_dir(directory.path()).expect("listed") {
             std::fs::remove_file(entry.expect("listed").path()).expect("removed");
@@ -475,7 +550,14 @@ fn what_a_crash_leaves_reads_the_same_on_a_real_disk() {
         for (name, bytes) in image {
             std::fs::write(directory.path().join(name), bytes).expect("written");
         }
-        let (model, real) = (StateDir { disk: image, node: node() }.load(), real.load());
+        let (model, real) = (
+            StateDir {
+                disk: image,
+                node: node(),
+            }
+            .load(),
+            real.load(),
+        );
         assert_eq!(model.origin, real.origin);
         assert!(model.ring_seq == real.ring_seq || matches!(model.origin, Origin::Unusable(_)));
     }
@@ -489,7 +571,10 @@ fn the_enumeration_notices_a_disk_that_does_not_wait_for_names() {
     let recording = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         crashes.try_all(disk, RingSeq(0), Tearing::Sectors);
     }));
-    assert!(recording.is_err() || !crashes.reused.is_empty(), "a promise that no disk has kept");
+    assert!(
+        recording.is_err() || !crashes.reused.is_empty(),
+        "a promise that no disk has kept"
+    );
 }
 
 #[test]
@@ -498,11 +583,26 @@ fn a_disk_that_does_not_wait_for_contents_leaves_files_that_are_not_believed() {
     let disk = Recorder::new(Image::new(), &[], Lie::Sync);
     history(&disk, RingSeq(0), 2);
     crashes.try_all(disk, RingSeq(0), Tearing::Bytes);
-    assert_eq!(crashes.reused, [], "the checksum keeps even that from doing harm");
+    assert_eq!(
+        crashes.reused,
+        [],
+        "the checksum keeps even that from doing harm"
+    );
     let damaged = |(image, _): &&(Image, Promised)| {
-        matches!(StateDir { disk: image, node: node() }.load().origin, Origin::Unusable(_))
+        matches!(
+            StateDir {
+                disk: image,
+                node: node()
+            }
+            .load()
+            .origin,
+            Origin::Unusable(_)
+        )
     };
-    assert!(crashes.seen.iter().filter(damaged).count() > 100, "files that are not whole were tried");
+    assert!(
+        crashes.seen.iter().filter(damaged).count() > 100,
+        "files that are not whole were tried"
+    );
 }
 
 /// Stores a series of vote changes, with ring sequences in between.
@@ -525,7 +625,12 @@ fn try_votes(disk: Recorder, tearing: Tearing) -> u64 {
         let promised = moment.promised_votes;
         moment.images(tearing, |image| {
             points += 1;
-            match (StateDir { disk: image, node: node() }.load_votes()) {
+            match (StateDir {
+                disk: image,
+                node: node(),
+            }
+            .load_votes())
+            {
                 LoadedVotes::Stored(found) => {
                     assert!(found.expected_max >= promised);
                     assert_eq!(found, votes_file::example(found.expected_max));

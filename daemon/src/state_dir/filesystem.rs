@@ -60,7 +60,10 @@ impl Directory {
 
     /// Opens the directory itself.
     pub(super) fn handle(&self) -> io::Result<File> {
-        OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY).open(&self.0)
+        OpenOptions::new()
+            .read(true)
+            .custom_flags(libc::O_DIRECTORY)
+            .open(&self.0)
     }
 }
 
@@ -74,7 +77,10 @@ impl Disk for Directory {
     type File = File;
 
     fn make(&self) -> io::Result<()> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.0)
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0)
     }
 
     fn read(&self, name: &str, max: u64) -> io::Result<Vec<u8>> {

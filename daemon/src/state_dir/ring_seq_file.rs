@@ -28,7 +28,9 @@ pub(crate) enum RecordError {
         have: usize,
     },
     /// The file is intact, and a later release wrote it.
-    #[error("a later release has written it in format {found}, and this release reads format {known}")]
+    #[error(
+        "a later release has written it in format {found}, and this release reads format {known}"
+    )]
     Later {
         /// The version in the file.
         found: u32,
@@ -51,14 +53,20 @@ const MAGIC: &str = "corosync-ringid ";
 
 impl Record {
     pub(super) fn encode(self) -> String {
-        let body = format!("{MAGIC}{VERSION} node={:08x} mark={:016x} ", self.node.get(), self.mark.0);
+        let body = format!(
+            "{MAGIC}{VERSION} node={:08x} mark={:016x} ",
+            self.node.get(),
+            self.mark.0
+        );
         format!("{body}crc={:08x}\n", crc32(body.as_bytes()))
     }
 
     /// Reads a record of this release, or of a later one with the same version.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let text = checked(bytes, MAGIC, VERSION).map_err(|error| match error {
-            RecordError::Damaged if bytes.len() < BYTES => RecordError::Length { have: bytes.len() },
+            RecordError::Damaged if bytes.len() < BYTES => {
+                RecordError::Length { have: bytes.len() }
+            }
             error => error,
         })?;
         let field = |name: &str| {
@@ -68,19 +76,34 @@ impl Record {
         };
         let node = field("node").and_then(|id| NodeId::new(u32::try_from(id).ok()?));
         let mark = field("mark").map(RingSeq);
-        node.zip(mark).map(|(node, mark)| Self { node, mark }).ok_or(RecordError::Damaged)
+        node.zip(mark)
+            .map(|(node, mark)| Self { node, mark })
+            .ok_or(RecordError::Damaged)
     }
 }
 
 /// The text of a file before its checksum. The file begins with `magic` and the version, and ends with the checksum.
-pub(super) fn checked<'a>(bytes: &'a [u8], magic: &str, version: u32) -> Result<&'a str, RecordError> {
+pub(super) fn checked<'a>(
+    bytes: &'a [u8],
+    magic: &str,
+    version: u32,
+) -> Result<&'a str, RecordError> {
     let text = std::str::from_utf8(bytes).map_err(|_| RecordError::Damaged)?;
-    let (text, sum) = text.rfind("crc=").map(|at| text.split_at(at)).ok_or(RecordError::Damaged)?;
+    let (text, sum) = text
+        .rfind("crc=")
+        .map(|at| text.split_at(at))
+        .ok_or(RecordError::Damaged)?;
     let is_whole = sum == format!("crc={:08x}\n", crc32(text.as_bytes()));
-    match text.strip_prefix(magic).filter(|_| is_whole).and_then(|rest| rest.split(' ').next()?.parse().ok())
+    match text
+        .strip_prefix(magic)
+        .filter(|_| is_whole)
+        .and_then(|rest| rest.split(' ').next()?.parse().ok())
     {
         Some(found) if found == version => Ok(text),
-        Some(found) if found > version => Err(RecordError::Later { found, known: version }),
+        Some(found) if found > version => Err(RecordError::Later {
+            found,
+            known: version,
+        }),
         _ => Err(RecordError::Damaged),
     }
 }
@@ -96,13 +119,19 @@ mod tests {
     use super::*;
 
     fn record() -> Record {
-        Record { node: NodeId::new(2).expect("2 is not 0"), mark: RingSeq(0xc04) }
+        Record {
+            node: NodeId::new(2).expect("2 is not 0"),
+            mark: RingSeq(0xc04),
+        }
     }
 
     #[test]
     fn a_record_reads_like_this() {
         let line = record().encode();
-        assert_eq!(&line[..54], "corosync-ringid 1 node=00000002 mark=0000000000000c04 ");
+        assert_eq!(
+            &line[..54],
+            "corosync-ringid 1 node=00000002 mark=0000000000000c04 "
+        );
         assert_eq!(line.len(), BYTES);
         assert_eq!(Record::decode(line.as_bytes()), Ok(record()));
     }
@@ -126,9 +155,15 @@ mod tests {
     fn a_later_version_is_told_from_a_damaged_one() {
         let body = "corosync-ringid 2 ";
         let later = format!("{body}crc={:08x}\n", crc32(body.as_bytes()));
-        assert_eq!(Record::decode(later.as_bytes()), Err(RecordError::Later { found: 2, known: 1 }));
+        assert_eq!(
+            Record::decode(later.as_bytes()),
+            Err(RecordError::Later { found: 2, known: 1 })
+        );
         let damaged = record().encode().replacen(" 1 ", " 3 ", 1);
-        assert_eq!(Record::decode(damaged.as_bytes()), Err(RecordError::Damaged));
+        assert_eq!(
+            Record::decode(damaged.as_bytes()),
+            Err(RecordError::Damaged)
+        );
     }
 
     #[test]

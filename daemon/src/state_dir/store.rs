@@ -110,15 +110,30 @@ impl Store {
         let (ready, is_ready) = sync_channel(1);
         let (done, outcomes) = mpsc::channel(1);
         let work = Arc::<Mutex<Work>>::default();
-        let helper = Helper { work: Arc::clone(&work), done, retry };
-        thread::Builder::new().name("state".to_owned()).spawn(move || {
-            sys::separate_descriptors();
-            let _ = ready.send(());
-            helper.run(&wakeups, &read, &write);
-        })?;
+        let helper = Helper {
+            work: Arc::clone(&work),
+            done,
+            retry,
+        };
+        thread::Builder::new()
+            .name("state".to_owned())
+            .spawn(move || {
+                sys::separate_descriptors();
+                let _ = ready.send(());
+                helper.run(&wakeups, &read, &write);
+            })?;
         let _ = is_ready.recv();
         let mark = RingSeq::default();
-        Ok(Self { mark, requested: mark, waiting: None, found: None, work, wake, outcomes, health })
+        Ok(Self {
+            mark,
+            requested: mark,
+            waiting: None,
+            found: None,
+            work,
+            wake,
+            outcomes,
+            health,
+        })
     }
 
     /// Requests the state of earlier incarnations. Call this before anything else.
@@ -184,7 +199,9 @@ impl Store {
         Poll::Ready(match outcome {
             Outcome::Marked(mark) => {
                 self.mark = self.mark.max(mark);
-                self.waiting.take_if(|seq| *seq <= mark).map(Done::RingSeqStored)
+                self.waiting
+                    .take_if(|seq| *seq <= mark)
+                    .map(Done::RingSeqStored)
             }
             Outcome::Remembered(record) => Some(Done::VotesStored(record)),
             // If startup has continued without it, this late result is never taken.
@@ -198,13 +215,22 @@ impl Store {
 
     /// Whether a disk operation is in progress.
     pub(crate) fn is_busy(&self) -> bool {
-        self.work.lock().unwrap_or_else(PoisonError::into_inner).since.is_some()
+        self.work
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .since
+            .is_some()
     }
 
     /// The current problem with the directory.
     pub(crate) fn trouble(&mut self) -> Option<&str> {
-        let since = self.work.lock().unwrap_or_else(PoisonError::into_inner).since;
-        self.health.on_silence(since.map_or(Duration::ZERO, |since| since.elapsed()));
+        let since = self
+            .work
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .since;
+        self.health
+            .on_silence(since.map_or(Duration::ZERO, |since| since.elapsed()));
         self.health.trouble()
     }
 
@@ -260,11 +286,19 @@ impl Helper {
         read: &dyn Fn() -> Found,
         write: &dyn Fn(Write<'_>) -> io::Result<()>,
     ) -> Option<bool> {
-        let Work { read: wants_read, mark, votes, job, .. } = std::mem::take(&mut *self.lock());
+        let Work {
+            read: wants_read,
+            mark,
+            votes,
+            job,
+            ..
+        } = std::mem::take(&mut *self.lock());
         let mut all_done = true;
         if wants_read {
             let found = self.timed(read);
-            self.done.blocking_send(Outcome::Read(Box::new(found))).ok()?;
+            self.done
+                .blocking_send(Outcome::Read(Box::new(found)))
+                .ok()?;
         }
         if let Some(mark) = mark {
             let outcome = match self.timed(|| write(Write::Mark(mark))) {
@@ -324,8 +358,14 @@ mod tests {
     }
 
     fn found(mark: u64) -> Found {
-        let ring_seq = Loaded { ring_seq: RingSeq(mark), origin: Origin::Stored };
-        Found { ring_seq, votes: LoadedVotes::Missing }
+        let ring_seq = Loaded {
+            ring_seq: RingSeq(mark),
+            origin: Origin::Stored,
+        };
+        Found {
+            ring_seq,
+            votes: LoadedVotes::Missing,
+        }
     }
 
     async fn start(disk: &Arc<Mutex<Disk>>, stored: u64) -> Store {
@@ -343,7 +383,12 @@ mod tests {
             Ok(())
         };
         let health = Health::default();
-        let store = Store::start_with(move || found(stored), write, health, Duration::from_millis(1));
+        let store = Store::start_with(
+            move || found(stored),
+            write,
+            health,
+            Duration::from_millis(1),
+        );
         let mut store = store.expect("a thread");
         store.read();
         let read = loop {
@@ -383,7 +428,11 @@ mod tests {
         }
         assert!(!store.request(RingSeq(101 + RESERVE)), "above the mark");
         assert!(done(&mut store).await.is_none());
-        assert!(store.trouble().is_some_and(|trouble| trouble.contains("cannot be written")));
+        assert!(
+            store
+                .trouble()
+                .is_some_and(|trouble| trouble.contains("cannot be written"))
+        );
         set_full(&disk, false);
         let stored = loop {
             if let Some(done) = done(&mut store).await {
@@ -408,7 +457,10 @@ mod tests {
         store.remember(RecordId(3), stored_votes(7));
         set_full(&disk, false);
         while !matches!(done(&mut store).await, Some(Done::VotesStored(RecordId(3)))) {}
-        assert_eq!(disk.lock().expect("no panic while locked").votes, Some(*stored_votes(7)));
+        assert_eq!(
+            disk.lock().expect("no panic while locked").votes,
+            Some(*stored_votes(7))
+        );
     }
 
     #[tokio::test(flavor = "current_thread")]
@@ -419,7 +471,8 @@ mod tests {
             let _ = hangs.lock().expect("no panic while locked").recv();
             found(7)
         };
-        let mut store = Store::start_with(read, |_| Ok(()), Health::default(), RETRY).expect("a thread");
+        let mut store =
+            Store::start_with(read, |_| Ok(()), Health::default(), RETRY).expect("a thread");
         store.read();
         let found = store.give_up();
         assert!(found.ring_seq.ring_seq > RingSeq(1 << 50), "{found:?}");

@@ -19,9 +19,18 @@ const FAR: RingSeq = RingSeq(1_577_836_800 << 20);
 #[test]
 fn a_missing_directory_is_created_for_root_alone() {
     let (_parent, state) = fresh();
-    let mode = fs::metadata(state.disk.as_ref()).expect("it is there").permissions().mode();
+    let mode = fs::metadata(state.disk.as_ref())
+        .expect("it is there")
+        .permissions()
+        .mode();
     assert_eq!(mode & 0o7777, 0o700);
-    assert_eq!(state.load(), Loaded { ring_seq: RingSeq(0), origin: Origin::Missing });
+    assert_eq!(
+        state.load(),
+        Loaded {
+            ring_seq: RingSeq(0),
+            origin: Origin::Missing
+        }
+    );
 }
 
 #[test]
@@ -31,7 +40,10 @@ fn a_file_in_place_of_the_directory_is_an_error_and_no_reason_to_use_a_low_seque
     fs::write(&path, "").expect("written");
     let state = StateDir::new(&path, node(1));
     assert!(state.store(RingSeq(4)).is_err());
-    assert!(matches!(state.load().origin, Origin::Unusable(Unusable::Unreadable(_))));
+    assert!(matches!(
+        state.load().origin,
+        Origin::Unusable(Unusable::Unreadable(_))
+    ));
     assert!(state.load().ring_seq > FAR);
 }
 
@@ -40,11 +52,24 @@ fn what_was_stored_is_loaded_again() {
     let (_parent, state) = fresh();
     for mark in [4, 1028, u64::MAX] {
         state.store(RingSeq(mark)).expect("stored");
-        assert_eq!(state.load(), Loaded { ring_seq: RingSeq(mark), origin: Origin::Stored });
+        assert_eq!(
+            state.load(),
+            Loaded {
+                ring_seq: RingSeq(mark),
+                origin: Origin::Stored
+            }
+        );
     }
-    let mode = fs::metadata(state.ring_seq_file()).expect("it is there").permissions().mode();
+    let mode = fs::metadata(state.ring_seq_file())
+        .expect("it is there")
+        .permissions()
+        .mode();
     assert_eq!(mode & 0o7777, 0o600);
-    assert_eq!(fs::read_dir(state.disk.as_ref()).expect("listed").count(), 1, "no temporary file stays");
+    assert_eq!(
+        fs::read_dir(state.disk.as_ref()).expect("listed").count(),
+        1,
+        "no temporary file stays"
+    );
 }
 
 #[test]
@@ -59,7 +84,10 @@ fn no_part_of_a_file_leads_to_a_low_sequence() {
         for part in [&whole[..len], &zeros, &whole[whole.len() - len..]] {
             fs::write(state.ring_seq_file(), part).expect("written");
             let loaded = state.load();
-            assert!(matches!(loaded.origin, Origin::Unusable(_)), "{len}: {loaded:?}");
+            assert!(
+                matches!(loaded.origin, Origin::Unusable(_)),
+                "{len}: {loaded:?}"
+            );
             assert!(loaded.ring_seq > FAR, "{len}: {loaded:?}");
         }
     }
@@ -84,7 +112,10 @@ fn links_fifos_and_directories_are_not_followed() {
     let canary = parent.path().join("canary");
     fs::write(&canary, "canary").expect("written");
     std::os::unix::fs::symlink(&canary, state.ring_seq_file()).expect("linked");
-    assert!(matches!(state.load().origin, Origin::Unusable(Unusable::Unreadable(_))));
+    assert!(matches!(
+        state.load().origin,
+        Origin::Unusable(Unusable::Unreadable(_))
+    ));
     // Storing replaces the link, not its target. The temporary file does not follow a link either.
     std::os::unix::fs::symlink(&canary, state.disk.path(".ringid_2.new")).expect("linked");
     state.store(RingSeq(8)).expect("stored");
@@ -93,7 +124,10 @@ fn links_fifos_and_directories_are_not_followed() {
 
     fs::remove_file(state.ring_seq_file()).expect("removed");
     fs::create_dir(state.ring_seq_file()).expect("created");
-    assert!(matches!(state.load().origin, Origin::Unusable(Unusable::Unreadable(_))));
+    assert!(matches!(
+        state.load().origin,
+        Origin::Unusable(Unusable::Unreadable(_))
+    ));
     fs::remove_dir(state.ring_seq_file()).expect("removed");
     let fifo = rustix::fs::mknodat(
         rustix::fs::CWD,
@@ -103,7 +137,10 @@ fn links_fifos_and_directories_are_not_followed() {
         0,
     );
     fifo.expect("made");
-    assert!(matches!(state.load().origin, Origin::Unusable(Unusable::Record(_))));
+    assert!(matches!(
+        state.load().origin,
+        Origin::Unusable(Unusable::Record(_))
+    ));
 }
 
 #[test]
@@ -113,7 +150,13 @@ fn a_write_that_fails_leaves_the_old_file_as_it_was() {
     // A directory with the name of the temporary file: not even root can write to it.
     fs::create_dir(state.disk.path(".ringid_2.new")).expect("created");
     state.store(RingSeq(12)).expect_err("not stored");
-    assert_eq!(state.load(), Loaded { ring_seq: RingSeq(8), origin: Origin::Stored });
+    assert_eq!(
+        state.load(),
+        Loaded {
+            ring_seq: RingSeq(8),
+            origin: Origin::Stored
+        }
+    );
 }
 
 #[test]
@@ -134,10 +177,19 @@ fn votes_that_cannot_be_believed_are_named_as_such() {
     let whole = fs::read(state.votes_file()).expect("it is there");
     for len in 0..whole.len() {
         fs::write(state.votes_file(), &whole[..len]).expect("written");
-        assert!(matches!(state.load_votes(), LoadedVotes::Unusable(Unusable::Record(_))), "{len}");
+        assert!(
+            matches!(
+                state.load_votes(),
+                LoadedVotes::Unusable(Unusable::Record(_))
+            ),
+            "{len}"
+        );
     }
     let other = StateDir::new(state.disk.as_ref(), node(3));
     other.store_votes(&votes).expect("stored");
     fs::rename(other.votes_file(), state.votes_file()).expect("renamed");
-    assert_eq!(state.load_votes(), LoadedVotes::Unusable(Unusable::Foreign(node(3))));
+    assert_eq!(
+        state.load_votes(),
+        LoadedVotes::Unusable(Unusable::Foreign(node(3)))
+    );
 }

@@ -58,7 +58,9 @@ impl VotesRecord {
         text.extend(known.decided.iter().map(|set| format!("decided {set}\n")));
         text.extend(known.pending.iter().map(|set| format!("pending {set}\n")));
         text.extend(
-            addresses.iter().map(|((node, link), address)| format!("address {node} {link} {address}\n")),
+            addresses
+                .iter()
+                .map(|((node, link), address)| format!("address {node} {link} {address}\n")),
         );
         let crc = crc32(text.as_bytes());
         let _ = writeln!(text, "crc={crc:08x}");
@@ -73,7 +75,10 @@ impl VotesRecord {
 
 fn parse(text: &str) -> Option<VotesRecord> {
     let head = text.lines().next()?;
-    let field = |name: &str| head.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
+    let field = |name: &str| {
+        head.split(' ')
+            .find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
+    };
     let hex = |name| u64::from_str_radix(field(name)?, 16).ok();
     let sets = |name| -> Option<Vec<_>> {
         text.lines()
@@ -84,13 +89,23 @@ fn parse(text: &str) -> Option<VotesRecord> {
     let pending = sets("pending ").filter(|pending| pending.len() <= KnownSets::PENDING_MAX)?;
     let address = |line: &str| {
         let mut words = line.split(' ');
-        Some(((words.next()?.parse().ok()?, words.next()?.parse().ok()?), words.next()?.parse().ok()?))
+        Some((
+            (words.next()?.parse().ok()?, words.next()?.parse().ok()?),
+            words.next()?.parse().ok()?,
+        ))
     };
     let votes = StoredVotes {
-        cluster: ClusterId { name: hex("name")?, key: hex("key")?, nodes: hex("nodes")? },
+        cluster: ClusterId {
+            name: hex("name")?,
+            key: hex("key")?,
+            nodes: hex("nodes")?,
+        },
         disk: DiskId(hex("disk")?),
         may_found: field("may_found")? == "1",
-        known: KnownSets { decided: sets("decided ")?.pop(), pending },
+        known: KnownSets {
+            decided: sets("decided ")?.pop(),
+            pending,
+        },
         expected_max: field("highest")?.parse().ok()?,
         lease: Duration::from_millis(field("lease")?.parse().ok()?),
         addresses: text
@@ -99,20 +114,37 @@ fn parse(text: &str) -> Option<VotesRecord> {
             .map(address)
             .collect::<Option<_>>()?,
     };
-    Some(VotesRecord { node: NodeId::new(hex("node")?.try_into().ok()?)?, votes })
+    Some(VotesRecord {
+        node: NodeId::new(hex("node")?.try_into().ok()?)?,
+        votes,
+    })
 }
 
 /// Votes for tests: one decided and one pending voter set, which expect `expected` votes and one more.
 #[cfg(test)]
 pub(super) fn example(expected: u32) -> StoredVotes {
     let set = |number: u32| {
-        Arc::new(format!("version=0.{number} expected={number} 1:1:a").parse().expect("a voter set"))
+        Arc::new(
+            format!("version=0.{number} expected={number} 1:1:a")
+                .parse()
+                .expect("a voter set"),
+        )
     };
     StoredVotes {
-        known: KnownSets { decided: Some(set(expected)), pending: vec![set(expected + 1)] },
+        known: KnownSets {
+            decided: Some(set(expected)),
+            pending: vec![set(expected + 1)],
+        },
         expected_max: expected,
         lease: Duration::from_secs(2),
-        ..StoredVotes::joining(ClusterId { name: 1, key: 2, nodes: 3 }, DiskId(10))
+        ..StoredVotes::joining(
+            ClusterId {
+                name: 1,
+                key: 2,
+                nodes: 3,
+            },
+            DiskId(10),
+        )
     }
 }
 
@@ -123,7 +155,10 @@ mod tests {
     use super::*;
 
     fn record() -> VotesRecord {
-        VotesRecord { node: NodeId::new(2).expect("not 0"), votes: example(5) }
+        VotesRecord {
+            node: NodeId::new(2).expect("not 0"),
+            votes: example(5),
+        }
     }
 
     #[test]
@@ -147,8 +182,9 @@ mod tests {
     fn the_addresses_of_the_voters_come_back() {
         let mut record = record();
         let addresses = [((1, 0), "192.0.2.1:5405"), ((1, 1), "[fe80::1%2]:5406")];
-        record.votes.addresses =
-            addresses.map(|(link, text)| (link, text.parse().expect("an address"))).into();
+        record.votes.addresses = addresses
+            .map(|(link, text)| (link, text.parse().expect("an address")))
+            .into();
         let text = record.encode();
         assert!(text.contains("\naddress 1 0 192.0.2.1:5405\n"), "{text}");
         assert_eq!(VotesRecord::decode(text.as_bytes()), Ok(record));
@@ -172,14 +208,17 @@ mod tests {
     fn a_later_version_is_named_as_such() {
         let body = "corosync-votes 3 node=2\n";
         let later = format!("{body}crc={:08x}\n", crc32(body.as_bytes()));
-        assert_eq!(VotesRecord::decode(later.as_bytes()), Err(RecordError::Later { found: 3, known: 2 }));
+        assert_eq!(
+            VotesRecord::decode(later.as_bytes()),
+            Err(RecordError::Later { found: 3, known: 2 })
+        );
     }
 
     #[test]
     fn lines_and_fields_of_a_later_release_are_ignored() {
         let text = record().encode();
-        let body =
-            text[..text.len() - 13].replace(" expected=5 ", " expected=5 since=99 ") + "device votes=3\n";
+        let body = text[..text.len() - 13].replace(" expected=5 ", " expected=5 since=99 ")
+            + "device votes=3\n";
         let later = format!("{body}crc={:08x}\n", crc32(body.as_bytes()));
         assert_eq!(VotesRecord::decode(later.as_bytes()), Ok(record()));
     }
@@ -191,20 +230,35 @@ mod tests {
             votes: 1_000_000,
             disk: Some(DiskId(u64::MAX)),
         });
-        let tie_breaker = Some(TieBreaker::List(vec![u32::MAX; VoterSet::VOTERS_MAX].into()));
-        let rules = Rules { device_votes: 1_000_000_000, master_wins: true, tie_breaker, ..Rules::default() };
+        let tie_breaker = Some(TieBreaker::List(
+            vec![u32::MAX; VoterSet::VOTERS_MAX].into(),
+        ));
+        let rules = Rules {
+            device_votes: 1_000_000_000,
+            master_wins: true,
+            tie_breaker,
+            ..Rules::default()
+        };
         let mut large = VoterSet::new(seats.collect(), rules).expect("countable");
-        large.version = Version { forced: u32::MAX, number: u64::MAX };
+        large.version = Version {
+            forced: u32::MAX,
+            number: u64::MAX,
+        };
         let large = Arc::new(large);
-        let known =
-            KnownSets { pending: vec![Arc::clone(&large); KnownSets::PENDING_MAX], decided: Some(large) };
+        let known = KnownSets {
+            pending: vec![Arc::clone(&large); KnownSets::PENDING_MAX],
+            decided: Some(large),
+        };
         let votes = StoredVotes {
             known,
             expected_max: u32::MAX,
             lease: Duration::from_millis(u64::MAX),
             ..example(1)
         };
-        let record = VotesRecord { node: NodeId::new(u32::MAX).expect("not 0"), votes };
+        let record = VotesRecord {
+            node: NodeId::new(u32::MAX).expect("not 0"),
+            votes,
+        };
         let text = record.encode();
         assert!(text.len() <= BYTES_MAX, "{} bytes", text.len());
         assert_eq!(VotesRecord::decode(text.as_bytes()), Ok(record));
@@ -213,15 +267,30 @@ mod tests {
     #[test]
     fn votes_of_earlier_releases_are_read() {
         let mut record = record();
-        let seats =
-            [(1, 2, Some(DiskId(3))), (4, 5, None)].map(|(node, votes, disk)| Seat { node, votes, disk });
+        let seats = [(1, 2, Some(DiskId(3))), (4, 5, None)].map(|(node, votes, disk)| Seat {
+            node,
+            votes,
+            disk,
+        });
         let tie_breaker = Some(TieBreaker::List(vec![4, 1].into()));
-        let rules =
-            Rules { device_votes: 6, master_wins: true, tie_breaker, arbiters: 7, ..Rules::default() };
-        record.votes.known.pending.push(Arc::new(VoterSet::new(seats.into(), rules).expect("countable")));
+        let rules = Rules {
+            device_votes: 6,
+            master_wins: true,
+            tie_breaker,
+            arbiters: 7,
+            ..Rules::default()
+        };
+        record.votes.known.pending.push(Arc::new(
+            VoterSet::new(seats.into(), rules).expect("countable"),
+        ));
         record.votes.addresses = [((1, 0), "192.0.2.1:5405".parse().expect("an address"))].into();
         for (path, sample) in samples::files("votes.txt", record.encode().as_bytes()) {
-            assert_eq!(VotesRecord::decode(&sample).as_ref(), Ok(&record), "{}", path.display());
+            assert_eq!(
+                VotesRecord::decode(&sample).as_ref(),
+                Ok(&record),
+                "{}",
+                path.display()
+            );
         }
     }
 }

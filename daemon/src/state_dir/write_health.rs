@@ -23,13 +23,24 @@ impl Health {
 
     /// A write has failed.
     pub(super) fn on_failed(&mut self, error: &io::Error) {
-        self.0 = Some((format!("the state directory cannot be written: {error}"), Instant::now()));
+        self.0 = Some((
+            format!("the state directory cannot be written: {error}"),
+            Instant::now(),
+        ));
     }
 
     /// A write has been in progress for `silent`.
     pub(super) fn on_silence(&mut self, silent: Duration) {
-        if silent >= SILENT_MAX && self.0.as_ref().is_none_or(|(_, at)| at.elapsed() >= UPDATE_INTERVAL) {
-            let what = format!("the state directory has not answered for {} ms", silent.as_millis());
+        if silent >= SILENT_MAX
+            && self
+                .0
+                .as_ref()
+                .is_none_or(|(_, at)| at.elapsed() >= UPDATE_INTERVAL)
+        {
+            let what = format!(
+                "the state directory has not answered for {} ms",
+                silent.as_millis()
+            );
             self.0 = Some((what, Instant::now()));
         }
     }

@@ -50,14 +50,20 @@ impl SegmentControl {
 ///
 /// If the first message was not sent. If a later one fails, its error is lost, and the next call returns one.
 pub(crate) fn send(socket: BorrowedFd<'_>, messages: &[Message<'_>]) -> io::Result<usize> {
-    let addresses: PerMessage<SockAddr> = messages.iter().map(|message| message.to.into()).collect();
-    let mut slices: PerMessage<libc::iovec> = messages.iter().map(|message| slice(message.bytes)).collect();
+    let addresses: PerMessage<SockAddr> =
+        messages.iter().map(|message| message.to.into()).collect();
+    let mut slices: PerMessage<libc::iovec> = messages
+        .iter()
+        .map(|message| slice(message.bytes))
+        .collect();
     let segments = messages.iter().map(|message| message.segment);
-    let mut controls: PerMessage<Option<SegmentControl>> =
-        segments.map(|segment| segment.map(SegmentControl::new)).collect();
+    let mut controls: PerMessage<Option<SegmentControl>> = segments
+        .map(|segment| segment.map(SegmentControl::new))
+        .collect();
     let parts = addresses.iter().zip(&mut slices).zip(&mut controls);
-    let mut headers: PerMessage<libc::mmsghdr> =
-        parts.map(|((address, slice), control)| header(address, slice, control.as_mut())).collect();
+    let mut headers: PerMessage<libc::mmsghdr> = parts
+        .map(|((address, slice), control)| header(address, slice, control.as_mut()))
+        .collect();
     let count = libc::c_uint::try_from(headers.len()).unwrap_or(libc::c_uint::MAX);
     // SAFETY: there are at least `count` headers. They point to addresses, slices and control messages that live until the
     // end of this function, and the slices to the bytes of `messages`. The kernel writes only to the headers.
@@ -66,7 +72,10 @@ pub(crate) fn send(socket: BorrowedFd<'_>, messages: &[Message<'_>]) -> io::Resu
 }
 
 fn slice(bytes: &[u8]) -> libc::iovec {
-    libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() }
+    libc::iovec {
+        iov_base: bytes.as_ptr().cast_mut().cast(),
+        iov_len: bytes.len(),
+    }
 }
 
 fn header(

@@ -47,8 +47,14 @@ impl Drop for Daemon {
 /// Runs `corosync` in a prepared directory until the command ends, and its output is closed.
 fn corosync(directory: &Path) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_corosync"));
-    command.args(["-c", "corosync.toml", "-l", "corosync.pid"]).current_dir(directory);
-    command.env_remove("NOTIFY_SOCKET").env_remove("JOURNAL_STREAM").output().expect("it runs")
+    command
+        .args(["-c", "corosync.toml", "-l", "corosync.pid"])
+        .current_dir(directory);
+    command
+        .env_remove("NOTIFY_SOCKET")
+        .env_remove("JOURNAL_STREAM")
+        .output()
+        .expect("it runs")
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -68,7 +74,10 @@ fn the_command_ends_when_the_daemon_serves_programs_and_sigquit_ends_the_daemon(
     let second = corosync(&directory);
     let said = text(&second.stderr);
     assert_eq!(second.status.code(), Some(18), "{said}");
-    assert!(said.contains("corosync: cannot start the IPC server"), "{said}");
+    assert!(
+        said.contains("corosync: cannot start the IPC server"),
+        "{said}"
+    );
     assert!(pid_file.exists(), "it belongs to the first one");
 
     // Debian's init script uses this signal.
@@ -96,13 +105,19 @@ fn a_daemon_that_fails_at_once_hands_its_reason_and_its_status_to_the_caller() {
     let output = corosync(&directory);
     let said = text(&output.stderr);
     assert_eq!(output.status.code(), Some(18), "{said}");
-    assert!(said.contains("corosync: address 127.0.0.1:") && said.contains("is already in use"), "{said}");
+    assert!(
+        said.contains("corosync: address 127.0.0.1:") && said.contains("is already in use"),
+        "{said}"
+    );
     drop(taken);
 
     fs::write(directory.join("corosync.toml"), "[totm]\n").expect("written");
     let output = corosync(&directory);
     let said = text(&output.stderr);
     assert_eq!(output.status.code(), Some(8), "{said}");
-    assert!(said.contains("corosync.toml:1:") && said.contains("totm"), "{said}");
+    assert!(
+        said.contains("corosync.toml:1:") && said.contains("totm"),
+        "{said}"
+    );
     assert!(!directory.join("corosync.pid").exists());
 }

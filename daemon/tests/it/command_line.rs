@@ -16,7 +16,11 @@ use rustix::termios::{LocalModes, tcgetattr};
 
 fn corosync(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_corosync"));
-    command.args(arguments).env_remove("COROSYNC_MAIN_CONFIG_FILE").output().expect("it runs")
+    command
+        .args(arguments)
+        .env_remove("COROSYNC_MAIN_CONFIG_FILE")
+        .output()
+        .expect("it runs")
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -42,7 +46,9 @@ fn a_good_configuration_passes_the_check_and_gets_its_timeouts_printed() {
     let file = configuration(directory.path(), "");
     let output = corosync(&["-t", "-c", &file.to_string_lossy()]);
     assert_eq!(text(&output.stderr), "");
-    assert!(text(&output.stdout).contains("stays a member for 1.0 s, and failover starts within 1.2 s"));
+    assert!(
+        text(&output.stdout).contains("stays a member for 1.0 s, and failover starts within 1.2 s")
+    );
     assert_eq!(output.status.code(), Some(0));
 }
 
@@ -58,7 +64,8 @@ fn a_broken_configuration_ends_with_8_and_every_fault_with_its_place() {
         for (line, fault) in [(7, "nodeid"), (9, "totm"), (12, "level")] {
             let place = format!("corosync.toml:{line}:");
             assert!(
-                said.lines().any(|said| said.contains(&place) && said.contains(fault)),
+                said.lines()
+                    .any(|said| said.contains(&place) && said.contains(fault)),
                 "{fault}: {said}"
             );
         }
@@ -69,7 +76,9 @@ fn a_broken_configuration_ends_with_8_and_every_fault_with_its_place() {
 fn the_environment_names_the_configuration_unless_the_command_line_does() {
     let run = |arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_corosync"));
-        command.env("COROSYNC_MAIN_CONFIG_FILE", "/nonexistent/one.toml").args(arguments);
+        command
+            .env("COROSYNC_MAIN_CONFIG_FILE", "/nonexistent/one.toml")
+            .args(arguments);
         text(&command.output().expect("it runs").stderr)
     };
     assert!(run(&["-t"]).starts_with("/nonexistent/one.toml:1:1: "));
@@ -81,7 +90,10 @@ fn an_invitation_on_the_command_line_is_refused_and_not_repeated() {
     let refused = corosync(&["join", "--directory", "/proc/nonexistent", "afpfwyu4"]);
     let said = text(&refused.stderr);
     assert_eq!(refused.status.code(), Some(1));
-    assert!(said.contains("corosyncctl node revoke") && !said.contains("afpfwyu4"), "{said}");
+    assert!(
+        said.contains("corosyncctl node revoke") && !said.contains("afpfwyu4"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -89,23 +101,50 @@ fn a_terminal_does_not_show_the_invitation() {
     const PROMPT: &[u8] = b"Invitation (input is hidden): ";
     let (mut master, mut slave) = (0, 0);
     // SAFETY: both pointers are valid, and the other three may be null.
-    let opened = unsafe { libc::openpty(&mut master, &mut slave, ptr::null_mut(), ptr::null(), ptr::null()) };
+    let opened = unsafe {
+        libc::openpty(
+            &mut master,
+            &mut slave,
+            ptr::null_mut(),
+            ptr::null(),
+            ptr::null(),
+        )
+    };
     assert_eq!(opened, 0);
     // SAFETY: the descriptors are new, and nothing else owns them.
-    let (mut keyboard, terminal) = unsafe { (File::from_raw_fd(master), OwnedFd::from_raw_fd(slave)) };
-    let echoes = || tcgetattr(&terminal).expect("a terminal").local_modes.contains(LocalModes::ECHO);
+    let (mut keyboard, terminal) =
+        unsafe { (File::from_raw_fd(master), OwnedFd::from_raw_fd(slave)) };
+    let echoes = || {
+        tcgetattr(&terminal)
+            .expect("a terminal")
+            .local_modes
+            .contains(LocalModes::ECHO)
+    };
 
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new(env!("CARGO_BIN_EXE_corosync"));
-    command.args(["join", "--directory"]).arg(directory.path()).stderr(Stdio::piped());
-    let mut join = command.stdin(terminal.try_clone().expect("a descriptor")).spawn().expect("it runs");
+    command
+        .args(["join", "--directory"])
+        .arg(directory.path())
+        .stderr(Stdio::piped());
+    let mut join = command
+        .stdin(terminal.try_clone().expect("a descriptor"))
+        .spawn()
+        .expect("it runs");
     let mut prompt = [0; PROMPT.len()];
-    join.stderr.as_mut().expect("piped").read_exact(&mut prompt).expect("a prompt");
+    join.stderr
+        .as_mut()
+        .expect("piped")
+        .read_exact(&mut prompt)
+        .expect("a prompt");
     let echoes_input = echoes();
     keyboard.write_all(b"mistyped\n").expect("typed");
     let said = text(&join.wait_with_output().expect("it ends").stderr);
     assert_eq!((&prompt[..], echoes_input, echoes()), (PROMPT, false, true));
-    assert!(said.contains("incomplete or has a mistake") && !said.contains("mistyped"), "{said}");
+    assert!(
+        said.contains("incomplete or has a mistake") && !said.contains("mistyped"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -114,7 +153,13 @@ fn the_help_explains_every_option_and_exit_status() {
     assert_eq!(help.status.code(), Some(0));
     let help = text(&help.stdout);
     let options = ["-f", "-c", "-l", "-t", "-v"];
-    let explained = ["background", "COROSYNC_MAIN_CONFIG_FILE", "Exit status:", "  8 ", "  30 "];
+    let explained = [
+        "background",
+        "COROSYNC_MAIN_CONFIG_FILE",
+        "Exit status:",
+        "  8 ",
+        "  30 ",
+    ];
     for word in options.into_iter().chain(explained) {
         assert!(help.contains(word), "{word}: {help}");
     }

@@ -34,8 +34,7 @@ struct Cluster {
 fn each_fault_has_its_effect_and_can_be_undone() {
     let machine = Machine::new("faults");
     let mut cluster = machine.start();
-    let all =
-        "node 1: members 1,2,3, quorate\nnode 2: members 1,2,3, quorate\nnode 3: members 1,2,3, quorate\n";
+    let all = "node 1: members 1,2,3, quorate\nnode 2: members 1,2,3, quorate\nnode 3: members 1,2,3, quorate\n";
     assert_eq!(machine.ask("status"), all);
     assert_eq!(
         machine.after("partition 3"),
@@ -47,12 +46,22 @@ fn each_fault_has_its_effect_and_can_be_undone() {
     assert_eq!(machine.after("pause 2"), paused);
     assert_eq!(machine.after("resume 2"), all);
     machine.ask("kill 1");
-    assert_eq!(machine.after("stop 2"), "node 1: stopped\nnode 2: stopped\nnode 3: members 3, no quorum\n");
+    assert_eq!(
+        machine.after("stop 2"),
+        "node 1: stopped\nnode 2: stopped\nnode 3: members 3, no quorum\n"
+    );
     assert!(machine.refusal("pause 1").contains("node 1 is not running"));
     assert!(machine.refusal("kill 4").contains("there is no node 4"));
-    assert!(machine.refusal("partition 1,2 2").contains("node 2 is named twice"));
+    assert!(
+        machine
+            .refusal("partition 1,2 2")
+            .contains("node 2 is named twice")
+    );
     assert!(machine.refusal("").contains("already running"));
-    assert_eq!(machine.ask("run 3 printenv COROSYNC_INSTANCE"), format!("{}3\n", machine.name));
+    assert_eq!(
+        machine.ask("run 3 printenv COROSYNC_INSTANCE"),
+        format!("{}3\n", machine.name)
+    );
 
     cluster.type_in("nonsense\nrestart 1\nrestart 2\nwait\n");
     cluster.read_until("node 3: members 1,2,3, quorate");
@@ -79,7 +88,10 @@ fn nothing_is_left_after_a_signal_even_if_a_daemon_is_paused() {
                 std::thread::yield_now();
             }
         } else {
-            assert!(status.success() && machine.is_clean(), "{signal:?}: {status}");
+            assert!(
+                status.success() && machine.is_clean(),
+                "{signal:?}: {status}"
+            );
         }
     }
 }
@@ -95,16 +107,28 @@ fn a_cluster_that_cannot_start_cleans_up_and_leaves_others_alone() {
     let address = SocketAddr::from_abstract_name(name).expect("a short name");
     let _socket = UnixListener::bind_addr(&address).expect("the name is free");
     assert!(machine.refusal("").contains("did not start"));
-    assert_eq!((machine.daemons(), machine.temp().read_dir().expect("listed").count()), (3, 1));
+    assert_eq!(
+        (
+            machine.daemons(),
+            machine.temp().read_dir().expect("listed").count()
+        ),
+        (3, 1)
+    );
 }
 
 impl Machine {
     fn new(name: &str) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory");
         // The user may not be allowed to enter the build directory.
-        let copy = Command::new("cp").arg(env!("CARGO_BIN_EXE_corosync")).arg(home.path()).status();
+        let copy = Command::new("cp")
+            .arg(env!("CARGO_BIN_EXE_corosync"))
+            .arg(home.path())
+            .status();
         assert!(copy.expect("cp runs").success());
-        let machine = Self { home, name: format!("{name}_{}_", std::process::id()) };
+        let machine = Self {
+            home,
+            name: format!("{name}_{}_", std::process::id()),
+        };
         fs::create_dir(machine.temp()).expect("created");
         for directory in [machine.home.path(), &machine.temp()] {
             fs::set_permissions(directory, fs::Permissions::from_mode(0o777)).expect("our own");
@@ -119,8 +143,12 @@ impl Machine {
     fn command(&self, words: &str) -> Command {
         const NOBODY: u32 = 65_534;
         let mut command = Command::new(self.home.path().join("corosync"));
-        command.args(["dev", "--name", &self.name]).args(words.split_whitespace());
-        command.env("TMPDIR", self.temp()).current_dir(self.home.path());
+        command
+            .args(["dev", "--name", &self.name])
+            .args(words.split_whitespace());
+        command
+            .env("TMPDIR", self.temp())
+            .current_dir(self.home.path());
         if geteuid().is_root() {
             command.uid(NOBODY).gid(NOBODY);
         }
@@ -128,8 +156,12 @@ impl Machine {
     }
 
     fn start(&self) -> Cluster {
-        let mut process =
-            self.command("").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
+        let mut process = self
+            .command("")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("it starts");
         let output = BufReader::new(process.stdout.take().expect("piped"));
         let mut cluster = Cluster { process, output };
         cluster.read_until("Ctrl-C");
@@ -138,7 +170,11 @@ impl Machine {
 
     fn ask(&self, words: &str) -> String {
         let output = self.command(words).output().expect("it runs");
-        assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{words}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
@@ -156,8 +192,11 @@ impl Machine {
     /// The number of processes that have a configuration file in the temporary directory.
     fn daemons(&self) -> usize {
         let lines = Path::new("/proc").read_dir().expect("listed").flatten();
-        let lines = lines.filter_map(|process| fs::read_to_string(process.path().join("cmdline")).ok());
-        lines.filter(|line| line.contains(&format!("-c\0{}", self.temp().display()))).count()
+        let lines =
+            lines.filter_map(|process| fs::read_to_string(process.path().join("cmdline")).ok());
+        lines
+            .filter(|line| line.contains(&format!("-c\0{}", self.temp().display())))
+            .count()
     }
 
     fn is_clean(&self) -> bool {
@@ -167,13 +206,21 @@ impl Machine {
 
 impl Cluster {
     fn type_in(&mut self, lines: &str) {
-        self.process.stdin.as_ref().expect("piped").write_all(lines.as_bytes()).expect("it reads");
+        self.process
+            .stdin
+            .as_ref()
+            .expect("piped")
+            .write_all(lines.as_bytes())
+            .expect("it reads");
     }
 
     fn read_until(&mut self, text: &str) {
         let mut said = String::new();
         while !said.contains(text) {
-            assert!(self.output.read_line(&mut said).expect("read") > 0, "{said}");
+            assert!(
+                self.output.read_line(&mut said).expect("read") > 0,
+                "{said}"
+            );
         }
     }
 }

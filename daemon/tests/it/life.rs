@@ -1,6 +1,9 @@
 //! Real daemons: start, waiting for resources, refusal to start, and shutdown.
 
-use std::{fs, io::Write, net::UdpSocket, os::unix::process::ExitStatusExt, process::Command, time::Instant};
+use std::{
+    fs, io::Write, net::UdpSocket, os::unix::process::ExitStatusExt, process::Command,
+    time::Instant,
+};
 
 use crate::node::{Cluster, PATIENCE};
 use corosync_client::{
@@ -18,12 +21,17 @@ fn group() -> GroupName {
 }
 
 fn next(client: &Client) -> Event {
-    client.dispatch(Some(PATIENCE)).expect("connected").expect("an event in time")
+    client
+        .dispatch(Some(PATIENCE))
+        .expect("connected")
+        .expect("an event in time")
 }
 
 /// Waits until the client is notified of a ring with exactly these nodes.
 fn wait_for_ring(client: &Client, nodes: &[u32]) {
-    while !matches!(next(client), Event::TotemConfigurationChange { members, .. } if members == nodes) {}
+    while !matches!(next(client), Event::TotemConfigurationChange { members, .. } if members == nodes)
+    {
+    }
 }
 
 #[test]
@@ -34,12 +42,18 @@ fn a_node_alone_serves_programs_and_leaves_when_asked() {
     daemon.told("READY=1");
     let client = daemon.client();
     client.join(group()).expect("joined");
-    client.multicast(Guarantee::Agreed, b"to myself").expect("sent");
+    client
+        .multicast(Guarantee::Agreed, b"to myself")
+        .expect("sent");
     while !matches!(next(&client), Event::Deliver { nodeid: 1, message, .. } if &message[..] == b"to myself")
     {
     }
-    let state = fs::read_to_string(directory.join("state/ringid_1")).expect("stored before the ring formed");
-    assert!(state.starts_with("corosync-ringid 1 node=00000001 mark="), "{state}");
+    let state = fs::read_to_string(directory.join("state/ringid_1"))
+        .expect("stored before the ring formed");
+    assert!(
+        state.starts_with("corosync-ringid 1 node=00000001 mark="),
+        "{state}"
+    );
 
     daemon.signal(Signal::TERM);
     daemon.told("STOPPING=1");
@@ -62,7 +76,8 @@ fn a_node_runs_on_corosync_conf_and_writes_the_log_file_that_it_names() {
     daemon.told("READY=1");
     daemon.signal(Signal::TERM);
     assert_eq!(daemon.wait().code(), Some(0));
-    let log = fs::read_to_string(directory.join("logs/node.log")).expect("its directory was created, too");
+    let log = fs::read_to_string(directory.join("logs/node.log"))
+        .expect("its directory was created, too");
     for line in [
         " started event=started",
         "`totem.transport` has no effect here",
@@ -77,12 +92,17 @@ fn a_node_runs_on_corosync_conf_and_writes_the_log_file_that_it_names() {
 fn debugging_that_a_program_turns_on_reaches_places_that_log_warnings_only() {
     let cluster = Cluster::of(&["127.0.0.1"]);
     let directory = cluster.prepare(1, "one");
-    let logging = "[logging]\nto_logfile = true\nlogfile = \"node.log\"\nlogfile_priority = \"warning\"\n";
-    let mut file = fs::OpenOptions::new().append(true).open(directory.join("corosync.toml")).expect("opened");
+    let logging =
+        "[logging]\nto_logfile = true\nlogfile = \"node.log\"\nlogfile_priority = \"warning\"\n";
+    let mut file = fs::OpenOptions::new()
+        .append(true)
+        .open(directory.join("corosync.toml"))
+        .expect("opened");
     file.write_all(logging.as_bytes()).expect("written");
     let daemon = cluster.start("one");
     daemon.told("READY=1");
-    let log = || fs::read_to_string(directory.join("node.log")).expect("it was created at the start");
+    let log =
+        || fs::read_to_string(directory.join("node.log")).expect("it was created at the start");
     assert!(!log().contains("event=started"), "{}", log());
     let map = cmap::Client::connect(Some(&cluster.instance("one"))).expect("connected");
     map.set("logging.debug", "on".into()).expect("allowed");
@@ -99,16 +119,25 @@ fn a_log_file_that_cannot_be_opened_is_a_warning_even_if_it_is_the_only_log() {
     let cluster = Cluster::of(&["127.0.0.1"]);
     let directory = cluster.prepare(1, "one");
     let logging = "[logging]\nto_stderr = false\nto_syslog = false\nto_logfile = true\nlogfile = \"/dev/null/corosync.log\"\n";
-    let mut file = fs::OpenOptions::new().append(true).open(directory.join("corosync.toml")).expect("opened");
+    let mut file = fs::OpenOptions::new()
+        .append(true)
+        .open(directory.join("corosync.toml"))
+        .expect("opened");
     file.write_all(logging.as_bytes()).expect("written");
     let mut daemon = cluster.start("one");
     daemon.told("READY=1");
     daemon.signal(Signal::TERM);
     assert_eq!(daemon.wait().code(), Some(0));
     let log = daemon.log();
-    let warnings = log.lines().filter(|line| line.contains("cannot open the log file")).count();
+    let warnings = log
+        .lines()
+        .filter(|line| line.contains("cannot open the log file"))
+        .count();
     assert_eq!(warnings, 1, "{log}");
-    assert!(log.contains("/dev/null/corosync.log") && log.contains("corosync stopped"), "{log}");
+    assert!(
+        log.contains("/dev/null/corosync.log") && log.contains("corosync stopped"),
+        "{log}"
+    );
 }
 
 #[test]
@@ -127,13 +156,20 @@ fn three_nodes_form_a_ring_and_go_on_without_one_that_is_killed() {
         .map(|daemon| {
             daemon.told("READY=1");
             let client = daemon.client();
-            client.join_with(group(), JOIN_INITIAL_TOTEM_CONF).expect("joined");
+            client
+                .join_with(group(), JOIN_INITIAL_TOTEM_CONF)
+                .expect("joined");
             client
         })
         .collect();
-    clients.iter().for_each(|client| wait_for_ring(client, &[1, 2, 3]));
+    clients
+        .iter()
+        .for_each(|client| wait_for_ring(client, &[1, 2, 3]));
     daemons[0].signal(Signal::KILL);
-    clients.iter().skip(1).for_each(|client| wait_for_ring(client, &[2, 3]));
+    clients
+        .iter()
+        .skip(1)
+        .for_each(|client| wait_for_ring(client, &[2, 3]));
     for daemon in &mut daemons[1..] {
         daemon.signal(Signal::TERM);
         assert_eq!(daemon.wait().code(), Some(0));
@@ -150,14 +186,20 @@ fn a_crash_notifier_that_is_killed_is_started_again() {
     for _ in 0..3 {
         let crash_notifier = loop {
             assert!(start.elapsed() < PATIENCE, "{}", daemon.log());
-            if let Some(found) = daemon.crash_notifier().filter(|found| Some(*found) != killed) {
+            if let Some(found) = daemon
+                .crash_notifier()
+                .filter(|found| Some(*found) != killed)
+            {
                 break found;
             }
         };
         kill_process(crash_notifier, Signal::KILL).expect("it runs");
         killed = Some(crash_notifier);
     }
-    daemon.client().join(group()).expect("the daemon keeps running");
+    daemon
+        .client()
+        .join(group())
+        .expect("the daemon keeps running");
 }
 
 #[test]
@@ -169,7 +211,9 @@ fn a_second_node_with_the_same_number_is_refused_and_the_ring_stays() {
     first.told("READY=1");
     second.told("READY=1");
     let client = first.client();
-    client.join_with(group(), JOIN_INITIAL_TOTEM_CONF).expect("joined");
+    client
+        .join_with(group(), JOIN_INITIAL_TOTEM_CONF)
+        .expect("joined");
     wait_for_ring(&client, &[1, 2]);
 
     // A clone of the second node, with an address of its own.
@@ -177,11 +221,19 @@ fn a_second_node_with_the_same_number_is_refused_and_the_ring_stays() {
     cluster.prepare(2, "clone");
     let mut clone = cluster.start("clone");
     assert_eq!(clone.wait().code(), Some(30), "{}", clone.log());
-    assert!(clone.log().contains("another live node uses this node id"), "{}", clone.log());
-    client.multicast(Guarantee::Agreed, b"still here").expect("sent");
+    assert!(
+        clone.log().contains("another live node uses this node id"),
+        "{}",
+        clone.log()
+    );
+    client
+        .multicast(Guarantee::Agreed, b"still here")
+        .expect("sent");
     loop {
         match next(&client) {
-            Event::TotemConfigurationChange { ring, members } => panic!("ring {ring:?} of {members:?}"),
+            Event::TotemConfigurationChange { ring, members } => {
+                panic!("ring {ring:?} of {members:?}")
+            }
             Event::Deliver { .. } => break,
             _ => {}
         }
@@ -193,7 +245,10 @@ fn a_second_node_with_the_same_number_is_refused_and_the_ring_stays() {
         daemon.wait();
         logs += &daemon.log();
     }
-    assert!(logs.contains("127.0.0.3"), "the incumbents say where it came from: {logs}");
+    assert!(
+        logs.contains("127.0.0.3"),
+        "the incumbents say where it came from: {logs}"
+    );
 }
 
 #[test]
@@ -214,7 +269,10 @@ fn a_node_whose_state_cannot_be_written_forms_its_ring_and_says_what_is_wrong() 
     let log = daemon.log();
     let lines: Vec<_> = log.lines().filter(|line| line.contains(trouble)).collect();
     assert_eq!(lines.len(), 1, "{log}");
-    assert!(lines[0].contains("/one/state") && lines[0].contains("a restart is not needed"), "{log}");
+    assert!(
+        lines[0].contains("/one/state") && lines[0].contains("a restart is not needed"),
+        "{log}"
+    );
 }
 
 /// The log of node `one` from its start to its end.
@@ -231,14 +289,24 @@ fn a_damaged_state_file_is_named_and_never_believed() {
     let cluster = Cluster::of(&["127.0.0.1"]);
     let directory = cluster.prepare(1, "one");
     fs::create_dir(directory.join("state")).expect("created");
-    fs::write(directory.join("state/ringid_1"), "corosync-ringid 1 node=0000").expect("written");
+    fs::write(
+        directory.join("state/ringid_1"),
+        "corosync-ringid 1 node=0000",
+    )
+    .expect("written");
     let log = whole_log(&cluster);
-    assert!(log.contains("state/ringid_1 cause=it is 27 bytes long instead of 67"), "{log}");
+    assert!(
+        log.contains("state/ringid_1 cause=it is 27 bytes long instead of 67"),
+        "{log}"
+    );
 }
 
 #[test]
 fn a_state_file_of_a_later_release_stops_the_daemon_and_stays_unchanged() {
-    for (file, body) in [("ringid_1", "corosync-ringid 7 new=1 "), ("votes_1", "corosync-votes 7 new=1\n")] {
+    for (file, body) in [
+        ("ringid_1", "corosync-ringid 7 new=1 "),
+        ("votes_1", "corosync-votes 7 new=1\n"),
+    ] {
         let cluster = Cluster::of(&["127.0.0.1"]);
         let state = cluster.prepare(1, "one").join("state");
         let sum = crc::Crc::<u32>::new(&crc::CRC_32_ISO_HDLC).checksum(body.as_bytes());
@@ -248,8 +316,16 @@ fn a_state_file_of_a_later_release_stops_the_daemon_and_stays_unchanged() {
         let mut daemon = cluster.start("one");
         assert_eq!(daemon.wait().code(), Some(8));
         let log = daemon.log();
-        assert!(log.contains(&format!("state/{file}: a later release has written it in format 7")), "{log}");
-        assert_eq!(fs::read_to_string(state.join(file)).expect("it is there"), text);
+        assert!(
+            log.contains(&format!(
+                "state/{file}: a later release has written it in format 7"
+            )),
+            "{log}"
+        );
+        assert_eq!(
+            fs::read_to_string(state.join(file)).expect("it is there"),
+            text
+        );
         assert!(!(state.join("ringid_1").exists() && state.join("votes_1").exists()));
     }
 }
@@ -261,8 +337,14 @@ fn a_state_file_of_corosync_is_a_note() {
     fs::create_dir(directory.join("state")).expect("created");
     fs::write(directory.join("state/ringid_1"), 1028_u64.to_ne_bytes()).expect("written");
     let log = whole_log(&cluster);
-    let line = log.lines().find(|line| line.contains("state/ringid_1")).unwrap_or_default();
-    assert!(line.contains(" INFO ") && line.contains("corosync"), "{log}");
+    let line = log
+        .lines()
+        .find(|line| line.contains("state/ringid_1"))
+        .unwrap_or_default();
+    assert!(
+        line.contains(" INFO ") && line.contains("corosync"),
+        "{log}"
+    );
 }
 
 #[test]
@@ -280,21 +362,39 @@ fn a_node_waits_for_its_address_and_can_be_stopped_meanwhile() {
 fn programs_are_answered_while_a_node_waits_for_its_address() {
     let cluster = Cluster::of(&["203.0.113.9"]);
     let directory = cluster.prepare(1, "one");
-    let mut file = fs::OpenOptions::new().append(true).open(directory.join("corosync.toml")).expect("opened");
-    file.write_all(b"[quorum]\nprovider = \"corosync_votequorum\"\n").expect("written");
+    let mut file = fs::OpenOptions::new()
+        .append(true)
+        .open(directory.join("corosync.toml"))
+        .expect("opened");
+    file.write_all(b"[quorum]\nprovider = \"corosync_votequorum\"\n")
+        .expect("written");
     let daemon = cluster.start("one");
     daemon.told("STATUS=waiting for this node's address 203.0.113.9");
 
     let instance = cluster.instance("one");
     let instance = Some(instance.as_str());
     let quorum = quorum::Client::connect(instance).expect("connected");
-    assert!(!quorum.quorate().expect("answered"), "one of one node would have quorum in a ring");
-    let votes = votequorum::Client::connect(instance).expect("connected").info(0).expect("answered");
+    assert!(
+        !quorum.quorate().expect("answered"),
+        "one of one node would have quorum in a ring"
+    );
+    let votes = votequorum::Client::connect(instance)
+        .expect("connected")
+        .info(0)
+        .expect("answered");
     assert_eq!((votes.expected_votes, votes.total_votes), (1, 0));
     let map = cmap::Client::connect(instance).expect("connected");
     let reason = map.get("runtime.quorum.pending").expect("answered");
-    assert!(reason.as_str().is_some_and(|reason| reason.contains("203.0.113.9")), "{reason:?}");
-    let groups = daemon.client().iterate(IterationKind::All, None).expect("answered");
+    assert!(
+        reason
+            .as_str()
+            .is_some_and(|reason| reason.contains("203.0.113.9")),
+        "{reason:?}"
+    );
+    let groups = daemon
+        .client()
+        .iterate(IterationKind::All, None)
+        .expect("answered");
     assert!(groups.is_empty(), "{groups:?}");
 }
 
@@ -306,7 +406,13 @@ fn what_another_program_uses_is_named() {
     let mut daemon = cluster.start("one");
     assert_eq!(daemon.wait().code(), Some(18));
     let log = daemon.log();
-    assert!(log.contains(&format!("address 127.0.0.1:{} is already in use", cluster.port())), "{log}");
+    assert!(
+        log.contains(&format!(
+            "address 127.0.0.1:{} is already in use",
+            cluster.port()
+        )),
+        "{log}"
+    );
 }
 
 #[test]
@@ -315,7 +421,12 @@ fn a_port_that_another_user_has_taken_is_waited_for() {
     let port = cluster.port();
     let squat = move || {
         let nobody = 65_534;
-        set_thread_res_uid(Uid::from_raw(nobody), Uid::from_raw(nobody), Uid::from_raw(nobody)).ok()?;
+        set_thread_res_uid(
+            Uid::from_raw(nobody),
+            Uid::from_raw(nobody),
+            Uid::from_raw(nobody),
+        )
+        .ok()?;
         Some(UdpSocket::bind(("127.0.0.1", port)).expect("free"))
     };
     let Some(squatter) = std::thread::spawn(squat).join().expect("no panic") else {
@@ -325,7 +436,10 @@ fn a_port_that_another_user_has_taken_is_waited_for() {
     let daemon = cluster.start("one");
     let status = daemon.told("STATUS=waiting for this node's UDP port");
     assert!(status.contains("user 65534"), "{status}");
-    assert!(daemon.client().iterate(IterationKind::All, None).is_ok(), "clients are served");
+    assert!(
+        daemon.client().iterate(IterationKind::All, None).is_ok(),
+        "clients are served"
+    );
     drop(squatter);
     daemon.told("READY=1");
 }
@@ -334,11 +448,20 @@ fn a_port_that_another_user_has_taken_is_waited_for() {
 fn a_crash_leaves_no_core_file() {
     // It would contain the cluster key.
     let limit = getrlimit(Resource::Core);
-    setrlimit(Resource::Core, Rlimit { current: limit.maximum, maximum: limit.maximum })
-        .expect("it may grow");
+    setrlimit(
+        Resource::Core,
+        Rlimit {
+            current: limit.maximum,
+            maximum: limit.maximum,
+        },
+    )
+    .expect("it may grow");
     let cluster = Cluster::of(&["127.0.0.1"]);
     let directory = cluster.prepare(1, "one");
-    let other = Command::new("sh").args(["-c", "kill -s ABRT $$"]).current_dir(&directory).status();
+    let other = Command::new("sh")
+        .args(["-c", "kill -s ABRT $$"])
+        .current_dir(&directory)
+        .status();
     if !other.expect("there is a shell").core_dumped() {
         return println!("skipped: other programs leave none here");
     }
@@ -346,7 +469,10 @@ fn a_crash_leaves_no_core_file() {
     daemon.told("READY=1");
     daemon.signal(Signal::ABORT);
     let status = daemon.wait();
-    assert!(status.signal().is_some() && !status.core_dumped(), "{status}");
+    assert!(
+        status.signal().is_some() && !status.core_dumped(),
+        "{status}"
+    );
 }
 
 #[test]

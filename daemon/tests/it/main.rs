@@ -1,6 +1,10 @@
 //! The binary `corosync`, as its users run it.
 
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests have no loop")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "tests have no loop"
+)]
 
 mod background;
 mod command_line;

@@ -50,10 +50,17 @@ impl Cluster {
     pub(crate) fn of(addresses: &[&str]) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         write_private(&directory.path().join("authkey"), &[7; 64]);
-        let addresses = addresses.iter().map(|address| address.parse().expect("an address"));
+        let addresses = addresses
+            .iter()
+            .map(|address| address.parse().expect("an address"));
         let nodes: Vec<_> = (1..).zip(addresses).collect();
         let port = free_port(&nodes);
-        Self { directory, port, nodes, serial: SERIAL.fetch_add(1, Ordering::Relaxed) }
+        Self {
+            directory,
+            port,
+            nodes,
+            serial: SERIAL.fetch_add(1, Ordering::Relaxed),
+        }
     }
 
     pub(crate) fn port(&self) -> u16 {
@@ -64,7 +71,10 @@ impl Cluster {
     /// machine does not break the ring.
     pub(crate) fn prepare(&self, node: u32, name: &str) -> PathBuf {
         let directory = self.directory.path().join(name);
-        fs::DirBuilder::new().mode(0o700).create(&directory).expect("created");
+        fs::DirBuilder::new()
+            .mode(0o700)
+            .create(&directory)
+            .expect("created");
         let mut text = format!(
             "[totem]\nkeyfile = \"../authkey\"\nmcastport = {}\ntoken = 5000\n[system]\nlocal_nodeid = {node}\n\
              state_dir = \"state\"\nipc_instance = \"{}\"\n",
@@ -89,8 +99,11 @@ impl Cluster {
         let notify = directory.join("notify");
         let _ = fs::remove_file(&notify);
         let manager = UnixDatagram::bind(&notify).expect("bound");
-        let log =
-            fs::OpenOptions::new().append(true).create(true).open(directory.join("log")).expect("opened");
+        let log = fs::OpenOptions::new()
+            .append(true)
+            .create(true)
+            .open(directory.join("log"))
+            .expect("opened");
         let child = Command::new(env!("CARGO_BIN_EXE_corosync"))
             .arg("-f")
             .arg("-c")
@@ -101,7 +114,12 @@ impl Cluster {
             .stdin(Stdio::null())
             .spawn()
             .expect("it starts");
-        Daemon { child, notifications: listen(manager), instance: self.instance(name), directory }
+        Daemon {
+            child,
+            notifications: listen(manager),
+            instance: self.instance(name),
+            directory,
+        }
     }
 
     pub(crate) fn instance(&self, name: &str) -> String {
@@ -113,9 +131,12 @@ impl Daemon {
     /// Waits for a notification to the service manager that starts with `beginning`, and returns it.
     pub(crate) fn told(&self, beginning: &str) -> String {
         loop {
-            let text = self.notifications.recv_timeout(PATIENCE).unwrap_or_else(|error| {
-                panic!("waiting for {beginning}: {error}; the log:\n{}", self.log());
-            });
+            let text = self
+                .notifications
+                .recv_timeout(PATIENCE)
+                .unwrap_or_else(|error| {
+                    panic!("waiting for {beginning}: {error}; the log:\n{}", self.log());
+                });
             if let Some(line) = text.lines().find(|line| line.starts_with(beginning)) {
                 return line.to_owned();
             }
@@ -135,7 +156,9 @@ impl Daemon {
     /// The process that would tell the other nodes of a crash of this daemon.
     pub(crate) fn crash_notifier(&self) -> Option<Pid> {
         let line = format!("crash-notifier\0{}\0", self.child.id());
-        let mut processes = fs::read_dir("/proc").expect("there are processes").flatten();
+        let mut processes = fs::read_dir("/proc")
+            .expect("there are processes")
+            .flatten();
         processes.find_map(|process| {
             let number = process.file_name().to_str()?.parse().ok()?;
             let is_it = fs::read_to_string(process.path().join("cmdline")).ok()? == line;
@@ -180,18 +203,28 @@ fn listen(manager: UnixDatagram) -> Receiver<String> {
 /// give it to programs that want any port.
 fn free_port(nodes: &[(u32, IpAddr)]) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let ours: Vec<_> = nodes.iter().filter(|(_, address)| UdpSocket::bind((*address, 0)).is_ok()).collect();
+    let ours: Vec<_> = nodes
+        .iter()
+        .filter(|(_, address)| UdpSocket::bind((*address, 0)).is_ok())
+        .collect();
     // Other runs of these tests begin elsewhere.
     let first = 10_000 + (std::process::id() % 200) as u16 * 100;
     loop {
         let port = first + NEXT.fetch_add(1, Ordering::Relaxed);
-        if ours.iter().all(|(_, address)| UdpSocket::bind((*address, port)).is_ok()) {
+        if ours
+            .iter()
+            .all(|(_, address)| UdpSocket::bind((*address, port)).is_ok())
+        {
             return port;
         }
     }
 }
 
 fn write_private(file: &Path, bytes: &[u8]) {
-    let created = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(file);
+    let created = fs::OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(file);
     std::io::Write::write_all(&mut created.expect("created"), bytes).expect("written");
 }

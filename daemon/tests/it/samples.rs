@@ -8,27 +8,45 @@ use rustix::process::Signal;
 use crate::node::{Cluster, PATIENCE};
 
 /// All files that the daemon of node 1 leaves behind.
-const FILES: [&str; 4] = [".history/00000001.jsonl", ".history/alive", "ringid_1", "votes_1"];
+const FILES: [&str; 4] = [
+    ".history/00000001.jsonl",
+    ".history/alive",
+    "ringid_1",
+    "votes_1",
+];
 
 /// Runs a cluster of one node with these files, until it has quorum. Returns its state, its log, and its files afterwards.
 fn run(before: &[(&str, Vec<u8>)]) -> (NodeState, String, Vec<(String, Vec<u8>)>) {
     let cluster = Cluster::of(&["127.0.0.1"]);
     let directory = cluster.prepare(1, "one");
-    let mut file = fs::OpenOptions::new().append(true).open(directory.join("corosync.toml")).expect("opened");
-    file.write_all(b"[quorum]\nprovider = \"corosync_votequorum\"\n").expect("written");
+    let mut file = fs::OpenOptions::new()
+        .append(true)
+        .open(directory.join("corosync.toml"))
+        .expect("opened");
+    file.write_all(b"[quorum]\nprovider = \"corosync_votequorum\"\n")
+        .expect("written");
     let state = directory.join("state");
     fs::create_dir_all(state.join(".history")).expect("created");
-    before.iter().for_each(|(name, content)| fs::write(state.join(name), content).expect("written"));
+    before
+        .iter()
+        .for_each(|(name, content)| fs::write(state.join(name), content).expect("written"));
 
     let mut daemon = cluster.start("one");
     daemon.told("READY=1");
-    let (client, start) =
-        (admin::Client::new(Some(&cluster.instance("one")), PATIENCE), std::time::Instant::now());
+    let (client, start) = (
+        admin::Client::new(Some(&cluster.instance("one")), PATIENCE),
+        std::time::Instant::now(),
+    );
     let local = loop {
         let local = client.history(0).expect("an answer").local;
-        let is_stored = local.quorum.as_ref().is_some_and(|quorum| !quorum.is_changing);
-        let has_begun =
-            local.events.iter().any(|event| event.kind == EventKind::Started && event.run == local.run);
+        let is_stored = local
+            .quorum
+            .as_ref()
+            .is_some_and(|quorum| !quorum.is_changing);
+        let has_begun = local
+            .events
+            .iter()
+            .any(|event| event.kind == EventKind::Started && event.run == local.run);
         if local.view.is_quorate && is_stored && has_begun {
             break local;
         }
@@ -55,13 +73,20 @@ fn contents(directory: &Path, prefix: &str) -> Vec<(String, Vec<u8>)> {
 #[test]
 fn state_directories_of_earlier_releases_are_used() {
     let (_, _, fresh) = run(&[]);
-    assert_eq!(fresh.iter().map(|(name, _)| name).collect::<Vec<_>>(), FILES, "each file needs a sample");
-    let samples: Vec<_> =
-        fresh.iter().map(|(name, content)| samples::files(&format!("state/{name}"), content)).collect();
+    assert_eq!(
+        fresh.iter().map(|(name, _)| name).collect::<Vec<_>>(),
+        FILES,
+        "each file needs a sample"
+    );
+    let samples: Vec<_> = fresh
+        .iter()
+        .map(|(name, content)| samples::files(&format!("state/{name}"), content))
+        .collect();
     for (release, _) in &samples[2] {
         let release = release.parent().expect("a directory");
-        let of_release =
-            FILES.into_iter().filter_map(|name| Some((name, fs::read(release.join(name)).ok()?)));
+        let of_release = FILES
+            .into_iter()
+            .filter_map(|name| Some((name, fs::read(release.join(name)).ok()?)));
         // A later format of the history has another ending, and is left alone.
         let later = (
             ".history/00000001.v2.jsonl",
@@ -69,12 +94,27 @@ fn state_directories_of_earlier_releases_are_used() {
         );
         let (state, log, after) = run(&of_release.chain([later.clone()]).collect::<Vec<_>>());
         for line in ["loaded the ring sequence", "loaded the votes"] {
-            assert!(log.contains(line) && !log.contains("ERROR"), "{}: {log}", release.display());
+            assert!(
+                log.contains(line) && !log.contains("ERROR"),
+                "{}: {log}",
+                release.display()
+            );
         }
-        assert!(state.view.ring.is_some_and(|ring| ring.seq > 1024), "{:?}", state.view);
-        let kinds = state.events.iter().filter(|event| event.run != state.run).map(|event| event.kind);
+        assert!(
+            state.view.ring.is_some_and(|ring| ring.seq > 1024),
+            "{:?}",
+            state.view
+        );
+        let kinds = state
+            .events
+            .iter()
+            .filter(|event| event.run != state.run)
+            .map(|event| event.kind);
         let kinds: Vec<EventKind> = kinds.collect();
-        assert!(kinds.contains(&EventKind::Ring) && !kinds.contains(&EventKind::Unknown), "{kinds:?}");
+        assert!(
+            kinds.contains(&EventKind::Ring) && !kinds.contains(&EventKind::Unknown),
+            "{kinds:?}"
+        );
         assert!(after.contains(&(later.0.to_owned(), later.1)));
     }
 }

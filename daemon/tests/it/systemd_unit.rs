@@ -20,13 +20,30 @@ fn systemd_finds_nothing_wrong_with_the_units() {
     let file = directory.path().join("corosync.service");
     // systemd checks that the programs exist.
     let here = env!("CARGO_BIN_EXE_corosync");
-    let unit = unit.replace("=/usr/libexec/corosync-rs/corosync-cfgtool ", &format!("={here} "));
-    fs::write(&file, unit.replace(installed, &format!("ExecStart={here} "))).expect("written");
+    let unit = unit.replace(
+        "=/usr/libexec/corosync-rs/corosync-cfgtool ",
+        &format!("={here} "),
+    );
+    fs::write(
+        &file,
+        unit.replace(installed, &format!("ExecStart={here} ")),
+    )
+    .expect("written");
     let mount = directory.path().join("run-corosync-ipc.mount");
-    fs::write(&mount, include_str!("../../../packaging/run-corosync-ipc.mount")).expect("written");
-    let (path, restart) =
-        (file.with_file_name("corosync-restart.path"), file.with_file_name("corosync-restart.service"));
-    fs::write(&path, include_str!("../../../packaging/corosync-restart.path")).expect("written");
+    fs::write(
+        &mount,
+        include_str!("../../../packaging/run-corosync-ipc.mount"),
+    )
+    .expect("written");
+    let (path, restart) = (
+        file.with_file_name("corosync-restart.path"),
+        file.with_file_name("corosync-restart.service"),
+    );
+    fs::write(
+        &path,
+        include_str!("../../../packaging/corosync-restart.path"),
+    )
+    .expect("written");
     let unit = include_str!("../../../packaging/corosync-restart.service");
     fs::write(&restart, unit.replace(AGENT, here)).expect("written");
     let delay = file.with_file_name("corosync-start-delay.service");
@@ -50,8 +67,14 @@ fn the_units_have_the_lines_that_security_depends_on() {
     let service = include_str!("../../../packaging/corosync.service");
     let mount = include_str!("../../../packaging/run-corosync-ipc.mount");
     for (unit, line) in [
-        (service, "Wants=network-online.target run-corosync-ipc.mount"),
-        (service, "CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_LINUX_IMMUTABLE"),
+        (
+            service,
+            "Wants=network-online.target run-corosync-ipc.mount",
+        ),
+        (
+            service,
+            "CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_LINUX_IMMUTABLE",
+        ),
         (mount, "Options=mode=0711,nosuid,nodev,noexec"),
     ] {
         assert!(unit.lines().any(|found| found == line), "{line}");
@@ -63,13 +86,23 @@ fn the_sandbox_is_rated_two_or_better() {
     let unit = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/corosync.service");
     // The threshold is ten times the rating. Versions before 250 cannot rate a file.
     let rated = Command::new("systemd-analyze")
-        .args(["security", "--no-pager", "--offline=yes", "--threshold=20", unit])
+        .args([
+            "security",
+            "--no-pager",
+            "--offline=yes",
+            "--threshold=20",
+            unit,
+        ])
         .output();
     match rated {
         Ok(output) if String::from_utf8_lossy(&output.stderr).contains("unrecognized option") => {
             eprintln!("skipped: this systemd-analyze is too old");
         }
-        Ok(output) => assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout)),
+        Ok(output) => assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stdout)
+        ),
         Err(error) => eprintln!("skipped: systemd-analyze does not run here: {error}"),
     }
 }

@@ -24,7 +24,10 @@ fn a_silence_has_no_cause_until_the_node_is_back_and_tells_it() {
         let mut cluster = Cluster::new(3);
         cluster.lose(10.0, &[1, 2], &[3], Silent);
         assert_eq!(cluster.incidents(), [at(Cause::Silent, &[3], &[1, 2])]);
-        assert_eq!(cluster.findings(), [(Cause::Silent, Severity::Warning, vec![3])]);
+        assert_eq!(
+            cluster.findings(),
+            [(Cause::Silent, Severity::Warning, vec![3])]
+        );
         cluster
     };
     for (previous, cause) in [(Crash, Cause::Crashed), (MachineRestart, Cause::Rebooted)] {
@@ -36,9 +39,11 @@ fn a_silence_has_no_cause_until_the_node_is_back_and_tells_it() {
     let mut cut = silent();
     cut.lose(10.0, &[3], &[1, 2], Silent);
     cut.heal(40.0);
-    let text =
-        "the network between node 3 and nodes 1 and 2 was down, although corosync was running on both sides";
-    assert_eq!(cut.story(), [text, "the ring of node 1 was without node 3 for 30 s"]);
+    let text = "the network between node 3 and nodes 1 and 2 was down, although corosync was running on both sides";
+    assert_eq!(
+        cut.story(),
+        [text, "the ring of node 1 was without node 3 for 30 s"]
+    );
 }
 
 #[test]
@@ -70,15 +75,26 @@ fn an_effect_belongs_to_what_came_before_it() {
     let incidents = cluster.diagnose().incidents;
     let told: Vec<_> = incidents
         .iter()
-        .map(|it| (it.problem.text.as_str(), it.effects.last().map(|effect| effect.text.as_str())))
+        .map(|it| {
+            (
+                it.problem.text.as_str(),
+                it.effects.last().map(|effect| effect.text.as_str()),
+            )
+        })
         .collect();
-    let restarted = ("corosync on node 1 was restarted by corosyncctl restart", None);
+    let restarted = (
+        "corosync on node 1 was restarted by corosyncctl restart",
+        None,
+    );
     assert_eq!(
         told,
         [
             restarted,
             ("node 1: what", None),
-            ("corosync on node 2 was stopped", Some("node 1 had no quorum for 2.6 s"))
+            (
+                "corosync on node 2 was stopped",
+                Some("node 1 had no quorum for 2.6 s")
+            )
         ]
     );
 }
@@ -91,7 +107,10 @@ fn a_one_way_cut_names_only_its_own_path() {
     cluster.ring(10.1, &[2], &[]);
     (cluster.peer(1, 3).run, cluster.peer(3, 1).run) = (None, None);
     cluster.peer(1, 3).links[0].heard_ms_ago = Some(100);
-    assert_eq!(cluster.findings(), [(Cause::OneWay, Severity::Warning, vec![1])]);
+    assert_eq!(
+        cluster.findings(),
+        [(Cause::OneWay, Severity::Warning, vec![1])]
+    );
     cluster.heal(30.0);
     assert_eq!(
         cluster.story(),
@@ -113,14 +132,26 @@ fn a_node_that_was_fenced_after_a_cut_has_two_incidents_and_the_cut_has_the_effe
     cluster.cut(10.0, &[3], &[1, 2]);
     cluster.start(3, 70.0, Some(MachineRestart)).last_seen_ms = Some(EPOCH_MS + ms(10.0));
     cluster.heal(71.0);
-    assert_eq!(cluster.incidents(), [at(Cause::Rebooted, &[3], &[]), at(Cause::Disconnected, &[3], &[1, 2])]);
+    assert_eq!(
+        cluster.incidents(),
+        [
+            at(Cause::Rebooted, &[3], &[]),
+            at(Cause::Disconnected, &[3], &[1, 2])
+        ]
+    );
     assert_eq!(cluster.story(), ["node 3 rebooted or lost power"]);
 }
 
 #[test]
 fn packets_of_another_machine_do_not_explain_the_loss_of_a_node() {
     let mut cluster = Cluster::new(2);
-    cluster.add(1, 8.0, Kind::Rejected, &[2], Some(admin::Cause::OtherAddress));
+    cluster.add(
+        1,
+        8.0,
+        Kind::Rejected,
+        &[2],
+        Some(admin::Cause::OtherAddress),
+    );
     cluster.cut(10.0, &[1], &[2]);
     cluster.heal(20.0);
     assert_eq!(cluster.incidents()[0].0, Cause::Disconnected);
@@ -136,13 +167,22 @@ fn a_flapping_cable_is_one_incident_and_other_cables_are_others() {
     cluster.add(1, 30.0, Kind::Damped, &[3], None).lasted_ms = Some(19_000);
     let story = cluster.story();
     assert!(story[0].ends_with("(4 times in 21 s)"), "{story:?}");
-    assert_eq!(story[1], "the ring of node 1 was without node 3 for 8.0 s in total");
-    assert!(story[2].starts_with("flap damping set a wait of up to 19 s for node 3"), "{story:?}");
+    assert_eq!(
+        story[1],
+        "the ring of node 1 was without node 3 for 8.0 s in total"
+    );
+    assert!(
+        story[2].starts_with("flap damping set a wait of up to 19 s for node 3"),
+        "{story:?}"
+    );
     cluster.cut(34.0, &[2], &[1, 3]);
     cluster.heal(36.0);
     assert_eq!(
         cluster.incidents(),
-        [at(Cause::Disconnected, &[2], &[1, 3]), at(Cause::Disconnected, &[3], &[1, 2])]
+        [
+            at(Cause::Disconnected, &[2], &[1, 3]),
+            at(Cause::Disconnected, &[3], &[1, 2])
+        ]
     );
 }
 
@@ -157,7 +197,10 @@ fn pauses_of_all_nodes_at_once_point_at_their_host_and_the_timeout_fits_those_th
         ["all nodes were paused at the same moment, for up to 14 s (3 times in 86 s)"]
     );
     let remedy = remedies(&cluster.facts(1));
-    assert!(remedy.contains("their host") && remedy.ends_with("totem.token 9000"), "{remedy}");
+    assert!(
+        remedy.contains("their host") && remedy.ends_with("totem.token 9000"),
+        "{remedy}"
+    );
     let mut once = Cluster::new(3);
     (1..=3).for_each(|node| once.pause(node, 10.0, 14.0));
     assert!(remedies(&once.facts(1)).ends_with("or a backup job"));
@@ -167,13 +210,21 @@ fn pauses_of_all_nodes_at_once_point_at_their_host_and_the_timeout_fits_those_th
 fn an_announced_pause_is_no_fault_unless_it_lasts_longer() {
     let paused = |lasts| {
         let mut cluster = Cluster::new(3);
-        cluster.add(3, 5.0, Kind::PauseExpected, &[3], None).lasted_ms = Some(30_000);
+        cluster
+            .add(3, 5.0, Kind::PauseExpected, &[3], None)
+            .lasted_ms = Some(30_000);
         cluster.pause(3, 6.0, lasts);
         cluster.add(3, 6.0 + lasts, Kind::PauseOver, &[3], None);
         cluster
     };
-    assert_eq!((paused(20.0).incidents(), paused(20.0).findings()), (vec![], vec![]));
-    assert_eq!(paused(40.0).story(), ["node 3 was paused for 40 s, longer than announced"]);
+    assert_eq!(
+        (paused(20.0).incidents(), paused(20.0).findings()),
+        (vec![], vec![])
+    );
+    assert_eq!(
+        paused(40.0).story(),
+        ["node 3 was paused for 40 s, longer than announced"]
+    );
 }
 
 #[test]
@@ -186,9 +237,18 @@ fn a_loss_of_power_of_all_is_one_outage_with_its_length_although_a_clock_jumps()
     cluster.heal(702.5);
     assert_eq!(
         cluster.story(),
-        ["nodes 1, 2 and 3 rebooted or lost power", "no node was running for about 10 min 0 s"]
+        [
+            "nodes 1, 2 and 3 rebooted or lost power",
+            "no node was running for about 10 min 0 s"
+        ]
     );
-    assert_eq!((cluster.incidents().len(), cluster.diagnose().unconfirmed_before_ms), (1, None));
+    assert_eq!(
+        (
+            cluster.incidents().len(),
+            cluster.diagnose().unconfirmed_before_ms
+        ),
+        (1, None)
+    );
 }
 
 #[test]
@@ -207,8 +267,15 @@ fn a_clock_that_goes_back_and_is_right_after_a_restart_moves_no_event() {
         .filter(|event| event.node == 3)
         .map(|event| event.time_ms - EPOCH_MS)
         .collect();
-    assert_eq!(times, [1_000, 20_000, 30_000, 40_000, 41_000, 41_000, 41_000]);
-    assert!(diagnosis.notes[1].ends_with("node 3 are up to 60 min 0 s earlier."), "{:?}", diagnosis.notes);
+    assert_eq!(
+        times,
+        [1_000, 20_000, 30_000, 40_000, 41_000, 41_000, 41_000]
+    );
+    assert!(
+        diagnosis.notes[1].ends_with("node 3 are up to 60 min 0 s earlier."),
+        "{:?}",
+        diagnosis.notes
+    );
 }
 
 #[test]
@@ -223,7 +290,10 @@ fn a_recent_crash_or_dropped_client_is_a_finding_for_a_while() {
             (Cause::Crashed, Severity::Warning, vec![3]),
             (Cause::ClientDropped, Severity::Warning, vec![2]),
         ];
-        assert_eq!(cluster.findings(), expected[..if is_recent { 2 } else { 0 }]);
+        assert_eq!(
+            cluster.findings(),
+            expected[..if is_recent { 2 } else { 0 }]
+        );
         assert!(!remedies(&cluster.facts(1)).contains("systemctl start"));
     }
 }
@@ -231,16 +301,24 @@ fn a_recent_crash_or_dropped_client_is_a_finding_for_a_while() {
 #[test]
 fn a_bad_link_is_named_with_the_node_that_its_paths_have_in_common() {
     let cases: [(&[(u32, u32)], &str); 3] = [
-        (&[(1, 3), (2, 3), (3, 1)], "between node 3 and nodes 1 and 2"),
+        (
+            &[(1, 3), (2, 3), (3, 1)],
+            "between node 3 and nodes 1 and 2",
+        ),
         (&[(1, 3)], "between node 3 and node 1"),
         (&[(1, 3), (2, 3), (2, 1)], "between all nodes"),
     ];
     for (paths, place) in cases {
         let mut cluster = Cluster::new(3);
-        paths
-            .iter()
-            .for_each(|&(node, peer)| cluster.add(node, 10.0, Kind::LinkDown, &[peer], None).link = Some(1));
-        assert_eq!(cluster.story(), [format!("link 1 {place} is down; another link carries the traffic")]);
+        paths.iter().for_each(|&(node, peer)| {
+            cluster.add(node, 10.0, Kind::LinkDown, &[peer], None).link = Some(1)
+        });
+        assert_eq!(
+            cluster.story(),
+            [format!(
+                "link 1 {place} is down; another link carries the traffic"
+            )]
+        );
     }
 }
 
@@ -249,10 +327,25 @@ fn other_reports_are_named_once_with_their_node() {
     for (kind, detail, about, cause) in [
         (Kind::ClockSet, None, &[][..], Cause::ClockSet),
         (Kind::Slow, None, &[], Cause::SlowMachine),
-        (Kind::DiskFailed, Some(admin::Cause::Disk), &[], Cause::StateDir),
+        (
+            Kind::DiskFailed,
+            Some(admin::Cause::Disk),
+            &[],
+            Cause::StateDir,
+        ),
         (Kind::NoSocket, None, &[], Cause::NoSocket),
-        (Kind::DeviceLost, Some(admin::Cause::NoVote), &[], Cause::DeviceNoVote),
-        (Kind::Stopped, Some(admin::Cause::PortTaken), &[], Cause::Exited),
+        (
+            Kind::DeviceLost,
+            Some(admin::Cause::NoVote),
+            &[],
+            Cause::DeviceNoVote,
+        ),
+        (
+            Kind::Stopped,
+            Some(admin::Cause::PortTaken),
+            &[],
+            Cause::Exited,
+        ),
         (Kind::InvitationReused, None, &[], Cause::InvitationReused),
         (Kind::ReloadRefused, None, &[2], Cause::ReloadRefused),
     ] {
@@ -261,8 +354,18 @@ fn other_reports_are_named_once_with_their_node() {
         assert_eq!(cluster.incidents(), [at(cause, &[2], &[])]);
     }
     let mut twins = Cluster::new(3);
-    twins.add(1, 10.0, Kind::Rejected, &[3], Some(admin::Cause::OtherAddress));
-    (1..=2).for_each(|node| twins.add(node, 10.3, Kind::DuplicateNode, &[3], None).is_warning = true);
+    twins.add(
+        1,
+        10.0,
+        Kind::Rejected,
+        &[3],
+        Some(admin::Cause::OtherAddress),
+    );
+    (1..=2).for_each(|node| {
+        twins
+            .add(node, 10.3, Kind::DuplicateNode, &[3], None)
+            .is_warning = true
+    });
     assert_eq!(twins.incidents(), [at(Cause::Duplicate, &[3], &[])]);
     let mut stall = Cluster::new(3);
     (1..=3).for_each(|node| stall.add(node, 10.0, Kind::Stalled, &[3], None).members = vec![1]);
@@ -275,13 +378,29 @@ fn without_a_daemon_the_own_log_is_judged() {
     let mut cluster = Cluster::new(3);
     cluster.cut(10.0, &[1], &[2, 3]);
     cluster.add(1, 50.0, Kind::Stopped, &[], Some(Asked));
-    let local = NodeState { node: 1, events: cluster.on(1).events.clone(), ..NodeState::default() };
-    let facts =
-        Facts { no_daemon: Some(NoDaemon::default()), ..Members { local, ..Members::default() }.into() };
-    let causes: Vec<Cause> =
-        diagnose(&facts).incidents.iter().map(|incident| incident.problem.cause).collect();
+    let local = NodeState {
+        node: 1,
+        events: cluster.on(1).events.clone(),
+        ..NodeState::default()
+    };
+    let facts = Facts {
+        no_daemon: Some(NoDaemon::default()),
+        ..Members {
+            local,
+            ..Members::default()
+        }
+        .into()
+    };
+    let causes: Vec<Cause> = diagnose(&facts)
+        .incidents
+        .iter()
+        .map(|incident| incident.problem.cause)
+        .collect();
     assert_eq!(causes, [Cause::Stopped, Cause::Silent]);
-    assert_eq!(brief(&facts), [(Cause::NoDaemon, Severity::Critical, vec![])]);
+    assert_eq!(
+        brief(&facts),
+        [(Cause::NoDaemon, Severity::Critical, vec![])]
+    );
 }
 
 #[test]
@@ -294,12 +413,19 @@ fn events_that_make_no_sense_cause_no_panic() {
     for _ in 0..200 {
         let mut cluster = Cluster::new(3);
         for _ in 0..60 {
-            let (kind, cause) = (Kind::ALL[draw(Kind::ALL.len())], admin::Cause::ALL.get(draw(40)).copied());
+            let (kind, cause) = (
+                Kind::ALL[draw(Kind::ALL.len())],
+                admin::Cause::ALL.get(draw(40)).copied(),
+            );
             let [node, about, other] = [(); 3].map(|()| [1, 2, 3][draw(3)]);
             let [time, lasted, run] = [(); 3].map(|()| [0, 1, 5_000, 900_000, u64::MAX][draw(5)]);
             let event = cluster.add(node, 0.0, kind, &[about, other][..draw(3)], cause);
-            (event.monotonic_ms, event.time_ms, event.run, event.lasted_ms) =
-                (time, lasted, run % 2, Some(lasted));
+            (
+                event.monotonic_ms,
+                event.time_ms,
+                event.run,
+                event.lasted_ms,
+            ) = (time, lasted, run % 2, Some(lasted));
             (event.members, event.by, event.last_seen_ms) = (vec![other], Some(about), Some(time));
             (event.lost_percent, event.mtu_bytes) = (Some([u32::MAX, 0]), Some([usize::MAX, 0]));
         }

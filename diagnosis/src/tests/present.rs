@@ -1,6 +1,8 @@
 //! Findings about the present state.
 
-use admin::{Check, Damping, Device, Disk, Files, LocalLink, NetworkFault, Rejection, Socket, Wait};
+use admin::{
+    Check, Damping, Device, Disk, Files, LocalLink, NetworkFault, Rejection, Socket, Wait,
+};
 
 use super::*;
 use crate::{
@@ -24,42 +26,114 @@ fn quorum(state: &mut NodeState) -> &mut Quorum {
 fn a_fault_of_one_node_is_found_with_its_node() {
     type Case = (fn(&mut NodeState), Cause, Severity);
     let cases: [Case; 17] = [
-        (|it| it.host.state_error = Some("No space".to_owned()), Cause::StateDir, Critical),
-        (|it| it.host.late = vec![Check::Disk], Cause::StateDirSlow, Critical),
-        (|it| disk(it).free_bytes = Some(65_536), Cause::StateDirSpace, Warning),
-        (|it| disk(it).write_us = Some(350_000), Cause::StateDirSlow, Warning),
-        (|it| it.host.is_real_time = Some(false), Cause::NoRealTime, Warning),
+        (
+            |it| it.host.state_error = Some("No space".to_owned()),
+            Cause::StateDir,
+            Critical,
+        ),
+        (
+            |it| it.host.late = vec![Check::Disk],
+            Cause::StateDirSlow,
+            Critical,
+        ),
+        (
+            |it| disk(it).free_bytes = Some(65_536),
+            Cause::StateDirSpace,
+            Warning,
+        ),
+        (
+            |it| disk(it).write_us = Some(350_000),
+            Cause::StateDirSlow,
+            Warning,
+        ),
+        (
+            |it| it.host.is_real_time = Some(false),
+            Cause::NoRealTime,
+            Warning,
+        ),
         (|it| it.host.is_real_time = None, Cause::NoRealTime, Note),
-        (|it| it.host.is_memory_locked = Some(false), Cause::NotLocked, Warning),
+        (
+            |it| it.host.is_memory_locked = Some(false),
+            Cause::NotLocked,
+            Warning,
+        ),
         (|it| it.host.time_ms += 4_300, Cause::Clocks, Warning),
-        (|it| it.version = "1.9.0".to_owned(), Cause::OldVersion, Warning),
-        (|it| files(it).errors = vec!["f:3:1: unknown key".to_owned()], Cause::BadFile, Critical),
-        (|it| files(it).next_file = Some("corosync.toml".to_owned()), Cause::NextFile, Warning),
-        (|it| it.host.late = vec![Check::Files], Cause::FileUnchecked, Warning),
-        (|it| files(it).restart_changes = vec!["totem.window_size".to_owned()], Cause::RestartNeeded, Note),
-        (|it| files(it).has_other_key = true, Cause::KeyFileDiffers, Warning),
-        (|it| it.host.config.key = Some("0000".to_owned()), Cause::KeyDiffers, Critical),
-        (|it| it.host.config.digest[1] = 7, Cause::ConfigDiffers, Warning),
-        (|it| it.host.sockets = vec![Socket::default()], Cause::NoSocket, Warning),
+        (
+            |it| it.version = "1.9.0".to_owned(),
+            Cause::OldVersion,
+            Warning,
+        ),
+        (
+            |it| files(it).errors = vec!["f:3:1: unknown key".to_owned()],
+            Cause::BadFile,
+            Critical,
+        ),
+        (
+            |it| files(it).next_file = Some("corosync.toml".to_owned()),
+            Cause::NextFile,
+            Warning,
+        ),
+        (
+            |it| it.host.late = vec![Check::Files],
+            Cause::FileUnchecked,
+            Warning,
+        ),
+        (
+            |it| files(it).restart_changes = vec!["totem.window_size".to_owned()],
+            Cause::RestartNeeded,
+            Note,
+        ),
+        (
+            |it| files(it).has_other_key = true,
+            Cause::KeyFileDiffers,
+            Warning,
+        ),
+        (
+            |it| it.host.config.key = Some("0000".to_owned()),
+            Cause::KeyDiffers,
+            Critical,
+        ),
+        (
+            |it| it.host.config.digest[1] = 7,
+            Cause::ConfigDiffers,
+            Warning,
+        ),
+        (
+            |it| it.host.sockets = vec![Socket::default()],
+            Cause::NoSocket,
+            Warning,
+        ),
     ];
     for (fault, cause, severity) in cases {
         let mut cluster = Cluster::new(3);
         fault(cluster.on(2));
         assert_eq!(cluster.findings(), [(cause, severity, vec![2])]);
         let problem = cluster.diagnose().findings.remove(0).problem;
-        assert!(problem.text.starts_with("node 2: ") && problem.remedy.is_some(), "{problem:?}");
+        assert!(
+            problem.text.starts_with("node 2: ") && problem.remedy.is_some(),
+            "{problem:?}"
+        );
     }
 }
 
 #[test]
 fn a_fault_that_several_nodes_have_is_listed_once() {
     let mut cluster = Cluster::new(3);
-    [1, 3].into_iter().for_each(|node| cluster.on(node).host.is_memory_locked = Some(false));
-    assert_eq!(cluster.findings(), [(Cause::NotLocked, Warning, vec![1, 3])]);
+    [1, 3]
+        .into_iter()
+        .for_each(|node| cluster.on(node).host.is_memory_locked = Some(false));
+    assert_eq!(
+        cluster.findings(),
+        [(Cause::NotLocked, Warning, vec![1, 3])]
+    );
     assert!(remedies(&cluster.facts(1)).starts_with("on nodes 1 and 3: set LimitMEMLOCK"));
     let mut two = Cluster::new(2);
     two.on(2).host.time_ms -= 2_000;
-    assert_eq!(two.findings(), [(Cause::Clocks, Warning, vec![1, 2])], "neither clock is known to be right");
+    assert_eq!(
+        two.findings(),
+        [(Cause::Clocks, Warning, vec![1, 2])],
+        "neither clock is known to be right"
+    );
 }
 
 #[test]
@@ -79,13 +153,18 @@ fn a_file_that_one_node_has_alone_differs_and_one_that_all_have_is_not_applied()
          config set totem.token 4000"
     );
     (1..=2).for_each(|node| *files(cluster.on(node)) = changed.clone());
-    assert_eq!(cluster.findings(), [(Cause::NotApplied, Warning, vec![1, 2, 3])]);
+    assert_eq!(
+        cluster.findings(),
+        [(Cause::NotApplied, Warning, vec![1, 2, 3])]
+    );
 
     let mut in_use = Cluster::new(3);
     in_use.on(2).host.config.digest = [0, 7, 0];
     assert_eq!(remedies(&in_use.facts(1)), "corosyncctl reload");
     files(in_use.on(2)).digest = Some([0, 7, 0]);
-    assert!(remedies(&in_use.facts(1)).starts_with("corosyncctl config set totem.config_version 1,"));
+    assert!(
+        remedies(&in_use.facts(1)).starts_with("corosyncctl config set totem.config_version 1,")
+    );
     files(in_use.on(1)).loaded = [("totem.token".to_owned(), "2000".to_owned())].into();
     assert_eq!(
         in_use.diagnose().findings[0].problem.evidence,
@@ -97,15 +176,25 @@ fn a_file_that_one_node_has_alone_differs_and_one_that_all_have_is_not_applied()
 fn a_key_file_that_may_be_the_repair_is_not_rotated_away() {
     let mut alone = Cluster::new(1);
     files(alone.on(1)).has_other_key = true;
-    assert_eq!(remedies(&alone.facts(1)), "if that is the right key: corosyncctl reload");
+    assert_eq!(
+        remedies(&alone.facts(1)),
+        "if that is the right key: corosyncctl reload"
+    );
 }
 
 #[test]
 fn bad_links_are_found_in_the_states() {
     let with = |paths: &[(u32, u32)], fault: fn(&mut Link)| {
         let mut cluster = Cluster::new(3);
-        paths.iter().for_each(|&(node, peer)| fault(&mut cluster.peer(node, peer).links[0]));
-        cluster.diagnose().findings.into_iter().map(|finding| finding.problem.text).collect::<Vec<_>>()
+        paths
+            .iter()
+            .for_each(|&(node, peer)| fault(&mut cluster.peer(node, peer).links[0]));
+        cluster
+            .diagnose()
+            .findings
+            .into_iter()
+            .map(|finding| finding.problem.text)
+            .collect::<Vec<_>>()
     };
     let lossy = |link: &mut Link| (link.is_lossy, link.lost_from_percent) = (true, 30);
     assert_eq!(
@@ -116,9 +205,16 @@ fn bad_links_are_found_in_the_states() {
         with(&[(1, 2), (2, 1)], lossy),
         ["link 0 between node 2 and node 1 loses packets, up to 30 %"]
     );
-    assert_eq!(with(&[(1, 2)], |link| link.lost_to_percent = 12), [""; 0], "a single gap is no packet loss");
+    assert_eq!(
+        with(&[(1, 2)], |link| link.lost_to_percent = 12),
+        [""; 0],
+        "a single gap is no packet loss"
+    );
     let narrow = "link 0 between node 2 and nodes 1 and 3 has a reduced path MTU of 1400 bytes";
-    assert_eq!(with(&[(1, 2), (3, 2)], |link| link.mtu_bytes = Some(1_400)), [narrow]);
+    assert_eq!(
+        with(&[(1, 2), (3, 2)], |link| link.mtu_bytes = Some(1_400)),
+        [narrow]
+    );
     assert!(
         with(&[(1, 2)], |link| link.rtt_us = Some(200_000))[0]
             .starts_with("a token rotation takes about 300 ms")
@@ -128,10 +224,16 @@ fn bad_links_are_found_in_the_states() {
 #[test]
 fn the_advice_on_a_small_mtu_names_the_interface() {
     let mut cluster = Cluster::new(3);
-    [1, 3].into_iter().for_each(|node| cluster.peer(node, 2).links[0].mtu_bytes = Some(1_400));
+    [1, 3]
+        .into_iter()
+        .for_each(|node| cluster.peer(node, 2).links[0].mtu_bytes = Some(1_400));
     let interface = Some("eth7".to_owned());
-    cluster.on(2).host.network =
-        vec![LocalLink { link: 0, address: [10, 0, 0, 2].into(), interface, fault: None }];
+    cluster.on(2).host.network = vec![LocalLink {
+        link: 0,
+        address: [10, 0, 0, 2].into(),
+        interface,
+        fault: None,
+    }];
     assert!(remedies(&cluster.facts(1)).starts_with("on node 2: ip link show eth7; "));
 }
 
@@ -139,19 +241,48 @@ fn the_advice_on_a_small_mtu_names_the_interface() {
 fn a_node_begins_with_its_own_network_and_blames_no_other() {
     for (fault, cause, words) in [
         (NetworkFault::NoCarrier, Cause::Interface, "no carrier"),
-        (NetworkFault::NoAddress, Cause::Interface, "no interface has its address"),
-        (NetworkFault::NoRoute { nodes: vec![2, 3] }, Cause::Interface, "no route to nodes 2 and 3"),
-        (NetworkFault::Filtered { nodes: vec![2, 3] }, Cause::PacketFilter, "packet filter of node 1"),
+        (
+            NetworkFault::NoAddress,
+            Cause::Interface,
+            "no interface has its address",
+        ),
+        (
+            NetworkFault::NoRoute { nodes: vec![2, 3] },
+            Cause::Interface,
+            "no route to nodes 2 and 3",
+        ),
+        (
+            NetworkFault::Filtered { nodes: vec![2, 3] },
+            Cause::PacketFilter,
+            "packet filter of node 1",
+        ),
     ] {
         let mut cluster = Cluster::new(3);
         cluster.cut(10.0, &[1], &[2, 3]);
         cluster.on(1).view.is_quorate = false;
-        let own = LocalLink { link: 0, address: [10, 0, 0, 1].into(), interface: None, fault: Some(fault) };
+        let own = LocalLink {
+            link: 0,
+            address: [10, 0, 0, 1].into(),
+            interface: None,
+            fault: Some(fault),
+        };
         cluster.on(1).host.network = vec![own];
-        assert_eq!(cluster.findings(), [(cause, Critical, vec![1]), (Cause::NoQuorum, Critical, vec![])]);
-        assert!(cluster.diagnose().findings[0].problem.text.contains(words), "{words}");
+        assert_eq!(
+            cluster.findings(),
+            [
+                (cause, Critical, vec![1]),
+                (Cause::NoQuorum, Critical, vec![])
+            ]
+        );
+        assert!(
+            cluster.diagnose().findings[0].problem.text.contains(words),
+            "{words}"
+        );
         let remedies = remedies(&cluster.facts(1));
-        assert!(!remedies.contains("systemctl") && !remedies.contains("force"), "{remedies}");
+        assert!(
+            !remedies.contains("systemctl") && !remedies.contains("force"),
+            "{remedies}"
+        );
     }
 }
 
@@ -167,9 +298,18 @@ fn only_a_daemon_that_is_known_to_be_down_is_to_be_started() {
         cluster.lose(10.0, &[1, 2], &[3], seen);
         cluster.peer(1, 3).links[0].refused_ms_ago = is_refused.then_some(300);
         quorum(cluster.on(1)).decisive = vec![1, 2];
-        assert_eq!(cluster.findings(), [(cause, Warning, vec![3]), (Cause::FragileQuorum, Warning, vec![])]);
+        assert_eq!(
+            cluster.findings(),
+            [
+                (cause, Warning, vec![3]),
+                (Cause::FragileQuorum, Warning, vec![])
+            ]
+        );
         assert_eq!(cluster.incidents()[0].0, cause, "the history says the same");
-        assert_eq!(remedies(&cluster.facts(1)).contains("systemctl start corosync"), is_started);
+        assert_eq!(
+            remedies(&cluster.facts(1)).contains("systemctl start corosync"),
+            is_started
+        );
     }
 }
 
@@ -189,26 +329,51 @@ fn each_reason_for_rejected_packets_has_its_remedy() {
     ] {
         let mut cluster = Cluster::new(3);
         cluster.lose(10.0, &[1, 2], &[3], admin::Cause::Silent);
-        (1..=2)
-            .for_each(|node| cluster.peer(node, 3).rejected = Some(Rejection { cause, text: String::new() }));
+        (1..=2).for_each(|node| {
+            cluster.peer(node, 3).rejected = Some(Rejection {
+                cause,
+                text: String::new(),
+            })
+        });
         assert_eq!(cluster.findings(), [(Cause::Rejected, Warning, vec![3])]);
         let remedy = remedies(&cluster.facts(1));
-        assert!(remedy.starts_with("on node 3: ") && remedy.contains(word), "{remedy}");
+        assert!(
+            remedy.starts_with("on node 3: ") && remedy.contains(word),
+            "{remedy}"
+        );
     }
 }
 
 #[test]
 fn each_bad_state_of_the_quorum_device_is_a_warning_and_none_asks_for_another_device() {
-    let good =
-        Device { name: Some("Qdevice".to_owned()), is_alive: true, casts_vote: true, ..Device::default() };
+    let good = Device {
+        name: Some("Qdevice".to_owned()),
+        is_alive: true,
+        casts_vote: true,
+        ..Device::default()
+    };
     for (device, cause, words) in [
-        (Device::default(), Cause::DeviceClient, "systemctl start corosync-qdevice; if it exits"),
         (
-            Device { is_alive: false, ..good.clone() },
+            Device::default(),
+            Cause::DeviceClient,
+            "systemctl start corosync-qdevice; if it exits",
+        ),
+        (
+            Device {
+                is_alive: false,
+                ..good.clone()
+            },
             Cause::DeviceClient,
             "systemctl restart corosync-qdevice",
         ),
-        (Device { casts_vote: false, ..good.clone() }, Cause::DeviceNoVote, "corosync-qnetd"),
+        (
+            Device {
+                casts_vote: false,
+                ..good.clone()
+            },
+            Cause::DeviceNoVote,
+            "corosync-qnetd",
+        ),
     ] {
         let mut cluster = Cluster::new(2);
         (1..=2).for_each(|node| quorum(cluster.on(node)).device = Some(good.clone()));
@@ -217,23 +382,39 @@ fn each_bad_state_of_the_quorum_device_is_a_warning_and_none_asks_for_another_de
         quorum(cluster.on(1)).decisive = vec![1, 2];
         assert_eq!(
             cluster.findings(),
-            [(cause, Warning, vec![1, 2]), (Cause::FragileQuorum, Warning, vec![])]
+            [
+                (cause, Warning, vec![1, 2]),
+                (Cause::FragileQuorum, Warning, vec![])
+            ]
         );
         let remedies = remedies(&cluster.facts(1));
-        assert!(remedies.contains(words) && !remedies.contains("add a quorum device"), "{remedies}");
+        assert!(
+            remedies.contains(words) && !remedies.contains("add a quorum device"),
+            "{remedies}"
+        );
     }
     let mut looping = Cluster::new(2);
     for at in [NOW - 30.0, NOW - 20.0, NOW - 10.0] {
         looping.add(2, at, Kind::DeviceLost, &[], Some(admin::Cause::Stopped));
         looping.add(2, at + 5.0, Kind::DeviceVotes, &[], None);
     }
-    assert_eq!(looping.findings(), [(Cause::DeviceClient, Warning, vec![2])], "even between two crashes");
+    assert_eq!(
+        looping.findings(),
+        [(Cause::DeviceClient, Warning, vec![2])],
+        "even between two crashes"
+    );
 }
 
 #[test]
 fn the_original_corosync_is_to_be_taken_over_and_not_restarted() {
-    let no_daemon = Some(NoDaemon { original: Some("3.1.7".to_owned()), ..NoDaemon::default() });
-    let facts = Facts { no_daemon, ..Facts::default() };
+    let no_daemon = Some(NoDaemon {
+        original: Some("3.1.7".to_owned()),
+        ..NoDaemon::default()
+    });
+    let facts = Facts {
+        no_daemon,
+        ..Facts::default()
+    };
     assert_eq!(brief(&facts), [(Cause::NotTakenOver, Note, vec![])]);
     assert!(
         remedies(&facts).starts_with("corosyncctl takeover --check")
@@ -244,10 +425,18 @@ fn the_original_corosync_is_to_be_taken_over_and_not_restarted() {
 #[test]
 fn what_the_daemon_waits_for_is_no_fault_of_the_file() {
     for (may_wait, cause) in [(true, Cause::Waits), (false, Cause::BadFile)] {
-        let no_daemon =
-            Some(NoDaemon { file_errors: vec!["no".to_owned()], may_wait, ..NoDaemon::default() });
-        let causes: Vec<Cause> =
-            brief(&Facts { no_daemon, ..Facts::default() }).into_iter().map(|it| it.0).collect();
+        let no_daemon = Some(NoDaemon {
+            file_errors: vec!["no".to_owned()],
+            may_wait,
+            ..NoDaemon::default()
+        });
+        let causes: Vec<Cause> = brief(&Facts {
+            no_daemon,
+            ..Facts::default()
+        })
+        .into_iter()
+        .map(|it| it.0)
+        .collect();
         assert_eq!(causes, [cause, Cause::NoDaemon]);
     }
 }
@@ -257,11 +446,18 @@ fn a_damped_node_is_named_on_both_sides() {
     let mut cluster = Cluster::new(3);
     for (own, members) in [(1, vec![1, 2]), (3, vec![3])] {
         (cluster.on(own).view.members, cluster.on(own).ring.members) = (members.clone(), members);
-        cluster.peer(own, 3).damped = Some(Damping { wait_ms: 14_000, by: 2 });
-        assert_eq!(brief(&cluster.facts(own)), [(Cause::Damped, Warning, vec![3])]);
+        cluster.peer(own, 3).damped = Some(Damping {
+            wait_ms: 14_000,
+            by: 2,
+        });
+        assert_eq!(
+            brief(&cluster.facts(own)),
+            [(Cause::Damped, Warning, vec![3])]
+        );
         let remedy = remedies(&cluster.facts(own));
         assert!(
-            remedy.ends_with("corosyncctl node admit 3") && remedy.contains("on node 2") == (own == 3),
+            remedy.ends_with("corosyncctl node admit 3")
+                && remedy.contains("on node 2") == (own == 3),
             "{remedy}"
         );
     }
@@ -273,23 +469,47 @@ fn members_that_cannot_answer_while_the_ring_waits_are_not_blamed() {
         let mut cluster = Cluster::new(3);
         cluster.on(1).ring.waits_for = wait;
         change(cluster.peer(1, 3));
-        brief(&Members { local: cluster.on(1).clone(), others: Vec::new(), missing: vec![2, 3] }.into())
+        brief(
+            &Members {
+                local: cluster.on(1).clone(),
+                others: Vec::new(),
+                missing: vec![2, 3],
+            }
+            .into(),
+        )
     };
     let token = || Some(Wait::Token { nodes: vec![3] });
     assert_eq!(
         waiting(token(), |node| node.links[0].heard_ms_ago = Some(900)),
         [(Cause::RingWaits, Warning, vec![3])]
     );
-    assert_eq!(waiting(token(), |node| node.awaited_ms = Some(30_000)), [(Cause::Awaited, Note, vec![3])]);
     assert_eq!(
-        waiting(Some(Wait::Leases { nodes: vec![3], wait_ms: 500 }), |_| {}),
+        waiting(token(), |node| node.awaited_ms = Some(30_000)),
+        [(Cause::Awaited, Note, vec![3])]
+    );
+    assert_eq!(
+        waiting(
+            Some(Wait::Leases {
+                nodes: vec![3],
+                wait_ms: 500
+            }),
+            |_| {}
+        ),
         [(Cause::RingWaits, Warning, vec![])]
     );
     assert_eq!(
-        waiting(Some(Wait::Start { what: "an address".to_owned() }), |_| {}),
+        waiting(
+            Some(Wait::Start {
+                what: "an address".to_owned()
+            }),
+            |_| {}
+        ),
         [(Cause::Waits, Critical, vec![1])]
     );
-    assert_eq!(waiting(None, |_| {}), [(Cause::NoAnswer, Warning, vec![2, 3])]);
+    assert_eq!(
+        waiting(None, |_| {}),
+        [(Cause::NoAnswer, Warning, vec![2, 3])]
+    );
 }
 
 #[test]
@@ -305,21 +525,46 @@ fn a_shorter_timeout_is_proposed_only_after_a_quiet_day() {
     assert_eq!(cluster.diagnose().findings[0].problem.text, text);
     cluster.cut(10.0, &[3], &[1, 2]);
     cluster.heal(12.0);
-    assert_eq!(cluster.findings(), [], "an interruption has outlasted even the present timeout");
+    assert_eq!(
+        cluster.findings(),
+        [],
+        "an interruption has outlasted even the present timeout"
+    );
 }
 
 #[test]
 fn pacemaker_is_compared_with_the_ring() {
-    let online = PacemakerNode { is_online: true, ..PacemakerNode::default() };
+    let online = PacemakerNode {
+        is_online: true,
+        ..PacemakerNode::default()
+    };
     let nodes = [(1, online), (2, online), (3, online)].into();
-    let good = Pacemaker { nodes, has_quorum: true, fences: true, ..Pacemaker::default() };
+    let good = Pacemaker {
+        nodes,
+        has_quorum: true,
+        fences: true,
+        ..Pacemaker::default()
+    };
     let checked = |pacemaker: &Pacemaker| {
-        brief(&Facts { pacemaker: Some(pacemaker.clone()), ..Cluster::new(3).facts(1) })
+        brief(&Facts {
+            pacemaker: Some(pacemaker.clone()),
+            ..Cluster::new(3).facts(1)
+        })
     };
     assert_eq!(checked(&good), []);
-    let mut bad = Pacemaker { has_quorum: false, is_in_maintenance: true, ..good };
+    let mut bad = Pacemaker {
+        has_quorum: false,
+        is_in_maintenance: true,
+        ..good
+    };
     bad.nodes.insert(2, PacemakerNode::default());
-    bad.nodes.insert(3, PacemakerNode { is_unclean: true, ..online });
+    bad.nodes.insert(
+        3,
+        PacemakerNode {
+            is_unclean: true,
+            ..online
+        },
+    );
     let mut expected = vec![
         (Cause::Unclean, Critical, vec![3]),
         (Cause::WithoutPacemaker, Warning, vec![2]),
@@ -330,5 +575,11 @@ fn pacemaker_is_compared_with_the_ring() {
     // Without fencing, pacemaker does not wait for it.
     expected.remove(0);
     expected.insert(2, (Cause::NoFencing, Warning, vec![]));
-    assert_eq!(checked(&Pacemaker { fences: false, ..bad }), expected);
+    assert_eq!(
+        checked(&Pacemaker {
+            fences: false,
+            ..bad
+        }),
+        expected
+    );
 }

@@ -45,32 +45,57 @@ const SKEW_MS: i64 = 300;
 const AGREE_MS: i64 = 1_500;
 
 /// `now`: the present, to which the monotonic times in the states belong. `None`: no daemon has answered.
-pub(super) fn correct<'a>(states: impl Iterator<Item = &'a NodeState>, now: Option<i64>) -> Corrected {
+pub(super) fn correct<'a>(
+    states: impl Iterator<Item = &'a NodeState>,
+    now: Option<i64>,
+) -> Corrected {
     let mut runs = Vec::new();
     for state in states {
         for events in state.events.chunk_by(|one, next| one.run == next.run).rev() {
-            let offset = now.filter(|_| events[0].run == state.run).map(|now| now - ms(state.monotonic_ms));
-            runs.push(Run { node: state.node, events, offset, times: Vec::new(), freezes: Vec::new() });
+            let offset = now
+                .filter(|_| events[0].run == state.run)
+                .map(|now| now - ms(state.monotonic_ms));
+            runs.push(Run {
+                node: state.node,
+                events,
+                offset,
+                times: Vec::new(),
+                freezes: Vec::new(),
+            });
         }
     }
     let (mut rings, mut corrected, mut placed) = (BTreeMap::new(), Corrected::default(), 0);
     // Rounds without a newly placed run only refine times. They are limited, because events may contradict each other.
     let mut refinements = 0;
     loop {
-        let has_changed = runs.iter_mut().fold(false, |has_changed, run| run.place(&mut rings) | has_changed);
+        let has_changed = runs.iter_mut().fold(false, |has_changed, run| {
+            run.place(&mut rings) | has_changed
+        });
         let count = runs.iter().filter(|run| !run.times.is_empty()).count();
-        refinements = if std::mem::replace(&mut placed, count) == count { refinements + 1 } else { 0 };
-        if (!has_changed || refinements > 16) && !bridge(&mut runs, &mut corrected.unconfirmed_before) {
+        refinements = if std::mem::replace(&mut placed, count) == count {
+            refinements + 1
+        } else {
+            0
+        };
+        if (!has_changed || refinements > 16)
+            && !bridge(&mut runs, &mut corrected.unconfirmed_before)
+        {
             break;
         }
     }
     for run in runs.into_iter().rev() {
-        corrected.times.entry(run.node).or_default().extend(run.times);
+        corrected
+            .times
+            .entry(run.node)
+            .or_default()
+            .extend(run.times);
         corrected.freezes.extend(run.freezes);
     }
     // A node's own order is certain.
     for times in corrected.times.values_mut() {
-        (1..times.len()).rev().for_each(|next| times[next - 1] = times[next - 1].min(times[next]));
+        (1..times.len())
+            .rev()
+            .for_each(|next| times[next - 1] = times[next - 1].min(times[next]));
     }
     corrected
 }
@@ -80,16 +105,25 @@ pub(super) fn correct<'a>(states: impl Iterator<Item = &'a NodeState>, now: Opti
 fn bridge(runs: &mut [Run<'_>], unconfirmed_before: &mut Option<i64>) -> bool {
     let candidate = |(index, run): (usize, &Run<'_>)| {
         let last = run.events.last().filter(|_| run.times.is_empty())?;
-        let next = index.checked_sub(1).map(|next| &runs[next]).filter(|next| next.node == run.node);
+        let next = index
+            .checked_sub(1)
+            .map(|next| &runs[next])
+            .filter(|next| next.node == run.node);
         let (restart, end) = match next {
             Some(next) => {
                 let start = *next.times.first()?;
-                (Some(start), start - (ms(next.events[0].time_ms) - ms(last.time_ms)).max(0))
+                (
+                    Some(start),
+                    start - (ms(next.events[0].time_ms) - ms(last.time_ms)).max(0),
+                )
             }
             None => (None, ms(last.time_ms)),
         };
         let offset = end - ms(last.monotonic_ms);
-        let ring = run.rings().next_back().map(|(_, ring, monotonic)| (ring, monotonic + offset));
+        let ring = run
+            .rings()
+            .next_back()
+            .map(|(_, ring, monotonic)| (ring, monotonic + offset));
         Some((index, offset, restart, ring))
     };
     let candidates: Vec<_> = runs.iter().enumerate().filter_map(candidate).collect();
@@ -103,14 +137,20 @@ fn bridge(runs: &mut [Run<'_>], unconfirmed_before: &mut Option<i64>) -> bool {
     let votes = |ring: Option<(RingId, i64)>| {
         let agree: Vec<bool> = ring
             .into_iter()
-            .flat_map(|(ring, own)| times[&ring].iter().map(move |other| (other - own).abs() < AGREE_MS))
+            .flat_map(|(ring, own)| {
+                times[&ring]
+                    .iter()
+                    .map(move |other| (other - own).abs() < AGREE_MS)
+            })
             .collect();
         (agree.iter().filter(|agrees| **agrees).count(), agree.len())
     };
     let best = candidates
         .iter()
         .max_by_key(|(_, offset, _, ring)| (votes(*ring).0, ring.map(|ring| ring.1), *offset));
-    let Some(&(index, offset, restart, ring)) = best else { return false };
+    let Some(&(index, offset, restart, ring)) = best else {
+        return false;
+    };
     let (agree, all) = votes(ring);
     if agree < 2 || agree * 2 <= all {
         *unconfirmed_before = restart.max(*unconfirmed_before);
@@ -125,8 +165,10 @@ impl Run<'_> {
         self.events.iter().enumerate().filter_map(|(index, event)| {
             let ring = event.ring.filter(|_| event.kind == EventKind::Ring)?;
             let at = ms(event.monotonic_ms);
-            let mut earlier =
-                self.events[..index].iter().rev().take_while(|other| at - ms(other.monotonic_ms) < 20);
+            let mut earlier = self.events[..index]
+                .iter()
+                .rev()
+                .take_while(|other| at - ms(other.monotonic_ms) < 20);
             (!earlier.any(|other| other.kind == EventKind::Paused)).then_some((index, ring, at))
         })
     }
@@ -134,13 +176,25 @@ impl Run<'_> {
     /// Computes the times of the events from the end backwards. A monotonic clock can miss time but not invent it, so the
     /// earliest time for a ring is right. Returns whether the time of a ring has changed.
     fn place(&mut self, known: &mut BTreeMap<RingId, i64>) -> bool {
-        let by_ring =
-            || self.rings().rev().find_map(|(_, ring, monotonic)| Some(known.get(&ring)? - monotonic));
-        let Some(mut offset) = self.offset.or_else(by_ring) else { return false };
-        let mut times: Vec<i64> = self.events.iter().map(|event| ms(event.monotonic_ms)).collect();
-        let (mut has_changed, mut freezes, mut end, mut before) = (false, Vec::new(), times.len(), i64::MAX);
+        let by_ring = || {
+            self.rings()
+                .rev()
+                .find_map(|(_, ring, monotonic)| Some(known.get(&ring)? - monotonic))
+        };
+        let Some(mut offset) = self.offset.or_else(by_ring) else {
+            return false;
+        };
+        let mut times: Vec<i64> = self
+            .events
+            .iter()
+            .map(|event| ms(event.monotonic_ms))
+            .collect();
+        let (mut has_changed, mut freezes, mut end, mut before) =
+            (false, Vec::new(), times.len(), i64::MAX);
         for (index, ring, monotonic) in self.rings().rev() {
-            times[index + 1..end].iter_mut().for_each(|time| *time += offset);
+            times[index + 1..end]
+                .iter_mut()
+                .for_each(|time| *time += offset);
             end = index + 1;
             let time = known.entry(ring).or_insert(i64::MAX);
             let lasted = (monotonic + offset).saturating_sub(*time);
@@ -148,7 +202,12 @@ impl Run<'_> {
                 (*time, has_changed) = (monotonic + offset, true);
             } else if lasted > SKEW_MS {
                 offset -= lasted;
-                freezes.push(Freeze { node: self.node, after: *time, before, lasted });
+                freezes.push(Freeze {
+                    node: self.node,
+                    after: *time,
+                    before,
+                    lasted,
+                });
             }
             // No other clock has dated a ring of one node, so it may be from before the freeze.
             if self.events[index].members.len() > 1 {

@@ -84,9 +84,11 @@ impl fmt::Debug for InvitationSecret {
 
 /// [`Error::rejections`](super::Error::rejections) as text: each reason on a line with its node.
 pub fn list_rejections(rejections: &BTreeMap<u32, Vec<String>>) -> String {
-    let lines = rejections
-        .iter()
-        .flat_map(|(node, lines)| lines.iter().map(move |line| format!("node {node}: {line}\n")));
+    let lines = rejections.iter().flat_map(|(node, lines)| {
+        lines
+            .iter()
+            .map(move |line| format!("node {node}: {line}\n"))
+    });
     lines.collect()
 }
 

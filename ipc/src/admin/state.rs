@@ -69,7 +69,9 @@ impl NodeState {
 
     /// All links, each with the node that it leads to.
     pub fn links(&self) -> impl Iterator<Item = (u32, &Link)> + Clone {
-        self.nodes.iter().flat_map(|(id, node)| node.links.iter().map(move |link| (*id, link)))
+        self.nodes
+            .iter()
+            .flat_map(|(id, node)| node.links.iter().map(move |link| (*id, link)))
     }
 }
 
@@ -155,18 +157,32 @@ pub enum Wait {
 
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list = |nodes: &[u32]| nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(" ");
+        let list = |nodes: &[u32]| {
+            nodes
+                .iter()
+                .map(u32::to_string)
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
         match self {
             Self::Start { what } => write!(f, "waiting for {what}"),
             Self::Ring => f.write_str("the nodes are forming a ring"),
             Self::Token { nodes } if nodes.is_empty() => f.write_str("the token is overdue"),
             Self::Token { nodes } => {
-                write!(f, "the token is overdue; members that are silent: {}", list(nodes))
+                write!(
+                    f,
+                    "the token is overdue; members that are silent: {}",
+                    list(nodes)
+                )
             }
             Self::Sync => f.write_str("the members are exchanging their state"),
             Self::Device => f.write_str("the quorum device has not voted for these members yet"),
             Self::Leases { nodes, .. } => {
-                write!(f, "the leases of lost nodes have not expired yet: {}", list(nodes))
+                write!(
+                    f,
+                    "the leases of lost nodes have not expired yet: {}",
+                    list(nodes)
+                )
             }
             Self::Unknown => f.write_str("the node is waiting"),
         }

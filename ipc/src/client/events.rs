@@ -46,7 +46,12 @@ enum Silence {
 
 impl Events {
     pub(super) fn new(stream: Stream, channel: Channel) -> Self {
-        Self { stream, channel, pool: BytesMut::new(), doorbells_due: 0 }
+        Self {
+            stream,
+            channel,
+            pool: BytesMut::new(),
+            doorbells_due: 0,
+        }
     }
 
     /// The next event, if there is one.
@@ -71,7 +76,12 @@ impl Events {
                 },
                 Silence::Lasts => return Ok(None),
                 // An event may have been written between the last read and the end of the connection.
-                Silence::Forever => return self.try_read()?.map(Some).ok_or(ConnectionError::Disconnected),
+                Silence::Forever => {
+                    return self
+                        .try_read()?
+                        .map(Some)
+                        .ok_or(ConnectionError::Disconnected);
+                }
             }
         }
     }
@@ -82,7 +92,10 @@ impl Events {
             Channel::Ring(_) => None,
             Channel::Socket(socket) => Some(socket.socket()),
         };
-        Readiness { stream: self.stream.clone(), socket }
+        Readiness {
+            stream: self.stream.clone(),
+            socket,
+        }
     }
 
     /// The next event, if there is one. With shared memory, this only reads memory: it saves one system call
@@ -140,7 +153,10 @@ impl Readiness {
     /// # Errors
     /// A system call failed.
     pub fn wait(&self, timeout: Option<Duration>) -> Result<(), ConnectionError> {
-        let timeout = timeout.map(Timespec::try_from).transpose().map_err(|_| Errno::INVAL)?;
+        let timeout = timeout
+            .map(Timespec::try_from)
+            .transpose()
+            .map_err(|_| Errno::INVAL)?;
         let mut polled = [
             PollFd::from_borrowed_fd(self.as_fd(), PollFlags::IN),
             PollFd::from_borrowed_fd(self.stream(), PollFlags::empty()),
@@ -169,7 +185,9 @@ impl Readiness {
 impl AsFd for Readiness {
     /// Readable when there is an event. It can also be readable when there is none.
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.socket.as_ref().map_or_else(|| self.stream.as_fd(), AsFd::as_fd)
+        self.socket
+            .as_ref()
+            .map_or_else(|| self.stream.as_fd(), AsFd::as_fd)
     }
 }
 

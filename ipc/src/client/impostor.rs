@@ -37,7 +37,13 @@ pub(super) fn check(socket: &str, stream: &OwnedFd) -> Result<(), ConnectionErro
         return Ok(());
     }
     let program = process_name(pid).unwrap_or_default();
-    Err(Impostor { socket: socket.to_owned(), program, pid, uid }.into())
+    Err(Impostor {
+        socket: socket.to_owned(),
+        program,
+        pid,
+        uid,
+    }
+    .into())
 }
 
 fn is_trusted(server: u32, own: u32) -> bool {
@@ -45,7 +51,9 @@ fn is_trusted(server: u32, own: u32) -> bool {
 }
 
 fn process_name(pid: u32) -> io::Result<String> {
-    Ok(fs::read_to_string(format!("/proc/{pid}/comm"))?.trim_end().to_owned())
+    Ok(fs::read_to_string(format!("/proc/{pid}/comm"))?
+        .trim_end()
+        .to_owned())
 }
 
 #[cfg(test)]
@@ -67,7 +75,12 @@ mod tests {
         let _server = net::UnixListener::bind_addr(&address).expect("the name is free");
         let stream = net::UnixStream::connect_addr(&address).expect("it listens");
         assert!(check(&name, &stream.into()).is_ok());
-        let impostor = Impostor { socket: "cpg".into(), program: "nc\n".into(), pid: 4711, uid: 1000 };
+        let impostor = Impostor {
+            socket: "cpg".into(),
+            program: "nc\n".into(),
+            pid: 4711,
+            uid: 1000,
+        };
         let text = "@cpg is held by process 4711 (\"nc\\n\") of user 1000, which is not the daemon of root or of this user";
         assert_eq!(impostor.to_string(), text);
     }

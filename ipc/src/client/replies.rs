@@ -23,7 +23,11 @@ pub(super) enum Channel {
 
 impl Replies {
     pub(super) fn new(stream: Stream, channel: Channel) -> Self {
-        Self { stream, channel, pool: BytesMut::new() }
+        Self {
+            stream,
+            channel,
+            pool: BytesMut::new(),
+        }
     }
 
     /// The next reply, if one arrives within this time.

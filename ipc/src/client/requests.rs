@@ -50,7 +50,11 @@ pub enum Sent {
 
 impl Requests {
     pub(super) fn new(stream: Stream, channel: Channel) -> Self {
-        Self { stream, channel, doorbells_owed: 0 }
+        Self {
+            stream,
+            channel,
+            doorbells_owed: 0,
+        }
     }
 
     /// Sends a request if this is possible without waiting.
@@ -93,7 +97,10 @@ impl Requests {
                 }
                 // The datagram exceeds the system's limit for a send buffer. Only a privileged process may exceed
                 // that limit.
-                Err(Errno::MSGSIZE) => Err(ConnectionError::TooBig { bytes, max: bytes.saturating_sub(1) }),
+                Err(Errno::MSGSIZE) => Err(ConnectionError::TooBig {
+                    bytes,
+                    max: bytes.saturating_sub(1),
+                }),
                 Err(errno) => Err(errno.into()),
             },
         }
@@ -108,7 +115,11 @@ impl Requests {
     pub fn try_flush(&mut self) -> Result<bool, ConnectionError> {
         while self.doorbells_owed > 0 {
             let bytes = &[0; DOORBELLS_AT_ONCE][..self.doorbells_owed.min(DOORBELLS_AT_ONCE)];
-            match net::send(self.stream.as_fd(), bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT) {
+            match net::send(
+                self.stream.as_fd(),
+                bytes,
+                SendFlags::NOSIGNAL | SendFlags::DONTWAIT,
+            ) {
                 Ok(sent) => self.doorbells_owed -= sent.min(self.doorbells_owed),
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => return Ok(false),

@@ -74,7 +74,10 @@ impl Request {
             Self::ReopenLogFiles => Command::ReopenLogFiles,
             Self::TrackStart { .. } => Command::TrackStart,
             Self::TrackStop => Command::TrackStop,
-            Self::RingStatusGet | Self::GetNodeAddrs { .. } | Self::LocalGet | Self::NodeStatusGet { .. } => {
+            Self::RingStatusGet
+            | Self::GetNodeAddrs { .. }
+            | Self::LocalGet
+            | Self::NodeStatusGet { .. } => {
                 return None;
             }
         })
@@ -295,6 +298,8 @@ const ADDRESS_BYTES: usize = 16;
 
 /// The longest prefix of a string that fits into this many bytes without splitting a character.
 fn beginning(text: &str, bytes_max: usize) -> &str {
-    let fits = (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end));
+    let fits = (0..=bytes_max.min(text.len()))
+        .rev()
+        .find_map(|end| text.get(..end));
     fits.unwrap_or_default()
 }

@@ -30,7 +30,9 @@ impl GroupName {
 
     /// The name, or `None` if it is longer than [`Self::BYTES_MAX`].
     pub fn new(name: &[u8]) -> Option<Self> {
-        let len = u8::try_from(name.len()).ok().filter(|&len| usize::from(len) <= Self::BYTES_MAX)?;
+        let len = u8::try_from(name.len())
+            .ok()
+            .filter(|&len| usize::from(len) <= Self::BYTES_MAX)?;
         let mut bytes = [0; Self::BYTES_MAX];
         bytes.get_mut(..name.len())?.copy_from_slice(name);
         Some(Self { len, bytes })
@@ -45,7 +47,11 @@ impl GroupName {
 impl std::fmt::Display for GroupName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let name = self.as_bytes();
-        write!(f, "{}", name.strip_suffix(b"\0").unwrap_or(name).escape_ascii())
+        write!(
+            f,
+            "{}",
+            name.strip_suffix(b"\0").unwrap_or(name).escape_ascii()
+        )
     }
 }
 
@@ -287,7 +293,10 @@ impl Request {
 
     /// Whether the request sends a message or a fragment of one.
     pub fn is_multicast(&self) -> bool {
-        matches!(self, Self::Multicast { .. } | Self::ZeroCopyExecute { .. } | Self::PartialMulticast { .. })
+        matches!(
+            self,
+            Self::Multicast { .. } | Self::ZeroCopyExecute { .. } | Self::PartialMulticast { .. }
+        )
     }
 }
 
@@ -413,13 +422,17 @@ impl LongEvent {
     pub fn joined(&self) -> Event {
         let mut bytes = Vec::with_capacity(self.encoded_bytes());
         self.encode(&mut bytes);
-        decode_event(&bytes.into()).expect("an event that has a payload is decoded as it was encoded")
+        decode_event(&bytes.into())
+            .expect("an event that has a payload is decoded as it was encoded")
     }
 }
 
 /// Whether requests with this id are multicasts.
 pub(super) fn is_multicast(id: i32) -> bool {
-    matches!(id, id::MULTICAST | id::PARTIAL_MULTICAST | id::ZERO_COPY_EXECUTE)
+    matches!(
+        id,
+        id::MULTICAST | id::PARTIAL_MULTICAST | id::ZERO_COPY_EXECUTE
+    )
 }
 
 mod id {

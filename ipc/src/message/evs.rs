@@ -35,8 +35,16 @@ impl Group {
 
 impl std::fmt::Display for Group {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let end = self.0.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
-        write!(f, "{}", self.0.get(..end).unwrap_or_default().escape_ascii())
+        let end = self
+            .0
+            .iter()
+            .rposition(|&byte| byte != 0)
+            .map_or(0, |last| last + 1);
+        write!(
+            f,
+            "{}",
+            self.0.get(..end).unwrap_or_default().escape_ascii()
+        )
     }
 }
 
@@ -96,7 +104,10 @@ pub enum Request {
 impl Request {
     /// Whether the request sends a message.
     pub fn is_multicast(&self) -> bool {
-        matches!(self, Self::MulticastJoined { .. } | Self::MulticastGroups { .. })
+        matches!(
+            self,
+            Self::MulticastJoined { .. } | Self::MulticastGroups { .. }
+        )
     }
 }
 

@@ -20,13 +20,24 @@ pub(super) struct Fields<'a> {
 
 impl<'a> Fields<'a> {
     pub(super) fn new(message: &'a Bytes) -> Self {
-        Self { id: i32_at(message, 0).unwrap_or(-1), message }
+        Self {
+            id: i32_at(message, 0).unwrap_or(-1),
+            message,
+        }
     }
 
     /// Checks that the message has at least `need` bytes.
     pub(super) fn need(self, need: usize) -> Result<Self, MessageError> {
         let have = self.message.len();
-        if have < need { Err(MessageError::Truncated { id: self.id, need, have }) } else { Ok(self) }
+        if have < need {
+            Err(MessageError::Truncated {
+                id: self.id,
+                need,
+                have,
+            })
+        } else {
+            Ok(self)
+        }
     }
 
     pub(super) fn u8(self, offset: usize) -> u8 {
@@ -38,7 +49,10 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn u16(self, offset: usize) -> u16 {
-        let bytes = self.message.get(offset..).and_then(|rest| rest.first_chunk());
+        let bytes = self
+            .message
+            .get(offset..)
+            .and_then(|rest| rest.first_chunk());
         bytes.copied().map_or(0, u16::from_ne_bytes)
     }
 
@@ -51,13 +65,19 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn u64(self, offset: usize) -> u64 {
-        let bytes = self.message.get(offset..).and_then(|rest| rest.first_chunk());
+        let bytes = self
+            .message
+            .get(offset..)
+            .and_then(|rest| rest.first_chunk());
         bytes.copied().map_or(0, u64::from_ne_bytes)
     }
 
     /// A ring id of 16 bytes: the representative at offset 0, the sequence at offset 8.
     pub(super) fn ring(self, offset: usize) -> RingId {
-        RingId { nodeid: self.u32(offset), seq: self.u64(offset + 8) }
+        RingId {
+            nodeid: self.u32(offset),
+            seq: self.u64(offset + 8),
+        }
     }
 
     /// `count` consecutive 32-bit numbers.
@@ -68,26 +88,38 @@ impl<'a> Fields<'a> {
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let end = count.saturating_mul(4).saturating_add(offset);
         self.need(end)?;
-        Ok((offset..end).step_by(4).map(|offset| self.u32(offset)).collect())
+        Ok((offset..end)
+            .step_by(4)
+            .map(|offset| self.u32(offset))
+            .collect())
     }
 
     /// The error code in a reply's header.
     pub(super) fn error(self) -> Result<CsError, MessageError> {
         let value = self.u32(16);
         let error = i32::try_from(value).ok().and_then(CsError::from_number);
-        error.ok_or(MessageError::Value { id: self.id, field: "error", value })
+        error.ok_or(MessageError::Value {
+            id: self.id,
+            field: "error",
+            value,
+        })
     }
 
     /// A text in a field of `bytes` bytes, up to its first zero.
     pub(super) fn text(self, offset: usize, bytes: usize) -> String {
         let field = self.bytes(offset, bytes);
-        let len = field.iter().position(|&byte| byte == 0).unwrap_or(field.len());
+        let len = field
+            .iter()
+            .position(|&byte| byte == 0)
+            .unwrap_or(field.len());
         String::from_utf8_lossy(field.get(..len).unwrap_or_default()).into_owned()
     }
 
     /// `bytes` bytes of the message. Empty if the message is too short.
     pub(super) fn bytes(self, offset: usize, bytes: usize) -> &'a [u8] {
-        self.message.get(offset..offset.saturating_add(bytes)).unwrap_or_default()
+        self.message
+            .get(offset..offset.saturating_add(bytes))
+            .unwrap_or_default()
     }
 
     /// `bytes` bytes of the message, as a slice without a copy.

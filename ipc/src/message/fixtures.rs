@@ -19,7 +19,10 @@ impl Fixture {
 
     /// A reply or event with this error code. All other bytes after the header are 0.
     pub(super) fn response(id: u32, bytes: u32, error: u32) -> Self {
-        Self::filled(bytes as usize, 0).u32(0, id).u32(8, bytes).u32(16, error)
+        Self::filled(bytes as usize, 0)
+            .u32(0, id)
+            .u32(8, bytes)
+            .u32(16, error)
     }
 
     pub(super) fn u32(self, offset: usize, value: u32) -> Self {
@@ -44,6 +47,10 @@ impl Fixture {
 pub(super) fn encoded(value: &impl Encode) -> Vec<u8> {
     let mut bytes = Vec::new();
     value.encode(&mut bytes);
-    assert_eq!(bytes.len(), value.encoded_bytes(), "announced and written size");
+    assert_eq!(
+        bytes.len(),
+        value.encoded_bytes(),
+        "announced and written size"
+    );
     bytes
 }

@@ -73,12 +73,14 @@ impl<const N: usize> Fixed<N> {
     /// A `mar_name_t`: the length at offset 0, and 256 bytes of name at offset 8.
     pub(super) fn map_name(self, offset: usize, bytes: &[u8]) -> Self {
         let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
-        self.bytes(offset, &length.to_ne_bytes()).bytes(offset + 8, bytes)
+        self.bytes(offset, &length.to_ne_bytes())
+            .bytes(offset + 8, bytes)
     }
 
     /// A `mar_cpg_name_t`: the length at offset 0, and 128 bytes of name at offset 8.
     pub(super) fn group_name(self, offset: usize, bytes: &[u8]) -> Self {
-        self.u32(offset, length(bytes.len())).bytes(offset + 8, bytes)
+        self.u32(offset, length(bytes.len()))
+            .bytes(offset + 8, bytes)
     }
 
     pub(super) fn put(&self, sink: &mut impl Sink) {

@@ -156,7 +156,9 @@ pub enum NodeState {
 
 impl NodeState {
     fn from_number(number: u32) -> Option<Self> {
-        [Self::Member, Self::Dead, Self::Leaving].into_iter().find(|&state| state as u32 == number)
+        [Self::Member, Self::Dead, Self::Leaving]
+            .into_iter()
+            .find(|&state| state as u32 == number)
     }
 }
 

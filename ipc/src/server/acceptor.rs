@@ -185,10 +185,21 @@ impl Acceptor {
     /// # Errors
     /// Another daemon is running, or a system call failed.
     pub(super) fn start(settings: ServerSettings) -> Result<AcceptorHandle, BindError> {
-        let ServerSettings { services, instance, transport, rules, limits } = settings;
-        let limits = Limits { connections_max: limits.connections_max.min(SLOTS), ..limits };
+        let ServerSettings {
+            services,
+            instance,
+            transport,
+            rules,
+            limits,
+        } = settings;
+        let limits = Limits {
+            connections_max: limits.connections_max.min(SLOTS),
+            ..limits
+        };
         let shared = Arc::new(SharedMemory::open().map_err(BindError::SharedMemory)?);
-        Arc::clone(&shared).prepare(services.clone()).map_err(BindError::System)?;
+        Arc::clone(&shared)
+            .prepare(services.clone())
+            .map_err(BindError::System)?;
         let names = ProcessNames::start().map_err(BindError::System)?;
         if shared.is_public() {
             info!(
@@ -200,7 +211,8 @@ impl Acceptor {
         let descriptors = descriptors_of(&listeners);
         let (commands, from_loop) = mailbox().map_err(BindError::System)?;
         let (to_loop, admitted) = mailbox().map_err(BindError::System)?;
-        let epoll = epoll::create(CreateFlags::CLOEXEC).map_err(|error| BindError::System(error.into()))?;
+        let epoll =
+            epoll::create(CreateFlags::CLOEXEC).map_err(|error| BindError::System(error.into()))?;
         let (running, ended) = mpsc::channel();
         let mut acceptor = Self {
             epoll,
@@ -234,11 +246,21 @@ impl Acceptor {
             taken_log: Throttle::default(),
             running,
         };
-        acceptor.watch(&listeners).map_err(|error| BindError::System(error.into()))?;
+        acceptor
+            .watch(&listeners)
+            .map_err(|error| BindError::System(error.into()))?;
         acceptor.listeners = listeners;
         let run = move || acceptor.run();
-        thread::Builder::new().name("acceptor".to_owned()).spawn(run).map_err(BindError::System)?;
-        Ok(AcceptorHandle { commands, admitted, descriptors, ended })
+        thread::Builder::new()
+            .name("acceptor".to_owned())
+            .spawn(run)
+            .map_err(BindError::System)?;
+        Ok(AcceptorHandle {
+            commands,
+            admitted,
+            descriptors,
+            ended,
+        })
     }
 
     fn watch(&self, listeners: &[Listener]) -> Result<(), Errno> {
@@ -256,7 +278,9 @@ impl Acceptor {
     fn run(&mut self) {
         let mut space = [MaybeUninit::uninit(); 64];
         while !self.is_ending {
-            let wait = self.next_due().map(|due| due.saturating_duration_since(Instant::now()));
+            let wait = self
+                .next_due()
+                .map(|due| due.saturating_duration_since(Instant::now()));
             let wait = wait.and_then(|wait| Timespec::try_from(wait).ok());
             // An error means that a signal interrupted the wait.
             if let Ok((events, _)) = epoll::wait(&self.epoll, &mut space, wait.as_ref()) {
@@ -275,10 +299,15 @@ impl Acceptor {
     }
 
     fn next_due(&self) -> Option<Instant> {
-        let pending_connections =
-            self.pending_connections.values().map(|pending| pending.due.min(pending.until));
+        let pending_connections = self
+            .pending_connections
+            .values()
+            .map(|pending| pending.due.min(pending.until));
         let bind = (!self.taken.is_empty()).then_some(self.bind_at);
-        pending_connections.chain(self.paused_until).chain(bind).min()
+        pending_connections
+            .chain(self.paused_until)
+            .chain(bind)
+            .min()
     }
 
     fn on_event(&mut self, key: u64, flags: EventFlags) {
@@ -299,7 +328,12 @@ impl Acceptor {
                 AcceptorCommand::SetAccepting(accepting) => self.accepting = accepting,
                 AcceptorCommand::SetRules(rules) => self.rules = rules,
                 AcceptorCommand::Close(ended) => {
-                    let Ended { number, owner, socket, channel } = *ended;
+                    let Ended {
+                        number,
+                        owner,
+                        socket,
+                        channel,
+                    } = *ended;
                     self.close_channel(channel);
                     self.free(number, owner, socket);
                 }
@@ -310,8 +344,14 @@ impl Acceptor {
 
     /// Handles all expired deadlines.
     fn on_time(&mut self, now: Instant) {
-        let is_due = |(_, pending): &(&u64, &PendingConnection)| pending.due.min(pending.until) <= now;
-        let due: Vec<u64> = self.pending_connections.iter().filter(is_due).map(|(id, _)| *id).collect();
+        let is_due =
+            |(_, pending): &(&u64, &PendingConnection)| pending.due.min(pending.until) <= now;
+        let due: Vec<u64> = self
+            .pending_connections
+            .iter()
+            .filter(is_due)
+            .map(|(id, _)| *id)
+            .collect();
         for id in due {
             self.advance(id, now, false);
         }
@@ -355,7 +395,9 @@ impl Acceptor {
     /// Accepts some connections from one socket. Returns whether more may wait there.
     fn accept_some(&mut self, index: usize, now: Instant) -> bool {
         for _ in 0..ACCEPTS_MAX {
-            let Some(listener) = self.listeners.get(index) else { return false };
+            let Some(listener) = self.listeners.get(index) else {
+                return false;
+            };
             match listener.accept() {
                 Ok(socket) => self.enter(socket, listener.service, now),
                 Err(Errno::AGAIN) => return false,
@@ -374,15 +416,25 @@ impl Acceptor {
 
     /// Adds a connection to the pending set, where its hello is read, or closes it. Must be as cheap as possible.
     fn enter(&mut self, socket: OwnedFd, service: Service, now: Instant) {
-        let Ok(credentials) = peer_credentials(socket.as_fd()) else { return self.closer.close(socket) };
+        let Ok(credentials) = peer_credentials(socket.as_fd()) else {
+            return self.closer.close(socket);
+        };
         let owner = QuotaOwner::of(credentials, &self.rules);
         match self.quota.enter(now, owner, &socket, &self.limits) {
             Ok(turn) => {
                 self.last += 1;
                 let until = turn + self.limits.handshake_timeout;
                 let (stage, name) = (Stage::Queued, NameLookup::default());
-                let pending =
-                    PendingConnection { service, credentials, owner, socket, stage, name, due: turn, until };
+                let pending = PendingConnection {
+                    service,
+                    credentials,
+                    owner,
+                    socket,
+                    stage,
+                    name,
+                    due: turn,
+                    until,
+                };
                 self.pending_connections.insert(self.last, pending);
             }
             Err(reason) => {
@@ -398,7 +450,9 @@ impl Acceptor {
 
     /// Advances a pending connection as far as possible without blocking.
     fn advance(&mut self, id: u64, now: Instant, has_hung_up: bool) {
-        let Some(mut pending) = self.pending_connections.remove(&id) else { return };
+        let Some(mut pending) = self.pending_connections.remove(&id) else {
+            return;
+        };
         let step = self.next_step(id, &mut pending, now, has_hung_up);
         // A client that has mapped its files may have sent requests before it hung up. The loop reads them.
         let is_gone = has_hung_up && !matches!(pending.stage, Stage::Sealing(_));
@@ -407,7 +461,9 @@ impl Acceptor {
             SetupStep::Wait if !is_gone && now < pending.until => {
                 self.pending_connections.insert(id, pending);
             }
-            SetupStep::Wait if !is_gone && matches!(pending.stage, Stage::Creating | Stage::Sealing(_)) => {
+            SetupStep::Wait
+                if !is_gone && matches!(pending.stage, Stage::Creating | Stage::Sealing(_)) =>
+            {
                 self.tell_refused(
                     &pending,
                     &"the shared-memory files of its user are blocked, probably by a process that holds their lock",
@@ -429,7 +485,14 @@ impl Acceptor {
             if now < pending.due {
                 return SetupStep::Wait;
             }
-            if epoll::add(&self.epoll, &pending.socket, EventData::new_u64(id), PENDING_EVENTS).is_err() {
+            if epoll::add(
+                &self.epoll,
+                &pending.socket,
+                EventData::new_u64(id),
+                PENDING_EVENTS,
+            )
+            .is_err()
+            {
                 return SetupStep::Close;
             }
             pending.stage = Stage::Greeting(Greeting::default());
@@ -453,7 +516,12 @@ impl Acceptor {
     }
 
     /// Checks that the client may connect, and has the thread of its user create the files.
-    fn create_files(&mut self, id: u64, pending: &mut PendingConnection, now: Instant) -> Result<(), Errno> {
+    fn create_files(
+        &mut self,
+        id: u64,
+        pending: &mut PendingConnection,
+        now: Instant,
+    ) -> Result<(), Errno> {
         // A client may have changed the rules just before it connected.
         self.take_orders();
         if !self.accepting {
@@ -465,14 +533,36 @@ impl Acceptor {
         }
         if owner != pending.owner {
             // The rules have changed since it connected.
-            self.quota.enter(now, owner, &pending.socket, &self.limits).map_err(|_| Errno::AGAIN)?;
+            self.quota
+                .enter(now, owner, &pending.socket, &self.limits)
+                .map_err(|_| Errno::AGAIN)?;
             self.quota.left(now, pending.owner);
             pending.owner = owner;
         }
-        let (service, client, descriptor) =
-            (pending.service, pending.credentials, pending.socket.as_raw_fd());
-        let new = || Files::new(Arc::clone(&self.shared), self.transport, self.running.clone());
-        if !self.files.begin(owner, (id, FileJob::Create { service, client, descriptor }), new) {
+        let (service, client, descriptor) = (
+            pending.service,
+            pending.credentials,
+            pending.socket.as_raw_fd(),
+        );
+        let new = || {
+            Files::new(
+                Arc::clone(&self.shared),
+                self.transport,
+                self.running.clone(),
+            )
+        };
+        if !self.files.begin(
+            owner,
+            (
+                id,
+                FileJob::Create {
+                    service,
+                    client,
+                    descriptor,
+                },
+            ),
+            new,
+        ) {
             self.tell_refused(pending, &"no thread can be started for its user");
             return Err(Errno::AGAIN);
         }
@@ -488,7 +578,9 @@ impl Acceptor {
                 self.close(owner, socket);
             }
         }
-        let Some(mut pending) = self.pending_connections.remove(&id) else { return };
+        let Some(mut pending) = self.pending_connections.remove(&id) else {
+            return;
+        };
         match outcome {
             FileOutcome::Created(memory, used) => {
                 self.quota.charge(pending.owner, used, &self.limits);
@@ -504,20 +596,40 @@ impl Acceptor {
                 self.tell_refused(&pending, &error);
                 self.dismiss(id, pending);
             }
-            FileOutcome::Freed => unreachable!("files are freed only after the connection was dismissed"),
+            FileOutcome::Freed => {
+                unreachable!("files are freed only after the connection was dismissed")
+            }
         }
     }
 
     /// Passes a client to the loop.
     fn admit(&mut self, number: u64, pending: PendingConnection, protection: Protection) {
-        let PendingConnection { service, credentials, owner, socket, stage, name, .. } = pending;
-        let Stage::Sealing(channel) = stage else { unreachable!("files are sealed only in this stage") };
+        let PendingConnection {
+            service,
+            credentials,
+            owner,
+            socket,
+            stage,
+            name,
+            ..
+        } = pending;
+        let Stage::Sealing(channel) = stage else {
+            unreachable!("files are sealed only in this stage")
+        };
         if protection == Protection::Open {
             self.tell_open();
         }
         let _ = epoll::delete(&self.epoll, &socket);
         let name = name.get().cloned().unwrap_or_default();
-        self.admitted.send(Admitted { number, service, credentials, owner, name, socket, channel: *channel });
+        self.admitted.send(Admitted {
+            number,
+            service,
+            credentials,
+            owner,
+            name,
+            socket,
+            channel: *channel,
+        });
     }
 
     fn tell_refused(&mut self, pending: &PendingConnection, reason: &dyn std::fmt::Display) {
@@ -550,11 +662,18 @@ impl Acceptor {
 
     /// Closes a connection that has not reached the loop.
     fn dismiss(&mut self, id: u64, pending: PendingConnection) {
-        let PendingConnection { owner, socket, stage, .. } = pending;
+        let PendingConnection {
+            owner,
+            socket,
+            stage,
+            ..
+        } = pending;
         match stage {
             Stage::Queued | Stage::Greeting(_) => return self.close(owner, socket),
             Stage::Creating => {}
-            Stage::Attaching { channel, .. } | Stage::Sealing(channel) => self.close_channel(*channel),
+            Stage::Attaching { channel, .. } | Stage::Sealing(channel) => {
+                self.close_channel(*channel)
+            }
         }
         let _ = epoll::delete(&self.epoll, &socket);
         self.free(id, owner, socket);
@@ -608,7 +727,10 @@ impl Acceptor {
             });
             match bound {
                 Ok(listener) => {
-                    info!(socket = name, "socket name is free: clients can connect to the service");
+                    info!(
+                        socket = name,
+                        "socket name is free: clients can connect to the service"
+                    );
                     self.listeners.push(listener);
                 }
                 Err(_) => {
@@ -631,12 +753,18 @@ fn bind_all(
     let (mut listeners, mut taken, mut unknown) = (Vec::new(), Vec::new(), None);
     for &service in services {
         let name = || socket_name(instance, service);
-        let socket = |error| BindError::Socket { name: name(), error };
+        let socket = |error| BindError::Socket {
+            name: name(),
+            error,
+        };
         match Listener::bind(instance, service) {
             Ok(listener) => listeners.push(listener),
             Err(Errno::ADDRINUSE) => {
                 let holder = Holder::of(instance, service).map_err(socket)?;
-                let in_use = || BindError::InUse { name: name(), holder: holder.to_string() };
+                let in_use = || BindError::InUse {
+                    name: name(),
+                    holder: holder.to_string(),
+                };
                 match holder.is_daemon() {
                     Some(true) => return Err(in_use()),
                     Some(false) => {}
@@ -669,7 +797,11 @@ fn tell_taken(name: &str, holder: Result<Holder, Errno>) {
     const WHAT: &str = "another process has bound an IPC socket name of this daemon: clients cannot connect to the \
      service until that process exits";
     match holder {
-        Ok(Holder { pid: Some(pid), uid, .. }) => {
+        Ok(Holder {
+            pid: Some(pid),
+            uid,
+            ..
+        }) => {
             warn!(socket = name, pid, uid, "{WHAT}");
         }
         Ok(Holder { uid, .. }) => warn!(socket = name, uid, "{WHAT}; `ss -xap` shows its process"),
@@ -678,7 +810,9 @@ fn tell_taken(name: &str, holder: Result<Holder, Errno>) {
 }
 
 /// The socket is read until it is empty, so only changes are reported.
-const PENDING_EVENTS: EventFlags = EventFlags::IN.union(EventFlags::RDHUP).union(EventFlags::ET);
+const PENDING_EVENTS: EventFlags = EventFlags::IN
+    .union(EventFlags::RDHUP)
+    .union(EventFlags::ET);
 /// The epoll key of the queues from the loop and from the users' threads.
 const QUEUES_KEY: u64 = u64::MAX;
 /// The keys of pending connections start after this number. Smaller keys are indexes in the list of listeners.

@@ -8,7 +8,8 @@ use std::{
 };
 
 use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
 };
 
 /// A timer that is rarely set, because each change is a system call. It may fire early, which causes one spurious
@@ -23,7 +24,10 @@ pub(super) struct Alarm {
 impl Alarm {
     pub(super) fn new() -> io::Result<Self> {
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
-        Ok(Self { timer: timerfd_create(TimerfdClockId::Monotonic, flags)?, armed: None })
+        Ok(Self {
+            timer: timerfd_create(TimerfdClockId::Monotonic, flags)?,
+            armed: None,
+        })
     }
 
     /// The descriptor becomes readable at `due`, and is not readable before. The exception is a timer that was set for an
@@ -32,9 +36,20 @@ impl Alarm {
         if !must_change(self.armed, due, now) {
             return;
         }
-        let delay = due.map_or(Duration::ZERO, |due| due.saturating_duration_since(now).max(SHORTEST));
-        let value = Timespec { tv_sec: delay.as_secs() as i64, tv_nsec: delay.subsec_nanos().into() };
-        let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value: value };
+        let delay = due.map_or(Duration::ZERO, |due| {
+            due.saturating_duration_since(now).max(SHORTEST)
+        });
+        let value = Timespec {
+            tv_sec: delay.as_secs() as i64,
+            tv_nsec: delay.subsec_nanos().into(),
+        };
+        let once = Itimerspec {
+            it_interval: Timespec {
+                tv_sec: 0,
+                tv_nsec: 0,
+            },
+            it_value: value,
+        };
         // This fails only for invalid times.
         if timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &once).is_ok() {
             self.armed = due;

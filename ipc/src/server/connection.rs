@@ -20,8 +20,8 @@ use super::{
 };
 use crate::{
     message::{
-        ClientId, ClientStats, CsError, Encode, Event, Incoming, MESSAGE_BYTES_MAX, ProcessName, Reply,
-        Request, Service, Sink,
+        ClientId, ClientStats, CsError, Encode, Event, Incoming, MESSAGE_BYTES_MAX, ProcessName,
+        Reply, Request, Service, Sink,
         cpg::{self, ZeroCopy},
     },
     socket::Read,
@@ -161,7 +161,8 @@ pub(super) struct QueuedBytes {
 impl QueuedBytes {
     pub(super) fn remove(&mut self, watcher: Option<QuotaOwner>, bytes: usize) {
         self.all -= bytes;
-        if let Some(Entry::Occupied(mut own)) = watcher.map(|watcher| self.watchers.entry(watcher)) {
+        if let Some(Entry::Occupied(mut own)) = watcher.map(|watcher| self.watchers.entry(watcher))
+        {
             *own.get_mut() -= bytes;
             if *own.get() == 0 {
                 own.remove();
@@ -185,7 +186,15 @@ pub(super) enum TurnEnd {
 
 impl Connection {
     pub(super) fn new(id: ClientId, admitted: Admitted) -> Self {
-        let Admitted { number, service, credentials, owner, name, socket, channel } = admitted;
+        let Admitted {
+            number,
+            service,
+            credentials,
+            owner,
+            name,
+            socket,
+            channel,
+        } = admitted;
         let figures = ClientStats {
             client: id,
             service,
@@ -232,7 +241,12 @@ impl Connection {
     /// What the acceptor must close, and the events that the client has not read.
     pub(super) fn end(self) -> (Ended, Unread) {
         (
-            Ended { number: self.number, owner: self.owner, socket: self.socket, channel: self.channel },
+            Ended {
+                number: self.number,
+                owner: self.owner,
+                socket: self.socket,
+                channel: self.channel,
+            },
             Unread(self.queue),
         )
     }
@@ -245,7 +259,11 @@ impl Connection {
     /// The statistics of this client.
     pub(super) fn stats(&self) -> ClientStats {
         let queued_events = u32::try_from(self.queue.len()).unwrap_or(u32::MAX);
-        ClientStats { queued_events, queued_bytes: self.queue_bytes as u64, ..self.figures.clone() }
+        ClientStats {
+            queued_events,
+            queued_bytes: self.queue_bytes as u64,
+            ..self.figures.clone()
+        }
     }
 
     /// Sets the flow-control value that applies to all clients. Unread events of this client can limit it further.
@@ -281,7 +299,11 @@ impl Connection {
     }
 
     fn show_flow_control(&mut self) {
-        let behind = if self.is_behind && !self.sends_fragments { NO_MULTICASTS } else { 0 };
+        let behind = if self.is_behind && !self.sends_fragments {
+            NO_MULTICASTS
+        } else {
+            0
+        };
         let values = [self.flow_control, self.flow_control_own, behind];
         let value = values.into_iter().find(|value| *value != 0).unwrap_or(0);
         self.channel.set_flow_control(value);
@@ -319,7 +341,10 @@ impl Connection {
         inputs: &mut Vec<Input>,
     ) -> Result<TurnEnd, GoneCause> {
         let limits = shared.limits;
-        let mut turn = Budget { requests: limits.turn_requests_max, bytes: limits.turn_bytes_max };
+        let mut turn = Budget {
+            requests: limits.turn_requests_max,
+            bytes: limits.turn_bytes_max,
+        };
         while !turn.is_spent() && !poll.is_spent() {
             let is_held = self.is_held() || shared.holds_multicasts;
             if is_held {
@@ -337,7 +362,9 @@ impl Connection {
                 Read::WithDescriptors => return Err(GoneCause::Descriptors),
             };
             if is_held
-                && message.first_chunk().is_some_and(|id| self.service.is_multicast(i32::from_ne_bytes(*id)))
+                && message
+                    .first_chunk()
+                    .is_some_and(|id| self.service.is_multicast(i32::from_ne_bytes(*id)))
             {
                 return Err(GoneCause::EvadesFlowControl);
             }
@@ -351,9 +378,14 @@ impl Connection {
             let client = self.id;
             match Incoming::decode(self.service, message)? {
                 Incoming::Request(request) if self.refuses_fragment(&request) => {
-                    self.reply(&Reply::Cpg(cpg::Reply::PartialMulticast(CsError::TryAgain)), shared.memory)?;
+                    self.reply(
+                        &Reply::Cpg(cpg::Reply::PartialMulticast(CsError::TryAgain)),
+                        shared.memory,
+                    )?;
                 }
-                Incoming::Request(Request::Evs(request)) if self.is_behind && request.is_multicast() => {
+                Incoming::Request(Request::Evs(request))
+                    if self.is_behind && request.is_multicast() =>
+                {
                     // The client's library may not support flow control for multicasts, but it waits for this
                     // reply.
                     self.reply(&Reply::Refused(CsError::TryAgain), shared.memory)?;
@@ -376,7 +408,9 @@ impl Connection {
     /// another process could continue to write there.
     fn count_last_bytes(&mut self, bytes: usize) -> Result<(), GoneCause> {
         if let State::HungUp { bytes_left } = &mut self.state {
-            *bytes_left = bytes_left.checked_sub(bytes.max(1)).ok_or(GoneCause::Closed)?;
+            *bytes_left = bytes_left
+                .checked_sub(bytes.max(1))
+                .ok_or(GoneCause::Closed)?;
         }
         Ok(())
     }
@@ -384,7 +418,9 @@ impl Connection {
     /// A client that has too many unread events may not start another large message. Its library returns this reply to
     /// the application at once, so the client can read its events.
     fn refuses_fragment(&mut self, request: &Request) -> bool {
-        let Request::Cpg(cpg::Request::PartialMulticast { kind, .. }) = request else { return false };
+        let Request::Cpg(cpg::Request::PartialMulticast { kind, .. }) = request else {
+            return false;
+        };
         if !self.sends_fragments {
             self.sends_fragments = true;
             self.show_flow_control();
@@ -393,7 +429,11 @@ impl Connection {
     }
 
     /// Sends a reply.
-    pub(super) fn reply(&mut self, reply: &Reply, memory: &mut BufferPool) -> Result<(), GoneCause> {
+    pub(super) fn reply(
+        &mut self,
+        reply: &Reply,
+        memory: &mut BufferPool,
+    ) -> Result<(), GoneCause> {
         if self.state != State::Open {
             return Ok(());
         }
@@ -429,7 +469,10 @@ impl Connection {
         }
         self.enqueue(event, bytes, shared)?;
         if self.retry.is_none() {
-            self.retry = Some(Retry { at: now() + RETRY_FIRST, after: RETRY_FIRST });
+            self.retry = Some(Retry {
+                at: now() + RETRY_FIRST,
+                after: RETRY_FIRST,
+            });
         }
         Ok(())
     }
@@ -450,15 +493,27 @@ impl Connection {
             None => (self.queue_bytes + cost, limits.event_queue_bytes_max),
         };
         if bytes_own > max {
-            return Err(GoneCause::EventQueueFull { bytes: bytes_own, max });
+            return Err(GoneCause::EventQueueFull {
+                bytes: bytes_own,
+                max,
+            });
         }
-        let (bytes_all, max) = (shared.queued_bytes.all + cost, limits.event_queues_bytes_max);
+        let (bytes_all, max) = (
+            shared.queued_bytes.all + cost,
+            limits.event_queues_bytes_max,
+        );
         if bytes_all > max {
-            return Err(GoneCause::EventQueuesFull { bytes: bytes_all, max });
+            return Err(GoneCause::EventQueuesFull {
+                bytes: bytes_all,
+                max,
+            });
         }
         // Many clients can track the same large value, or be in the same group.
-        let shared_from =
-            if matches!(event, Event::Cmap(_)) { VALUE_BYTES_SHARED } else { MESSAGE_BYTES_SHARED };
+        let shared_from = if matches!(event, Event::Cmap(_)) {
+            VALUE_BYTES_SHARED
+        } else {
+            MESSAGE_BYTES_SHARED
+        };
         self.queue.push_back(if bytes >= shared_from {
             Queued::SharedResources(Box::new(event.clone()))
         } else {
@@ -478,8 +533,15 @@ impl Connection {
     }
 
     /// Sends queued events, as many as the client has room for.
-    pub(super) fn retry(&mut self, now: Instant, shared: &mut SharedResources<'_>) -> Result<(), GoneCause> {
-        let Some(retry) = self.retry.filter(|retry| retry.at <= now && self.state == State::Open) else {
+    pub(super) fn retry(
+        &mut self,
+        now: Instant,
+        shared: &mut SharedResources<'_>,
+    ) -> Result<(), GoneCause> {
+        let Some(retry) = self
+            .retry
+            .filter(|retry| retry.at <= now && self.state == State::Open)
+        else {
             return Ok(());
         };
         let mut after = (retry.after * 2).min(RETRY_LAST);
@@ -490,7 +552,10 @@ impl Connection {
             }
             if self.channel.write_event(event, shared.memory)? == Sent::Full {
                 self.figures.send_retries += 1;
-                self.retry = Some(Retry { at: now + after, after });
+                self.retry = Some(Retry {
+                    at: now + after,
+                    after,
+                });
                 return Ok(());
             }
             let bytes = event.encoded_bytes();
@@ -518,7 +583,11 @@ impl Connection {
     pub(super) fn ring_doorbells(&mut self) -> Doorbells {
         while self.owed > 0 {
             let bytes = &[0; 1024][..self.owed.min(1024)];
-            match send(&self.socket, bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT) {
+            match send(
+                &self.socket,
+                bytes,
+                SendFlags::NOSIGNAL | SendFlags::DONTWAIT,
+            ) {
                 Ok(sent) => self.owed -= sent,
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => return Doorbells::Owed,

@@ -32,7 +32,11 @@ pub(super) struct Files {
 #[derive(Debug)]
 pub(super) enum FileJob {
     /// Creates and maps the files. `descriptor`: the number of the connection's socket, for the directory's name.
-    Create { service: Service, client: Credentials, descriptor: i32 },
+    Create {
+        service: Service,
+        client: Credentials,
+        descriptor: i32,
+    },
     /// The client has mapped the files.
     Seal,
     /// The connection has ended.
@@ -49,8 +53,18 @@ pub(super) enum FileOutcome {
 }
 
 impl Files {
-    pub(super) fn new(shared: Arc<SharedMemory>, transport: Transport, running: mpsc::Sender<()>) -> Self {
-        Self { shared, transport, directories: BTreeMap::new(), mapped: BTreeMap::new(), _running: running }
+    pub(super) fn new(
+        shared: Arc<SharedMemory>,
+        transport: Transport,
+        running: mpsc::Sender<()>,
+    ) -> Self {
+        Self {
+            shared,
+            transport,
+            directories: BTreeMap::new(),
+            mapped: BTreeMap::new(),
+            _running: running,
+        }
     }
 
     fn create(
@@ -60,7 +74,8 @@ impl Files {
         client: Credentials,
         descriptor: i32,
     ) -> io::Result<ChannelMemory> {
-        let mut directory = Directory::new(self.shared.location_of(client.uid)?, client.pid, descriptor)?;
+        let mut directory =
+            Directory::new(self.shared.location_of(client.uid)?, client.pid, descriptor)?;
         let memory = ChannelMemory::create(self.transport, &mut directory, service, client)?;
         self.directories.insert(number, directory);
         self.mapped.insert(number, memory.mapped());
@@ -76,14 +91,20 @@ impl Worker for Files {
 
     fn work(&mut self, (number, job): Self::Job) -> Self::Outcome {
         let outcome = match job {
-            FileJob::Create { service, client, descriptor } => {
+            FileJob::Create {
+                service,
+                client,
+                descriptor,
+            } => {
                 let start = cpu_time();
                 let memory = self.create(number, service, client, descriptor);
                 FileOutcome::Created(memory, cpu_time().saturating_sub(start))
             }
             FileJob::Seal => {
-                let directory =
-                    self.directories.remove(&number).ok_or_else(|| io::ErrorKind::NotFound.into());
+                let directory = self
+                    .directories
+                    .remove(&number)
+                    .ok_or_else(|| io::ErrorKind::NotFound.into());
                 FileOutcome::Sealed(directory.and_then(Directory::seal))
             }
             FileJob::Free => {

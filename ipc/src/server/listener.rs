@@ -66,8 +66,16 @@ impl Listener {
         let refused = refuse_descriptors(socket.as_fd());
         net::bind(&socket, &address)?;
         net::listen(&socket, BACKLOG)?;
-        let descriptors = if refused { Descriptors::Refused } else { Descriptors::Possible };
-        Ok(Self { service, socket, descriptors })
+        let descriptors = if refused {
+            Descriptors::Refused
+        } else {
+            Descriptors::Possible
+        };
+        Ok(Self {
+            service,
+            socket,
+            descriptors,
+        })
     }
 
     /// Accepts the next connection. `AGAIN` if there is none.
@@ -97,19 +105,35 @@ impl Holder {
                 // These are the credentials from when it called `listen`.
                 let credentials = peer_credentials(socket.as_fd());
                 close_untrusted(socket);
-                let Credentials { uid, pid, .. } =
-                    credentials.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
-                Ok(Self { uid: Some(uid), pid: Some(pid), listens: true })
+                let Credentials { uid, pid, .. } = credentials
+                    .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+                Ok(Self {
+                    uid: Some(uid),
+                    pid: Some(pid),
+                    listens: true,
+                })
             }
             // Its backlog is full, so this connection was refused.
-            Err(Errno::AGAIN) => Ok(Self { uid: user_of(&address), pid: None, listens: true }),
-            Err(_) => Ok(Self { uid: user_of(&address), pid: None, listens: false }),
+            Err(Errno::AGAIN) => Ok(Self {
+                uid: user_of(&address),
+                pid: None,
+                listens: true,
+            }),
+            Err(_) => Ok(Self {
+                uid: user_of(&address),
+                pid: None,
+                listens: false,
+            }),
         }
     }
 
     /// Whether it is another daemon: user 0 or the server's own user listens there. `None`: its user is not known.
     pub(super) fn is_daemon(&self) -> Option<bool> {
-        if self.listens { self.uid.map(is_privileged) } else { Some(false) }
+        if self.listens {
+            self.uid.map(is_privileged)
+        } else {
+            Some(false)
+        }
     }
 }
 

@@ -38,8 +38,18 @@ pub(super) struct Receiver<T> {
 pub(super) fn mailbox<T>() -> io::Result<(Sender<T>, Receiver<T>)> {
     let count = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
     let (sender, receiver) = mpsc::channel();
-    let sender = Sender { queue: sender, count: Arc::clone(&count) };
-    Ok((sender, Receiver { queue: receiver, count, complete: 0 }))
+    let sender = Sender {
+        queue: sender,
+        count: Arc::clone(&count),
+    };
+    Ok((
+        sender,
+        Receiver {
+            queue: receiver,
+            count,
+            complete: 0,
+        },
+    ))
 }
 
 impl<T> Sender<T> {
@@ -107,7 +117,8 @@ mod tests {
     fn a_receiver_that_waits_gets_what_another_thread_sends() {
         const MESSAGES: u32 = 10_000;
         let (sender, mut receiver) = mailbox().expect("a descriptor");
-        let thread = std::thread::spawn(move || (0..MESSAGES).for_each(|number| sender.send(number)));
+        let thread =
+            std::thread::spawn(move || (0..MESSAGES).for_each(|number| sender.send(number)));
         let mut wait = || loop {
             if let Some(message) = receiver.take() {
                 return message;

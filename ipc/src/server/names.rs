@@ -6,7 +6,9 @@ use std::iter::from_fn;
 
 use rustix::{
     io::Errno,
-    net::{self, AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType, netlink},
+    net::{
+        self, AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType, netlink,
+    },
 };
 
 /// The user whose process has bound this abstract address. `None` if no process has, or if the kernel does not report it:
@@ -107,8 +109,10 @@ mod tests {
             abstract_address(&name).expect("a short name")
         };
         let flags = SocketFlags::CLOEXEC;
-        let socket =
-            || net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None).expect("a socket");
+        let socket = || {
+            net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)
+                .expect("a socket")
+        };
         let (silent, listening) = (socket(), socket());
         net::bind(&silent, &address("silent")).expect("free");
         net::bind(&listening, &address("listening")).expect("free");
@@ -117,7 +121,10 @@ mod tests {
             return println!("skipped: the kernel does not tell");
         }
         let own = Some(rustix::process::geteuid().as_raw());
-        assert_eq!([user_of(&address("silent")), user_of(&address("listening"))], [own; 2]);
+        assert_eq!(
+            [user_of(&address("silent")), user_of(&address("listening"))],
+            [own; 2]
+        );
         assert_eq!(user_of(&address("free")), None);
     }
 }

@@ -101,31 +101,50 @@ impl PendingConnection {
             .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM))?;
         let is_answered = self.answer(&welcome);
         // Even if the client is gone: others may have sent something to its channel already.
-        self.stage =
-            Stage::Attaching { channel: Box::new(channel), pause: LOOK_FIRST, named_by: now + NAME_MAX };
+        self.stage = Stage::Attaching {
+            channel: Box::new(channel),
+            pause: LOOK_FIRST,
+            named_by: now + NAME_MAX,
+        };
         (self.due, self.until) = (now + LOOK_FIRST, now + ATTACH_MAX);
-        if is_answered { Ok(()) } else { Err(Errno::PIPE) }
+        if is_answered {
+            Ok(())
+        } else {
+            Err(Errno::PIPE)
+        }
     }
 
     /// Sends the answer in one piece, as the libraries require. Returns `false` if it did not fit. It always fits on a
     /// socket that nothing was sent to before.
     pub(super) fn answer(&self, welcome: &HelloReply) -> bool {
         let bytes = welcome.encode();
-        let sent = send(&self.socket, &bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
+        let sent = send(
+            &self.socket,
+            &bytes,
+            SendFlags::NOSIGNAL | SendFlags::DONTWAIT,
+        );
         sent == Ok(bytes.len())
     }
 
     /// Checks whether the client has mapped its files. If so, it enters [`Stage::Sealing`]; if not, the next check is due
     /// later.
     pub(super) fn check_attached(&mut self, now: Instant, has_hung_up: bool) -> bool {
-        let Stage::Attaching { channel, pause, named_by } = &mut self.stage else { return false };
+        let Stage::Attaching {
+            channel,
+            pause,
+            named_by,
+        } = &mut self.stage
+        else {
+            return false;
+        };
         let awaits_name = self.name.get().is_none() && now < *named_by && !has_hung_up;
         if awaits_name || !channel.is_attached() {
             *pause = (*pause * 2).min(LOOK_LAST);
             self.due = now + *pause;
             return false;
         }
-        if let Stage::Attaching { channel, .. } = std::mem::replace(&mut self.stage, Stage::Queued) {
+        if let Stage::Attaching { channel, .. } = std::mem::replace(&mut self.stage, Stage::Queued)
+        {
             self.wait_in(Stage::Sealing(channel), now);
         }
         true
@@ -136,7 +155,9 @@ impl Greeting {
     pub(super) fn receive(&mut self, socket: &OwnedFd, descriptors: Descriptors) -> HelloProgress {
         while self.have < Hello::BYTES {
             match receive(socket, &mut self.bytes[self.have..], descriptors) {
-                Ok(Received::Bytes(0) | Received::WithDescriptors) => return HelloProgress::Nonsense,
+                Ok(Received::Bytes(0) | Received::WithDescriptors) => {
+                    return HelloProgress::Nonsense;
+                }
                 Ok(Received::Bytes(some)) => self.have += some,
                 Err(Errno::AGAIN) => return HelloProgress::Wait,
                 Err(Errno::INTR) => {}
@@ -144,7 +165,9 @@ impl Greeting {
             }
         }
         match Hello::decode(&self.bytes) {
-            Some(hello) if hello.message_bytes_max as usize > MESSAGE_BYTES_MAX => HelloProgress::TooBig,
+            Some(hello) if hello.message_bytes_max as usize > MESSAGE_BYTES_MAX => {
+                HelloProgress::TooBig
+            }
             Some(_) => HelloProgress::Introduced,
             None => HelloProgress::Nonsense,
         }

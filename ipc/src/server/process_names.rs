@@ -26,7 +26,9 @@ impl ProcessNames {
                 name.get_or_init(|| read(pid));
             }
         };
-        thread::Builder::new().name("client-names".to_owned()).spawn(run)?;
+        thread::Builder::new()
+            .name("client-names".to_owned())
+            .spawn(run)?;
         Ok(Self(sender))
     }
 

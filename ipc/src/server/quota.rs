@@ -70,17 +70,29 @@ impl ConnectionQuota {
         }
         self.check(owner, socket.as_raw_fd(), limits)?;
         if self.owners.len() >= OWNERS_MAX {
-            self.owners.retain(|_, usage| usage.connections > 0 || usage.busy_until > now);
+            self.owners
+                .retain(|_, usage| usage.connections > 0 || usage.busy_until > now);
         }
-        let usage = self.owners.entry(owner).or_insert(Usage { connections: 0, busy_until: now });
+        let usage = self.owners.entry(owner).or_insert(Usage {
+            connections: 0,
+            busy_until: now,
+        });
         usage.connections += 1;
         self.connections += 1;
         let before = usage.busy_until.max(now);
         usage.busy_until = before + limits.connect_interval;
-        Ok(now + before.duration_since(now).saturating_sub(BURST * limits.connect_interval))
+        Ok(now
+            + before
+                .duration_since(now)
+                .saturating_sub(BURST * limits.connect_interval))
     }
 
-    fn check(&self, owner: QuotaOwner, descriptor: i32, limits: &Limits) -> Result<(), &'static str> {
+    fn check(
+        &self,
+        owner: QuotaOwner,
+        descriptor: i32,
+        limits: &Limits,
+    ) -> Result<(), &'static str> {
         let connections = self.owners.get(&owner).map_or(0, |usage| usage.connections);
         if owner == QuotaOwner::Unauthorised && connections >= limits.unauthorised_max {
             Err("too many connections from unauthorised users")
@@ -106,7 +118,9 @@ impl ConnectionQuota {
     /// A connection of this owner is closed.
     pub(super) fn left(&mut self, now: Instant, owner: QuotaOwner) {
         self.connections = self.connections.saturating_sub(1);
-        let Some(usage) = self.owners.get_mut(&owner) else { return };
+        let Some(usage) = self.owners.get_mut(&owner) else {
+            return;
+        };
         usage.connections = usage.connections.saturating_sub(1);
         if usage.connections == 0 && usage.busy_until <= now {
             self.owners.remove(&owner);
@@ -116,14 +130,19 @@ impl ConnectionQuota {
 
 /// The CPU time that this thread has used.
 pub(super) fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+    clock_gettime(ClockId::ThreadCPUTime)
+        .try_into()
+        .unwrap_or_default()
 }
 
 /// Whether only reserved descriptors are left. The kernel assigns the lowest free descriptor, so its number shows how many
 /// are in use.
 fn is_reserved(descriptor: i32, limits: &Limits) -> bool {
     let reserve_from = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    u64::try_from(descriptor).unwrap_or(0).saturating_add(limits.descriptors_reserved) >= reserve_from
+    u64::try_from(descriptor)
+        .unwrap_or(0)
+        .saturating_add(limits.descriptors_reserved)
+        >= reserve_from
 }
 
 /// One user's connections may use 1/`PART` of a CPU.
@@ -146,8 +165,14 @@ mod tests {
     const ONE: QuotaOwner = QuotaOwner::User(UID);
 
     fn quota(owner: QuotaOwner, connections: usize, total: usize) -> ConnectionQuota {
-        let usage = Usage { connections, busy_until: Instant::now() };
-        ConnectionQuota { owners: BTreeMap::from([(owner, usage)]), connections: total }
+        let usage = Usage {
+            connections,
+            busy_until: Instant::now(),
+        };
+        ConnectionQuota {
+            owners: BTreeMap::from([(owner, usage)]),
+            connections: total,
+        }
     }
 
     #[test]
@@ -155,15 +180,24 @@ mod tests {
         let limits = Limits::default();
         let check = |quota: ConnectionQuota, owner| quota.check(owner, 10, &limits);
         assert_eq!(check(quota(ONE, 63, 63), ONE), Ok(()));
-        assert_eq!(check(quota(ONE, 64, 64), ONE), Err("too many connections from one user"));
+        assert_eq!(
+            check(quota(ONE, 64, 64), ONE),
+            Err("too many connections from one user")
+        );
         assert_eq!(check(quota(ONE, 64, 64), QuotaOwner::User(1)), Ok(()));
         let crowd = limits.connections_max - PRIVILEGED_RESERVE;
-        assert_eq!(check(quota(ONE, 0, crowd), ONE), Err("the remaining connections are reserved"));
+        assert_eq!(
+            check(quota(ONE, 0, crowd), ONE),
+            Err("the remaining connections are reserved")
+        );
     }
 
     #[test]
     fn however_many_ids_a_person_has_those_who_may_not_connect_share_few_connections() {
-        let rules = AccessRules { uids: BTreeSet::from([UID]), gids: BTreeSet::from([190]) };
+        let rules = AccessRules {
+            uids: BTreeSet::from([UID]),
+            gids: BTreeSet::from([190]),
+        };
         let owner = |uid, gid| QuotaOwner::of(Credentials { pid: 1, uid, gid }, &rules);
         assert_eq!((owner(0, 5), owner(UID, 5)), (QuotaOwner::Privileged, ONE));
         assert_eq!(owner(UID + 1, 190), QuotaOwner::User(UID + 1));
@@ -171,7 +205,9 @@ mod tests {
         let (mut quota, limits) = (ConnectionQuota::default(), Limits::default());
         let socket = OwnedFd::from(UnixDatagram::unbound().expect("a socket"));
         let mut enter = |owner| quota.enter(Instant::now(), owner, &socket, &limits).is_ok();
-        let entered = (UID + 1..UID + 100).filter(|uid| enter(owner(*uid, *uid))).count();
+        let entered = (UID + 1..UID + 100)
+            .filter(|uid| enter(owner(*uid, *uid)))
+            .count();
         assert_eq!(entered, limits.unauthorised_max);
         assert!(enter(ONE) && enter(owner(UID + 1, 190)) && enter(QuotaOwner::Privileged));
     }
@@ -183,7 +219,10 @@ mod tests {
         let reserve = limits.descriptors_reserved as i32;
         let check = |descriptor| ConnectionQuota::default().check(ONE, descriptor, &limits);
         assert_eq!(check(last - reserve - 1), Ok(()));
-        assert_eq!(check(last - reserve), Err("the remaining descriptors are reserved"));
+        assert_eq!(
+            check(last - reserve),
+            Err("the remaining descriptors are reserved")
+        );
     }
 
     #[test]
@@ -192,7 +231,9 @@ mod tests {
         let socket = OwnedFd::from(UnixDatagram::unbound().expect("a socket"));
         let start = Instant::now() + Duration::from_secs(3600);
         let mut enter = |owner, now| {
-            let turn = quota.enter(now, owner, &socket, &limits).expect("few are open");
+            let turn = quota
+                .enter(now, owner, &socket, &limits)
+                .expect("few are open");
             quota.left(now, owner);
             turn - now
         };
@@ -210,7 +251,9 @@ mod tests {
         let (start, used) = (Instant::now(), Duration::from_millis(3));
         let mut last = start;
         for _ in 0..200 {
-            last = quota.enter(start, ONE, &socket, &limits).expect("few are open");
+            last = quota
+                .enter(start, ONE, &socket, &limits)
+                .expect("few are open");
             quota.charge(ONE, used, &limits);
             quota.left(start, ONE);
         }

@@ -156,7 +156,9 @@ pub enum GoneCause {
     },
     /// The unread events of all clients exceed the limit. This user has the largest backlog, and this client the largest
     /// among that user's.
-    #[error("{bytes} bytes of unread events, the limit for all clients is {max}; this user has the most")]
+    #[error(
+        "{bytes} bytes of unread events, the limit for all clients is {max}; this user has the most"
+    )]
     EventQueuesFull {
         /// Bytes that would be queued for all clients.
         bytes: usize,
@@ -193,6 +195,9 @@ impl GoneCause {
     /// Whether the client is at fault, for example because it does not read its events. Otherwise it has closed the
     /// connection or crashed.
     pub fn is_fault(&self) -> bool {
-        !matches!(self, Self::Closed | Self::Message(MessageError::Goodbye) | Self::Socket(_))
+        !matches!(
+            self,
+            Self::Closed | Self::Message(MessageError::Goodbye) | Self::Socket(_)
+        )
     }
 }

@@ -13,7 +13,11 @@ pub(super) struct Slots<T> {
 
 impl<T> Default for Slots<T> {
     fn default() -> Self {
-        Self { slots: Vec::new(), free: Vec::new(), serial: 0 }
+        Self {
+            slots: Vec::new(),
+            free: Vec::new(),
+            serial: 0,
+        }
     }
 }
 

@@ -41,8 +41,14 @@ pub(super) fn receive(
     let clean = match descriptors {
         Descriptors::Refused => into.len(),
         Descriptors::Possible => {
-            let (mut pieces, mut control) = ([IoSliceMut::new(into)], RecvAncillaryBuffer::default());
-            let seen = recvmsg(socket, &mut pieces, &mut control, RecvFlags::DONTWAIT | RecvFlags::PEEK)?;
+            let (mut pieces, mut control) =
+                ([IoSliceMut::new(into)], RecvAncillaryBuffer::default());
+            let seen = recvmsg(
+                socket,
+                &mut pieces,
+                &mut control,
+                RecvFlags::DONTWAIT | RecvFlags::PEEK,
+            )?;
             if seen.flags.contains(ReturnFlags::CTRUNC) {
                 return Ok(Received::WithDescriptors);
             }
@@ -79,7 +85,10 @@ pub(super) struct Closer {
 
 impl Closer {
     pub(super) fn new(descriptors: Descriptors) -> Self {
-        Self { descriptors, delayed: Vec::new() }
+        Self {
+            descriptors,
+            delayed: Vec::new(),
+        }
     }
 
     /// Closes the connection. [`Self::finish`] must be called afterwards.
@@ -149,7 +158,8 @@ mod tests {
     /// A connection that cannot be closed before its timeout: its peer does not read what was sent.
     fn lingering() -> (TcpListener, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("bound");
-        let stream = TcpStream::connect(listener.local_addr().expect("an address")).expect("connected");
+        let stream =
+            TcpStream::connect(listener.local_addr().expect("an address")).expect("connected");
         stream.set_nonblocking(true).expect("a mode");
         while rustix::io::write(&stream, &[0; 65_536]).is_ok() {}
         stream.set_nonblocking(false).expect("a mode");
@@ -161,8 +171,17 @@ mod tests {
         let descriptors = [descriptor.as_fd()];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
-        assert!(control.push(SendAncillaryMessage::ScmRights(&descriptors)), "there is room");
-        sendmsg(socket, &[IoSlice::new(b"x")], &mut control, SendFlags::empty()).expect("sent");
+        assert!(
+            control.push(SendAncillaryMessage::ScmRights(&descriptors)),
+            "there is room"
+        );
+        sendmsg(
+            socket,
+            &[IoSlice::new(b"x")],
+            &mut control,
+            SendFlags::empty(),
+        )
+        .expect("sent");
     }
 
     #[test]
@@ -180,13 +199,18 @@ mod tests {
         assert_eq!(read(&mut bytes), Ok(Received::WithDescriptors));
         let start = Instant::now();
         close_untrusted(server);
-        assert!(start.elapsed() < LINGER / 2, "it waited for {:?}", start.elapsed());
+        assert!(
+            start.elapsed() < LINGER / 2,
+            "it waited for {:?}",
+            start.elapsed()
+        );
         drop((client, listener));
     }
 
     #[test]
     fn closing_datagram_sockets_does_not_wait_for_what_their_queues_hold() {
-        let [(client, requests), (_, events)] = [(); 2].map(|()| UnixDatagram::pair().expect("sockets"));
+        let [(client, requests), (_, events)] =
+            [(); 2].map(|()| UnixDatagram::pair().expect("sockets"));
         let (listener, stream) = lingering();
         client.send(b"").expect("room");
         send_along(&client, &stream);
@@ -195,7 +219,11 @@ mod tests {
         let mut closer = Closer::new(Descriptors::Possible);
         closer.close_datagrams([requests.into(), events.into()]);
         closer.finish();
-        assert!(start.elapsed() < LINGER / 2, "it waited for {:?}", start.elapsed());
+        assert!(
+            start.elapsed() < LINGER / 2,
+            "it waited for {:?}",
+            start.elapsed()
+        );
         drop((client, listener));
     }
 

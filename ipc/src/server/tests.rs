@@ -17,8 +17,8 @@ use rustix::{
     fs::{Gid, Uid},
     io::{Errno, retry_on_intr},
     net::{
-        self, AddressFamily, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketFlags,
-        SocketType, sockopt,
+        self, AddressFamily, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
+        SocketFlags, SocketType, sockopt,
     },
     thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid},
 };
@@ -52,7 +52,12 @@ type Command = Box<dyn FnOnce(&mut Server) -> bool + Send>;
 
 impl Running {
     fn start(test: &str, transport: Transport, limits: Limits) -> Self {
-        Self::start_as(format!("u{}-{test}", std::process::id()), Service::Cpg, transport, limits)
+        Self::start_as(
+            format!("u{}-{test}", std::process::id()),
+            Service::Cpg,
+            transport,
+            limits,
+        )
     }
 
     fn start_as(instance: String, service: Service, transport: Transport, limits: Limits) -> Self {
@@ -60,7 +65,10 @@ impl Running {
             services: vec![service],
             instance: Some(instance.clone()),
             transport,
-            rules: AccessRules { uids: BTreeSet::from([FRIEND]), ..AccessRules::default() },
+            rules: AccessRules {
+                uids: BTreeSet::from([FRIEND]),
+                ..AccessRules::default()
+            },
             limits,
         })
         .expect("the sockets are free");
@@ -75,8 +83,14 @@ impl Running {
                         return;
                     }
                 }
-                let soon = Timespec { tv_sec: 0, tv_nsec: 1_000_000 };
-                let _ = poll(&mut [PollFd::from_borrowed_fd(server.as_fd(), PollFlags::IN)], Some(&soon));
+                let soon = Timespec {
+                    tv_sec: 0,
+                    tv_nsec: 1_000_000,
+                };
+                let _ = poll(
+                    &mut [PollFd::from_borrowed_fd(server.as_fd(), PollFlags::IN)],
+                    Some(&soon),
+                );
                 let _ = server.poll(&mut found);
                 for input in found.drain(..) {
                     if let Input::Request { client, .. } = &input {
@@ -88,7 +102,12 @@ impl Running {
                 server.flush();
             }
         });
-        Self { instance, commands, inputs, thread: Some(thread) }
+        Self {
+            instance,
+            commands,
+            inputs,
+            thread: Some(thread),
+        }
     }
 
     /// Runs `act` in the service's thread.
@@ -131,7 +150,10 @@ impl Drop for Running {
     fn drop(&mut self) {
         let _ = self.commands.send(Box::new(|_| false));
         let ended = self.thread.take().map(JoinHandle::join);
-        assert!(ended.is_none_or(|ended| ended.is_ok()) || std::thread::panicking(), "the server panicked");
+        assert!(
+            ended.is_none_or(|ended| ended.is_ok()) || std::thread::panicking(),
+            "the server panicked"
+        );
     }
 }
 
@@ -141,7 +163,9 @@ fn open(instance: &str) -> Result<Client, ConnectionError> {
 
 /// Whether the client gets an answer.
 fn is_answered(client: &mut Client) -> bool {
-    let sent = client.requests.try_send(&cpg::Request::LocalGet, Urgency::Other);
+    let sent = client
+        .requests
+        .try_send(&cpg::Request::LocalGet, Urgency::Other);
     matches!(sent, Ok(Sent::Yes)) && matches!(client.replies.wait(LONG), Ok(Some(_)))
 }
 
@@ -168,9 +192,16 @@ fn stream(flags: SocketFlags) -> OwnedFd {
 
 /// A socket that sends to the server's one for the requests of this client.
 fn datagrams_to(client: &SocketNames) -> OwnedFd {
-    let socket = net::socket_with(AddressFamily::UNIX, SocketType::DGRAM, SocketFlags::empty(), None);
-    let (socket, address) =
-        (socket.expect("a socket"), abstract_address(&format!("{}-request", client.base)));
+    let socket = net::socket_with(
+        AddressFamily::UNIX,
+        SocketType::DGRAM,
+        SocketFlags::empty(),
+        None,
+    );
+    let (socket, address) = (
+        socket.expect("a socket"),
+        abstract_address(&format!("{}-request", client.base)),
+    );
     net::connect(&socket, &address.expect("short")).expect("it is bound");
     socket
 }
@@ -195,8 +226,19 @@ fn greet(socket: &OwnedFd) -> Option<HelloReply> {
 /// Connects over the socket transport, as far as the server's answer.
 fn half_open(instance: &str) -> (OwnedFd, SocketNames) {
     let stream = dial(instance).expect("it listens");
-    let Some(HelloReply::Granted { request, response, .. }) = greet(&stream) else { panic!("refused") };
-    (stream, SocketNames { control: request, base: response })
+    let Some(HelloReply::Granted {
+        request, response, ..
+    }) = greet(&stream)
+    else {
+        panic!("refused")
+    };
+    (
+        stream,
+        SocketNames {
+            control: request,
+            base: response,
+        },
+    )
 }
 
 /// The next event of a client of cpg.
@@ -205,7 +247,11 @@ fn next_event(client: &mut Client) -> Event {
         if let Some(event) = client.events.try_next().expect("alive") {
             return Event::decode(Service::Cpg, event).expect("an event");
         }
-        client.events.readiness().wait(Some(LONG)).expect("a descriptor");
+        client
+            .events
+            .readiness()
+            .wait(Some(LONG))
+            .expect("a descriptor");
     }
 }
 
@@ -229,12 +275,16 @@ const LINGER: Duration = Duration::from_secs(20);
 impl Lingering {
     fn new() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("bound");
-        let stream = TcpStream::connect(listener.local_addr().expect("an address")).expect("connected");
+        let stream =
+            TcpStream::connect(listener.local_addr().expect("an address")).expect("connected");
         stream.set_nonblocking(true).expect("a mode");
         while rustix::io::write(&stream, &[0; 65_536]).is_ok() {}
         stream.set_nonblocking(false).expect("a mode");
         sockopt::set_socket_linger(&stream, Some(LINGER)).expect("an option");
-        Self { _listener: listener, stream }
+        Self {
+            _listener: listener,
+            stream,
+        }
     }
 
     /// Sends the only copy along with these bytes.
@@ -242,8 +292,18 @@ impl Lingering {
         let descriptors = [self.stream.as_fd()];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
-        assert!(control.push(SendAncillaryMessage::ScmRights(&descriptors)), "there is room");
-        if net::sendmsg(socket, &[IoSlice::new(bytes)], &mut control, SendFlags::empty()).is_err() {
+        assert!(
+            control.push(SendAncillaryMessage::ScmRights(&descriptors)),
+            "there is room"
+        );
+        if net::sendmsg(
+            socket,
+            &[IoSlice::new(bytes)],
+            &mut control,
+            SendFlags::empty(),
+        )
+        .is_err()
+        {
             // From Linux 6.16 on, the kernel refuses it. Then this process has the last copy.
             sockopt::set_socket_linger(&self.stream, None).expect("an option");
         }
@@ -265,12 +325,23 @@ fn a_client_is_served_over_both_transports() {
 fn files_lose_their_names_when_the_client_has_mapped_them() {
     let running = Running::start("names", Transport::SharedMemory, Limits::default());
     let socket = dial(&running.instance).expect("it listens");
-    let Some(HelloReply::Granted { request, response, event, .. }) = greet(&socket) else {
+    let Some(HelloReply::Granted {
+        request,
+        response,
+        event,
+        ..
+    }) = greet(&socket)
+    else {
         panic!("refused")
     };
     let file = PathBuf::from(format!("{event}-data"));
     assert!(file.exists());
-    let rings = ClientRings::attach(&RingPaths { request, response, event }).expect("mapped");
+    let rings = ClientRings::attach(&RingPaths {
+        request,
+        response,
+        event,
+    })
+    .expect("mapped");
     running.joined();
     assert!(!file.exists() && !file.parent().expect("a directory").exists());
     drop((socket, rings));
@@ -281,22 +352,36 @@ fn files_lose_their_names_when_the_client_has_mapped_them() {
 fn rules_apply_to_the_next_connection() {
     let running = Running::start("rules", Transport::SharedMemory, Limits::default());
     let connect = || open(&running.instance).map(|mut client| is_answered(&mut client));
-    let Some(refused) = as_user(OTHER_USER, connect) else { return };
-    assert!(matches!(refused, Err(ConnectionError::Refused(Errno::ACCESS))), "{refused:?}");
-    let rules = AccessRules { gids: BTreeSet::from([OTHER_USER]), ..AccessRules::default() };
+    let Some(refused) = as_user(OTHER_USER, connect) else {
+        return;
+    };
+    assert!(
+        matches!(refused, Err(ConnectionError::Refused(Errno::ACCESS))),
+        "{refused:?}"
+    );
+    let rules = AccessRules {
+        gids: BTreeSet::from([OTHER_USER]),
+        ..AccessRules::default()
+    };
     running.with(|server| server.set_rules(rules));
     assert!(matches!(as_user(OTHER_USER, connect), Some(Ok(true))));
     let friend = as_user(FRIEND, connect);
-    assert!(matches!(friend, Some(Err(ConnectionError::Refused(Errno::ACCESS)))), "{friend:?}");
+    assert!(
+        matches!(friend, Some(Err(ConnectionError::Refused(Errno::ACCESS)))),
+        "{friend:?}"
+    );
 }
 
 #[test]
 fn descriptors_that_others_send_along_delay_nobody() {
     let running = Running::start("descriptors", Transport::SharedMemory, Limits::default());
     let (mut good, _) = running.join();
-    let Some(other_user) = as_user(OTHER_USER, || dial(&running.instance)) else { return };
+    let Some(other_user) = as_user(OTHER_USER, || dial(&running.instance)) else {
+        return;
+    };
     let other_user = other_user.expect("it listens");
-    let friend = as_user(FRIEND, || open(&running.instance).expect("permitted")).expect("as before");
+    let friend =
+        as_user(FRIEND, || open(&running.instance).expect("permitted")).expect("as before");
     let (first, second) = (Lingering::new(), Lingering::new());
     let start = Instant::now();
     first.send(&other_user, &Hello::USUAL.encode()[..5]);
@@ -305,7 +390,11 @@ fn descriptors_that_others_send_along_delay_nobody() {
     drop((other_user, friend));
     assert!(is_answered(&mut good));
     assert!(is_answered(&mut open(&running.instance).expect("accepted")));
-    assert!(start.elapsed() < LINGER / 2, "it took {:?}", start.elapsed());
+    assert!(
+        start.elapsed() < LINGER / 2,
+        "it took {:?}",
+        start.elapsed()
+    );
 }
 
 #[test]
@@ -323,21 +412,29 @@ fn descriptors_that_a_client_sends_to_its_socket_delay_nobody_when_it_is_gone() 
     for _ in 0..2 {
         assert!(is_answered(&mut open(&running.instance).expect("accepted")));
     }
-    assert!(start.elapsed() < LINGER / 2, "it took {:?}", start.elapsed());
+    assert!(
+        start.elapsed() < LINGER / 2,
+        "it took {:?}",
+        start.elapsed()
+    );
 }
 
 #[test]
 fn what_others_send_to_a_clients_socket_is_dropped() {
     // They can do that until the client has bound its own sockets.
     let running = Running::start("foreign", Transport::Socket, Limits::default());
-    let Some((_stream, names)) = as_user(FRIEND, || half_open(&running.instance)) else { return };
+    let Some((_stream, names)) = as_user(FRIEND, || half_open(&running.instance)) else {
+        return;
+    };
     let send = || {
         let mut bytes = Vec::new();
         cpg::Request::LocalGet.encode(&mut bytes);
         net::send(datagrams_to(&names), &bytes, SendFlags::empty()).is_ok()
     };
     assert_eq!(as_user(OTHER_USER, send), Some(true));
-    let own = cpg::Request::MembershipGet { group: GroupName::new(b"g") };
+    let own = cpg::Request::MembershipGet {
+        group: GroupName::new(b"g"),
+    };
     let attach = || {
         let mut sockets = ClientSockets::attach(&names).expect("they are the client's");
         sockets.requests.write(&own).expect("room");
@@ -345,7 +442,13 @@ fn what_others_send_to_a_clients_socket_is_dropped() {
     };
     let _sockets = as_user(FRIEND, attach);
     let client = running.joined();
-    assert_eq!(running.next(), Input::Request { client, request: Request::Cpg(own) });
+    assert_eq!(
+        running.next(),
+        Input::Request {
+            client,
+            request: Request::Cpg(own)
+        }
+    );
 }
 
 #[test]
@@ -353,13 +456,20 @@ fn no_user_can_open_the_files_of_another_one() {
     let running = Running::start("files", Transport::SharedMemory, Limits::default());
     let connect = || {
         let socket = dial(&running.instance).expect("it listens");
-        let Some(HelloReply::Granted { event, .. }) = greet(&socket) else { panic!("refused") };
+        let Some(HelloReply::Granted { event, .. }) = greet(&socket) else {
+            panic!("refused")
+        };
         (socket, format!("{event}-data"))
     };
-    let Some((_socket, file)) = as_user(FRIEND, connect) else { return };
+    let Some((_socket, file)) = as_user(FRIEND, connect) else {
+        return;
+    };
     let read = || File::open(&file).map(drop).map_err(|error| error.kind());
     assert_eq!(as_user(FRIEND, read), Some(Ok(())));
-    assert_eq!(as_user(OTHER_USER, read), Some(Err(ErrorKind::PermissionDenied)));
+    assert_eq!(
+        as_user(OTHER_USER, read),
+        Some(Err(ErrorKind::PermissionDenied))
+    );
 }
 
 #[test]
@@ -368,9 +478,14 @@ fn a_client_can_neither_list_nor_change_the_directories_of_clients() {
     let running = Running::start("directory", Transport::SharedMemory, Limits::default());
     let errors = as_user(FRIEND, || {
         let socket = dial(&running.instance).expect("it listens");
-        let Some(HelloReply::Granted { event, .. }) = greet(&socket) else { panic!("refused") };
+        let Some(HelloReply::Granted { event, .. }) = greet(&socket) else {
+            panic!("refused")
+        };
         let file = PathBuf::from(format!("{event}-data"));
-        assert!(File::options().read(true).write(true).open(&file).is_ok(), "it is the client's");
+        assert!(
+            File::options().read(true).write(true).open(&file).is_ok(),
+            "it is the client's"
+        );
         let directory = file.parent().expect("a directory");
         let place = directory.parent().expect("a directory");
         let refused = [
@@ -383,7 +498,10 @@ fn a_client_can_neither_list_nor_change_the_directories_of_clients() {
         ];
         refused.map(|result| result.expect_err("refused").kind())
     });
-    assert_eq!(errors.unwrap_or([ErrorKind::PermissionDenied; 6]), [ErrorKind::PermissionDenied; 6]);
+    assert_eq!(
+        errors.unwrap_or([ErrorKind::PermissionDenied; 6]),
+        [ErrorKind::PermissionDenied; 6]
+    );
 }
 
 #[test]
@@ -401,13 +519,19 @@ fn a_name_that_another_user_has_taken_is_waited_for() {
             });
             (socket, waiting)
         };
-        let Some(squatter) = as_user(OTHER_USER, squat) else { return };
+        let Some(squatter) = as_user(OTHER_USER, squat) else {
+            return;
+        };
         if backlog != Some(8) && names::user_of(&address).is_none() {
             println!("skipped: the kernel does not tell the user of a name");
             continue;
         }
-        let running =
-            Running::start_as(instance.clone(), Service::Cpg, Transport::SharedMemory, Limits::default());
+        let running = Running::start_as(
+            instance.clone(),
+            Service::Cpg,
+            Transport::SharedMemory,
+            Limits::default(),
+        );
         drop(squatter);
         wait_until("the free name", || match open(&running.instance) {
             Ok(mut client) => is_answered(&mut client),
@@ -422,7 +546,9 @@ fn one_user_with_many_busy_clients_delays_no_other_user() {
     const CLIENTS: usize = 30;
     let running = Running::start("turns", Transport::SharedMemory, Limits::default());
     let connect = || [(); CLIENTS].map(|()| open(&running.instance).expect("permitted"));
-    let Some(mut friends) = as_user(FRIEND, connect) else { return };
+    let Some(mut friends) = as_user(FRIEND, connect) else {
+        return;
+    };
     let friend_ids = friends.each_ref().map(|_| running.joined());
     let (mut root, root_id) = running.join();
     // The service is paused until all clients have sent their requests.
@@ -440,7 +566,9 @@ fn one_user_with_many_busy_clients_delays_no_other_user() {
     stands.recv_timeout(LONG).expect("it is paused");
     for client in friends.iter_mut().chain([&mut root]) {
         for _ in 0..100 {
-            let sent = client.requests.try_send(&cpg::Request::LocalGet, Urgency::Other);
+            let sent = client
+                .requests
+                .try_send(&cpg::Request::LocalGet, Urgency::Other);
             assert!(matches!(sent, Ok(Sent::Yes)));
         }
     }
@@ -452,22 +580,41 @@ fn one_user_with_many_busy_clients_delays_no_other_user() {
     };
     let order: Vec<_> = inputs.iter().filter_map(client).collect();
     assert_eq!(order.len(), (CLIENTS + 1) * 100);
-    let last = order.iter().rposition(|client| *client == root_id).expect("it was served");
-    let before = order[..last].iter().filter(|client| friend_ids.contains(client)).count();
-    assert!(before < 500, "{before} requests of one user came before the last of root's 100");
+    let last = order
+        .iter()
+        .rposition(|client| *client == root_id)
+        .expect("it was served");
+    let before = order[..last]
+        .iter()
+        .filter(|client| friend_ids.contains(client))
+        .count();
+    assert!(
+        before < 500,
+        "{before} requests of one user came before the last of root's 100"
+    );
 }
 
 #[test]
 fn the_user_with_the_most_unread_events_makes_room_not_the_client() {
-    let limits = Limits { event_queues_bytes_max: 5_000_000, ..Limits::default() };
+    let limits = Limits {
+        event_queues_bytes_max: 5_000_000,
+        ..Limits::default()
+    };
     let running = Running::start("users", Transport::SharedMemory, limits);
     let (_root, root_id) = running.join();
     let connect = || [(); 10].map(|()| open(&running.instance).expect("permitted"));
-    let Some(friends) = as_user(FRIEND, connect) else { return };
+    let Some(friends) = as_user(FRIEND, connect) else {
+        return;
+    };
     let friend_ids = friends.each_ref().map(|_| running.joined());
     running.with(move |server| {
         let group = GroupName::new(b"g").expect("short");
-        let event = cpg::Event::Deliver { group, nodeid: 1, pid: 1, message: vec![0; 100_000].into() };
+        let event = cpg::Event::Deliver {
+            group,
+            nodeid: 1,
+            pid: 1,
+            message: vec![0; 100_000].into(),
+        };
         let event = Event::Cpg(event);
         let mut send = |client, count| (0..count).for_each(|_| server.notify(client, &event));
         // Ten events fit into a ring, so 20 are queued for root's client.
@@ -476,30 +623,49 @@ fn the_user_with_the_most_unread_events_makes_room_not_the_client() {
         friend_ids.iter().for_each(|id| send(*id, 13));
     });
     let (client, cause) = running.gone();
-    assert!(matches!(cause, GoneCause::EventQueuesFull { .. }), "{cause}");
-    assert!(friend_ids.contains(&client), "root's client has the most, but its user has fewer");
+    assert!(
+        matches!(cause, GoneCause::EventQueuesFull { .. }),
+        "{cause}"
+    );
+    assert!(
+        friend_ids.contains(&client),
+        "root's client has the most, but its user has fewer"
+    );
 }
 
 #[test]
 fn a_user_who_only_watches_has_one_small_queue_for_all_connections() {
-    let limits = Limits { event_queue_bytes_max: 8_000_000, ..Limits::default() };
+    let limits = Limits {
+        event_queue_bytes_max: 8_000_000,
+        ..Limits::default()
+    };
     let running = Running::start_as(
         format!("u{}-watcher", std::process::id()),
         Service::Cmap,
         Transport::SharedMemory,
         limits,
     );
-    let connect =
-        || [(); 3].map(|()| Client::open(Some(&running.instance), Service::Cmap).expect("permitted"));
-    let Some(friends) = as_user(FRIEND, connect) else { return };
+    let connect = || {
+        [(); 3].map(|()| Client::open(Some(&running.instance), Service::Cmap).expect("permitted"))
+    };
+    let Some(friends) = as_user(FRIEND, connect) else {
+        return;
+    };
     let ids = friends.each_ref().map(|_| running.joined());
     running.with(move |server| {
         let change = cmap::Change::Added(cmap::Value::Binary(vec![0; 100_000].into()));
-        let event = Event::Cmap(cmap::Event { instance: 1, key: cmap::Key::constant("key"), change });
+        let event = Event::Cmap(cmap::Event {
+            instance: 1,
+            key: cmap::Key::constant("key"),
+            change,
+        });
         // Ten events fit into a ring, so eight would be queued for each client.
-        ids.iter().for_each(|id| (0..18).for_each(|_| server.notify(*id, &event)));
+        ids.iter()
+            .for_each(|id| (0..18).for_each(|_| server.notify(*id, &event)));
     });
-    assert!(matches!(running.gone(), (id, GoneCause::EventQueueFull { max: 2_000_000, .. }) if id == ids[2]));
+    assert!(
+        matches!(running.gone(), (id, GoneCause::EventQueueFull { max: 2_000_000, .. }) if id == ids[2])
+    );
 }
 
 #[test]
@@ -510,14 +676,22 @@ fn the_server_sees_whether_a_client_has_read_its_events() {
     assert!(!has_unread());
     running.with(move |server| {
         let group = GroupName::new(b"g").expect("short");
-        let event =
-            Event::Cpg(cpg::Event::Deliver { group, nodeid: 1, pid: 1, message: vec![0; 100].into() });
+        let event = Event::Cpg(cpg::Event::Deliver {
+            group,
+            nodeid: 1,
+            pid: 1,
+            message: vec![0; 100].into(),
+        });
         server.notify(id, &event);
         server.flush();
     });
     assert!(has_unread());
     while client.events.try_next().expect("alive").is_none() {
-        client.events.readiness().wait(Some(LONG)).expect("a descriptor");
+        client
+            .events
+            .readiness()
+            .wait(Some(LONG))
+            .expect("a descriptor");
     }
     assert!(!has_unread());
 }
@@ -529,16 +703,26 @@ fn unread_events_of_clients_that_are_gone_are_freed_in_several_turns() {
     let (_client, id) = running.join();
     running.with(move |server| {
         let group = GroupName::new(b"g").expect("short");
-        let event = Event::Cpg(cpg::Event::Deliver { group, nodeid: 1, pid: 1, message: vec![0; 8].into() });
+        let event = Event::Cpg(cpg::Event::Deliver {
+            group,
+            nodeid: 1,
+            pid: 1,
+            message: vec![0; 8].into(),
+        });
         (0..EVENTS).for_each(|_| server.notify(id, &event));
     });
-    wait_until("the end of the copies", || running.with(|server| !server.is_behind()));
+    wait_until("the end of the copies", || {
+        running.with(|server| !server.is_behind())
+    });
     let polls = running.with(move |server| {
         server.remove(id);
         let (mut polls, mut inputs) = (0, Vec::new());
         while !server.unread.is_empty() {
             let has_more = server.poll(&mut inputs);
-            assert!(has_more || server.unread.is_empty(), "nothing would wake the loop");
+            assert!(
+                has_more || server.unread.is_empty(),
+                "nothing would wake the loop"
+            );
             polls += 1;
         }
         polls
@@ -554,18 +738,30 @@ fn a_large_value_for_many_clients_is_copied_in_several_turns() {
     let mut clients: Vec<_> = (0..CLIENTS).map(|_| running.join()).collect();
     let ids: Vec<_> = clients.iter().map(|(_, id)| *id).collect();
     let value = || cmap::Value::Binary(vec![1; cmap::Value::BYTES_MAX].into());
-    let change = cmap::Change::Modified { old: value(), new: value() };
+    let change = cmap::Change::Modified {
+        old: value(),
+        new: value(),
+    };
     let key = cmap::Key::new("test.large").expect("a key");
-    let event = Event::Cmap(cmap::Event { instance: 1, key, change });
+    let event = Event::Cmap(cmap::Event {
+        instance: 1,
+        key,
+        change,
+    });
     let is_behind = running.with(move |server| {
-        ids.iter().for_each(|id| (0..EVENTS).for_each(|_| server.notify(*id, &event)));
+        ids.iter()
+            .for_each(|id| (0..EVENTS).for_each(|_| server.notify(*id, &event)));
         server.is_behind()
     });
     assert!(is_behind, "all were copied in one turn");
     for (client, _) in &mut clients {
         for _ in 0..EVENTS {
             while client.events.try_next().expect("alive").is_none() {
-                client.events.readiness().wait(Some(LONG)).expect("a descriptor");
+                client
+                    .events
+                    .readiness()
+                    .wait(Some(LONG))
+                    .expect("a descriptor");
             }
         }
     }
@@ -582,7 +778,12 @@ fn messages_for_many_clients_are_sent_in_several_turns_and_queries_pass_them() {
     let event = |number: u32| {
         let group = GroupName::new(b"g").expect("short");
         let message = [&number.to_ne_bytes()[..], &[0; 100_000]].concat().into();
-        Event::Cpg(cpg::Event::Deliver { group, nodeid: 1, pid: 1, message })
+        Event::Cpg(cpg::Event::Deliver {
+            group,
+            nodeid: 1,
+            pid: 1,
+            message,
+        })
     };
     let (was_behind, requests) = running.with(move |server| {
         for number in 0..MESSAGES {
@@ -590,19 +791,31 @@ fn messages_for_many_clients_are_sent_in_several_turns_and_queries_pass_them() {
             ids.iter().for_each(|id| server.notify(*id, &event));
         }
         let was_behind = server.is_behind();
-        let multicast = cpg::Request::Multicast { guarantee: 2, message: b"x".to_vec().into() };
+        let multicast = cpg::Request::Multicast {
+            guarantee: 2,
+            message: b"x".to_vec().into(),
+        };
         let _ = sender.requests.try_send(&multicast, Urgency::Multicast);
-        let _ = asker.requests.try_send(&cpg::Request::LocalGet, Urgency::Other);
+        let _ = asker
+            .requests
+            .try_send(&cpg::Request::LocalGet, Urgency::Other);
         let mut inputs = Vec::new();
         let _ = server.poll(&mut inputs);
         let request = |input| match input {
             Input::Request { request, .. } => Some(request),
             _ => None,
         };
-        (was_behind, inputs.into_iter().filter_map(request).collect::<Vec<_>>())
+        (
+            was_behind,
+            inputs.into_iter().filter_map(request).collect::<Vec<_>>(),
+        )
     });
     assert!(was_behind, "all were sent in one turn");
-    assert_eq!(requests, [Request::Cpg(cpg::Request::LocalGet)], "the multicast waits");
+    assert_eq!(
+        requests,
+        [Request::Cpg(cpg::Request::LocalGet)],
+        "the multicast waits"
+    );
     for (client, _) in &mut clients {
         assert!(
             (0..MESSAGES).all(|number| next_event(client) == event(number)),
@@ -619,7 +832,12 @@ fn a_large_message_waits_without_a_copy_and_a_small_one_holds_no_buffer() {
         [100_000, 100].map(|bytes| {
             let message = bytes::Bytes::from(vec![0; bytes]);
             let group = GroupName::new(b"g").expect("short");
-            let deliver = cpg::Event::Deliver { group, nodeid: 1, pid: 1, message: message.clone() };
+            let deliver = cpg::Event::Deliver {
+                group,
+                nodeid: 1,
+                pid: 1,
+                message: message.clone(),
+            };
             let event = Event::Cpg(deliver);
             // Ten large ones fit into the ring. All others wait behind them.
             (0..11).for_each(|_| server.notify(id, &event));

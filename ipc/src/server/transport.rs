@@ -64,9 +64,10 @@ impl ChannelMemory {
                 let (rings, paths) = ServerRings::create(directory, service, client)?;
                 Self::Rings(Box::new(rings), paths)
             }
-            Transport::Socket => {
-                Self::Control(Control::create(directory, service, client)?, directory.path())
-            }
+            Transport::Socket => Self::Control(
+                Control::create(directory, service, client)?,
+                directory.path(),
+            ),
         })
     }
 
@@ -86,15 +87,38 @@ impl ClientChannel {
         client: Credentials,
     ) -> io::Result<(Self, HelloReply)> {
         match memory {
-            ChannelMemory::Rings(rings, RingPaths { request, response, event }) => {
+            ChannelMemory::Rings(
+                rings,
+                RingPaths {
+                    request,
+                    response,
+                    event,
+                },
+            ) => {
                 let transport = Transport::SharedMemory;
-                Ok((Self::Rings(*rings), HelloReply::Granted { transport, request, response, event }))
+                Ok((
+                    Self::Rings(*rings),
+                    HelloReply::Granted {
+                        transport,
+                        request,
+                        response,
+                        event,
+                    },
+                ))
             }
             ChannelMemory::Control(control, directory) => {
                 let (sockets, names) = ServerSockets::create(control, &directory, service, client)?;
                 let (request, response, event) = (names.control, names.base, String::new());
                 let transport = Transport::Socket;
-                Ok((Self::Sockets(sockets), HelloReply::Granted { transport, request, response, event }))
+                Ok((
+                    Self::Sockets(sockets),
+                    HelloReply::Granted {
+                        transport,
+                        request,
+                        response,
+                        event,
+                    },
+                ))
             }
         }
     }
@@ -145,18 +169,30 @@ impl ClientChannel {
         match self {
             Self::Rings(rings) => {
                 let is_other = rings.next_id().is_some_and(|id| !service.is_multicast(id));
-                let pool = if is_other { &mut memory.others } else { &mut memory.multicasts };
-                let Some(request) = rings.read_request(pool)? else { return Ok(Read::Nothing) };
+                let pool = if is_other {
+                    &mut memory.others
+                } else {
+                    &mut memory.multicasts
+                };
+                let Some(request) = rings.read_request(pool)? else {
+                    return Ok(Read::Nothing);
+                };
                 // The client may have changed the id meanwhile.
                 let id = request.first_chunk().map(|id| i32::from_ne_bytes(*id));
                 let has_changed = is_other && id.is_some_and(|id| service.is_multicast(id));
-                Ok(Read::Request(if has_changed { Bytes::copy_from_slice(&request) } else { request }))
+                Ok(Read::Request(if has_changed {
+                    Bytes::copy_from_slice(&request)
+                } else {
+                    request
+                }))
             }
             Self::Sockets(sockets) => {
                 if sockets.is_broken() {
                     return Err(RingError::Truncated.into());
                 }
-                sockets.read_request(&mut memory.scratch).map_err(GoneCause::Socket)
+                sockets
+                    .read_request(&mut memory.scratch)
+                    .map_err(GoneCause::Socket)
             }
         }
     }
@@ -169,9 +205,9 @@ impl ClientChannel {
     ) -> Result<(), GoneCause> {
         match self.write(memory, |channel, memory| match channel {
             Self::Rings(rings) => rings.write_reply(reply).map_err(Failure::Ring),
-            Self::Sockets(sockets) => {
-                sockets.write_reply(reply, &mut memory.scratch).map_err(Failure::Socket)
-            }
+            Self::Sockets(sockets) => sockets
+                .write_reply(reply, &mut memory.scratch)
+                .map_err(Failure::Socket),
         })? {
             Sent::Done => Ok(()),
             Sent::Full => Err(GoneCause::RepliesUnread),
@@ -186,14 +222,14 @@ impl ClientChannel {
     ) -> Result<Sent, GoneCause> {
         let result = self.write(memory, |channel, memory| match channel {
             Self::Rings(rings) => rings.write_event(event).map_err(Failure::Ring),
-            Self::Sockets(sockets) => {
-                sockets.write_event(event, &mut memory.scratch).map_err(Failure::Socket)
-            }
+            Self::Sockets(sockets) => sockets
+                .write_event(event, &mut memory.scratch)
+                .map_err(Failure::Socket),
         });
         match result {
-            Err(GoneCause::Socket(Errno::MSGSIZE)) => {
-                Err(GoneCause::EventTooBig { bytes: event.encoded_bytes() })
-            }
+            Err(GoneCause::Socket(Errno::MSGSIZE)) => Err(GoneCause::EventTooBig {
+                bytes: event.encoded_bytes(),
+            }),
             result => result,
         }
     }

@@ -59,21 +59,35 @@ impl<W: Worker> UserThreads<W> {
     /// Out of file descriptors.
     pub(super) fn new() -> std::io::Result<Self> {
         let (sender, finished) = mailbox()?;
-        Ok(Self { threads: BTreeMap::new(), sender: Arc::new(Mutex::new(sender)), finished })
+        Ok(Self {
+            threads: BTreeMap::new(),
+            sender: Arc::new(Mutex::new(sender)),
+            finished,
+        })
     }
 
     /// Queues a job, and starts the user's thread with a `new` worker if there is none. Returns `false` if the user has too
     /// many jobs, or cannot have a thread.
     #[must_use = "a refused job has no outcome"]
-    pub(super) fn begin(&mut self, owner: QuotaOwner, job: W::Job, new: impl FnOnce() -> W) -> bool {
+    pub(super) fn begin(
+        &mut self,
+        owner: QuotaOwner,
+        job: W::Job,
+        new: impl FnOnce() -> W,
+    ) -> bool {
         let is_limited = owner != QuotaOwner::Privileged;
         let is_full = is_limited && self.threads.len() >= THREADS_MAX;
         match self.threads.entry(owner) {
-            Entry::Occupied(thread) if is_limited && thread.get().unfinished >= JOBS_MAX => return false,
+            Entry::Occupied(thread) if is_limited && thread.get().unfinished >= JOBS_MAX => {
+                return false;
+            }
             Entry::Occupied(_) => {}
             Entry::Vacant(_) if is_full => return false,
             Entry::Vacant(entry) => match spawn(owner, new(), Arc::clone(&self.sender)) {
-                Ok(jobs) => drop(entry.insert(UserThread { jobs, unfinished: 0 })),
+                Ok(jobs) => drop(entry.insert(UserThread {
+                    jobs,
+                    unfinished: 0,
+                })),
                 Err(_) => return false,
             },
         }
@@ -83,14 +97,20 @@ impl<W: Worker> UserThreads<W> {
     /// Queues a job that concerns what an earlier one has left with the worker. Such jobs are bounded by the earlier ones.
     /// Returns `false` if the user has no thread, because nothing was left.
     pub(super) fn follow_up(&mut self, owner: QuotaOwner, job: W::Job) -> bool {
-        let Some(thread) = self.threads.get_mut(&owner) else { return false };
+        let Some(thread) = self.threads.get_mut(&owner) else {
+            return false;
+        };
         thread.unfinished += 1;
         thread.jobs.send(job).is_ok()
     }
 
     /// The next outcome.
     pub(super) fn next_outcome(&mut self) -> Option<W::Outcome> {
-        let Finished { owner, outcome, is_empty } = self.finished.take()?;
+        let Finished {
+            owner,
+            outcome,
+            is_empty,
+        } = self.finished.take()?;
         if let Entry::Occupied(mut thread) = self.threads.entry(owner) {
             thread.get_mut().unfinished -= 1;
             // Root's tools connect often, and briefly.
@@ -126,10 +146,17 @@ fn spawn<W: Worker>(
         leave_descriptors(&[kept.as_fd()]);
         for job in received {
             let outcome = worker.work(job);
-            lock().send(Finished { owner, outcome, is_empty: worker.is_empty() });
+            lock().send(Finished {
+                owner,
+                outcome,
+                is_empty: worker.is_empty(),
+            });
         }
     };
-    thread::Builder::new().name(W::NAME.to_owned()).stack_size(STACK_BYTES).spawn(run)?;
+    thread::Builder::new()
+        .name(W::NAME.to_owned())
+        .stack_size(STACK_BYTES)
+        .spawn(run)?;
     Ok(jobs)
 }
 
@@ -184,6 +211,9 @@ mod tests {
         wait(&mut threads);
         drop(locks);
         (0..JOBS_MAX + THREADS_MAX - 1).for_each(|_| wait(&mut threads));
-        assert_eq!(threads.threads.keys().collect::<Vec<_>>(), [&QuotaOwner::Privileged]);
+        assert_eq!(
+            threads.threads.keys().collect::<Vec<_>>(),
+            [&QuotaOwner::Privileged]
+        );
     }
 }

@@ -61,7 +61,10 @@ pub(super) enum ZeroCopyOutcome {
 
 impl UserBuffers {
     pub(super) fn new(buffers_max: usize) -> Self {
-        Self { clients: BTreeMap::new(), buffers_max }
+        Self {
+            clients: BTreeMap::new(),
+            buffers_max,
+        }
     }
 }
 
@@ -74,7 +77,10 @@ impl Worker for UserBuffers {
         match job {
             ZeroCopyJob::Handle(client, credentials, request) => {
                 let buffers = self.clients.entry(client).or_default();
-                Some((client, buffers.handle(credentials, &request, self.buffers_max)))
+                Some((
+                    client,
+                    buffers.handle(credentials, &request, self.buffers_max),
+                ))
             }
             ZeroCopyJob::Forget(client) => {
                 self.clients.remove(&client);
@@ -103,12 +109,17 @@ struct Buffer {
 }
 
 impl Buffers {
-    fn handle(&mut self, client: Credentials, request: &ZeroCopy, buffers_max: usize) -> ZeroCopyOutcome {
+    fn handle(
+        &mut self,
+        client: Credentials,
+        request: &ZeroCopy,
+        buffers_max: usize,
+    ) -> ZeroCopyOutcome {
         let code = |result: Result<(), CsError>| result.err().unwrap_or(CsError::Ok);
         ZeroCopyOutcome::Reply(match request {
-            ZeroCopy::Allocate { map_bytes, path } => {
-                cpg::Reply::ZeroCopyBuffer(code(self.allocate(client, *map_bytes, path, buffers_max)))
-            }
+            ZeroCopy::Allocate { map_bytes, path } => cpg::Reply::ZeroCopyBuffer(code(
+                self.allocate(client, *map_bytes, path, buffers_max),
+            )),
             ZeroCopy::Free { token } => cpg::Reply::ZeroCopyBuffer(code(self.free(*token))),
             ZeroCopy::Execute { token } => match self.execute(*token) {
                 Ok(request) => return ZeroCopyOutcome::Request(request),
@@ -138,7 +149,8 @@ impl Buffers {
             return Err(CsError::NoResources);
         }
         let token = self.token + 1;
-        let written = pwrite(&file, &token.to_ne_bytes(), TOKEN_OFFSET).map_err(CsError::from_errno)?;
+        let written =
+            pwrite(&file, &token.to_ne_bytes(), TOKEN_OFFSET).map_err(CsError::from_errno)?;
         if written != size_of::<u64>() {
             return Err(CsError::NoSpace);
         }
@@ -149,19 +161,32 @@ impl Buffers {
 
     /// Closes a buffer.
     fn free(&mut self, token: u64) -> Result<(), CsError> {
-        let index = self.held.iter().position(|buffer| buffer.token == token).ok_or(CsError::NotExist)?;
+        let index = self
+            .held
+            .iter()
+            .position(|buffer| buffer.token == token)
+            .ok_or(CsError::NotExist)?;
         self.held.remove(index);
         Ok(())
     }
 
     /// Reads the multicast that a buffer holds.
     fn execute(&self, token: u64) -> Result<cpg::Request, CsError> {
-        let buffer = self.held.iter().find(|buffer| buffer.token == token).ok_or(CsError::InvalidParam)?;
+        let buffer = self
+            .held
+            .iter()
+            .find(|buffer| buffer.token == token)
+            .ok_or(CsError::InvalidParam)?;
         let mut header = [0; HEADER_BYTES];
         read_whole(&buffer.file, &mut header, 0).map_err(CsError::from_errno)?;
-        let number =
-            |offset: usize| header.get(offset..)?.first_chunk().map(|data| u32::from_ne_bytes(*data));
-        let (Some(guarantee), Some(bytes)) = (number(GUARANTEE_OFFSET), number(LENGTH_OFFSET)) else {
+        let number = |offset: usize| {
+            header
+                .get(offset..)?
+                .first_chunk()
+                .map(|data| u32::from_ne_bytes(*data))
+        };
+        let (Some(guarantee), Some(bytes)) = (number(GUARANTEE_OFFSET), number(LENGTH_OFFSET))
+        else {
             return Err(CsError::InvalidParam);
         };
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -170,7 +195,10 @@ impl Buffers {
         }
         let mut message = vec![0; bytes];
         read_whole(&buffer.file, &mut message, HEADER_BYTES as u64).map_err(CsError::from_errno)?;
-        Ok(cpg::Request::ZeroCopyExecute { guarantee, message: Bytes::from(message) })
+        Ok(cpg::Request::ZeroCopyExecute {
+            guarantee,
+            message: Bytes::from(message),
+        })
     }
 }
 

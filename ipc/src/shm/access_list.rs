@@ -26,7 +26,12 @@ pub(super) const SEARCH: [u16; 2] = [7, 1];
 /// # Errors
 /// `NOTSUP`: the kernel was built without ACL support for this file system.
 pub(super) fn admit(file: BorrowedFd<'_>, uid: u32, permissions: [u16; 2]) -> Result<(), Errno> {
-    fsetxattr(file, "system.posix_acl_access", &encode(uid, permissions), XattrFlags::empty())
+    fsetxattr(
+        file,
+        "system.posix_acl_access",
+        &encode(uid, permissions),
+        XattrFlags::empty(),
+    )
 }
 
 /// The list in the form of `linux/posix_acl_xattr.h`: a version, and entries of a tag, permissions and an id.

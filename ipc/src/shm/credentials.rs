@@ -23,7 +23,11 @@ pub struct Credentials {
 
 /// Credentials of the process that connected this socket. The ids are the effective ids at that time.
 pub(crate) fn peer_credentials(socket: BorrowedFd<'_>) -> io::Result<Credentials> {
-    let mut credentials = libc::ucred { pid: 0, uid: 0, gid: 0 };
+    let mut credentials = libc::ucred {
+        pid: 0,
+        uid: 0,
+        gid: 0,
+    };
     let mut len = size_of::<libc::ucred>() as libc::socklen_t;
     // SAFETY: `credentials` has the `len` bytes that the kernel may write; any bytes are valid.
     let result = unsafe {
@@ -38,7 +42,11 @@ pub(crate) fn peer_credentials(socket: BorrowedFd<'_>) -> io::Result<Credentials
     if result != 0 {
         return Err(io::Error::last_os_error());
     }
-    Ok(Credentials { pid: credentials.pid as u32, uid: credentials.uid, gid: credentials.gid })
+    Ok(Credentials {
+        pid: credentials.pid as u32,
+        uid: credentials.uid,
+        gid: credentials.gid,
+    })
 }
 
 /// The result of an attempt to receive a datagram.
@@ -68,7 +76,10 @@ pub(crate) fn receive_from_user(
     }
     let Received { bytes, flags, uid } = receive(socket, into, 0)?;
     if flags & (libc::MSG_TRUNC | libc::MSG_CTRUNC) != 0 {
-        return Ok(Datagram::From { bytes: 0, uid: None });
+        return Ok(Datagram::From {
+            bytes: 0,
+            uid: None,
+        });
     }
     Ok(Datagram::From { bytes, uid })
 }
@@ -80,8 +91,13 @@ struct Received {
 }
 
 fn receive(socket: BorrowedFd<'_>, into: &mut [u8], flags: libc::c_int) -> io::Result<Received> {
-    let mut piece = libc::iovec { iov_base: into.as_mut_ptr().cast(), iov_len: into.len() };
-    let mut control = Control { bytes: [0; CONTROL_BYTES] };
+    let mut piece = libc::iovec {
+        iov_base: into.as_mut_ptr().cast(),
+        iov_len: into.len(),
+    };
+    let mut control = Control {
+        bytes: [0; CONTROL_BYTES],
+    };
     // SAFETY: zeros are a valid `msghdr`.
     let mut message: libc::msghdr = unsafe { MaybeUninit::zeroed().assume_init() };
     message.msg_iov = &raw mut piece;
@@ -92,14 +108,24 @@ fn receive(socket: BorrowedFd<'_>, into: &mut [u8], flags: libc::c_int) -> io::R
     // SAFETY: `message` names one writable buffer and room for control messages, both alive.
     let received = unsafe { libc::recvmsg(socket.as_raw_fd(), &raw mut message, flags) };
     let bytes = usize::try_from(received).map_err(|_| io::Error::last_os_error())?;
-    let received = |uid| Received { bytes, flags: message.msg_flags, uid };
+    let received = |uid| Received {
+        bytes,
+        flags: message.msg_flags,
+        uid,
+    };
     // SAFETY: the kernel has filled `message` in, and its control buffer is alive and aligned.
     let header = unsafe { libc::CMSG_FIRSTHDR(&raw const message) };
     if header.is_null() {
         return Ok(received(None));
     }
     // SAFETY: not null, so it points at a whole header in the control buffer.
-    let (level, kind, len) = unsafe { ((*header).cmsg_level, (*header).cmsg_type, (*header).cmsg_len) };
+    let (level, kind, len) = unsafe {
+        (
+            (*header).cmsg_level,
+            (*header).cmsg_type,
+            (*header).cmsg_len,
+        )
+    };
     let whole = CONTROL_BYTES.min(len) >= CREDENTIALS_LEN;
     if level != libc::SOL_SOCKET || kind != libc::SCM_CREDENTIALS || !whole {
         return Ok(received(None));

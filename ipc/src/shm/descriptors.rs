@@ -37,13 +37,15 @@ pub(crate) fn refuse_descriptors(socket: BorrowedFd<'_>) -> bool {
 pub(crate) fn close_without_waiting(sockets: Vec<OwnedFd>) {
     let (has_copied, copied) = mpsc::channel();
     let (is_closed, closed) = mpsc::channel::<()>();
-    let closer = thread::Builder::new().name("closer".to_owned()).spawn(move || {
-        // SAFETY: the new table has the same entries, so all descriptors stay valid. This thread uses none of them.
-        let result = unsafe { unshare_unsafe(UnshareFlags::FILES) };
-        let _ = has_copied.send(result);
-        // An error means that the other end was dropped, which is the signal.
-        let _ = closed.recv();
-    });
+    let closer = thread::Builder::new()
+        .name("closer".to_owned())
+        .spawn(move || {
+            // SAFETY: the new table has the same entries, so all descriptors stay valid. This thread uses none of them.
+            let result = unsafe { unshare_unsafe(UnshareFlags::FILES) };
+            let _ = has_copied.send(result);
+            // An error means that the other end was dropped, which is the signal.
+            let _ = closed.recv();
+        });
     if closer.is_ok() {
         let _ = copied.recv();
     }
@@ -69,7 +71,14 @@ pub fn leave_descriptors(kept: &[BorrowedFd<'_>]) {
         let last = end.saturating_sub(1);
         // SAFETY: the call takes no pointers. It closes descriptors only in the new table of this thread, which uses none of
         // them according to the documentation above. An empty range is an error, and nothing happens.
-        unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_UNSHARE) };
+        unsafe {
+            libc::syscall(
+                libc::SYS_close_range,
+                first,
+                last,
+                libc::CLOSE_RANGE_UNSHARE,
+            )
+        };
         first = first.max(end.saturating_add(1));
     }
 }
@@ -79,7 +88,14 @@ fn leave_signals() {
     let mut requests = MaybeUninit::<libc::sigset_t>::uninit();
     // SAFETY: the call fills the set in.
     unsafe { libc::sigemptyset(requests.as_mut_ptr()) };
-    for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTERM, libc::SIGUSR1, libc::SIGUSR2] {
+    for signal in [
+        libc::SIGHUP,
+        libc::SIGINT,
+        libc::SIGQUIT,
+        libc::SIGTERM,
+        libc::SIGUSR1,
+        libc::SIGUSR2,
+    ] {
         // SAFETY: the set was filled in above, and these are valid signals.
         unsafe { libc::sigaddset(requests.as_mut_ptr(), signal) };
     }
@@ -126,9 +142,15 @@ mod tests {
             std::fs::read_to_string("/proc/thread-self/status").expect("there are processes")
         });
         let status = thread.join().expect("no panic");
-        let blocked = status.lines().find_map(|line| line.strip_prefix("SigBlk:")).expect("a line for it");
+        let blocked = status
+            .lines()
+            .find_map(|line| line.strip_prefix("SigBlk:"))
+            .expect("a line for it");
         let blocked = u64::from_str_radix(blocked.trim(), 16).expect("a number");
         let is_blocked = |signal: i32| (blocked >> (signal - 1)) & 1 == 1;
-        assert!(is_blocked(libc::SIGTERM) && !is_blocked(libc::SIGBUS), "{blocked:x}");
+        assert!(
+            is_blocked(libc::SIGTERM) && !is_blocked(libc::SIGBUS),
+            "{blocked:x}"
+        );
     }
 }

@@ -59,7 +59,10 @@ impl SharedMemory {
         if !has_private {
             directory_at(fs::CWD, PUBLIC)?;
         }
-        Ok(Self { has_private, public: Mutex::new(usual_location()) })
+        Ok(Self {
+            has_private,
+            public: Mutex::new(usual_location()),
+        })
     }
 
     /// Whether other users can fill the base directory.
@@ -81,7 +84,10 @@ impl SharedMemory {
                 result => result?,
             }
         }
-        Ok(Location { directory, path: format!("{path}/{uid}") })
+        Ok(Location {
+            directory,
+            path: format!("{path}/{uid}"),
+        })
     }
 
     fn public_base(&self) -> io::Result<(OwnedFd, String)> {
@@ -108,8 +114,13 @@ impl SharedMemory {
             // If this fails, the first client reports it.
             let _ = self.location_of(geteuid().as_raw());
             for base in [PRIVATE, usual_location().as_str()] {
-                let Ok(base) = directory_at(fs::CWD, base) else { continue };
-                for user in names_in(&base).iter().filter_map(|user| directory_at(base.as_fd(), user).ok()) {
+                let Ok(base) = directory_at(fs::CWD, base) else {
+                    continue;
+                };
+                for user in names_in(&base)
+                    .iter()
+                    .filter_map(|user| directory_at(base.as_fd(), user).ok())
+                {
                     remove_leftovers_in(&user, &services);
                 }
             }
@@ -117,12 +128,17 @@ impl SharedMemory {
                 remove_leftovers_in(&public, &services);
             }
         };
-        thread::Builder::new().name("leftovers".to_owned()).spawn(run).map(drop)
+        thread::Builder::new()
+            .name("leftovers".to_owned())
+            .spawn(run)
+            .map(drop)
     }
 }
 
 fn private() -> Option<OwnedFd> {
-    directory_at(fs::CWD, PRIVATE).ok().filter(|base| is_private(base).unwrap_or(false))
+    directory_at(fs::CWD, PRIVATE)
+        .ok()
+        .filter(|base| is_private(base).unwrap_or(false))
 }
 
 /// The directory in [`PUBLIC`] that all servers of this user share. It is kept when they exit, so that the next server
@@ -154,7 +170,11 @@ fn claim(parent: BorrowedFd<'_>, path: &str) -> Result<OwnedFd, Errno> {
         },
         found => found,
     }?;
-    if is_closed(&fs::fstat(&directory)?) { Ok(directory) } else { Err(Errno::ACCESS) }
+    if is_closed(&fs::fstat(&directory)?) {
+        Ok(directory)
+    } else {
+        Err(Errno::ACCESS)
+    }
 }
 
 /// Whether this directory belongs to this process's user, and no other user can list it or write to it.
@@ -170,15 +190,23 @@ fn directory_at(parent: BorrowedFd<'_>, path: &str) -> Result<OwnedFd, Errno> {
 /// Whether this is the root of a tmpfs, and only this process's user can list it and write to it. A plain directory in
 /// `/run` does not count, because clients could fill `/run`.
 fn is_private(location: &OwnedFd) -> Result<bool, Errno> {
-    let (own, parent) = (fs::fstat(location)?, fs::statat(location, "..", AtFlags::empty())?);
+    let (own, parent) = (
+        fs::fstat(location)?,
+        fs::statat(location, "..", AtFlags::empty())?,
+    );
     // Fails for a file system that is read-only here.
     fs::accessat(location, ".", Access::WRITE_OK, AtFlags::empty())?;
-    Ok(is_closed(&own) && own.st_dev != parent.st_dev && fs::fstatfs(location)?.f_type == TMPFS_MAGIC)
+    Ok(is_closed(&own)
+        && own.st_dev != parent.st_dev
+        && fs::fstatfs(location)?.f_type == TMPFS_MAGIC)
 }
 
 /// The names in a directory, without `.` and `..`. An error ends the list.
 fn names_in(directory: &OwnedFd) -> Vec<String> {
-    let entries = fs::Dir::read_from(directory).into_iter().flatten().map_while(Result::ok);
+    let entries = fs::Dir::read_from(directory)
+        .into_iter()
+        .flatten()
+        .map_while(Result::ok);
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     names.filter(|name| name != "." && name != "..").collect()
 }
@@ -186,7 +214,10 @@ fn names_in(directory: &OwnedFd) -> Vec<String> {
 /// A directory is removed only if it holds nothing but files of these services. An error in one directory does not stop
 /// the removal of the others.
 fn remove_leftovers_in(location: &OwnedFd, services: &[Service]) {
-    for name in names_in(location).iter().filter(|name| server_of(name).is_some_and(is_dead)) {
+    for name in names_in(location)
+        .iter()
+        .filter(|name| server_of(name).is_some_and(is_dead))
+    {
         let _ = remove_leftover(location, name, services);
     }
 }
@@ -196,7 +227,10 @@ fn remove_leftover(location: &OwnedFd, name: &str, services: &[Service]) -> Resu
     // The lock fails if the server is alive. A process id alone does not prove this: the server may be in another PID
     // namespace.
     fs::flock(&directory, FlockOperation::NonBlockingLockExclusive)?;
-    let known: Vec<String> = services.iter().flat_map(|service| all_files(*service)).collect();
+    let known: Vec<String> = services
+        .iter()
+        .flat_map(|service| all_files(*service))
+        .collect();
     let found = names_in(&directory);
     if !found.iter().all(|name| known.contains(name)) {
         return Err(Errno::NOTEMPTY);
@@ -243,7 +277,13 @@ impl Directory {
         let own = directory_at(parent.directory.as_fd(), &name).inspect_err(|_| {
             let _ = fs::unlinkat(&parent.directory, &name, AtFlags::REMOVEDIR);
         })?;
-        let directory = Self { parent, name, own, files: Vec::new(), is_removed: false };
+        let directory = Self {
+            parent,
+            name,
+            own,
+            files: Vec::new(),
+            is_removed: false,
+        };
         // The lock marks the directory of a running server, see `remove_leftover`.
         fs::flock(&directory.own, FlockOperation::NonBlockingLockExclusive)?;
         fs::fchmod(&directory.own, SEARCHABLE)?;
@@ -256,8 +296,14 @@ impl Directory {
 
     /// Creates a file of this size for the client and allocates all its memory. If the file system is full, the
     /// connection is refused. Without the allocation, a later access to the file would kill the process with SIGBUS.
-    pub(crate) fn create(&mut self, name: String, bytes: usize, client: Credentials) -> io::Result<()> {
-        let flags = OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::RDWR | OFlags::CLOEXEC;
+    pub(crate) fn create(
+        &mut self,
+        name: String,
+        bytes: usize,
+        client: Credentials,
+    ) -> io::Result<()> {
+        let flags =
+            OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::RDWR | OFlags::CLOEXEC;
         let file = fs::openat(&self.own, &name, flags, Mode::RUSR | Mode::WUSR)?;
         let bytes = bytes as u64;
         self.files.push(File { name, file, bytes });
@@ -324,7 +370,10 @@ impl Drop for Directory {
 
 /// The names of the two files of one ring: header and data.
 pub(super) fn ring_files(ring: &str, service: Service) -> [String; 2] {
-    [format!("qb-{ring}-{service}-header"), format!("qb-{ring}-{service}-data")]
+    [
+        format!("qb-{ring}-{service}-header"),
+        format!("qb-{ring}-{service}-data"),
+    ]
 }
 
 /// The name of the socket transport's file.
@@ -333,7 +382,9 @@ pub(crate) fn control_file(service: Service) -> String {
 }
 
 fn all_files(service: Service) -> Vec<String> {
-    let rings = super::RINGS.iter().flat_map(|ring| ring_files(ring, service));
+    let rings = super::RINGS
+        .iter()
+        .flat_map(|ring| ring_files(ring, service));
     rings.chain([control_file(service)]).collect()
 }
 
@@ -385,9 +436,13 @@ mod tests {
     #[test]
     fn only_directories_of_connections_have_a_server() {
         assert_eq!(server_of("qb-12798-23580-3-7wqNnf"), Pid::from_raw(12798));
-        for other in
-            ["qb-corosync-1-2-blackbox-header", "qb-1-2-3", "qb-1-2-3-abc-d", "pulse-1-2-3-4", "qb-0-1-2-a"]
-        {
+        for other in [
+            "qb-corosync-1-2-blackbox-header",
+            "qb-1-2-3",
+            "qb-1-2-3-abc-d",
+            "pulse-1-2-3-4",
+            "qb-0-1-2-a",
+        ] {
             assert_eq!(server_of(other), None, "{other}");
         }
     }
@@ -395,7 +450,14 @@ mod tests {
     #[test]
     fn the_base_directory_is_found_again_and_no_other_user_can_list_it() {
         let directory = tempfile::tempdir().expect("a directory");
-        let path = |name: &str| directory.path().join(name).to_str().expect("text").to_owned();
+        let path = |name: &str| {
+            directory
+                .path()
+                .join(name)
+                .to_str()
+                .expect("text")
+                .to_owned()
+        };
         for _ in 0..2 {
             assert_eq!(claim_base(&path("own")).map(drop), Ok(()));
             assert_eq!(fs::stat(path("own")).expect("there").st_mode & 0o777, 0o711);

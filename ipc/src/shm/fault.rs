@@ -30,7 +30,10 @@ impl Listed {
     pub(super) fn new(start: usize, end: usize) -> io::Result<Self> {
         install()?;
         let free = |entry: &&Entry| {
-            entry.taken.compare_exchange(false, true, Ordering::AcqRel, Ordering::Relaxed).is_ok()
+            entry
+                .taken
+                .compare_exchange(false, true, Ordering::AcqRel, Ordering::Relaxed)
+                .is_ok()
         };
         let entry = LIST.iter().find(free).ok_or(io::ErrorKind::OutOfMemory)?;
         entry.broken.store(false, Ordering::Relaxed);
@@ -86,7 +89,11 @@ fn install() -> io::Result<()> {
     static INSTALLED: OnceLock<Result<(), i32>> = OnceLock::new();
     INSTALLED
         .get_or_init(|| {
-            let failure = || io::Error::last_os_error().raw_os_error().unwrap_or(libc::EINVAL);
+            let failure = || {
+                io::Error::last_os_error()
+                    .raw_os_error()
+                    .unwrap_or(libc::EINVAL)
+            };
             let before = current_action().ok_or_else(failure)?;
             // `BEFORE` must be set before the handler can run.
             BEFORE.get_or_init(|| before);
@@ -144,7 +151,9 @@ fn replace(entry: &Entry, address: usize) -> bool {
 }
 
 fn pass_on(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
-    let before = BEFORE.get().filter(|action| ![libc::SIG_DFL, libc::SIG_IGN].contains(&action.sa_sigaction));
+    let before = BEFORE
+        .get()
+        .filter(|action| ![libc::SIG_DFL, libc::SIG_IGN].contains(&action.sa_sigaction));
     let Some(before) = before else {
         // SAFETY: zeros are a valid `sigaction` and mean the default action.
         set_action(&unsafe { std::mem::zeroed() });
@@ -160,7 +169,8 @@ fn pass_on(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
         handler(signal, info, context);
     } else {
         // SAFETY: a handler registered without SA_SIGINFO has this signature.
-        let handler = unsafe { std::mem::transmute::<usize, extern "C" fn(c_int)>(before.sa_sigaction) };
+        let handler =
+            unsafe { std::mem::transmute::<usize, extern "C" fn(c_int)>(before.sa_sigaction) };
         handler(signal);
     }
 }

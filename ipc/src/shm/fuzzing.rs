@@ -41,12 +41,21 @@ impl Ring {
             file
         };
         let (header, data) = (file(HEADER_FILE_BYTES), file(data_bytes));
-        let map = [(header.as_fd(), HEADER_FILE_BYTES), (data.as_fd(), data_bytes)];
+        let map = [
+            (header.as_fd(), HEADER_FILE_BYTES),
+            (data.as_fd(), data_bytes),
+        ];
         let [header, data] = Area::map(map).expect("memory");
         Semaphore::of(&header).initialize();
         let areas = || [header.clone(), data.clone()];
         let (reader, writer) = (reader(areas()), writer(areas()));
-        Self { reader, writer, header, data, pool: BytesMut::new() }
+        Self {
+            reader,
+            writer,
+            header,
+            data,
+            pool: BytesMut::new(),
+        }
     }
 
     /// Resets both ends and the header. The data area keeps its old contents, which are now meaningless bytes.
@@ -78,7 +87,9 @@ impl Ring {
 
     /// Overwrites one word of the data, as a hostile peer can.
     pub fn spoil_data(&mut self, word: u32, value: u32) {
-        self.data.u32((word % words(&self.data)) as usize * 4).store(value, Ordering::Relaxed);
+        self.data
+            .u32((word % words(&self.data)) as usize * 4)
+            .store(value, Ordering::Relaxed);
     }
 
     /// Reads one chunk. `None` if the ring is empty.

@@ -32,7 +32,9 @@ impl Area {
     ///
     /// # Errors
     /// The errors of `mmap`.
-    pub(super) fn map<const N: usize>(files: [(BorrowedFd<'_>, usize); N]) -> io::Result<[Self; N]> {
+    pub(super) fn map<const N: usize>(
+        files: [(BorrowedFd<'_>, usize); N],
+    ) -> io::Result<[Self; N]> {
         let mut end = 0;
         let ranges = files.map(|(_, bytes)| {
             let offset = end;
@@ -43,7 +45,11 @@ impl Area {
         for ((file, _), (offset, bytes)) in files.iter().zip(ranges) {
             map.map_at(*file, offset, bytes)?;
         }
-        Ok(ranges.map(|(offset, bytes)| Self { map: Arc::clone(&map), offset, bytes }))
+        Ok(ranges.map(|(offset, bytes)| Self {
+            map: Arc::clone(&map),
+            offset,
+            bytes,
+        }))
     }
 
     /// Whether a file was truncated after it was mapped. If it was, all data read from it is invalid.
@@ -135,7 +141,11 @@ impl Mapping {
         let base = NonNull::new(base.cast::<u8>()).ok_or(io::ErrorKind::OutOfMemory)?;
         let start = base.as_ptr().expose_provenance();
         match Listed::new(start, start + bytes) {
-            Ok(listed) => Ok(Self { base, bytes, listed }),
+            Ok(listed) => Ok(Self {
+                base,
+                bytes,
+                listed,
+            }),
             Err(error) => {
                 // SAFETY: mapped above, and no other code has the address yet.
                 let _ = unsafe { rustix::mm::munmap(base.as_ptr().cast(), bytes) };
@@ -145,7 +155,10 @@ impl Mapping {
     }
 
     fn map_at(&self, file: BorrowedFd<'_>, offset: usize, bytes: usize) -> io::Result<()> {
-        assert!(offset + bytes <= self.bytes, "the file's address range was reserved");
+        assert!(
+            offset + bytes <= self.bytes,
+            "the file's address range was reserved"
+        );
         // SAFETY: the range is in what `reserve` mapped for this purpose, and there are no areas yet.
         unsafe {
             rustix::mm::mmap(

@@ -11,8 +11,8 @@ use bytes::{Bytes, BytesMut};
 use super::{
     mapping::Area,
     ring_layout::{
-        CHUNK_HEADER_WORDS, CHUNK_MARGIN_BYTES, MAGIC_COMMITTED, MAGIC_CONSUMED, MAGIC_RESERVED, READ_INDEX,
-        WRITE_INDEX,
+        CHUNK_HEADER_WORDS, CHUNK_MARGIN_BYTES, MAGIC_COMMITTED, MAGIC_CONSUMED, MAGIC_RESERVED,
+        READ_INDEX, WRITE_INDEX,
     },
     semaphore::{Semaphore, Wait},
 };
@@ -68,7 +68,11 @@ pub(super) struct Reader {
 impl Reader {
     /// The reading end of an empty ring.
     pub(super) fn new(header: Area, data: Area) -> Self {
-        Self { header, data, next: 0 }
+        Self {
+            header,
+            data,
+            next: 0,
+        }
     }
 
     /// Continues at another word.
@@ -122,20 +126,31 @@ impl Reader {
             return Err(RingError::Magic { magic });
         }
         let next = self.end_of_chunk(bytes, write)?;
-        let payload = self.copy_out(wrap(&self.data, chunk + CHUNK_HEADER_WORDS), bytes as usize, pool);
+        let payload = self.copy_out(
+            wrap(&self.data, chunk + CHUNK_HEADER_WORDS),
+            bytes as usize,
+            pool,
+        );
         // The header is cleared before the writer may use the words again.
         length.store(0, Ordering::Relaxed);
         state.store(MAGIC_CONSUMED, Ordering::Release);
         self.header.u32(READ_INDEX).store(next, Ordering::Release);
         self.next = next;
-        if self.header.is_broken() { Err(RingError::Truncated) } else { Ok(payload) }
+        if self.header.is_broken() {
+            Err(RingError::Truncated)
+        } else {
+            Ok(payload)
+        }
     }
 
     /// The index after a chunk of this length. An error if the chunk is longer than the written part.
     fn end_of_chunk(&self, bytes: u32, write: u32) -> Result<u32, RingError> {
         let words = words(&self.data);
         if write >= words {
-            return Err(RingError::Index { index: write, words });
+            return Err(RingError::Index {
+                index: write,
+                words,
+            });
         }
         let written = match wrap(&self.data, write + words - self.next) {
             0 => words,
@@ -145,7 +160,10 @@ impl Reader {
         if bytes as usize > room {
             return Err(RingError::Length { bytes, max: room });
         }
-        Ok(wrap(&self.data, self.next + CHUNK_HEADER_WORDS + bytes.div_ceil(4)))
+        Ok(wrap(
+            &self.data,
+            self.next + CHUNK_HEADER_WORDS + bytes.div_ceil(4),
+        ))
     }
 
     fn copy_out(&self, start: u32, bytes: usize, pool: &mut BytesMut) -> Bytes {
@@ -175,7 +193,11 @@ pub(super) struct Writer {
 impl Writer {
     /// The writing end of an empty ring.
     pub(super) fn new(header: Area, data: Area) -> Self {
-        Self { header, data, next: 0 }
+        Self {
+            header,
+            data,
+            next: 0,
+        }
     }
 
     /// Continues at another word.
@@ -187,7 +209,10 @@ impl Writer {
     /// Writes a message as one chunk and posts the semaphore. The bytes are copied once, into the ring.
     pub(super) fn write(&mut self, message: &(impl Encode + ?Sized)) -> Result<(), WriteError> {
         let bytes = message.encoded_bytes();
-        assert!(bytes <= MESSAGE_BYTES_MAX, "callers check the size of what they send");
+        assert!(
+            bytes <= MESSAGE_BYTES_MAX,
+            "callers check the size of what they send"
+        );
         if self.free_bytes().map_err(WriteError::Broken)? < bytes + CHUNK_MARGIN_BYTES {
             return Err(WriteError::Full);
         }
@@ -197,16 +222,29 @@ impl Writer {
         length.store(0, Ordering::Relaxed);
         state.store(MAGIC_RESERVED, Ordering::Relaxed);
         let position = wrap(&self.data, chunk + CHUNK_HEADER_WORDS) as usize * 4;
-        let mut filling = Filling { data: &self.data, position, left: bytes };
+        let mut filling = Filling {
+            data: &self.data,
+            position,
+            left: bytes,
+        };
         message.encode(&mut filling);
         assert_eq!(filling.left, 0, "a message is as long as it says");
         length.store(bytes as u32, Ordering::Relaxed);
-        self.next = wrap(&self.data, chunk + CHUNK_HEADER_WORDS + bytes.div_ceil(4) as u32);
-        self.header.u32(WRITE_INDEX).store(self.next, Ordering::Release);
+        self.next = wrap(
+            &self.data,
+            chunk + CHUNK_HEADER_WORDS + bytes.div_ceil(4) as u32,
+        );
+        self.header
+            .u32(WRITE_INDEX)
+            .store(self.next, Ordering::Release);
         fence(Ordering::Release);
         state.store(MAGIC_COMMITTED, Ordering::Release);
         Semaphore::of(&self.header).post();
-        if self.header.is_broken() { Err(WriteError::Broken(RingError::Truncated)) } else { Ok(()) }
+        if self.header.is_broken() {
+            Err(WriteError::Broken(RingError::Truncated))
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether the reader reports that it has read all chunks.

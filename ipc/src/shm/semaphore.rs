@@ -35,7 +35,11 @@ pub(super) struct Semaphore<'a> {
 
 impl<'a> Semaphore<'a> {
     pub(super) fn of(header: &'a Area) -> Self {
-        Self { word: header.u64(SEMAPHORE), count: header.u32(SEMAPHORE), shared: header.u32(SEMAPHORE + 8) }
+        Self {
+            word: header.u64(SEMAPHORE),
+            count: header.u32(SEMAPHORE),
+            shared: header.u32(SEMAPHORE + 8),
+        }
     }
 
     /// Initialises the semaphore: count 0, no waiters, shared between processes.
@@ -55,8 +59,16 @@ impl<'a> Semaphore<'a> {
 
     /// Decrements the count if it is not zero.
     pub(super) fn try_take(self) -> bool {
-        let down = |word: u64| if word & COUNT == 0 { None } else { Some(word - 1) };
-        self.word.fetch_update(Ordering::Acquire, Ordering::Relaxed, down).is_ok()
+        let down = |word: u64| {
+            if word & COUNT == 0 {
+                None
+            } else {
+                Some(word - 1)
+            }
+        };
+        self.word
+            .fetch_update(Ordering::Acquire, Ordering::Relaxed, down)
+            .is_ok()
     }
 
     /// The number of chunks in the ring. The peer can write a wrong number.
@@ -73,8 +85,18 @@ impl<'a> Semaphore<'a> {
         self.word.fetch_add(WAITER, Ordering::Relaxed);
         let taken = loop {
             // Decrements the count and the number of waiters in one step.
-            let down = |word: u64| if word & COUNT == 0 { None } else { Some(word.wrapping_sub(WAITER + 1)) };
-            if self.word.fetch_update(Ordering::Acquire, Ordering::Relaxed, down).is_ok() {
+            let down = |word: u64| {
+                if word & COUNT == 0 {
+                    None
+                } else {
+                    Some(word.wrapping_sub(WAITER + 1))
+                }
+            };
+            if self
+                .word
+                .fetch_update(Ordering::Acquire, Ordering::Relaxed, down)
+                .is_ok()
+            {
                 return Wait::Taken;
             }
             let left = deadline.saturating_duration_since(Instant::now());
@@ -88,7 +110,10 @@ impl<'a> Semaphore<'a> {
 
     /// Sleeps while the count is zero. It may return early.
     fn sleep(self, timeout: Duration) -> Result<(), Errno> {
-        let timeout = Timespec { tv_sec: timeout.as_secs() as i64, tv_nsec: timeout.subsec_nanos().into() };
+        let timeout = Timespec {
+            tv_sec: timeout.as_secs() as i64,
+            tv_nsec: timeout.subsec_nanos().into(),
+        };
         match futex::wait(self.count, Flags::empty(), 0, Some(&timeout)) {
             Ok(()) | Err(Errno::AGAIN | Errno::INTR) => Ok(()),
             Err(errno) => Err(errno),

@@ -32,14 +32,20 @@ impl Files {
             ftruncate(&file, bytes as u64).expect("memory");
             file
         };
-        let files = Self { header: file(HEADER_FILE_BYTES), data: file(DATA_BYTES) };
+        let files = Self {
+            header: file(HEADER_FILE_BYTES),
+            data: file(DATA_BYTES),
+        };
         Semaphore::of(&files.map()[0]).initialize();
         files
     }
 
     fn map(&self) -> [Area; 2] {
-        Area::map([(self.header.as_fd(), HEADER_FILE_BYTES), (self.data.as_fd(), DATA_BYTES)])
-            .expect("mapped")
+        Area::map([
+            (self.header.as_fd(), HEADER_FILE_BYTES),
+            (self.data.as_fd(), DATA_BYTES),
+        ])
+        .expect("mapped")
     }
 }
 
@@ -50,7 +56,9 @@ fn ends() -> (Files, Writer, Reader) {
 }
 
 fn pattern(bytes: usize) -> Vec<u8> {
-    (0..bytes).map(|location| (location * 7 + bytes) as u8).collect()
+    (0..bytes)
+        .map(|location| (location * 7 + bytes) as u8)
+        .collect()
 }
 
 #[test]
@@ -62,7 +70,10 @@ fn chunks_of_all_sizes_go_round_the_ring_many_times() {
         let bytes = (round * round * 37) % 20_011;
         writer.write(&pattern(bytes)[..]).expect("room");
         let chunk = reader.read(&mut pool).expect("whole").expect("there");
-        assert!(chunk[..] == pattern(bytes)[..], "{bytes} bytes in round {round}");
+        assert!(
+            chunk[..] == pattern(bytes)[..],
+            "{bytes} bytes in round {round}"
+        );
         assert_eq!(reader.read(&mut pool), Ok(None));
     }
 }
@@ -76,24 +87,37 @@ fn chunk_headers_may_lie_across_the_end() {
     let mut left = WORDS - 1;
     while left > 0 {
         let words = left.min(200_000);
-        writer.write(&vec![1; (words - 2) as usize * 4][..]).expect("room");
+        writer
+            .write(&vec![1; (words - 2) as usize * 4][..])
+            .expect("room");
         reader.read(&mut pool).expect("whole").expect("there");
         left -= words;
     }
     assert_eq!(header.u32(WRITE_INDEX).load(Ordering::Relaxed), WORDS - 1);
     writer.write(&pattern(10)[..]).expect("room");
-    assert_eq!(data.u32((WORDS as usize - 1) * 4).load(Ordering::Relaxed), 10);
+    assert_eq!(
+        data.u32((WORDS as usize - 1) * 4).load(Ordering::Relaxed),
+        10
+    );
     assert_eq!(data.u32(0).load(Ordering::Relaxed), MAGIC_COMMITTED);
     assert_eq!(header.u32(WRITE_INDEX).load(Ordering::Relaxed), 4);
-    assert_eq!(reader.read(&mut pool).expect("whole").expect("there"), pattern(10));
+    assert_eq!(
+        reader.read(&mut pool).expect("whole").expect("there"),
+        pattern(10)
+    );
 }
 
 #[test]
 fn a_full_ring_takes_nothing_more_and_keeps_what_it_has() {
     let (_files, mut writer, mut reader) = ends();
     let mut pool = BytesMut::new();
-    writer.write(&pattern(MESSAGE_BYTES_MAX)[..]).expect("one of the largest fits");
-    assert_eq!(writer.write(&pattern(MESSAGE_BYTES_MAX)[..]), Err(WriteError::Full));
+    writer
+        .write(&pattern(MESSAGE_BYTES_MAX)[..])
+        .expect("one of the largest fits");
+    assert_eq!(
+        writer.write(&pattern(MESSAGE_BYTES_MAX)[..]),
+        Err(WriteError::Full)
+    );
     assert!(reader.read(&mut pool).expect("whole").expect("there") == pattern(MESSAGE_BYTES_MAX));
 
     let mut written = 0_u32;
@@ -103,7 +127,10 @@ fn a_full_ring_takes_nothing_more_and_keeps_what_it_has() {
     // Each chunk takes three words. The last one needs four free words, and one word is never used.
     assert_eq!(written, (WORDS - 5) / 3 + 1);
     for number in 0..written {
-        assert_eq!(reader.read(&mut pool).expect("whole").expect("there"), number.to_le_bytes()[..]);
+        assert_eq!(
+            reader.read(&mut pool).expect("whole").expect("there"),
+            number.to_le_bytes()[..]
+        );
     }
     assert_eq!(reader.read(&mut pool), Ok(None));
 }
@@ -123,7 +150,10 @@ fn a_waiting_reader_is_woken_and_counts_stay_right() {
     });
     let mut pool = BytesMut::new();
     for number in 0..MESSAGES {
-        let chunk = reader.wait(&mut pool, Duration::from_secs(10)).expect("whole").expect("there");
+        let chunk = reader
+            .wait(&mut pool, Duration::from_secs(10))
+            .expect("whole")
+            .expect("there");
         assert_eq!(chunk.len(), 4 + (number as usize * 13) % 3000);
         assert_eq!(chunk[..4], number.to_le_bytes());
     }
@@ -136,28 +166,50 @@ fn a_waiting_reader_is_woken_and_counts_stay_right() {
 fn a_wait_ends_when_its_time_is_over() {
     let (files, _writer, mut reader) = ends();
     let start = Instant::now();
-    assert_eq!(reader.wait(&mut BytesMut::new(), Duration::from_millis(20)), Ok(None));
+    assert_eq!(
+        reader.wait(&mut BytesMut::new(), Duration::from_millis(20)),
+        Ok(None)
+    );
     assert!(start.elapsed() >= Duration::from_millis(20));
-    assert_eq!(files.map()[0].u64(SEMAPHORE).load(Ordering::Relaxed), 0, "no waiter is left");
+    assert_eq!(
+        files.map()[0].u64(SEMAPHORE).load(Ordering::Relaxed),
+        0,
+        "no waiter is left"
+    );
 }
 
 #[test]
 fn nonsense_in_shared_memory_is_an_error() {
     type Spoil = fn(&Area, &Area);
     let cases: [(Spoil, RingError); 5] = [
-        (|_, data| data.u32(0).store(9, Ordering::Relaxed), RingError::Length { bytes: 9, max: 8 }),
+        (
+            |_, data| data.u32(0).store(9, Ordering::Relaxed),
+            RingError::Length { bytes: 9, max: 8 },
+        ),
         (
             |_, data| data.u32(0).store(u32::MAX, Ordering::Relaxed),
-            RingError::Length { bytes: u32::MAX, max: 8 },
+            RingError::Length {
+                bytes: u32::MAX,
+                max: 8,
+            },
         ),
-        (|_, data| data.u32(4).store(7, Ordering::Relaxed), RingError::Magic { magic: 7 }),
+        (
+            |_, data| data.u32(4).store(7, Ordering::Relaxed),
+            RingError::Magic { magic: 7 },
+        ),
         (
             |header, _| header.u32(WRITE_INDEX).store(WORDS, Ordering::Relaxed),
-            RingError::Index { index: WORDS, words: WORDS },
+            RingError::Index {
+                index: WORDS,
+                words: WORDS,
+            },
         ),
         (
             |header, _| header.u32(WRITE_INDEX).store(u32::MAX, Ordering::Relaxed),
-            RingError::Index { index: u32::MAX, words: WORDS },
+            RingError::Index {
+                index: u32::MAX,
+                words: WORDS,
+            },
         ),
     ];
     for (spoil, expected) in cases {
@@ -170,13 +222,23 @@ fn nonsense_in_shared_memory_is_an_error() {
 
     // The semaphore counts more chunks than were written.
     let (files, _writer, mut reader) = ends();
-    files.map()[0].u64(SEMAPHORE).store(u64::MAX, Ordering::Relaxed);
-    assert_eq!(reader.read(&mut BytesMut::new()), Err(RingError::Magic { magic: 0 }));
+    files.map()[0]
+        .u64(SEMAPHORE)
+        .store(u64::MAX, Ordering::Relaxed);
+    assert_eq!(
+        reader.read(&mut BytesMut::new()),
+        Err(RingError::Magic { magic: 0 })
+    );
 
     // The writer checks the reader's index.
     let (files, mut writer, _reader) = ends();
-    files.map()[0].u32(READ_INDEX).store(WORDS + 5, Ordering::Relaxed);
-    let error = RingError::Index { index: WORDS + 5, words: WORDS };
+    files.map()[0]
+        .u32(READ_INDEX)
+        .store(WORDS + 5, Ordering::Relaxed);
+    let error = RingError::Index {
+        index: WORDS + 5,
+        words: WORDS,
+    };
     assert_eq!(writer.write(&[1; 8][..]), Err(WriteError::Broken(error)));
 }
 
@@ -186,7 +248,10 @@ fn our_own_indexes_are_not_read_back() {
     let mut pool = BytesMut::new();
     for number in 0..100_u32 {
         writer.write(&number.to_le_bytes()[..]).expect("room");
-        assert_eq!(reader.read(&mut pool).expect("whole").expect("there"), number.to_le_bytes()[..]);
+        assert_eq!(
+            reader.read(&mut pool).expect("whole").expect("there"),
+            number.to_le_bytes()[..]
+        );
         // The peer overwrites the size of the ring, which neither end may read back.
         files.map()[0].u32(WORD_COUNT).store(1, Ordering::Relaxed);
     }
@@ -197,19 +262,32 @@ fn a_file_that_is_cut_breaks_its_ring_and_nothing_else() {
     // Only whole pages disappear. The rest of a page becomes zeros, which the peer could also have written.
     let page = rustix::param::page_size();
     let before_semaphore = SEMAPHORE / page * page;
-    for (cut_header, bytes) in [(true, 0), (true, before_semaphore), (false, 0), (false, page)] {
+    for (cut_header, bytes) in [
+        (true, 0),
+        (true, before_semaphore),
+        (false, 0),
+        (false, page),
+    ] {
         let (files, mut writer, mut reader) = ends();
         let (_other_files, mut other_writer, mut other_reader) = ends();
         let large = vec![1; 100_000];
         writer.write(&large[..]).expect("room");
-        let file = if cut_header { &files.header } else { &files.data };
+        let file = if cut_header {
+            &files.header
+        } else {
+            &files.data
+        };
         ftruncate(file, bytes as u64).expect("cut");
         let mut pool = BytesMut::new();
         assert_eq!(reader.read(&mut pool), Err(RingError::Truncated));
-        assert_eq!(reader.read(&mut pool), Err(RingError::Truncated), "for good");
+        assert_eq!(
+            reader.read(&mut pool),
+            Err(RingError::Truncated),
+            "for good"
+        );
         // The part of the file that is left can still be written to until the truncation is detected.
-        let broken =
-            (0..20).any(|_| writer.write(&large[..]) == Err(WriteError::Broken(RingError::Truncated)));
+        let broken = (0..20)
+            .any(|_| writer.write(&large[..]) == Err(WriteError::Broken(RingError::Truncated)));
         assert!(broken, "the writer notices as well");
         other_writer.write(&large[..]).expect("room");
         assert!(other_reader.read(&mut pool).expect("whole").expect("there") == large);
@@ -240,7 +318,10 @@ fn a_fault_that_is_not_ours_still_kills() {
     }
     let program = std::env::current_exe().expect("a path");
     let status = Command::new(program)
-        .args(["--exact", "shm::tests::a_fault_that_is_not_ours_still_kills"])
+        .args([
+            "--exact",
+            "shm::tests::a_fault_that_is_not_ours_still_kills",
+        ])
         .env(INSIDE, "1")
         .stdout(std::process::Stdio::null())
         .status()

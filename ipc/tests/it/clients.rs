@@ -30,10 +30,15 @@ fn group<const N: usize>(test: &str, transport: Transport) -> (Daemon, String, [
     let daemon = Daemon::start(settings(&instance, transport));
     let mut clients = [(); N].map(|()| Client::connect(Some(&instance)).expect("it listens"));
     for place in 0..N {
-        clients[place].join(name(b"g")).expect("a fresh client joins");
+        clients[place]
+            .join(name(b"g"))
+            .expect("a fresh client joins");
         for client in &mut clients[..=place] {
             let event = client.dispatch(SOON).expect("alive").expect("an event");
-            assert!(matches!(event, Event::ConfigurationChange { .. }), "{event:?}");
+            assert!(
+                matches!(event, Event::ConfigurationChange { .. }),
+                "{event:?}"
+            );
         }
     }
     (daemon, instance, clients)
@@ -47,7 +52,9 @@ fn message(client: &Client) -> Vec<u8> {
 }
 
 fn pattern(bytes: usize) -> Vec<u8> {
-    (0..bytes).map(|place| (place * 31 + place / 251 + bytes) as u8).collect()
+    (0..bytes)
+        .map(|place| (place * 31 + place / 251 + bytes) as u8)
+        .collect()
 }
 
 #[test]
@@ -55,12 +62,25 @@ fn a_client_joins_sends_receives_and_leaves() {
     for transport in BOTH {
         let (_daemon, _, [one, two]) = group("life", transport);
         assert_eq!(one.local_get().expect("an answer"), 1);
-        assert!(matches!(one.join(name(b"h")), Err(Error::Service(CsError::Exist))));
+        assert!(matches!(
+            one.join(name(b"h")),
+            Err(Error::Service(CsError::Exist))
+        ));
         assert_eq!(one.membership_get(name(b"g")).expect("an answer").len(), 2);
         assert_eq!(one.membership_get(name(b"none")).expect("an answer"), []);
-        let names = one.iterate(IterationKind::NameOnly, None).expect("an answer");
-        assert_eq!(names.iter().map(|(group, _)| *group).collect::<Vec<_>>(), [name(b"g")]);
-        assert_eq!(two.iterate(IterationKind::All, None).expect("an answer").len(), 2);
+        let names = one
+            .iterate(IterationKind::NameOnly, None)
+            .expect("an answer");
+        assert_eq!(
+            names.iter().map(|(group, _)| *group).collect::<Vec<_>>(),
+            [name(b"g")]
+        );
+        assert_eq!(
+            two.iterate(IterationKind::All, None)
+                .expect("an answer")
+                .len(),
+            2
+        );
 
         one.multicast(Guarantee::Agreed, b"hello").expect("sent");
         assert_eq!(message(&one), b"hello");
@@ -100,11 +120,18 @@ fn messages_of_every_size_arrive_whole_and_in_order() {
     let (_daemon, _, [one, two]) = group("sizes", Transport::SharedMemory);
     for round in 0..3 {
         for size in sizes {
-            one.multicast(Guarantee::Agreed, &pattern(size + round)).expect("sent");
+            one.multicast(Guarantee::Agreed, &pattern(size + round))
+                .expect("sent");
         }
         for size in sizes {
-            assert!(message(&one) == pattern(size + round), "{size} bytes at the sender");
-            assert!(message(&two) == pattern(size + round), "{size} bytes at the other");
+            assert!(
+                message(&one) == pattern(size + round),
+                "{size} bytes at the sender"
+            );
+            assert!(
+                message(&two) == pattern(size + round),
+                "{size} bytes at the other"
+            );
         }
     }
 }
@@ -130,9 +157,13 @@ fn multicasts_wait_while_flow_control_is_on_and_requests_are_kept() {
     for transport in BOTH {
         let (daemon, _, [one]) = group("flow", transport);
         daemon.with(|server| server.set_flow_control(2));
-        assert!(matches!(one.try_multicast(Guarantee::Agreed, b"now"), Err(Error::WouldBlock)));
+        assert!(matches!(
+            one.try_multicast(Guarantee::Agreed, b"now"),
+            Err(Error::WouldBlock)
+        ));
         let sender = std::thread::spawn(move || {
-            one.multicast(Guarantee::Agreed, b"later").expect("sent in the end");
+            one.multicast(Guarantee::Agreed, b"later")
+                .expect("sent in the end");
             one
         });
         daemon.with(|server| server.set_flow_control(0));
@@ -154,11 +185,17 @@ fn a_client_that_is_held_alone_waits_and_others_do_not() {
         let (one, id) = daemon.with(move |server| {
             one.multicast(Guarantee::Agreed, b"held").expect("sent");
             let clients = server.stats().clients.into_iter();
-            let id = clients.max_by_key(|client| client.requests).expect("two clients").client;
+            let id = clients
+                .max_by_key(|client| client.requests)
+                .expect("two clients")
+                .client;
             server.set_client_flow_control(id, 2);
             (one, id)
         });
-        assert!(matches!(one.try_multicast(Guarantee::Agreed, b"now"), Err(Error::WouldBlock)));
+        assert!(matches!(
+            one.try_multicast(Guarantee::Agreed, b"now"),
+            Err(Error::WouldBlock)
+        ));
         two.multicast(Guarantee::Agreed, b"other").expect("sent");
         assert_eq!(message(&two), b"other");
         daemon.with(move |server| server.set_client_flow_control(id, 0));
@@ -177,7 +214,10 @@ fn a_busy_timeout_ends_the_wait_for_flow_control() {
         let large = pattern(ATOMIC_MESSAGE_BYTES_MAX + 1);
         for held in [&b"held"[..], &large[..]] {
             let result = one.multicast(Guarantee::Agreed, held);
-            assert!(matches!(result, Err(Error::Service(CsError::TryAgain))), "{result:?}");
+            assert!(
+                matches!(result, Err(Error::Service(CsError::TryAgain))),
+                "{result:?}"
+            );
         }
         daemon.with(|server| server.set_flow_control(0));
         one.multicast(Guarantee::Agreed, b"open").expect("sent");
@@ -196,7 +236,9 @@ fn what_a_client_asks_behind_a_multicast_that_is_held_waits_and_others_do_not() 
         });
         let (answered, answer) = std::sync::mpsc::channel();
         let asker = std::thread::spawn(move || {
-            answered.send(one.local_get().expect("an answer")).expect("the test waits");
+            answered
+                .send(one.local_get().expect("an answer"))
+                .expect("the test waits");
             one
         });
         for _ in 0..100 {
@@ -221,8 +263,13 @@ fn queries_are_answered_while_multicasts_are_held() {
         let (answered, answer) = std::sync::mpsc::channel();
         std::thread::spawn(move || answered.send(asker.quorate()));
         // The test service refuses all requests that are not for cpg. That is a reply too.
-        let answer = answer.recv_timeout(Duration::from_secs(60)).expect("an answer");
-        assert!(matches!(answer, Err(Error::Service(CsError::InvalidParam))), "{answer:?}");
+        let answer = answer
+            .recv_timeout(Duration::from_secs(60))
+            .expect("an answer");
+        assert!(
+            matches!(answer, Err(Error::Service(CsError::InvalidParam))),
+            "{answer:?}"
+        );
     }
 }
 
@@ -231,7 +278,8 @@ fn unread_events_are_kept_in_order_and_delivered_later() {
     for transport in BOTH {
         let (_daemon, _, [one, two]) = group("unread", transport);
         for number in 0..1500_u32 {
-            one.multicast(Guarantee::Agreed, &number.to_le_bytes()).expect("sent");
+            one.multicast(Guarantee::Agreed, &number.to_le_bytes())
+                .expect("sent");
         }
         for number in 0..30_u32 {
             let mut large = pattern(100_000);
@@ -245,7 +293,10 @@ fn unread_events_are_kept_in_order_and_delivered_later() {
             }
             for number in 0..30_u32 {
                 let large = message(client);
-                assert_eq!((large.len(), &large[..4]), (100_000, &number.to_le_bytes()[..]));
+                assert_eq!(
+                    (large.len(), &large[..4]),
+                    (100_000, &number.to_le_bytes()[..])
+                );
             }
             assert_eq!(client.dispatch(Some(Duration::ZERO)).expect("alive"), None);
         }
@@ -256,8 +307,14 @@ fn unread_events_are_kept_in_order_and_delivered_later() {
 fn a_client_that_sends_without_reading_is_held_back_and_not_cut_off() {
     for transport in BOTH {
         let instance = instance("eager");
-        let limits = Limits { event_queue_bytes_max: 4_000_000, ..Limits::default() };
-        let _daemon = Daemon::start(ServerSettings { limits, ..settings(&instance, transport) });
+        let limits = Limits {
+            event_queue_bytes_max: 4_000_000,
+            ..Limits::default()
+        };
+        let _daemon = Daemon::start(ServerSettings {
+            limits,
+            ..settings(&instance, transport)
+        });
         let eager = Client::connect(Some(&instance)).expect("connected");
         eager.join(name(b"eager")).expect("joined");
         for number in 0..200_u32 {
@@ -265,7 +322,10 @@ fn a_client_that_sends_without_reading_is_held_back_and_not_cut_off() {
             large[..4].copy_from_slice(&number.to_le_bytes());
             eager.multicast(Guarantee::Agreed, &large).expect("sent");
         }
-        assert!(matches!(eager.dispatch(SOON).expect("alive"), Some(Event::ConfigurationChange { .. })));
+        assert!(matches!(
+            eager.dispatch(SOON).expect("alive"),
+            Some(Event::ConfigurationChange { .. })
+        ));
         for number in 0..200_u32 {
             assert_eq!(message(&eager)[..4], number.to_le_bytes());
         }
@@ -276,15 +336,24 @@ fn a_client_that_sends_without_reading_is_held_back_and_not_cut_off() {
 fn a_client_that_sends_large_messages_without_reading_is_held_back_by_answers() {
     // Flow control would stop libcpg between two fragments, while the program cannot read.
     let instance = instance("eager-large");
-    let limits = Limits { event_queue_bytes_max: 8_000_000, ..Limits::default() };
-    let _daemon = Daemon::start(ServerSettings { limits, ..settings(&instance, Transport::SharedMemory) });
+    let limits = Limits {
+        event_queue_bytes_max: 8_000_000,
+        ..Limits::default()
+    };
+    let _daemon = Daemon::start(ServerSettings {
+        limits,
+        ..settings(&instance, Transport::SharedMemory)
+    });
     let eager = Client::connect(Some(&instance)).expect("connected");
     eager.join(name(b"eager")).expect("joined");
     let large = pattern(ATOMIC_MESSAGE_BYTES_MAX + 100);
     for _ in 0..30 {
         eager.multicast(Guarantee::Agreed, &large).expect("sent");
     }
-    assert!(matches!(eager.dispatch(SOON).expect("alive"), Some(Event::ConfigurationChange { .. })));
+    assert!(matches!(
+        eager.dispatch(SOON).expect("alive"),
+        Some(Event::ConfigurationChange { .. })
+    ));
     for _ in 0..30 {
         assert_eq!(message(&eager), large);
     }
@@ -293,16 +362,25 @@ fn a_client_that_sends_large_messages_without_reading_is_held_back_by_answers() 
 #[test]
 fn a_daemon_that_does_not_run_or_is_not_ready_says_so() {
     let instance = instance("refusals");
-    assert!(matches!(Client::connect(Some(&instance)), Err(Error::NotRunning(_))));
+    assert!(matches!(
+        Client::connect(Some(&instance)),
+        Err(Error::NotRunning(_))
+    ));
     let daemon = Daemon::start(settings(&instance, Transport::SharedMemory));
     daemon.with(|server| server.set_accepting(false));
-    assert!(matches!(Client::connect(Some(&instance)), Err(Error::NotReady)));
+    assert!(matches!(
+        Client::connect(Some(&instance)),
+        Err(Error::NotReady)
+    ));
     daemon.with(|server| server.set_accepting(true));
     let client = Client::connect(Some(&instance)).expect("accepted");
     drop(daemon);
     assert!(matches!(client.local_get(), Err(Error::Disconnected)));
     assert!(matches!(client.dispatch(SOON), Err(Error::Disconnected)));
-    assert!(matches!(client.multicast(Guarantee::Agreed, b"x"), Err(Error::Disconnected)));
+    assert!(matches!(
+        client.multicast(Guarantee::Agreed, b"x"),
+        Err(Error::Disconnected)
+    ));
 }
 
 #[test]

@@ -22,7 +22,11 @@ use crate::pretend::{Command, Pretend};
 /// An instance name that is unique among all running tests.
 pub(crate) fn instance(test: &str) -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    format!("t{}-{}-{test}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed))
+    format!(
+        "t{}-{}-{test}",
+        std::process::id(),
+        NEXT.fetch_add(1, Ordering::Relaxed)
+    )
 }
 
 pub(crate) fn settings(instance: &str, transport: Transport) -> ServerSettings {
@@ -56,12 +60,21 @@ impl Daemon {
                 let _ = sender.send((*client, *cause));
             }
         });
-        let thread = std::thread::spawn(move || Pretend::new(server, observe).run(&wake, &received));
-        Self { gone, control, commands, thread: Some(thread) }
+        let thread =
+            std::thread::spawn(move || Pretend::new(server, observe).run(&wake, &received));
+        Self {
+            gone,
+            control,
+            commands,
+            thread: Some(thread),
+        }
     }
 
     /// Runs `act` on the server and waits for its result.
-    pub(crate) fn with<T: Send + 'static>(&self, act: impl FnOnce(&mut Server) -> T + Send + 'static) -> T {
+    pub(crate) fn with<T: Send + 'static>(
+        &self,
+        act: impl FnOnce(&mut Server) -> T + Send + 'static,
+    ) -> T {
         let (done, wait) = mpsc::channel();
         self.command(Box::new(move |server| {
             let _ = done.send(act(server));
@@ -72,7 +85,10 @@ impl Daemon {
 
     /// Waits for the next client to disconnect, and returns the cause.
     pub(crate) fn gone(&self) -> GoneCause {
-        self.gone.recv_timeout(Duration::from_secs(60)).expect("a client goes").1
+        self.gone
+            .recv_timeout(Duration::from_secs(60))
+            .expect("a client goes")
+            .1
     }
 
     fn command(&self, command: Command) {
@@ -85,7 +101,9 @@ impl Drop for Daemon {
     fn drop(&mut self) {
         let _ = self.commands.send(Box::new(|_| ControlFlow::Break(())));
         let _ = (&self.control).write_all(&[0]);
-        let Some(thread) = self.thread.take() else { return };
+        let Some(thread) = self.thread.take() else {
+            return;
+        };
         if thread.join().is_err() && !std::thread::panicking() {
             panic!("the daemon panicked");
         }

@@ -56,7 +56,8 @@ struct Raw {
 
 impl Raw {
     fn dial(instance: &str) -> UnixStream {
-        let socket = rustix::net::socket(AddressFamily::UNIX, SocketType::STREAM, None).expect("a socket");
+        let socket =
+            rustix::net::socket(AddressFamily::UNIX, SocketType::STREAM, None).expect("a socket");
         rustix::net::connect(&socket, &address(&format!("{instance}-cpg"))).expect("it listens");
         let stream = UnixStream::from(socket);
         stream.set_read_timeout(SOON).expect("a time");
@@ -74,8 +75,14 @@ impl Raw {
     fn greet(mut stream: UnixStream, hello: &[u8]) -> Self {
         stream.write_all(hello).expect("room");
         let mut welcome = vec![0; 12_328];
-        stream.read_exact(&mut welcome).expect("an answer of full size");
-        Self { stream, welcome, files: Vec::new() }
+        stream
+            .read_exact(&mut welcome)
+            .expect("an answer of full size");
+        Self {
+            stream,
+            welcome,
+            files: Vec::new(),
+        }
     }
 
     fn connect(instance: &str) -> Self {
@@ -100,7 +107,10 @@ impl Raw {
     fn open_files(&mut self) {
         for ring in [Ring::Request, Ring::Response, Ring::Event] {
             for file in ["header", "data"] {
-                let open = OpenOptions::new().read(true).write(true).open(self.path(ring, file));
+                let open = OpenOptions::new()
+                    .read(true)
+                    .write(true)
+                    .open(self.path(ring, file));
                 self.files.push((ring, file, open.expect("it is ours")));
             }
         }
@@ -115,12 +125,22 @@ impl Raw {
 
     fn path(&self, ring: Ring, file: &str) -> PathBuf {
         let offset = ring as usize;
-        let text: Vec<u8> = self.welcome[offset..].iter().copied().take_while(|byte| *byte != 0).collect();
-        PathBuf::from(format!("{}-{file}", String::from_utf8(text).expect("a path")))
+        let text: Vec<u8> = self.welcome[offset..]
+            .iter()
+            .copied()
+            .take_while(|byte| *byte != 0)
+            .collect();
+        PathBuf::from(format!(
+            "{}-{file}",
+            String::from_utf8(text).expect("a path")
+        ))
     }
 
     fn directory(&self) -> PathBuf {
-        self.path(Ring::Request, "header").parent().expect("a directory").to_owned()
+        self.path(Ring::Request, "header")
+            .parent()
+            .expect("a directory")
+            .to_owned()
     }
 
     fn open(&self, ring: Ring, file: &str) -> &File {
@@ -130,12 +150,16 @@ impl Raw {
     }
 
     fn put(&self, ring: Ring, file: &str, offset: u64, value: u32) {
-        self.open(ring, file).write_all_at(&value.to_le_bytes(), offset).expect("written");
+        self.open(ring, file)
+            .write_all_at(&value.to_le_bytes(), offset)
+            .expect("written");
     }
 
     fn number(&self, ring: Ring, file: &str, offset: u64) -> u32 {
         let mut bytes = [0; 4];
-        self.open(ring, file).read_exact_at(&mut bytes, offset).expect("there");
+        self.open(ring, file)
+            .read_exact_at(&mut bytes, offset)
+            .expect("there");
         u32::from_le_bytes(bytes)
     }
 
@@ -146,11 +170,21 @@ impl Raw {
         data.write_all_at(payload, 8).expect("written");
         self.put(Ring::Request, "data", 0, payload.len() as u32);
         self.put(Ring::Request, "data", 4, COMMITTED);
-        self.put(Ring::Request, "header", WRITE_INDEX, 2 + (payload.len() as u32).div_ceil(4));
+        self.put(
+            Ring::Request,
+            "header",
+            WRITE_INDEX,
+            2 + (payload.len() as u32).div_ceil(4),
+        );
     }
 
     fn post(&self) {
-        self.put(Ring::Request, "header", SEMAPHORE, self.number(Ring::Request, "header", SEMAPHORE) + 1);
+        self.put(
+            Ring::Request,
+            "header",
+            SEMAPHORE,
+            self.number(Ring::Request, "header", SEMAPHORE) + 1,
+        );
     }
 
     fn ring(&mut self) {
@@ -170,8 +204,10 @@ impl Raw {
         let start = u64::from(words) * 4;
         let data = self.open(Ring::Request, "data");
         data.write_all_at(bytes, start + 8).expect("written");
-        data.write_all_at(&(bytes.len() as u32).to_le_bytes(), start).expect("written");
-        data.write_all_at(&COMMITTED.to_le_bytes(), start + 4).expect("written");
+        data.write_all_at(&(bytes.len() as u32).to_le_bytes(), start)
+            .expect("written");
+        data.write_all_at(&COMMITTED.to_le_bytes(), start + 4)
+            .expect("written");
         let end = words + 2 + (bytes.len() as u32).div_ceil(4);
         self.put(Ring::Request, "header", WRITE_INDEX, end);
         self.post();
@@ -180,13 +216,21 @@ impl Raw {
 
     /// Waits until the server has sent this number of replies.
     fn wait_replies(&self, count: u32) {
-        wait_until("a reply", || self.number(Ring::Response, "header", SEMAPHORE) == count);
+        wait_until("a reply", || {
+            self.number(Ring::Response, "header", SEMAPHORE) == count
+        });
     }
 
     /// Whether the server has not closed the connection.
     fn is_open(&self) -> bool {
-        let now = rustix::time::Timespec { tv_sec: 0, tv_nsec: 0 };
-        poll(&mut [PollFd::new(&self.stream, PollFlags::RDHUP)], Some(&now)) == Ok(0)
+        let now = rustix::time::Timespec {
+            tv_sec: 0,
+            tv_nsec: 0,
+        };
+        poll(
+            &mut [PollFd::new(&self.stream, PollFlags::RDHUP)],
+            Some(&now),
+        ) == Ok(0)
     }
 
     /// Whether the server has closed the connection and removed its files.
@@ -233,7 +277,10 @@ enum Ring {
 /// A daemon, and a correct client in group "g".
 fn world(test: &str, limits: Limits) -> (Daemon, String, Client) {
     let instance = instance(test);
-    let daemon = Daemon::start(ServerSettings { limits, ..settings(&instance, Transport::SharedMemory) });
+    let daemon = Daemon::start(ServerSettings {
+        limits,
+        ..settings(&instance, Transport::SharedMemory)
+    });
     let good = Client::connect(Some(&instance)).expect("it listens");
     good.join(group()).expect("joined");
     good.dispatch(SOON).expect("alive").expect("its own join");
@@ -253,7 +300,8 @@ fn local_get() -> Vec<u8> {
 /// Checks that the correct client still receives replies and its own messages.
 fn works(good: &Client) {
     assert_eq!(good.local_get().expect("an answer"), 1);
-    good.multicast(Guarantee::Agreed, b"still here").expect("sent");
+    good.multicast(Guarantee::Agreed, b"still here")
+        .expect("sent");
     loop {
         match good.dispatch(SOON).expect("alive").expect("an event") {
             Event::Deliver { message, .. } if message[..] == *b"still here" => return,

@@ -34,15 +34,22 @@ fn corosyncs_library_works_over_sockets() {
 
 #[test]
 fn corosyncs_library_notices_the_end_of_the_daemon() {
-    in_namespace("corosyncs_library_notices_the_end_of_the_daemon", |client| {
-        let daemon = Daemon::start(with_libqbs_names(Transport::SharedMemory));
-        let mut waiting = Command::new(client).arg("wait").stdout(Stdio::piped()).spawn().expect("it starts");
-        let mut lines = BufReader::new(waiting.stdout.take().expect("piped")).lines();
-        assert_eq!(lines.next().expect("a line").expect("text"), "ready");
-        drop(daemon);
-        assert_eq!(lines.next().expect("a line").expect("text"), "ok");
-        assert!(waiting.wait().expect("it ends").success());
-    });
+    in_namespace(
+        "corosyncs_library_notices_the_end_of_the_daemon",
+        |client| {
+            let daemon = Daemon::start(with_libqbs_names(Transport::SharedMemory));
+            let mut waiting = Command::new(client)
+                .arg("wait")
+                .stdout(Stdio::piped())
+                .spawn()
+                .expect("it starts");
+            let mut lines = BufReader::new(waiting.stdout.take().expect("piped")).lines();
+            assert_eq!(lines.next().expect("a line").expect("text"), "ready");
+            drop(daemon);
+            assert_eq!(lines.next().expect("a line").expect("text"), "ok");
+            assert!(waiting.wait().expect("it ends").success());
+        },
+    );
 }
 
 #[test]
@@ -53,20 +60,30 @@ fn a_stranger_is_refused_with_access() {
         }
         let _daemon = Daemon::start(with_libqbs_names(Transport::SharedMemory));
         let other_user = ["--reuid", "1234", "--regid", "1234", "--clear-groups"];
-        let output =
-            Command::new("setpriv").args(other_user).arg(client).arg("check").output().expect("it runs");
+        let output = Command::new("setpriv")
+            .args(other_user)
+            .arg(client)
+            .arg("check")
+            .output()
+            .expect("it runs");
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
         if error.starts_with("setpriv:") {
             return println!("skipped: cannot become another user here");
         }
-        assert!(error.trim_end().ends_with("= 11"), "CS_ERR_ACCESS expected: {error}");
+        assert!(
+            error.trim_end().ends_with("= 11"),
+            "CS_ERR_ACCESS expected: {error}"
+        );
     });
 }
 
 const SEND_BUFFER_MAX: &str = "IPC_TEST_SEND_BUFFER_MAX";
 
 fn with_libqbs_names(transport: Transport) -> ServerSettings {
-    ServerSettings { instance: None, ..settings(&instance("unused"), transport) }
+    ServerSettings {
+        instance: None,
+        ..settings(&instance("unused"), transport)
+    }
 }
 
 fn is_small(max: &str) -> bool {
@@ -75,8 +92,15 @@ fn is_small(max: &str) -> bool {
 
 fn expect_ok(client: &mut Command) {
     let output = client.output().expect("it runs");
-    let (out, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success() && out == "ok\n", "{}\n{out}{error}", output.status);
+    let (out, error) = (
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr),
+    );
+    assert!(
+        output.status.success() && out == "ok\n",
+        "{}\n{out}{error}",
+        output.status
+    );
 }
 
 /// Builds the client, then runs the test in a new process of this program in its own network namespace.
@@ -95,7 +119,11 @@ fn in_namespace(test: &str, body: impl FnOnce(&Path)) {
     if !rustix::process::geteuid().is_root() {
         unshare.arg("--map-root-user");
     }
-    if !unshare.arg("true").output().is_ok_and(|output| output.status.success()) {
+    if !unshare
+        .arg("true")
+        .output()
+        .is_ok_and(|output| output.status.success())
+    {
         return println!("skipped: no network namespaces here");
     }
     let mut inside = Command::new("unshare");
@@ -109,11 +137,18 @@ fn in_namespace(test: &str, body: impl FnOnce(&Path)) {
         .args(["--exact", &format!("libcpg::{test}"), "--nocapture"])
         .env(INSIDE, &client)
         // The file is not visible inside the namespace.
-        .env(SEND_BUFFER_MAX, std::fs::read_to_string("/proc/sys/net/core/wmem_max").unwrap_or_default())
+        .env(
+            SEND_BUFFER_MAX,
+            std::fs::read_to_string("/proc/sys/net/core/wmem_max").unwrap_or_default(),
+        )
         .output()
         .expect("it runs");
     let said = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    assert!(output.status.success(), "the test inside failed:\n{}", said.concat());
+    assert!(
+        output.status.success(),
+        "the test inside failed:\n{}",
+        said.concat()
+    );
     if let Some(start) = said[0].find("skipped: ") {
         println!("{}", said[0][start..].lines().next().unwrap_or_default());
     }
@@ -134,7 +169,11 @@ fn compile(directory: &Path) -> Result<PathBuf, String> {
         .args([source, "-lcpg"])
         .output()
         .expect("gcc runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     Ok(client)
 }
 

@@ -10,7 +10,10 @@ use std::{
 use ipc::{
     message::{
         self, ClientId, CsError, RingId,
-        cpg::{Address, Event, GroupName, IterationKind, JOIN_INITIAL_TOTEM_CONF, Reason, Reply, Request},
+        cpg::{
+            Address, Event, GroupName, IterationKind, JOIN_INITIAL_TOTEM_CONF, Reason, Reply,
+            Request,
+        },
     },
     server::{Input, Server},
 };
@@ -30,7 +33,13 @@ const NODE: u32 = 1;
 impl Pretend {
     /// Creates the service. `observe` receives each input before the service handles it.
     pub(crate) fn new(server: Server, observe: Box<dyn FnMut(&Input) + Send>) -> Self {
-        Self { server, observe, members: BTreeMap::new(), iterations: BTreeMap::new(), handle: 0 }
+        Self {
+            server,
+            observe,
+            members: BTreeMap::new(),
+            iterations: BTreeMap::new(),
+            handle: 0,
+        }
     }
 
     /// Runs until a command returns `Break`. Each command is announced by one byte on `wake`.
@@ -38,8 +47,10 @@ impl Pretend {
         let mut inputs = Vec::new();
         loop {
             let server = self.server.as_fd();
-            let mut polled =
-                [PollFd::from_borrowed_fd(server, PollFlags::IN), PollFd::new(wake, PollFlags::IN)];
+            let mut polled = [
+                PollFd::from_borrowed_fd(server, PollFlags::IN),
+                PollFd::new(wake, PollFlags::IN),
+            ];
             poll(&mut polled, None).expect("poll");
             if !polled[1].revents().is_empty() {
                 std::io::Read::read(&mut &*wake, &mut [0]).expect("a command");
@@ -61,11 +72,15 @@ impl Pretend {
     fn handle(&mut self, input: Input) {
         match input {
             Input::Joined { .. } => {}
-            Input::Request { client, request: message::Request::Cpg(request) } => {
+            Input::Request {
+                client,
+                request: message::Request::Cpg(request),
+            } => {
                 self.request(client, request);
             }
             Input::Request { client, .. } => {
-                self.server.reply(client, &message::Reply::Refused(CsError::InvalidParam));
+                self.server
+                    .reply(client, &message::Reply::Refused(CsError::InvalidParam));
             }
             Input::Gone { client, .. } => self.leave(client, Reason::ProcDown),
         }
@@ -77,38 +92,77 @@ impl Pretend {
 
     fn request(&mut self, client: ClientId, request: Request) {
         match request {
-            Request::Join { group: None, .. } => self.reply(client, Reply::Join(CsError::NameTooLong)),
-            Request::Join { group: Some(group), pid, flags } => self.join(client, group, pid, flags),
+            Request::Join { group: None, .. } => {
+                self.reply(client, Reply::Join(CsError::NameTooLong))
+            }
+            Request::Join {
+                group: Some(group),
+                pid,
+                flags,
+            } => self.join(client, group, pid, flags),
             Request::Leave { .. } => {
                 let known = self.members.contains_key(&client);
-                self.reply(client, Reply::Leave(if known { CsError::Ok } else { CsError::NotExist }));
+                self.reply(
+                    client,
+                    Reply::Leave(if known {
+                        CsError::Ok
+                    } else {
+                        CsError::NotExist
+                    }),
+                );
                 self.tell_left(client, Reason::Leave);
             }
             Request::Multicast { message, .. } => {
                 if let Some(&(group, pid)) = self.members.get(&client) {
-                    self.tell(group, Event::Deliver { group, nodeid: NODE, pid, message });
+                    self.tell(
+                        group,
+                        Event::Deliver {
+                            group,
+                            nodeid: NODE,
+                            pid,
+                            message,
+                        },
+                    );
                 }
             }
             Request::ZeroCopyExecute { message, .. } => match self.members.get(&client).copied() {
                 Some((group, pid)) => {
                     self.reply(client, Reply::ZeroCopyExecute(CsError::Ok));
-                    self.tell(group, Event::Deliver { group, nodeid: NODE, pid, message });
+                    self.tell(
+                        group,
+                        Event::Deliver {
+                            group,
+                            nodeid: NODE,
+                            pid,
+                            message,
+                        },
+                    );
                 }
                 None => self.reply(client, Reply::ZeroCopyExecute(CsError::NotExist)),
             },
-            Request::PartialMulticast { message_bytes, kind: Some(kind), fragment, .. } => {
-                match self.members.get(&client).copied() {
-                    Some((group, pid)) => {
-                        self.reply(client, Reply::PartialMulticast(CsError::Ok));
-                        let nodeid = NODE;
-                        self.tell(
+            Request::PartialMulticast {
+                message_bytes,
+                kind: Some(kind),
+                fragment,
+                ..
+            } => match self.members.get(&client).copied() {
+                Some((group, pid)) => {
+                    self.reply(client, Reply::PartialMulticast(CsError::Ok));
+                    let nodeid = NODE;
+                    self.tell(
+                        group,
+                        Event::PartialDeliver {
                             group,
-                            Event::PartialDeliver { group, nodeid, pid, message_bytes, kind, fragment },
-                        );
-                    }
-                    None => self.reply(client, Reply::PartialMulticast(CsError::NotExist)),
+                            nodeid,
+                            pid,
+                            message_bytes,
+                            kind,
+                            fragment,
+                        },
+                    );
                 }
-            }
+                None => self.reply(client, Reply::PartialMulticast(CsError::NotExist)),
+            },
             Request::PartialMulticast { kind: None, .. } => {
                 self.reply(client, Reply::PartialMulticast(CsError::InvalidParam));
             }
@@ -116,12 +170,15 @@ impl Pretend {
                 let members = group.map(|group| self.addresses(group)).unwrap_or_default();
                 self.reply(client, Reply::MembershipGet(members));
             }
-            Request::GroupStatus { .. } => self.reply(client, Reply::GroupStatus(Err(CsError::NotSupported))),
+            Request::GroupStatus { .. } => {
+                self.reply(client, Reply::GroupStatus(Err(CsError::NotSupported)))
+            }
             Request::LocalGet => self.reply(client, Reply::LocalGet { nodeid: NODE }),
             Request::IterationInitialize { group, kind } => {
                 self.handle += 1;
                 let entries = self.entries(kind.unwrap_or(IterationKind::All), group);
-                self.iterations.insert((client, self.handle), entries.into_iter());
+                self.iterations
+                    .insert((client, self.handle), entries.into_iter());
                 self.reply(client, Reply::IterationInitialize(Ok(self.handle)));
             }
             Request::IterationNext { handle } => {
@@ -153,11 +210,29 @@ impl Pretend {
         self.members.insert(client, (group, pid));
         self.reply(client, Reply::Join(CsError::Ok));
         let members = self.addresses(group);
-        let joined = vec![Address { nodeid: NODE, pid, reason: Reason::Join }];
-        self.tell(group, Event::ConfigurationChange { group, members, joined, left: Vec::new() });
+        let joined = vec![Address {
+            nodeid: NODE,
+            pid,
+            reason: Reason::Join,
+        }];
+        self.tell(
+            group,
+            Event::ConfigurationChange {
+                group,
+                members,
+                joined,
+                left: Vec::new(),
+            },
+        );
         if flags & JOIN_INITIAL_TOTEM_CONF != 0 {
-            let ring = RingId { nodeid: NODE, seq: 4 };
-            let event = Event::TotemConfigurationChange { ring, members: vec![NODE] };
+            let ring = RingId {
+                nodeid: NODE,
+                seq: 4,
+            };
+            let event = Event::TotemConfigurationChange {
+                ring,
+                members: vec![NODE],
+            };
             self.server.notify(client, &message::Event::Cpg(event));
         }
     }
@@ -178,10 +253,20 @@ impl Pretend {
 
     fn tell_left_of(&mut self, group: GroupName, pid: u32, reason: Reason, also: Option<ClientId>) {
         let members = self.addresses(group);
-        let left = vec![Address { nodeid: NODE, pid, reason }];
-        let event = Event::ConfigurationChange { group, members, joined: Vec::new(), left };
+        let left = vec![Address {
+            nodeid: NODE,
+            pid,
+            reason,
+        }];
+        let event = Event::ConfigurationChange {
+            group,
+            members,
+            joined: Vec::new(),
+            left,
+        };
         if let Some(client) = also {
-            self.server.notify(client, &message::Event::Cpg(event.clone()));
+            self.server
+                .notify(client, &message::Event::Cpg(event.clone()));
         }
         self.tell(group, event);
     }
@@ -200,7 +285,11 @@ impl Pretend {
             .members
             .values()
             .filter(|(joined, _)| *joined == group)
-            .map(|(_, pid)| Address { nodeid: NODE, pid: *pid, reason: Reason::Undefined })
+            .map(|(_, pid)| Address {
+                nodeid: NODE,
+                pid: *pid,
+                reason: Reason::Undefined,
+            })
             .collect();
         addresses.sort_by_key(|address| address.pid);
         addresses
@@ -210,7 +299,16 @@ impl Pretend {
         let mut entries: Vec<_> = self
             .members
             .values()
-            .map(|&(group, pid)| (group, Address { nodeid: NODE, pid, reason: Reason::Undefined }))
+            .map(|&(group, pid)| {
+                (
+                    group,
+                    Address {
+                        nodeid: NODE,
+                        pid,
+                        reason: Reason::Undefined,
+                    },
+                )
+            })
             .collect();
         entries.sort_by_key(|(group, address)| (*group, address.pid));
         match kind {
@@ -219,7 +317,11 @@ impl Pretend {
             IterationKind::NameOnly => {
                 entries.dedup_by_key(|(name, _)| *name);
                 for (_, address) in &mut entries {
-                    *address = Address { nodeid: 0, pid: 0, reason: Reason::Undefined };
+                    *address = Address {
+                        nodeid: 0,
+                        pid: 0,
+                        reason: Reason::Undefined,
+                    };
                 }
             }
         }

@@ -51,10 +51,14 @@ impl Claimant {
             (self.side, self.since) = (side.clone(), self.sent_at);
             if !mutant!(ReplacedGrantKept) {
                 self.grant.take_if(|_| side.is_empty());
-                self.grant.iter_mut().for_each(|grant| grant.side.extend(side));
+                self.grant
+                    .iter_mut()
+                    .for_each(|grant| grant.side.extend(side));
             }
         }
-        let cookie = self.latest.map_or_else(Cookie::default, |answer| answer.cookie);
+        let cookie = self
+            .latest
+            .map_or_else(Cookie::default, |answer| answer.cookie);
         Claim {
             from: self.this,
             sent_at: self.sent_at,
@@ -66,7 +70,9 @@ impl Claimant {
 
     /// Handles an authentic answer. Returns whether it is news: it is for this claimant, and for a later claim than all before.
     pub fn handle_answer(&mut self, now: Instant, answer: &Answer) -> bool {
-        let is_later = self.latest.is_none_or(|latest| latest.sent_at < answer.sent_at);
+        let is_later = self
+            .latest
+            .is_none_or(|latest| latest.sent_at < answer.sent_at);
         if answer.to != self.this || answer.sent_at > self.sent_at || !is_later {
             return false;
         }
@@ -78,8 +84,15 @@ impl Claimant {
             Ruling::Taken | Ruling::Starting | Ruling::Stale | Ruling::Released => false,
         };
         if is_granted && answer.sent_at >= self.since {
-            let drift = if mutant!(GrantWithoutMargin) { Duration::ZERO } else { DRIFT };
-            self.grant = Some(Grant { side: self.side.clone(), until: answer.sent_at + (LEASE - drift) });
+            let drift = if mutant!(GrantWithoutMargin) {
+                Duration::ZERO
+            } else {
+                DRIFT
+            };
+            self.grant = Some(Grant {
+                side: self.side.clone(),
+                until: answer.sent_at + (LEASE - drift),
+            });
         }
         true
     }

@@ -31,28 +31,54 @@ const CLAIMANTS_MAX: usize = 256;
 impl Grants {
     /// An arbiter starts to serve a cluster. `instance` must be random, and `now` come from a monotonic clock.
     pub fn new(instance: u64, now: Instant) -> Self {
-        let wait = if mutant!(ArbiterForgets) { Duration::ZERO } else { LEASE };
-        Self { instance, unsure_until: now + wait, granted: BTreeMap::new() }
+        let wait = if mutant!(ArbiterForgets) {
+            Duration::ZERO
+        } else {
+            LEASE
+        };
+        Self {
+            instance,
+            unsure_until: now + wait,
+            granted: BTreeMap::new(),
+        }
     }
 
     /// Decides an authentic claim. `None`: a later claim of the same node has overtaken it, and it gets no answer.
     pub fn decide(&mut self, now: Instant, claim: &Claim) -> Option<Answer> {
         self.granted.retain(|_, entry| now < entry.until);
-        let is_overtaken = self.granted.get(&claim.from).is_some_and(|entry| claim.sent_at < entry.sent_at);
+        let is_overtaken = self
+            .granted
+            .get(&claim.from)
+            .is_some_and(|entry| claim.sent_at < entry.sent_at);
         if is_overtaken && !mutant!(LateClaimCounts) {
             return None;
         }
         let ruling = self.rule(now, claim);
         if matches!(ruling, Ruling::Granted | Ruling::Renewed | Ruling::Released) {
-            let entry = Entry { sent_at: claim.sent_at, side: claim.side.clone(), until: now + LEASE };
+            let entry = Entry {
+                sent_at: claim.sent_at,
+                side: claim.side.clone(),
+                until: now + LEASE,
+            };
             self.granted.insert(claim.from, entry);
         }
-        let cookie = Cookie { instance: self.instance, issued_at: now };
-        Some(Answer { to: claim.from, sent_at: claim.sent_at, cookie, ruling })
+        let cookie = Cookie {
+            instance: self.instance,
+            issued_at: now,
+        };
+        Some(Answer {
+            to: claim.from,
+            sent_at: claim.sent_at,
+            cookie,
+            ruling,
+        })
     }
 
     fn rule(&mut self, now: Instant, claim: &Claim) -> Ruling {
-        let Cookie { instance, issued_at } = claim.cookie;
+        let Cookie {
+            instance,
+            issued_at,
+        } = claim.cookie;
         if instance != self.instance || now.since(issued_at) > COOKIE_LIFE {
             return Ruling::Stale;
         }
@@ -81,7 +107,10 @@ impl Grants {
 
     /// The sides that have the vote now, with their claimants.
     pub fn sides(&self, now: Instant) -> impl Iterator<Item = (Member, &Side)> {
-        let valid = self.granted.iter().filter(move |(_, entry)| now < entry.until && !entry.side.is_empty());
+        let valid = self
+            .granted
+            .iter()
+            .filter(move |(_, entry)| now < entry.until && !entry.side.is_empty());
         valid.map(|(member, entry)| (*member, &entry.side))
     }
 }

@@ -102,8 +102,17 @@ const SIDE_MAX: usize = 256;
 impl ArbiterKey {
     /// The key with these bytes.
     pub fn new(secret: Zeroizing<[u8; 32]>) -> Self {
-        let mut key = Self { secret, id: ArbiterKeyId(0) };
-        key.id = ArbiterKeyId(key.mac(b"arbiter key id").finalize().into_bytes().as_slice().get_u64());
+        let mut key = Self {
+            secret,
+            id: ArbiterKeyId(0),
+        };
+        key.id = ArbiterKeyId(
+            key.mac(b"arbiter key id")
+                .finalize()
+                .into_bytes()
+                .as_slice()
+                .get_u64(),
+        );
         key
     }
 
@@ -138,9 +147,14 @@ impl ArbiterKey {
         out.put_u64(self.id.0);
         out.put_u8(kind);
         out.put_u32(member.node.get());
-        [member.boot.0, sent_at.as_nanos(), cookie.instance, cookie.issued_at.as_nanos()]
-            .into_iter()
-            .for_each(|number| out.put_u64(number));
+        [
+            member.boot.0,
+            sent_at.as_nanos(),
+            cookie.instance,
+            cookie.issued_at.as_nanos(),
+        ]
+        .into_iter()
+        .for_each(|number| out.put_u64(number));
         side.iter().for_each(|node| out.put_u32(node.get()));
         let tag = self.mac(&out).finalize().into_bytes();
         out.put_slice(&tag[..TAG_BYTES]);
@@ -153,11 +167,22 @@ impl ArbiterKey {
         self.mac(text).verify_truncated_left(tag).ok()?;
         let (mut head, side) = text[9..].split_at(HEAD_BYTES - 9);
         let kind = head.get_u8();
-        let member = Member { node: NodeId::new(head.get_u32())?, boot: BootId(head.get_u64()) };
+        let member = Member {
+            node: NodeId::new(head.get_u32())?,
+            boot: BootId(head.get_u64()),
+        };
         let sent_at = Instant::from_nanos(head.get_u64());
-        let cookie = Cookie { instance: head.get_u64(), issued_at: Instant::from_nanos(head.get_u64()) };
-        let (nodes, []) = side.as_chunks() else { return None };
-        let side = nodes.iter().map(|node| NodeId::new(u32::from_be_bytes(*node))).collect::<Option<_>>()?;
+        let cookie = Cookie {
+            instance: head.get_u64(),
+            issued_at: Instant::from_nanos(head.get_u64()),
+        };
+        let (nodes, []) = side.as_chunks() else {
+            return None;
+        };
+        let side = nodes
+            .iter()
+            .map(|node| NodeId::new(u32::from_be_bytes(*node)))
+            .collect::<Option<_>>()?;
         Some(((kind, member, sent_at, cookie), side))
     }
 }
@@ -180,7 +205,9 @@ impl ArbiterKeyId {
 
     /// The key that a datagram of a later version names, and that version. Neither is authenticated.
     pub fn of_later(datagram: &[u8]) -> Option<(Self, u8)> {
-        let (version, mut rest) = datagram.split_first().filter(|(version, _)| **version > VERSION)?;
+        let (version, mut rest) = datagram
+            .split_first()
+            .filter(|(version, _)| **version > VERSION)?;
         Some((Self(rest.try_get_u64().ok()?), *version))
     }
 }
@@ -195,7 +222,12 @@ impl Claim {
     /// The datagram.
     pub fn seal(&self, key: &ArbiterKey) -> Vec<u8> {
         key.seal(
-            (if self.is_renewal { RENEWAL } else { CLAIM }, self.from, self.sent_at, self.cookie),
+            (
+                if self.is_renewal { RENEWAL } else { CLAIM },
+                self.from,
+                self.sent_at,
+                self.cookie,
+            ),
             &self.side,
         )
     }
@@ -216,15 +248,24 @@ impl Claim {
 impl Answer {
     /// The datagram.
     pub fn seal(&self, key: &ArbiterKey) -> Vec<u8> {
-        key.seal((self.ruling as u8, self.to, self.sent_at, self.cookie), &Side::new())
+        key.seal(
+            (self.ruling as u8, self.to, self.sent_at, self.cookie),
+            &Side::new(),
+        )
     }
 
     /// `None` unless the datagram is an answer that was sealed with this key.
     pub fn open(key: &ArbiterKey, datagram: &[u8]) -> Option<Self> {
         use Ruling::{Granted, Released, Renewed, Stale, Starting, Taken};
         let ((kind, to, sent_at, cookie), _) = key.open(datagram)?;
-        let ruling =
-            [Granted, Renewed, Taken, Starting, Stale, Released].into_iter().find(|it| *it as u8 == kind)?;
-        Some(Self { to, sent_at, cookie, ruling })
+        let ruling = [Granted, Renewed, Taken, Starting, Stale, Released]
+            .into_iter()
+            .find(|it| *it as u8 == kind)?;
+        Some(Self {
+            to,
+            sent_at,
+            cookie,
+            ruling,
+        })
     }
 }

@@ -32,7 +32,13 @@ pub(super) trait Aead {
     fn seal(&self, nonce: [u8; 12], associated: &[u8], text: &mut [u8]) -> [u8; TAG_BYTES];
 
     /// Decrypts `text` in place. Returns `false` if the tag is wrong; `text` is then destroyed.
-    fn open(&self, nonce: [u8; 12], associated: &[u8], text: &mut [u8], tag: &[u8; TAG_BYTES]) -> bool;
+    fn open(
+        &self,
+        nonce: [u8; 12],
+        associated: &[u8],
+        text: &mut [u8],
+        tag: &[u8; TAG_BYTES],
+    ) -> bool;
 }
 
 /// One key with its initialisation vector. The nonce is the vector XOR the lower half of the packet number and the salt.
@@ -47,9 +53,14 @@ pub(super) struct AesGcmCipher {
 impl AesGcmCipher {
     /// Uses 32 bytes as the key and 12 as the initialisation vector.
     pub(super) fn new(material: &[u8; 44]) -> Self {
-        let (key, rest) = material.split_first_chunk::<32>().expect("44 is more than 32");
+        let (key, rest) = material
+            .split_first_chunk::<32>()
+            .expect("44 is more than 32");
         let iv = rest.first_chunk::<12>().expect("44 less 32 is 12");
-        Self { cipher: Aes256Gcm::new(key), iv: Zeroizing::new(*iv) }
+        Self {
+            cipher: Aes256Gcm::new(key),
+            iv: Zeroizing::new(*iv),
+        }
     }
 
     pub(super) fn seal(
@@ -71,13 +82,17 @@ impl AesGcmCipher {
         text: &mut [u8],
         tag: &[u8; TAG_BYTES],
     ) -> bool {
-        self.cipher.open(self.nonce(number, salt), associated, text, tag)
+        self.cipher
+            .open(self.nonce(number, salt), associated, text, tag)
     }
 
     pub(super) fn nonce(&self, number: u64, Salt(salt): Salt) -> [u8; 12] {
         let mut nonce = *self.iv;
         let [.., a, b, c, d] = number.to_be_bytes();
-        for (byte, bits) in nonce.iter_mut().zip([a, b, c, d].into_iter().chain(salt.to_be_bytes())) {
+        for (byte, bits) in nonce
+            .iter_mut()
+            .zip([a, b, c, d].into_iter().chain(salt.to_be_bytes()))
+        {
             *byte ^= bits;
         }
         nonce

@@ -31,7 +31,13 @@ impl SealBuffer {
     /// Allocates only if the buffer is full.
     pub fn lay_out(&mut self, class: Class, to: Option<NodeId>, frame: &[u8]) -> Range<usize> {
         let range = self.append(frame);
-        self.drafts.push(Draft { start: range.start, len: range.len(), class, to, relayed: false });
+        self.drafts.push(Draft {
+            start: range.start,
+            len: range.len(),
+            class,
+            to,
+            relayed: false,
+        });
         range
     }
 
@@ -39,7 +45,13 @@ impl SealBuffer {
     pub fn lay_out_relayed(&mut self, frame: &[u8]) -> Range<usize> {
         let range = self.append(frame);
         let (start, len) = (range.start, range.len());
-        self.drafts.push(Draft { start, len, class: Class::Frame, to: None, relayed: true });
+        self.drafts.push(Draft {
+            start,
+            len,
+            class: Class::Frame,
+            to: None,
+            relayed: true,
+        });
         range
     }
 
@@ -77,7 +89,10 @@ impl SealBuffer {
     /// # Panics
     /// If one of them is not sealed: its frame would be sent in clear.
     pub fn bytes(&self) -> &[u8] {
-        assert!(self.drafts.is_empty(), "datagrams are sealed before they are read");
+        assert!(
+            self.drafts.is_empty(),
+            "datagrams are sealed before they are read"
+        );
         &self.bytes
     }
 

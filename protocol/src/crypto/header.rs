@@ -175,7 +175,11 @@ impl Header {
         bytes[0] = Self::VERSION << 4 | self.suite.code();
         bytes[1] = self.class.code();
         bytes[2..4].copy_from_slice(&self.cluster_tag.to_be_bytes());
-        bytes[4] = if self.addressed { Self::FLAG_ADDRESSED } else { 0 };
+        bytes[4] = if self.addressed {
+            Self::FLAG_ADDRESSED
+        } else {
+            0
+        };
         bytes[4] |= if self.relayed { Self::FLAG_RELAYED } else { 0 };
         bytes[5..8].copy_from_slice(&self.key.0);
         bytes[8..12].copy_from_slice(&self.sender.get().to_be_bytes());
@@ -190,11 +194,27 @@ impl Header {
     /// # Errors
     /// If it is not a valid header of this version.
     pub fn decode(bytes: &[u8; Self::BYTES]) -> Result<Self, HeaderError> {
-        let [version, class, tag0, tag1, flags, key0, key1, key2, a0, a1, a2, a3, rest @ ..] = bytes;
+        let [
+            version,
+            class,
+            tag0,
+            tag1,
+            flags,
+            key0,
+            key1,
+            key2,
+            a0,
+            a1,
+            a2,
+            a3,
+            rest @ ..,
+        ] = bytes;
         let (session, rest) = rest.split_at(8);
         let (number, salt) = rest.split_at(8);
         if version >> 4 != Self::VERSION {
-            return Err(HeaderError::Version { version: version >> 4 });
+            return Err(HeaderError::Version {
+                version: version >> 4,
+            });
         }
         let suite = version & 0x0f;
         if *flags > Self::FLAG_RELAYED {
@@ -207,7 +227,8 @@ impl Header {
             addressed: flags & Self::FLAG_ADDRESSED != 0,
             relayed: flags & Self::FLAG_RELAYED != 0,
             key: KeyId([*key0, *key1, *key2]),
-            sender: NodeId::new(u32::from_be_bytes([*a0, *a1, *a2, *a3])).ok_or(HeaderError::NoSender)?,
+            sender: NodeId::new(u32::from_be_bytes([*a0, *a1, *a2, *a3]))
+                .ok_or(HeaderError::NoSender)?,
             session: BootId(be_u64(session)),
             number: be_u64(number),
             salt: Salt(be_u64(salt)),
@@ -217,7 +238,9 @@ impl Header {
 
 /// The number in up to eight bytes.
 fn be_u64(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
+    bytes
+        .iter()
+        .fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
 #[cfg(test)]
@@ -225,7 +248,8 @@ mod tests {
     use super::*;
 
     const BYTES: [u8; 36] = [
-        0x21, 0x01, 0xab, 0xcd, 0x01, 0x06, 0x07, 0x08, // version 2 suite 1, class, tag, flags, key
+        0x21, 0x01, 0xab, 0xcd, 0x01, 0x06, 0x07,
+        0x08, // version 2 suite 1, class, tag, flags, key
         0x00, 0x00, 0x01, 0x02, // sender 258
         0x01, 0x23, 0x45, 0x67, 0x89, 0xab, 0xcd, 0xef, // session
         0x00, 0x00, 0x00, 0x00, 0x04, 0x00, 0x00, 0x07, // number 2^26 + 7
@@ -274,7 +298,13 @@ mod tests {
         for suite in [Suite::Cleartext, Suite::Aes256Gcm, Suite::HmacSha256] {
             for class in [Class::Link, Class::Frame] {
                 for (addressed, relayed) in [(false, false), (true, false), (false, true)] {
-                    let header = Header { suite, class, addressed, relayed, ..header() };
+                    let header = Header {
+                        suite,
+                        class,
+                        addressed,
+                        relayed,
+                        ..header()
+                    };
                     assert_eq!(Header::decode(&header.encode()), Ok(header));
                 }
             }

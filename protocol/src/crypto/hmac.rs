@@ -21,7 +21,9 @@ impl HmacCipher {
     }
 
     pub(super) fn open(&self, associated: &[u8], text: &[u8], tag: &[u8; TAG_BYTES]) -> bool {
-        self.digest(associated, text).verify_truncated_left(tag).is_ok()
+        self.digest(associated, text)
+            .verify_truncated_left(tag)
+            .is_ok()
     }
 
     /// The associated data has the same length in all datagrams. So bytes cannot be moved between it and the text

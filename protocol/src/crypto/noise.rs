@@ -65,7 +65,9 @@ impl Handshake {
     /// If it is the other side's turn, or the payload is too long.
     pub fn write(&mut self, payload: &[u8]) -> Result<Vec<u8>, NoiseError> {
         let mut message = vec![0; payload.len() + HANDSHAKE_OVERHEAD_BYTES];
-        self.0.write_message(payload, &mut message).map_err(|_| NoiseError)?;
+        self.0
+            .write_message(payload, &mut message)
+            .map_err(|_| NoiseError)?;
         Ok(message)
     }
 
@@ -82,7 +84,10 @@ impl Handshake {
     /// # Errors
     /// If the handshake is not complete.
     pub fn into_transport(mut self) -> Result<Transport, NoiseError> {
-        self.take().into_transport_mode().map(Transport).map_err(|_| NoiseError)
+        self.take()
+            .into_transport_mode()
+            .map(Transport)
+            .map_err(|_| NoiseError)
     }
 
     /// Leaves a state without secrets on the heap.
@@ -111,7 +116,9 @@ impl Transport {
     /// If the result would be longer than [`MESSAGE_BYTES_MAX`].
     pub fn write(&mut self, payload: &[u8]) -> Result<Vec<u8>, NoiseError> {
         let mut message = vec![0; payload.len() + TAG_BYTES];
-        self.0.write_message(payload, &mut message).map_err(|_| NoiseError)?;
+        self.0
+            .write_message(payload, &mut message)
+            .map_err(|_| NoiseError)?;
         Ok(message)
     }
 
@@ -137,7 +144,9 @@ fn decrypt(
 fn build(role: Role, psk: &Key, prologue: &[u8], ephemeral: &Key) -> HandshakeState {
     let built = PROTOCOL.parse().and_then(|params| {
         let resolver = Box::new(Resolver(ephemeral.clone()));
-        let builder = Builder::with_resolver(params, resolver).psk(0, psk)?.prologue(prologue)?;
+        let builder = Builder::with_resolver(params, resolver)
+            .psk(0, psk)?
+            .prologue(prologue)?;
         match role {
             Role::Initiator => builder.build_initiator(),
             Role::Responder => builder.build_responder(),
@@ -163,7 +172,9 @@ impl CryptoResolver for Resolver {
     }
 
     fn resolve_cipher(&self, choice: &CipherChoice) -> Option<Box<dyn Cipher>> {
-        Some(Box::new(WipedCipher(DefaultResolver.resolve_cipher(choice)?)))
+        Some(Box::new(WipedCipher(
+            DefaultResolver.resolve_cipher(choice)?,
+        )))
     }
 }
 
@@ -213,7 +224,10 @@ impl Dh for X25519 {
     }
 
     fn dh(&self, public: &[u8], out: &mut [u8]) -> Result<(), snow::Error> {
-        let (public, out) = public.first_chunk().zip(out.first_chunk_mut()).ok_or(snow::Error::Dh)?;
+        let (public, out) = public
+            .first_chunk()
+            .zip(out.first_chunk_mut())
+            .ok_or(snow::Error::Dh)?;
         *out = MontgomeryPoint(*public).mul_clamped(*self.private).0;
         Ok(())
     }
@@ -257,21 +271,37 @@ mod tests {
     use super::*;
 
     fn side(role: Role, psk: u8, prologue: &[u8], ephemeral: u8) -> Handshake {
-        Handshake::new(role, &Key::new([psk; 32]), prologue, &Key::new([ephemeral; 32]))
+        Handshake::new(
+            role,
+            &Key::new([psk; 32]),
+            prologue,
+            &Key::new([ephemeral; 32]),
+        )
     }
 
     #[test]
     fn both_sides_need_the_same_key_and_prologue() {
         let first = side(Role::Initiator, 1, b"a", 2).write(b"one").unwrap();
-        assert_eq!(side(Role::Responder, 9, b"a", 3).read(&first), Err(NoiseError));
-        assert_eq!(side(Role::Responder, 1, b"b", 3).read(&first), Err(NoiseError));
-        assert_eq!(*side(Role::Responder, 1, b"a", 3).read(&first).unwrap(), b"one");
+        assert_eq!(
+            side(Role::Responder, 9, b"a", 3).read(&first),
+            Err(NoiseError)
+        );
+        assert_eq!(
+            side(Role::Responder, 1, b"b", 3).read(&first),
+            Err(NoiseError)
+        );
+        assert_eq!(
+            *side(Role::Responder, 1, b"a", 3).read(&first).unwrap(),
+            b"one"
+        );
     }
 
     #[test]
     fn only_the_initiator_reads_the_second_message_and_a_forged_one_changes_nothing() {
-        let (mut initiator, mut responder) =
-            (side(Role::Initiator, 1, b"", 2), side(Role::Responder, 1, b"", 3));
+        let (mut initiator, mut responder) = (
+            side(Role::Initiator, 1, b"", 2),
+            side(Role::Responder, 1, b"", 3),
+        );
         responder.read(&initiator.write(b"").unwrap()).unwrap();
         let second = responder.write(b"secret").unwrap();
 
@@ -283,8 +313,10 @@ mod tests {
         }
         assert_eq!(*initiator.read(&second).unwrap(), b"secret");
 
-        let (mut initiator, mut responder) =
-            (initiator.into_transport().unwrap(), responder.into_transport().unwrap());
+        let (mut initiator, mut responder) = (
+            initiator.into_transport().unwrap(),
+            responder.into_transport().unwrap(),
+        );
         let third = initiator.write(b"more").unwrap();
         assert_eq!(*responder.read(&third).unwrap(), b"more");
         assert_eq!(responder.read(&third), Err(NoiseError));

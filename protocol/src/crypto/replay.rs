@@ -53,7 +53,11 @@ impl ReplayWindow {
 
     /// A window in which `number` and all lower numbers count as received.
     pub fn after(number: u64) -> Self {
-        Self { highest: number, floor: number, words: vec![0; Self::WORDS].into_boxed_slice() }
+        Self {
+            highest: number,
+            floor: number,
+            words: vec![0; Self::WORDS].into_boxed_slice(),
+        }
     }
 
     /// Checks whether `number` may be opened. Changes nothing.
@@ -66,9 +70,13 @@ impl ReplayWindow {
             if number - highest > Self::AHEAD_MAX {
                 return Err(ReplayError::FarAhead { number, highest });
             }
-        } else if number <= self.floor || (highest - number >= Self::WINDOW) != mutant!(WindowBackwards) {
+        } else if number <= self.floor
+            || (highest - number >= Self::WINDOW) != mutant!(WindowBackwards)
+        {
             return Err(ReplayError::TooOld { number, highest });
-        } else if self.words[Self::word(number)] & Self::bit(number) != 0 && !mutant!(ReplayAccepted) {
+        } else if self.words[Self::word(number)] & Self::bit(number) != 0
+            && !mutant!(ReplayAccepted)
+        {
             return Err(ReplayError::Seen { number });
         }
         Ok(())
@@ -77,7 +85,11 @@ impl ReplayWindow {
     /// Records `number`. It must have passed [`check`](Self::check), and its datagram must be authentic.
     pub fn mark(&mut self, number: u64) {
         if number > self.highest {
-            let words_ahead = if mutant!(WindowNotCleared) { 0 } else { number / 64 - self.highest / 64 };
+            let words_ahead = if mutant!(WindowNotCleared) {
+                0
+            } else {
+                number / 64 - self.highest / 64
+            };
             let words_ahead = words_ahead.min(Self::WORDS as u64);
             for ahead in 0..words_ahead {
                 self.words[Self::word(number - ahead * 64)] = 0;
@@ -119,15 +131,36 @@ mod tests {
     #[test]
     fn edges_of_the_window() {
         let mut window = ReplayWindow::after(0);
-        assert_eq!(window.check(0), Err(ReplayError::TooOld { number: 0, highest: 0 }));
+        assert_eq!(
+            window.check(0),
+            Err(ReplayError::TooOld {
+                number: 0,
+                highest: 0
+            })
+        );
         assert!(take(&mut window, 70_000));
         let oldest = 70_000 - ReplayWindow::WINDOW + 1;
         let old = oldest - 1;
-        assert_eq!(window.check(old), Err(ReplayError::TooOld { number: old, highest: 70_000 }));
+        assert_eq!(
+            window.check(old),
+            Err(ReplayError::TooOld {
+                number: old,
+                highest: 70_000
+            })
+        );
         assert!(take(&mut window, oldest));
-        assert_eq!(window.check(oldest), Err(ReplayError::Seen { number: oldest }));
+        assert_eq!(
+            window.check(oldest),
+            Err(ReplayError::Seen { number: oldest })
+        );
         let last = 70_000 + ReplayWindow::AHEAD_MAX;
-        assert_eq!(window.check(last + 1), Err(ReplayError::FarAhead { number: last + 1, highest: 70_000 }));
+        assert_eq!(
+            window.check(last + 1),
+            Err(ReplayError::FarAhead {
+                number: last + 1,
+                highest: 70_000
+            })
+        );
         assert!(take(&mut window, last));
         assert_eq!(window.highest(), last);
     }

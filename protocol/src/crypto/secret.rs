@@ -35,7 +35,9 @@ pub struct Fingerprint(pub u64);
 impl Fingerprint {
     /// The fingerprint of a wrapped key, not authenticated.
     pub fn of_wrapped(wrapped: &[u8]) -> Option<Self> {
-        wrapped.first_chunk().map(|bytes| Self(u64::from_be_bytes(*bytes)))
+        wrapped
+            .first_chunk()
+            .map(|bytes| Self(u64::from_be_bytes(*bytes)))
     }
 }
 
@@ -71,19 +73,27 @@ impl ClusterSecret {
     #[inline(never)]
     fn derive(protection: &Protection, cluster_name: &str) -> Self {
         let key = protection.key().map_or(&[][..], |key| key.0.as_slice());
-        let root = Key::new(Hkdf::<Sha256>::extract(Some(cluster_name.as_bytes()), key).0.into());
+        let root = Key::new(
+            Hkdf::<Sha256>::extract(Some(cluster_name.as_bytes()), key)
+                .0
+                .into(),
+        );
         let fingerprint = match protection {
             Protection::Cleartext => 0,
             _ => u64::from_be_bytes(*expand::<8>(&root, &[b"totem fingerprint 1"])),
         };
-        let [link, pre_shared, wrapping] =
-            ["totem link 1", "totem noise 1", "totem wrap 1"].map(|label| expand(&root, &[label.as_bytes()]));
+        let [link, pre_shared, wrapping] = ["totem link 1", "totem noise 1", "totem wrap 1"]
+            .map(|label| expand(&root, &[label.as_bytes()]));
         let link = Hmac::new_from_slice(&*link).expect("HMAC takes keys of any length");
         Self {
             suite: protection.suite(),
             tag: cluster_tag(cluster_name),
             fingerprint: Fingerprint(fingerprint),
-            keys: Box::new(DerivedKeys { link, pre_shared, wrapping }),
+            keys: Box::new(DerivedKeys {
+                link,
+                pre_shared,
+                wrapping,
+            }),
         }
     }
 
@@ -114,9 +124,15 @@ impl ClusterSecret {
     }
 
     /// Encrypts a link frame in place, and returns its tag.
-    pub(super) fn seal_link(&self, header: &Header, associated: &[u8], text: &mut [u8]) -> [u8; TAG_BYTES] {
-        self.link_cipher(header)
-            .map_or([0; TAG_BYTES], |cipher| cipher.seal(header.number, header.salt, associated, text))
+    pub(super) fn seal_link(
+        &self,
+        header: &Header,
+        associated: &[u8],
+        text: &mut [u8],
+    ) -> [u8; TAG_BYTES] {
+        self.link_cipher(header).map_or([0; TAG_BYTES], |cipher| {
+            cipher.seal(header.number, header.salt, associated, text)
+        })
     }
 
     /// Decrypts a link frame in place. Returns whether it is authentic.
@@ -127,9 +143,10 @@ impl ClusterSecret {
         text: &mut [u8],
         tag: &[u8; TAG_BYTES],
     ) -> bool {
-        self.link_cipher(header).map_or(*tag == [0; TAG_BYTES], |cipher| {
-            cipher.open(header.number, header.salt, associated, text, tag)
-        })
+        self.link_cipher(header)
+            .map_or(*tag == [0; TAG_BYTES], |cipher| {
+                cipher.open(header.number, header.salt, associated, text, tag)
+            })
     }
 
     /// Two blocks of SHA-256 and a key schedule. That is cheap enough to do for each link frame, and to keep nothing.
@@ -183,7 +200,9 @@ impl ClusterSecret {
 
 impl std::fmt::Debug for ClusterSecret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ClusterSecret").field("suite", &self.suite).finish_non_exhaustive()
+        f.debug_struct("ClusterSecret")
+            .field("suite", &self.suite)
+            .finish_non_exhaustive()
     }
 }
 
@@ -229,34 +248,68 @@ mod tests {
     #[test]
     fn every_part_of_the_derivation_matters() {
         let derive = |key: u8, name: &str| {
-            let keys =
-                ClusterSecret::new(&Protection::Aes256Gcm(ClusterKey(vec![key; 32].into())), name).keys;
-            [keys.link.finalize().into_bytes().into(), *keys.pre_shared, *keys.wrapping]
+            let keys = ClusterSecret::new(
+                &Protection::Aes256Gcm(ClusterKey(vec![key; 32].into())),
+                name,
+            )
+            .keys;
+            [
+                keys.link.finalize().into_bytes().into(),
+                *keys.pre_shared,
+                *keys.wrapping,
+            ]
         };
         let all = [derive(1, "a"), derive(2, "a"), derive(1, "b")];
-        assert_eq!(all.as_flattened().iter().collect::<std::collections::BTreeSet<_>>().len(), 9);
+        assert_eq!(
+            all.as_flattened()
+                .iter()
+                .collect::<std::collections::BTreeSet<_>>()
+                .len(),
+            9
+        );
     }
 
     #[test]
     fn a_fingerprint_belongs_to_one_key_of_one_cluster() {
         let secret = |key: u8, name| {
-            ClusterSecret::new(&Protection::Aes256Gcm(ClusterKey(Zeroizing::new(vec![key; 32]))), name)
+            ClusterSecret::new(
+                &Protection::Aes256Gcm(ClusterKey(Zeroizing::new(vec![key; 32]))),
+                name,
+            )
         };
         // Computed with an HMAC-SHA256 of another implementation.
-        assert_eq!(secret(7, "alpha").fingerprint().to_string(), "aab80f2f6d4bc0e7");
+        assert_eq!(
+            secret(7, "alpha").fingerprint().to_string(),
+            "aab80f2f6d4bc0e7"
+        );
         assert_eq!(secret(7, "alpha").id(), KeyId([0xaa, 0xb8, 0x0f]));
-        assert_ne!(secret(7, "alpha").fingerprint(), secret(8, "alpha").fingerprint());
-        assert_ne!(secret(7, "alpha").fingerprint(), secret(7, "beta").fingerprint());
-        assert_eq!(ClusterSecret::new(&Protection::Cleartext, "alpha").fingerprint(), Fingerprint(0));
+        assert_ne!(
+            secret(7, "alpha").fingerprint(),
+            secret(8, "alpha").fingerprint()
+        );
+        assert_ne!(
+            secret(7, "alpha").fingerprint(),
+            secret(7, "beta").fingerprint()
+        );
+        assert_eq!(
+            ClusterSecret::new(&Protection::Cleartext, "alpha").fingerprint(),
+            Fingerprint(0)
+        );
     }
 
     #[test]
     fn secrets_are_not_printed() {
         let protection = Protection::Aes256Gcm(ClusterKey(Zeroizing::new(vec![0x5a; 32])));
         let secret = ClusterSecret::new(&protection, "a");
-        assert_eq!(format!("{secret:?}"), "ClusterSecret { suite: Aes256Gcm, .. }");
-        let keys =
-            crate::crypto::SenderKeys::new(Suite::Aes256Gcm, 1, [0x5a; 2].map(|byte| Key::new([byte; 32])));
+        assert_eq!(
+            format!("{secret:?}"),
+            "ClusterSecret { suite: Aes256Gcm, .. }"
+        );
+        let keys = crate::crypto::SenderKeys::new(
+            Suite::Aes256Gcm,
+            1,
+            [0x5a; 2].map(|byte| Key::new([byte; 32])),
+        );
         assert!(format!("{keys:?}").ends_with("keys: [SenderKey(..), SenderKey(..)] }"));
         assert_eq!(format!("{protection:?}"), "Aes256Gcm(ClusterKey(..))");
     }
@@ -272,16 +325,34 @@ mod tests {
         let fingerprint = Fingerprint(0x0102_0304_0506_0708);
         let wrapped = wrapping_secret(7).wrap_key(&next, fingerprint, [9; 12]);
         assert_eq!(wrapped.len(), 20 + 256 + 16);
-        assert_eq!(wrapped[..20], [1, 2, 3, 4, 5, 6, 7, 8, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9]);
-        assert!(!wrapped.windows(8).any(|window| window == &next.0[16..24]), "the key is hidden");
+        assert_eq!(
+            wrapped[..20],
+            [1, 2, 3, 4, 5, 6, 7, 8, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9]
+        );
+        assert!(
+            !wrapped.windows(8).any(|window| window == &next.0[16..24]),
+            "the key is hidden"
+        );
         assert_eq!(Fingerprint::of_wrapped(&wrapped), Some(fingerprint));
-        assert_eq!(wrapping_secret(7).unwrap_key(&wrapped).expect("the same key").0, next.0);
+        assert_eq!(
+            wrapping_secret(7)
+                .unwrap_key(&wrapped)
+                .expect("the same key")
+                .0,
+            next.0
+        );
         assert!(wrapping_secret(8).unwrap_key(&wrapped).is_none());
         for at in 0..wrapped.len() {
             let mut changed = wrapped.clone();
             changed[at] ^= 1;
-            assert!(wrapping_secret(7).unwrap_key(&changed).is_none(), "byte {at}");
-            assert!(wrapping_secret(7).unwrap_key(&wrapped[..at]).is_none(), "{at} bytes");
+            assert!(
+                wrapping_secret(7).unwrap_key(&changed).is_none(),
+                "byte {at}"
+            );
+            assert!(
+                wrapping_secret(7).unwrap_key(&wrapped[..at]).is_none(),
+                "{at} bytes"
+            );
         }
     }
 }

@@ -48,7 +48,11 @@ impl SenderKeys {
 
     /// The keys `number` and `number + 1`. Both must be random.
     pub fn new(suite: Suite, number: u32, keys: [Key; 2]) -> Self {
-        Self { suite, number, keys: keys.map(SenderKey::new) }
+        Self {
+            suite,
+            number,
+            keys: keys.map(SenderKey::new),
+        }
     }
 
     /// The keys of a cluster without protection.
@@ -71,7 +75,12 @@ impl SenderKeys {
     /// The payload of the handshake.
     pub fn encode(&self) -> Zeroizing<Vec<u8>> {
         Zeroizing::new(
-            [&self.number.to_be_bytes()[..], &*self.keys[0].secret, &*self.keys[1].secret].concat(),
+            [
+                &self.number.to_be_bytes()[..],
+                &*self.keys[0].secret,
+                &*self.keys[1].secret,
+            ]
+            .concat(),
         )
     }
 
@@ -79,7 +88,11 @@ impl SenderKeys {
     pub fn decode(suite: Suite, payload: &[u8]) -> Option<Self> {
         let (number, rest) = payload.split_first_chunk()?;
         let (current, rest) = rest.split_first_chunk()?;
-        Some(Self::new(suite, u32::from_be_bytes(*number), [*current, *rest.first_chunk()?].map(Key::new)))
+        Some(Self::new(
+            suite,
+            u32::from_be_bytes(*number),
+            [*current, *rest.first_chunk()?].map(Key::new),
+        ))
     }
 
     /// The name of the current key in headers.
@@ -90,17 +103,25 @@ impl SenderKeys {
     /// The cipher for a datagram with this header. `None` if it names neither key.
     pub(super) fn cipher(&mut self, header: &Header) -> Option<&Cipher> {
         let ids = [self.id(), KeyId::of(self.number.wrapping_add(1))];
-        let SenderKey { secret, ciphers } = &mut *self.keys[ids.iter().position(|id| *id == header.key)?];
+        let SenderKey { secret, ciphers } =
+            &mut *self.keys[ids.iter().position(|id| *id == header.key)?];
         let generation = header.number >> GENERATION_SHIFT;
         let slot = &mut ciphers[usize::from(generation & 1 == 1)];
         slot.take_if(|(have, _)| *have != generation);
-        Some(&slot.get_or_insert_with(|| (generation, Cipher::new(self.suite, secret, generation))).1)
+        Some(
+            &slot
+                .get_or_insert_with(|| (generation, Cipher::new(self.suite, secret, generation)))
+                .1,
+        )
     }
 }
 
 impl SenderKey {
     fn new(secret: Key) -> Box<Self> {
-        Box::new(Self { secret, ciphers: [None, None] })
+        Box::new(Self {
+            secret,
+            ciphers: [None, None],
+        })
     }
 }
 
@@ -118,8 +139,12 @@ pub(super) fn material(secret: &Key, generation: u64) -> Zeroizing<[u8; 44]> {
 impl Cipher {
     fn new(suite: Suite, secret: &Key, generation: u64) -> Self {
         match suite {
-            Suite::Aes256Gcm => Self::Aes256Gcm(Box::new(AesGcmCipher::new(&material(secret, generation)))),
-            Suite::HmacSha256 => Self::HmacSha256(Box::new(HmacCipher::new(&material(secret, generation)))),
+            Suite::Aes256Gcm => {
+                Self::Aes256Gcm(Box::new(AesGcmCipher::new(&material(secret, generation))))
+            }
+            Suite::HmacSha256 => {
+                Self::HmacSha256(Box::new(HmacCipher::new(&material(secret, generation))))
+            }
             Suite::Cleartext => Self::Cleartext,
         }
     }
@@ -148,7 +173,9 @@ impl Cipher {
         tag: &[u8; TAG_BYTES],
     ) -> bool {
         match self {
-            Self::Aes256Gcm(cipher) => cipher.open(header.number, header.salt, associated, text, tag),
+            Self::Aes256Gcm(cipher) => {
+                cipher.open(header.number, header.salt, associated, text, tag)
+            }
             Self::HmacSha256(cipher) => cipher.open(associated, text, tag),
             Self::Cleartext => *tag == [0; TAG_BYTES],
         }

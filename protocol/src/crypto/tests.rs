@@ -18,7 +18,10 @@ fn node(id: u32) -> NodeId {
 }
 
 fn sender() -> Member {
-    Member { node: node(3), boot: BootId(0x0123_4567_89ab_cdef) }
+    Member {
+        node: node(3),
+        boot: BootId(0x0123_4567_89ab_cdef),
+    }
 }
 
 fn key(first: u8) -> ClusterKey {
@@ -26,7 +29,11 @@ fn key(first: u8) -> ClusterKey {
 }
 
 fn suites() -> [Protection; 3] {
-    [Protection::Aes256Gcm(key(0)), Protection::HmacSha256(key(0)), Protection::Cleartext]
+    [
+        Protection::Aes256Gcm(key(0)),
+        Protection::HmacSha256(key(0)),
+        Protection::Cleartext,
+    ]
 }
 
 fn cluster(protection: &Protection) -> ClusterSecret {
@@ -35,11 +42,18 @@ fn cluster(protection: &Protection) -> ClusterSecret {
 
 /// Sender keys 2 and 3, which consist of `byte` and of the byte after it.
 fn keys(cluster: &ClusterSecret, byte: u8) -> SenderKeys {
-    SenderKeys::new(cluster.suite(), 2, [byte, byte + 1].map(|byte| Key::new([byte; 32])))
+    SenderKeys::new(
+        cluster.suite(),
+        2,
+        [byte, byte + 1].map(|byte| Key::new([byte; 32])),
+    )
 }
 
 pub(super) fn hex(digits: &str) -> Vec<u8> {
-    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap()).collect()
+    (0..digits.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap())
+        .collect()
 }
 
 /// A sealer, and an opener at node 9 that accepts numbers above 0.
@@ -55,11 +69,16 @@ impl Pair {
         let mut sealer = Sealer::new(&cluster, sender(), keys(&cluster, 0x11));
         let opener = Opener::after(sender(), 0, Some(keys(&cluster, 0x11)));
         sealer.skip_to(1);
-        Self { cluster, sealer, opener }
+        Self {
+            cluster,
+            sealer,
+            opener,
+        }
     }
 
     fn seal(&mut self, to: Option<NodeId>) -> Vec<u8> {
-        self.sealer.seal_alone(&self.cluster, SALT, Class::Frame, to, HELLO)
+        self.sealer
+            .seal_alone(&self.cluster, SALT, Class::Frame, to, HELLO)
     }
 
     fn open(&mut self, datagram: &[u8]) -> Result<Vec<u8>, OpenError> {
@@ -86,7 +105,10 @@ fn datagrams_are_these_bytes() {
         let mut sealer = Sealer::new(&cluster, sender(), keys(&cluster, 0x11));
         sealer.skip_to(number);
         let datagram = sealer.seal_alone(&cluster, SALT, class, Some(node(9)), HELLO);
-        [datagram[..Header::BYTES].to_vec(), datagram[Header::BYTES..].to_vec()]
+        [
+            datagram[..Header::BYTES].to_vec(),
+            datagram[Header::BYTES..].to_vec(),
+        ]
     };
     let expected = [
         "2101474b01000002000000030123456789abcdef0000000004000007f0e0d0c0b0a09080",
@@ -117,7 +139,10 @@ fn what_is_sealed_opens_once() {
             assert_eq!(datagram.len(), HELLO.len() + OVERHEAD_BYTES);
             assert_eq!(pair.open(&datagram).unwrap(), HELLO);
             let number = pair.opener.window.highest();
-            assert_eq!(pair.open(&datagram), Err(OpenError::Replay(ReplayError::Seen { number })));
+            assert_eq!(
+                pair.open(&datagram),
+                Err(OpenError::Replay(ReplayError::Seen { number }))
+            );
         }
     }
 }
@@ -128,7 +153,9 @@ fn empty_and_largest_frames_survive() {
         for length in [0, 1, 15, 16, 17, 1_428, 65_463] {
             let mut pair = Pair::new(&protection);
             let frame: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
-            let datagram = pair.sealer.seal_alone(&pair.cluster, SALT, Class::Frame, None, &frame);
+            let datagram = pair
+                .sealer
+                .seal_alone(&pair.cluster, SALT, Class::Frame, None, &frame);
             assert_eq!(datagram.len(), length + OVERHEAD_BYTES);
             assert_eq!(pair.open(&datagram).unwrap(), frame);
         }
@@ -157,13 +184,21 @@ fn truncation_at_every_length_is_noticed() {
                     assert_eq!(error, HeaderError::TooShort { have: length });
                 }
                 Ok(sealed) => {
-                    assert_eq!(pair.opener.open(sealed, node(9)), Err(OpenError::Forged), "{length}");
+                    assert_eq!(
+                        pair.opener.open(sealed, node(9)),
+                        Err(OpenError::Forged),
+                        "{length}"
+                    );
                 }
             }
         }
         let longer: Vec<u8> = datagram.iter().copied().chain([0]).collect();
         assert_eq!(pair.open(&longer), Err(OpenError::Forged));
-        assert_eq!(pair.open(&datagram).unwrap(), HELLO, "failures change nothing");
+        assert_eq!(
+            pair.open(&datagram).unwrap(),
+            HELLO,
+            "failures change nothing"
+        );
     }
 }
 
@@ -177,7 +212,9 @@ fn protected() -> impl Iterator<Item = (Pair, Class)> {
 #[test]
 fn each_single_flipped_bit_is_noticed() {
     for (mut pair, class) in protected() {
-        let datagram = pair.sealer.seal_alone(&pair.cluster, SALT, class, None, HELLO);
+        let datagram = pair
+            .sealer
+            .seal_alone(&pair.cluster, SALT, class, None, HELLO);
         for bit in 0..datagram.len() * 8 {
             let mut flipped = datagram.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
@@ -185,14 +222,20 @@ fn each_single_flipped_bit_is_noticed() {
                 assert!(pair.open_sealed(sealed).is_err(), "bit {bit} of {class:?}");
             }
         }
-        assert_eq!(pair.open(&datagram).unwrap(), HELLO, "failures change nothing");
+        assert_eq!(
+            pair.open(&datagram).unwrap(),
+            HELLO,
+            "failures change nothing"
+        );
     }
 }
 
 #[test]
 fn a_datagram_for_one_node_does_not_open_at_another() {
     for (mut pair, class) in protected() {
-        let mut for_eight = pair.sealer.seal_alone(&pair.cluster, SALT, class, Some(node(8)), HELLO);
+        let mut for_eight =
+            pair.sealer
+                .seal_alone(&pair.cluster, SALT, class, Some(node(8)), HELLO);
         assert_eq!(pair.open(&for_eight), Err(OpenError::Forged));
         // Marking it as a datagram for all does not help.
         for_eight[4] = 0;
@@ -203,9 +246,14 @@ fn a_datagram_for_one_node_does_not_open_at_another() {
 #[test]
 fn other_keys_and_names_do_not_open_it() {
     for (mut pair, class) in protected() {
-        let datagram = pair.sealer.seal_alone(&pair.cluster, SALT, class, None, HELLO);
+        let datagram = pair
+            .sealer
+            .seal_alone(&pair.cluster, SALT, class, None, HELLO);
         pair.opener.keys = Some(keys(&pair.cluster, 0x21));
-        for other in [cluster(&Protection::Aes256Gcm(key(1))), ClusterSecret::new(&suites()[0], "beta")] {
+        for other in [
+            cluster(&Protection::Aes256Gcm(key(1))),
+            ClusterSecret::new(&suites()[0], "beta"),
+        ] {
             pair.cluster = other;
             assert_eq!(pair.open(&datagram), Err(OpenError::Forged));
         }
@@ -233,7 +281,13 @@ fn far_numbers_are_refused_before_a_key_is_derived() {
     pair.sealer.skip_to((1 << 26) + 5);
     let far = pair.seal(None);
     let number = (1 << 26) + 5;
-    assert_eq!(pair.open(&far), Err(OpenError::Replay(ReplayError::FarAhead { number, highest: 0 })));
+    assert_eq!(
+        pair.open(&far),
+        Err(OpenError::Replay(ReplayError::FarAhead {
+            number,
+            highest: 0
+        }))
+    );
 }
 
 #[test]
@@ -247,19 +301,28 @@ fn generations_change_under_loss_and_reordering() {
         // Every third datagram is lost. The others arrive around the boundary in blocks of seven, each in reverse
         // order.
         let arrived: Vec<usize> = (0..80).filter(|at| at % 3 != 0).collect();
-        let order: Vec<usize> = arrived.chunks(7).flat_map(|block| block.iter().rev().copied()).collect();
+        let order: Vec<usize> = arrived
+            .chunks(7)
+            .flat_map(|block| block.iter().rev().copied())
+            .collect();
         for at in &order {
             assert_eq!(pair.open(&datagrams[*at]).unwrap(), HELLO, "{at}");
         }
         for at in &order {
-            assert!(matches!(pair.open(&datagrams[*at]), Err(OpenError::Replay(_))), "{at}");
+            assert!(
+                matches!(pair.open(&datagrams[*at]), Err(OpenError::Replay(_))),
+                "{at}"
+            );
         }
         // A datagram from before the boundary still opens long after it.
         assert_eq!(pair.open(&datagrams[0]).unwrap(), HELLO);
         // The generation after the next one uses the slot of the first one.
         for generation in 2..5 {
             let number = generation * boundary + 1;
-            pair.opener = Opener { window: ReplayWindow::after(number - 1), ..pair.opener };
+            pair.opener = Opener {
+                window: ReplayWindow::after(number - 1),
+                ..pair.opener
+            };
             pair.sealer.skip_to(number);
             let datagram = pair.seal(None);
             assert_eq!(pair.open(&datagram).unwrap(), HELLO);
@@ -281,7 +344,10 @@ fn no_key_and_nonce_repeat() {
                 let number = Sealed::parse(&mut datagram).unwrap().header.number;
                 let material = sender_keys::material(&Key::new([byte; 32]), number >> 26);
                 let nonce = aes_gcm::AesGcmCipher::new(&material).nonce(number, SALT);
-                assert!(seen.insert((material[..32].to_vec(), nonce)), "key {byte} packet {number}");
+                assert!(
+                    seen.insert((material[..32].to_vec(), nonce)),
+                    "key {byte} packet {number}"
+                );
             }
         }
     }
@@ -292,11 +358,28 @@ fn no_key_and_nonce_repeat() {
 fn link_frames_of_other_incarnations_numbers_and_salts_have_other_key_streams() {
     let cluster = cluster(&suites()[0]);
     let stream = |boot, number, salt| {
-        let mut sealer = Sealer::new(&cluster, Member { boot: BootId(boot), ..sender() }, keys(&cluster, 1));
+        let mut sealer = Sealer::new(
+            &cluster,
+            Member {
+                boot: BootId(boot),
+                ..sender()
+            },
+            keys(&cluster, 1),
+        );
         sealer.skip_to(number);
-        sealer.seal_alone(&cluster, Salt(salt), Class::Link, None, &[0; 16])[Header::BYTES..][..16].to_vec()
+        sealer.seal_alone(&cluster, Salt(salt), Class::Link, None, &[0; 16])[Header::BYTES..][..16]
+            .to_vec()
     };
-    assert_eq!(BTreeSet::from([stream(1, 1, 1), stream(2, 1, 1), stream(1, 2, 1), stream(1, 1, 2)]).len(), 4);
+    assert_eq!(
+        BTreeSet::from([
+            stream(1, 1, 1),
+            stream(2, 1, 1),
+            stream(1, 2, 1),
+            stream(1, 1, 2)
+        ])
+        .len(),
+        4
+    );
 }
 
 #[test]
@@ -330,7 +413,10 @@ fn a_batch_has_no_gaps_and_its_room_is_reused() {
     let mut batch = SealBuffer::default();
     let first = batch.lay_out(Class::Frame, None, HELLO);
     let second = batch.lay_out(Class::Link, Some(node(9)), HELLO);
-    assert_eq!((first.start, first.end, second.end), (0, second.start, 2 * (HELLO.len() + OVERHEAD_BYTES)));
+    assert_eq!(
+        (first.start, first.end, second.end),
+        (0, second.start, 2 * (HELLO.len() + OVERHEAD_BYTES))
+    );
     pair.sealer.seal(SALT, &mut batch, |_| &pair.cluster);
     // What follows in the same batch may get another salt, and leaves the rest as it is.
     let before = batch.bytes().to_vec();
@@ -345,7 +431,10 @@ fn a_batch_has_no_gaps_and_its_room_is_reused() {
     batch.clear();
     batch.lay_out(Class::Frame, None, HELLO);
     pair.sealer.seal(SALT, &mut batch, |_| &pair.cluster);
-    assert_eq!((batch.bytes().as_ptr(), batch.bytes.capacity()), (range, room));
+    assert_eq!(
+        (batch.bytes().as_ptr(), batch.bytes.capacity()),
+        (range, room)
+    );
 }
 
 #[test]
@@ -360,7 +449,15 @@ fn nothing_is_read_in_clear() {
 fn twins(salts: [u64; 2], frames: [&[u8]; 2]) -> [Vec<u8>; 2] {
     let cluster = cluster(&suites()[0]);
     let mut twins = [0, 1].map(|_| Sealer::new(&cluster, sender(), keys(&cluster, 1)));
-    [0, 1].map(|twin| twins[twin].seal_alone(&cluster, Salt(salts[twin]), Class::Frame, None, frames[twin]))
+    [0, 1].map(|twin| {
+        twins[twin].seal_alone(
+            &cluster,
+            Salt(salts[twin]),
+            Class::Frame,
+            None,
+            frames[twin],
+        )
+    })
 }
 
 #[test]
@@ -373,7 +470,11 @@ fn a_memory_that_is_set_back_uses_no_nonce_twice() {
         both.filter(|(one, other)| *one ^ *other == 0x5a).count()
     };
     assert!(shown(twins([1, 2], [&known, &secret])) < 8);
-    assert_eq!(shown(twins([1, 1], [&known, &secret])), 64, "this is what the salt prevents");
+    assert_eq!(
+        shown(twins([1, 1], [&known, &secret])),
+        64,
+        "this is what the salt prevents"
+    );
     // A clone that already has the salt has the whole batch, and seals the same bytes again.
     let [one, other] = twins([1, 1], [&secret, &secret]);
     assert_eq!(one, other);

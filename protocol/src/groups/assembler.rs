@@ -64,7 +64,11 @@ impl Assembler {
     /// An assembler for messages of at most `message_bytes_max` bytes. It uses at most four times that memory for each
     /// member of the ring, and one chunk.
     pub fn new(message_bytes_max: usize) -> Self {
-        Self { begun: BTreeMap::new(), message_bytes_max, pool: BytesMut::new() }
+        Self {
+            begun: BTreeMap::new(),
+            message_bytes_max,
+            pool: BytesMut::new(),
+        }
     }
 
     /// Adds the next fragment, whose `bytes` are in `frame`. Returns the message if this was the last one.
@@ -79,15 +83,28 @@ impl Assembler {
         let key = (sender, fragment.lane());
         if offset == 0 && total <= self.message_bytes_max {
             let body = if total >= LONG_BYTES && bytes.len() >= PIECE_BYTES_MIN {
-                Body::Pieces { pieces: Vec::new(), kept: 0, was_copied: false }
+                Body::Pieces {
+                    pieces: Vec::new(),
+                    kept: 0,
+                    was_copied: false,
+                }
             } else {
                 Body::Copied(self.allocate(total))
             };
-            self.begun.insert(key, Reassembly { message: fragment.message, total, len: 0, body });
+            self.begun.insert(
+                key,
+                Reassembly {
+                    message: fragment.message,
+                    total,
+                    len: 0,
+                    body,
+                },
+            );
         }
         let reassembly = self.begun.get_mut(&key)?;
-        let next =
-            reassembly.message == fragment.message && reassembly.len == offset && reassembly.total == total;
+        let next = reassembly.message == fragment.message
+            && reassembly.len == offset
+            && reassembly.total == total;
         let continues = (next || mutant!(AnyPieceContinues)) && bytes.len() <= total - offset;
         if !continues {
             self.begun.remove(&key);
@@ -126,7 +143,10 @@ impl Assembled {
         if self.rest.is_empty() {
             return self.first;
         }
-        let pieces: Vec<&[u8]> = std::iter::once(&self.first).chain(&self.rest).map(Bytes::as_ref).collect();
+        let pieces: Vec<&[u8]> = std::iter::once(&self.first)
+            .chain(&self.rest)
+            .map(Bytes::as_ref)
+            .collect();
         pieces.concat().into()
     }
 }
@@ -137,14 +157,20 @@ impl Reassembly {
         let is_large = frame.len() >= Assembler::LARGE_FRAME_BYTES;
         match &mut self.body {
             Body::Copied(copied) => copied.extend_from_slice(bytes),
-            Body::Pieces { pieces, kept, was_copied }
-                if is_large && *kept + frame.len() <= 2 * self.total =>
-            {
+            Body::Pieces {
+                pieces,
+                kept,
+                was_copied,
+            } if is_large && *kept + frame.len() <= 2 * self.total => {
                 (*kept, *was_copied) = (*kept + frame.len(), false);
                 pieces.push(frame.slice_ref(bytes));
             }
             // The last frame of a batch is often small.
-            Body::Pieces { pieces, was_copied: was_copied @ false, .. } => {
+            Body::Pieces {
+                pieces,
+                was_copied: was_copied @ false,
+                ..
+            } => {
                 *was_copied = true;
                 pieces.push(Bytes::copy_from_slice(bytes));
             }
@@ -164,8 +190,14 @@ impl Reassembly {
 impl Body {
     fn finish(self) -> Assembled {
         match self {
-            Self::Copied(copied) => Assembled { first: copied.freeze(), rest: Vec::new() },
-            Self::Pieces { mut pieces, .. } => Assembled { first: pieces.remove(0), rest: pieces },
+            Self::Copied(copied) => Assembled {
+                first: copied.freeze(),
+                rest: Vec::new(),
+            },
+            Self::Pieces { mut pieces, .. } => Assembled {
+                first: pieces.remove(0),
+                rest: pieces,
+            },
         }
     }
 }
@@ -186,7 +218,11 @@ mod tests {
     }
 
     fn piece(message: u32, offset: u32) -> Fragment {
-        Fragment { message, offset, total: 6 }
+        Fragment {
+            message,
+            offset,
+            total: 6,
+        }
     }
 
     /// Adds a fragment that is a frame by itself.
@@ -196,21 +232,28 @@ mod tests {
         piece: Fragment,
         bytes: &'static [u8],
     ) -> Option<Bytes> {
-        assembler.push(sender, piece, &Bytes::from_static(bytes), bytes).map(Assembled::joined)
+        assembler
+            .push(sender, piece, &Bytes::from_static(bytes), bytes)
+            .map(Assembled::joined)
     }
 
     /// Sends one message in fragments: bytes of each one, and of its frame. Returns the lengths of the pieces that are
     /// delivered, and how many frames these keep.
     fn pieces(fragments: &[(usize, usize)]) -> (Vec<usize>, usize) {
-        let message: Vec<u8> =
-            (0..fragments.iter().map(|(len, _)| len).sum()).map(|at: usize| (at % 251) as u8).collect();
+        let message: Vec<u8> = (0..fragments.iter().map(|(len, _)| len).sum())
+            .map(|at: usize| (at % 251) as u8)
+            .collect();
         let (mut assembler, mut offset, mut frames, mut whole) =
             (Assembler::new(1 << 20), 0, Vec::new(), None);
         for &(len, frame_bytes) in fragments {
             let mut frame = message[offset..offset + len].to_vec();
             frame.resize(frame_bytes, 0);
             let frame = Bytes::from(frame);
-            let fragment = Fragment { message: 2, offset: offset as u32, total: message.len() as u32 };
+            let fragment = Fragment {
+                message: 2,
+                offset: offset as u32,
+                total: message.len() as u32,
+            };
             assert_eq!(whole, None, "complete too early");
             whole = assembler.push(node(1), fragment, &frame, &frame[..len]);
             frames.push(frame);
@@ -218,8 +261,14 @@ mod tests {
         }
         let whole = whole.expect("the message is complete");
         assert_eq!(whole.clone().joined(), message);
-        let lens = std::iter::once(&whole.first).chain(&whole.rest).map(Bytes::len).collect();
-        (lens, frames.iter().filter(|frame| !frame.is_unique()).count())
+        let lens = std::iter::once(&whole.first)
+            .chain(&whole.rest)
+            .map(Bytes::len)
+            .collect();
+        (
+            lens,
+            frames.iter().filter(|frame| !frame.is_unique()).count(),
+        )
     }
 
     const LARGE: (usize, usize) = (22_000, 22_050);
@@ -228,7 +277,10 @@ mod tests {
     #[test]
     fn a_long_message_stays_in_its_large_frames() {
         let fragments = [(300, 22_050), LARGE, SMALL, LARGE, LARGE, SMALL];
-        assert_eq!(pieces(&fragments), (vec![300, 22_000, 1_400, 22_000, 22_000, 1_400], 4));
+        assert_eq!(
+            pieces(&fragments),
+            (vec![300, 22_000, 1_400, 22_000, 22_000, 1_400], 4)
+        );
     }
 
     #[test]
@@ -256,8 +308,14 @@ mod tests {
         let mut assembler = Assembler::new(100);
         assert_eq!(push(&mut assembler, node(1), piece(7, 0), b"abc"), None);
         assert_eq!(push(&mut assembler, node(2), piece(7, 0), b"uvw"), None);
-        assert_eq!(push(&mut assembler, node(1), piece(7, 3), b"def").unwrap(), "abcdef");
-        assert_eq!(push(&mut assembler, node(2), piece(7, 3), b"xyz").unwrap(), "uvwxyz");
+        assert_eq!(
+            push(&mut assembler, node(1), piece(7, 3), b"def").unwrap(),
+            "abcdef"
+        );
+        assert_eq!(
+            push(&mut assembler, node(2), piece(7, 3), b"xyz").unwrap(),
+            "uvwxyz"
+        );
     }
 
     #[test]
@@ -265,8 +323,16 @@ mod tests {
         let mut assembler = Assembler::new(100);
         assert_eq!(push(&mut assembler, node(1), piece(7, 3), b"def"), None);
         assert_eq!(push(&mut assembler, node(1), piece(7, 0), b"abc"), None);
-        assert_eq!(push(&mut assembler, node(1), piece(9, 3), b"def"), None, "another message");
-        assert_eq!(push(&mut assembler, node(1), piece(7, 3), b"def"), None, "the first one is discarded");
+        assert_eq!(
+            push(&mut assembler, node(1), piece(9, 3), b"def"),
+            None,
+            "another message"
+        );
+        assert_eq!(
+            push(&mut assembler, node(1), piece(7, 3), b"def"),
+            None,
+            "the first one is discarded"
+        );
         push(&mut assembler, node(1), piece(9, 0), b"abc");
         assembler.clear();
         assert_eq!(push(&mut assembler, node(1), piece(9, 3), b"def"), None);
@@ -276,10 +342,22 @@ mod tests {
     fn a_message_that_went_before_the_rest_of_another_does_not_end_it() {
         let mut assembler = Assembler::new(100);
         let (client, urgent) = (Lane::Client.number(5), Lane::Urgent.number(5));
-        assert_eq!(push(&mut assembler, node(1), piece(client, 0), b"abc"), None);
-        assert_eq!(push(&mut assembler, node(1), piece(urgent, 0), b"uvw"), None);
-        assert_eq!(push(&mut assembler, node(1), piece(urgent, 3), b"xyz").unwrap(), "uvwxyz");
-        assert_eq!(push(&mut assembler, node(1), piece(client, 3), b"def").unwrap(), "abcdef");
+        assert_eq!(
+            push(&mut assembler, node(1), piece(client, 0), b"abc"),
+            None
+        );
+        assert_eq!(
+            push(&mut assembler, node(1), piece(urgent, 0), b"uvw"),
+            None
+        );
+        assert_eq!(
+            push(&mut assembler, node(1), piece(urgent, 3), b"xyz").unwrap(),
+            "uvwxyz"
+        );
+        assert_eq!(
+            push(&mut assembler, node(1), piece(client, 3), b"def").unwrap(),
+            "abcdef"
+        );
     }
 
     #[test]

@@ -164,11 +164,19 @@ impl Packer {
         head: Bytes,
         body: Bytes,
     ) -> Result<(), QueueFull> {
-        let message = Queued { head, body, guarantee };
+        let message = Queued {
+            head,
+            body,
+            guarantee,
+        };
         let (bytes, queued) = (message.len(), self.queued_bytes());
         let full = class == Class::Client && queued + bytes > self.queue_bytes_max;
         if full || bytes > self.message_bytes_max {
-            return Err(QueueFull { bytes, queued, max: self.queue_bytes_max });
+            return Err(QueueFull {
+                bytes,
+                queued,
+                max: self.queue_bytes_max,
+            });
         }
         match class {
             Class::Sync => self.sync.push(message),
@@ -200,7 +208,8 @@ impl Packer {
 
     /// Whether [`Self::fill`] would start with a message that goes before clients' messages.
     pub fn has_urgent(&self) -> bool {
-        self.next_class().is_some_and(|class| class != Class::Client)
+        self.next_class()
+            .is_some_and(|class| class != Class::Client)
     }
 
     /// Handles the installation of a new configuration. All messages except sync messages are held back, and partly sent
@@ -230,7 +239,10 @@ impl Packer {
                 Class::Control => &mut self.control,
                 Class::Client => self.clients.choose(whole_max),
             };
-            let message = queue.messages.front().expect("next_class names a queue that is not empty");
+            let message = queue
+                .messages
+                .front()
+                .expect("next_class names a queue that is not empty");
             // A frame with a safe message is delivered only when it is stable. Agreed messages before it must not wait
             // for that.
             if packed.is_some_and(|packed| packed.guarantee < message.guarantee) {
@@ -254,7 +266,11 @@ impl Packer {
                 queue.split = self.splits;
             }
             let piece = left.min(room - FRAGMENT_HEAD_BYTES);
-            let lane = if class == Class::Client { Lane::Client } else { Lane::Urgent };
+            let lane = if class == Class::Client {
+                Lane::Client
+            } else {
+                Lane::Urgent
+            };
             let fragment = Fragment {
                 message: lane.number(queue.split),
                 offset: bytes_u32(offset),
@@ -308,7 +324,12 @@ impl Packed {
                 packed.count += 1;
                 packed.guarantee = packed.guarantee.max(guarantee);
             }
-            None => *packed = Some(Self { count: 1, guarantee }),
+            None => {
+                *packed = Some(Self {
+                    count: 1,
+                    guarantee,
+                })
+            }
         }
     }
 }
@@ -343,7 +364,15 @@ mod tests {
     fn small_messages_share_a_frame_until_it_is_full() {
         let mut packer = packer();
         for _ in 0..10 {
-            packer.push(Class::Client, 0, Guarantee::Agreed, message(96), Bytes::new()).unwrap();
+            packer
+                .push(
+                    Class::Client,
+                    0,
+                    Guarantee::Agreed,
+                    message(96),
+                    Bytes::new(),
+                )
+                .unwrap();
         }
         let mut out = BytesMut::new();
         let packed = packer.fill(&mut out, 700).unwrap();
@@ -354,11 +383,39 @@ mod tests {
     #[test]
     fn a_message_that_fits_a_frame_is_never_split() {
         let mut packer = packer();
-        packer.push(Class::Client, 0, Guarantee::Agreed, message(400), Bytes::new()).unwrap();
-        packer.push(Class::Client, 0, Guarantee::Safe, message(400), Bytes::new()).unwrap();
+        packer
+            .push(
+                Class::Client,
+                0,
+                Guarantee::Agreed,
+                message(400),
+                Bytes::new(),
+            )
+            .unwrap();
+        packer
+            .push(
+                Class::Client,
+                0,
+                Guarantee::Safe,
+                message(400),
+                Bytes::new(),
+            )
+            .unwrap();
         let mut out = BytesMut::new();
-        assert_eq!(packer.fill(&mut out, 700), Some(Packed { count: 1, guarantee: Guarantee::Agreed }));
-        assert_eq!(packer.fill(&mut out, 700), Some(Packed { count: 1, guarantee: Guarantee::Safe }));
+        assert_eq!(
+            packer.fill(&mut out, 700),
+            Some(Packed {
+                count: 1,
+                guarantee: Guarantee::Agreed
+            })
+        );
+        assert_eq!(
+            packer.fill(&mut out, 700),
+            Some(Packed {
+                count: 1,
+                guarantee: Guarantee::Safe
+            })
+        );
         assert_eq!(packer.fill(&mut out, 700), None);
     }
 
@@ -367,13 +424,24 @@ mod tests {
         let mut packer = packer();
         let (agreed, safe) = (Guarantee::Agreed, Guarantee::Safe);
         for guarantee in [agreed, agreed, safe, agreed, safe] {
-            packer.push(Class::Client, 0, guarantee, message(10), Bytes::new()).unwrap();
+            packer
+                .push(Class::Client, 0, guarantee, message(10), Bytes::new())
+                .unwrap();
         }
         let mut out = BytesMut::new();
-        assert_eq!(packer.fill(&mut out, 700), Some(Packed { count: 2, guarantee: agreed }));
         assert_eq!(
             packer.fill(&mut out, 700),
-            Some(Packed { count: 3, guarantee: safe }),
+            Some(Packed {
+                count: 2,
+                guarantee: agreed
+            })
+        );
+        assert_eq!(
+            packer.fill(&mut out, 700),
+            Some(Packed {
+                count: 3,
+                guarantee: safe
+            }),
             "what follows waits"
         );
     }
@@ -381,39 +449,79 @@ mod tests {
     #[test]
     fn a_split_message_starts_again_after_a_configuration_change() {
         let mut packer = packer();
-        packer.push(Class::Client, 0, Guarantee::Agreed, message(10), message(1990)).unwrap();
+        packer
+            .push(
+                Class::Client,
+                0,
+                Guarantee::Agreed,
+                message(10),
+                message(1990),
+            )
+            .unwrap();
         let mut first = BytesMut::new();
         packer.fill(&mut first, 700).unwrap();
         packer.hold();
-        assert_eq!(packer.fill(&mut first, 700), None, "clients wait for the barrier");
+        assert_eq!(
+            packer.fill(&mut first, 700),
+            None,
+            "clients wait for the barrier"
+        );
         packer.release();
         let mut again = BytesMut::new();
         packer.fill(&mut again, 700).unwrap();
         assert_eq!(again[8..], first[8..], "the same piece");
         assert_ne!(again[4..8], first[4..8], "under another number");
-        assert_eq!(packer.queued_bytes(), 2000, "it counts until its last piece is numbered");
+        assert_eq!(
+            packer.queued_bytes(),
+            2000,
+            "it counts until its last piece is numbered"
+        );
     }
 
     /// The messages that a receiver gets from the next frame, as first byte and length of each.
     fn received(packer: &mut Packer, assembler: &mut Assembler) -> Vec<(u8, usize)> {
         let mut out = BytesMut::new();
-        let Some(Packed { count, guarantee }) = packer.fill(&mut out, 700) else { return Vec::new() };
+        let Some(Packed { count, guarantee }) = packer.fill(&mut out, 700) else {
+            return Vec::new();
+        };
         let sender = NodeId::new(1).unwrap();
-        let ring = RingId { seq: RingSeq(4), rep: sender, nonce: 0 };
-        let head = RegularHead { guarantee, count, sender, ring, seq: Seq(1) };
+        let ring = RingId {
+            seq: RingSeq(4),
+            rep: sender,
+            nonce: 0,
+        };
+        let head = RegularHead {
+            guarantee,
+            count,
+            sender,
+            ring,
+            seq: Seq(1),
+        };
         let frame = Bytes::from([&[0; REGULAR_HEAD_BYTES], &out[..]].concat());
         let messages = Entries::new(&head, &frame).filter_map(|entry| match entry.fragment {
             None => Some(Bytes::copy_from_slice(entry.bytes)),
-            Some(fragment) => assembler.push(sender, fragment, &frame, entry.bytes).map(Assembled::joined),
+            Some(fragment) => assembler
+                .push(sender, fragment, &frame, entry.bytes)
+                .map(Assembled::joined),
         });
-        messages.map(|message| (message[0], message.len())).collect()
+        messages
+            .map(|message| (message[0], message.len()))
+            .collect()
     }
 
     #[test]
     fn control_messages_go_before_clients_messages_and_before_the_rest_of_one() {
         let (mut packer, mut assembler) = (packer(), Assembler::new(1 << 20));
         let push = |packer: &mut Packer, class, name: u8, len| {
-            packer.push(class, 0, Guarantee::Agreed, vec![name; len].into(), Bytes::new()).unwrap();
+            packer
+                .push(
+                    class,
+                    0,
+                    Guarantee::Agreed,
+                    vec![name; len].into(),
+                    Bytes::new(),
+                )
+                .unwrap();
         };
         push(&mut packer, Class::Client, b'a', 2000);
         push(&mut packer, Class::Client, b'b', 10);
@@ -423,10 +531,17 @@ mod tests {
         push(&mut packer, Class::Control, b'y', 10);
         assert!(packer.has_urgent());
         assert_eq!(received(&mut packer, &mut assembler), []);
-        assert_eq!(received(&mut packer, &mut assembler), [(b'x', 1000), (b'y', 10)]);
+        assert_eq!(
+            received(&mut packer, &mut assembler),
+            [(b'x', 1000), (b'y', 10)]
+        );
         assert!(!packer.has_urgent());
         assert_eq!(packer.queued_by(0), 2010);
-        let rest = [received(&mut packer, &mut assembler), received(&mut packer, &mut assembler)].concat();
+        let rest = [
+            received(&mut packer, &mut assembler),
+            received(&mut packer, &mut assembler),
+        ]
+        .concat();
         assert_eq!(rest, [(b'a', 2000), (b'b', 10)]);
         assert_eq!((packer.queued_by(0), packer.queued_bytes()), (0, 0));
     }
@@ -434,7 +549,15 @@ mod tests {
     /// Queues a client's message of one client. The tests recognise it by `name`.
     fn send(packer: &mut Packer, client: u64, name: u8, len: usize) {
         let message = vec![name; len].into();
-        packer.push(Class::Client, client, Guarantee::Agreed, message, Bytes::new()).unwrap();
+        packer
+            .push(
+                Class::Client,
+                client,
+                Guarantee::Agreed,
+                message,
+                Bytes::new(),
+            )
+            .unwrap();
     }
 
     /// The messages that a receiver gets until nothing waits any more.
@@ -452,7 +575,11 @@ mod tests {
         send(&mut packer, 1, b'a', 5000);
         send(&mut packer, 1, b'b', 10);
         send(&mut packer, 2, b'x', 5000);
-        assert_eq!(received(&mut packer, &mut assembler), [], "a piece of the first message");
+        assert_eq!(
+            received(&mut packer, &mut assembler),
+            [],
+            "a piece of the first message"
+        );
         send(&mut packer, 3, b's', 10);
         assert_eq!(received(&mut packer, &mut assembler), [], "another one");
         assert_eq!(received(&mut packer, &mut assembler), [(b's', 10)]);
@@ -472,7 +599,10 @@ mod tests {
             packer.fill(&mut BytesMut::new(), 700).unwrap();
         }
         let sent = [1, 2].map(|client| 60_000 - packer.queued_by(client));
-        assert!(sent[0] > 10_000 && sent[0].abs_diff(sent[1]) <= 700, "{sent:?}");
+        assert!(
+            sent[0] > 10_000 && sent[0].abs_diff(sent[1]) <= 700,
+            "{sent:?}"
+        );
     }
 
     #[test]
@@ -487,31 +617,82 @@ mod tests {
         assembler.clear();
         assert_eq!(received(&mut packer, &mut assembler), []);
         packer.release();
-        let names = received_in_the_end(&mut packer, &mut assembler).into_iter().map(|(name, _)| name);
-        assert_eq!(names.collect::<Vec<_>>(), [b'a', b'a' + 10, b'b', b'b' + 10]);
+        let names = received_in_the_end(&mut packer, &mut assembler)
+            .into_iter()
+            .map(|(name, _)| name);
+        assert_eq!(
+            names.collect::<Vec<_>>(),
+            [b'a', b'a' + 10, b'b', b'b' + 10]
+        );
     }
 
     #[test]
     fn what_steers_waits_for_the_barrier_and_the_sync_does_not() {
         let (mut packer, mut assembler) = (packer(), Assembler::new(1 << 20));
-        for (class, name) in [(Class::Client, b'c'), (Class::Control, b's'), (Class::Sync, b'y')] {
-            packer.push(class, 0, Guarantee::Agreed, vec![name].into(), Bytes::new()).unwrap();
+        for (class, name) in [
+            (Class::Client, b'c'),
+            (Class::Control, b's'),
+            (Class::Sync, b'y'),
+        ] {
+            packer
+                .push(class, 0, Guarantee::Agreed, vec![name].into(), Bytes::new())
+                .unwrap();
         }
         packer.hold();
         assert_eq!(received(&mut packer, &mut assembler), [(b'y', 1)]);
         assert!(!packer.has_urgent() && !packer.has_sendable());
         packer.release();
-        assert_eq!(received(&mut packer, &mut assembler), [(b's', 1), (b'c', 1)]);
+        assert_eq!(
+            received(&mut packer, &mut assembler),
+            [(b's', 1), (b'c', 1)]
+        );
     }
 
     #[test]
     fn a_full_queue_refuses_and_keeps_what_it_has() {
         let mut packer = Packer::new(1000, 600);
-        packer.push(Class::Client, 0, Guarantee::Agreed, message(600), Bytes::new()).unwrap();
-        let refused = packer.push(Class::Client, 0, Guarantee::Agreed, message(500), Bytes::new());
-        assert_eq!(refused, Err(QueueFull { bytes: 500, queued: 600, max: 1000 }));
-        packer.push(Class::Sync, 0, Guarantee::Agreed, message(500), Bytes::new()).unwrap();
-        packer.push(Class::Control, 0, Guarantee::Agreed, message(500), Bytes::new()).unwrap();
+        packer
+            .push(
+                Class::Client,
+                0,
+                Guarantee::Agreed,
+                message(600),
+                Bytes::new(),
+            )
+            .unwrap();
+        let refused = packer.push(
+            Class::Client,
+            0,
+            Guarantee::Agreed,
+            message(500),
+            Bytes::new(),
+        );
+        assert_eq!(
+            refused,
+            Err(QueueFull {
+                bytes: 500,
+                queued: 600,
+                max: 1000
+            })
+        );
+        packer
+            .push(
+                Class::Sync,
+                0,
+                Guarantee::Agreed,
+                message(500),
+                Bytes::new(),
+            )
+            .unwrap();
+        packer
+            .push(
+                Class::Control,
+                0,
+                Guarantee::Agreed,
+                message(500),
+                Bytes::new(),
+            )
+            .unwrap();
         assert_eq!(packer.queued_bytes(), 1600);
     }
 }

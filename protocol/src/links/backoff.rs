@@ -31,8 +31,15 @@ impl Backoff {
     /// Records a failure.
     pub(super) fn fail(&mut self, now: Instant) {
         let memory = (self.wait * Self::FORGIVEN_WAITS).max(Self::FORGIVEN_MIN);
-        let is_relapse = self.works_since.take().is_some_and(|since| now.since(since) < memory);
-        self.wait = if is_relapse { (self.wait * 2).clamp(Self::FIRST, Self::MAX) } else { Self::FIRST };
+        let is_relapse = self
+            .works_since
+            .take()
+            .is_some_and(|since| now.since(since) < memory);
+        self.wait = if is_relapse {
+            (self.wait * 2).clamp(Self::FIRST, Self::MAX)
+        } else {
+            Self::FIRST
+        };
     }
 
     pub(super) const fn wait(&self) -> Duration {
@@ -41,6 +48,7 @@ impl Backoff {
 
     /// Whether the link has worked for the whole wait.
     pub(super) fn is_over(&self, now: Instant) -> bool {
-        self.works_since.is_some_and(|since| now.since(since) >= self.wait)
+        self.works_since
+            .is_some_and(|since| now.since(since) >= self.wait)
     }
 }

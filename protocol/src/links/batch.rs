@@ -113,7 +113,10 @@ impl TransmitBatch {
 
     /// Excludes the datagrams from index `first` on from segmentation offload.
     pub(super) fn mark_alone(&mut self, first: usize) {
-        self.transmits.iter_mut().skip(first).for_each(|transmit| transmit.alone = true);
+        self.transmits
+            .iter_mut()
+            .skip(first)
+            .for_each(|transmit| transmit.alone = true);
     }
 
     /// Marks the last datagram as a probe of the path MTU.
@@ -129,7 +132,12 @@ impl TransmitBatch {
         self.peers.clear();
         self.spares.clear();
         for (recipient, in_use) in recipients {
-            if in_use { &mut self.peers } else { &mut self.spares }.push(recipient);
+            if in_use {
+                &mut self.peers
+            } else {
+                &mut self.spares
+            }
+            .push(recipient);
         }
     }
 }

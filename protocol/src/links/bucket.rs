@@ -23,7 +23,12 @@ pub(super) struct Bucket {
 impl Bucket {
     /// A full bucket.
     const fn new(refill: Duration, burst: u32, now: Instant) -> Self {
-        Self { refill, burst, left: burst, counted: now }
+        Self {
+            refill,
+            burst,
+            left: burst,
+            counted: now,
+        }
     }
 
     /// The limit for datagrams from all addresses that are not configured.
@@ -91,7 +96,11 @@ const REPEAT_REFILL: Duration = Duration::from_millis(100);
 
 impl Attempts {
     pub(super) const fn new(now: Instant) -> Self {
-        Self { sessions: VecDeque::new(), past: None, repeats: Bucket::new(REPEAT_REFILL, REPEAT_BURST, now) }
+        Self {
+            sessions: VecDeque::new(),
+            past: None,
+            repeats: Bucket::new(REPEAT_REFILL, REPEAT_BURST, now),
+        }
     }
 
     /// Decides whether to handle an authentic link frame. `is_limited`: it asks for an answer, and does not prove that its
@@ -102,7 +111,10 @@ impl Attempts {
     pub(super) fn admit(
         &mut self,
         now: Instant,
-        Member { node, boot: session }: Member,
+        Member {
+            node,
+            boot: session,
+        }: Member,
         number: u64,
         is_limited: bool,
     ) -> Result<(), DatagramError> {
@@ -111,22 +123,39 @@ impl Attempts {
         } else {
             let (opened, bucket) = self.entry(now, session, number);
             if let Some(error) = opened.objection(number) {
-                return Err(DatagramError::Open { node, cause: error.into() });
+                return Err(DatagramError::Open {
+                    node,
+                    cause: error.into(),
+                });
             }
             *opened = opened.with(number);
             !is_limited || bucket.take(now)
         };
-        if is_allowed { Ok(()) } else { Err(DatagramError::Limited { node }) }
+        if is_allowed {
+            Ok(())
+        } else {
+            Err(DatagramError::Limited { node })
+        }
     }
 
     fn entry(&mut self, now: Instant, session: BootId, number: u64) -> &mut (Opened, Bucket) {
-        let at =
-            self.sessions.iter().position(|(opened, _)| opened.session == session).unwrap_or_else(|| {
+        let at = self
+            .sessions
+            .iter()
+            .position(|(opened, _)| opened.session == session)
+            .unwrap_or_else(|| {
                 if self.sessions.len() == SESSIONS_MAX {
                     self.sessions.pop_front();
                 }
                 let bucket = Bucket::new(ATTEMPT_REFILL, ATTEMPT_BURST, now);
-                self.sessions.push_back((Opened { session, highest: number, seen: 0 }, bucket));
+                self.sessions.push_back((
+                    Opened {
+                        session,
+                        highest: number,
+                        seen: 0,
+                    },
+                    bucket,
+                ));
                 self.sessions.len() - 1
             });
         &mut self.sessions[at]
@@ -139,7 +168,8 @@ impl Attempts {
 
     /// Whether the last proven session has used this number.
     pub(super) fn has_used(&self, session: BootId, number: u64) -> bool {
-        self.past.is_some_and(|(boot, highest)| boot == session && number <= highest)
+        self.past
+            .is_some_and(|(boot, highest)| boot == session && number <= highest)
     }
 }
 
@@ -184,14 +214,25 @@ mod tests {
     #[test]
     fn what_was_opened_is_known_in_any_order() {
         let boot = BootId(5);
-        let mut opened = Opened { session: boot, highest: 100, seen: 1 };
+        let mut opened = Opened {
+            session: boot,
+            highest: 100,
+            seen: 1,
+        };
         for number in [103, 101, 40] {
             opened = opened.with(number);
         }
         let has = |numbers: &[u64]| {
-            numbers.iter().map(|number| opened.objection(*number).is_some()).collect::<Vec<_>>()
+            numbers
+                .iter()
+                .map(|number| opened.objection(*number).is_some())
+                .collect::<Vec<_>>()
         };
-        assert_eq!(has(&[100, 101, 103, 40, 0]), [true; 5], "a number that is too old counts as opened");
+        assert_eq!(
+            has(&[100, 101, 103, 40, 0]),
+            [true; 5],
+            "a number that is too old counts as opened"
+        );
         assert_eq!(has(&[102, 99, 41, 104, u64::MAX]), [false; 5]);
         assert!(opened.with(1 << 40).objection(103).is_some());
         assert!(opened.with(1 << 40).objection((1 << 40) - 1).is_none());

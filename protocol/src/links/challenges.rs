@@ -67,7 +67,9 @@ impl Challenges {
 
     /// Whether another clone has issued this challenge. This is unknown for very old challenges.
     pub(super) fn is_foreign(&self, challenge: Challenge) -> bool {
-        self.issued.front().is_none_or(|oldest| *oldest <= challenge)
+        self.issued
+            .front()
+            .is_none_or(|oldest| *oldest <= challenge)
             && self.issued.binary_search(&challenge).is_err()
     }
 
@@ -78,6 +80,7 @@ impl Challenges {
 
     /// Whether `challenge` was issued by this node, is not below `floor`, and is at most [`CHALLENGE_AGE_MAX`] old.
     pub(super) fn is_fresh(&self, challenge: Challenge, floor: Challenge, now: Instant) -> bool {
-        (floor..self.next).contains(&challenge) && now.since(challenge.issued()) <= CHALLENGE_AGE_MAX
+        (floor..self.next).contains(&challenge)
+            && now.since(challenge.issued()) <= CHALLENGE_AGE_MAX
     }
 }

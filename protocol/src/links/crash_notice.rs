@@ -39,6 +39,9 @@ impl CrashNotice {
         let mut alone = SealBuffer::default();
         alone.lay_out(Class::Link, None, &frame.encode());
         local.keyring.seal(salt, &mut alone);
-        Self { datagram: alone.bytes().to_vec(), to }
+        Self {
+            datagram: alone.bytes().to_vec(),
+            to,
+        }
     }
 }

@@ -112,7 +112,9 @@ impl Endpoint {
     /// The challenge that a frame echoes, if that proves that its sender is alive. Challenges below `floor` do not.
     pub(super) fn proof(&self, frame: &LinkFrame, floor: Challenge) -> Option<Challenge> {
         let echo = frame.echo().filter(|echo| echo.session == self.me.boot)?;
-        self.challenges.is_fresh(echo.challenge, floor, self.now).then_some(echo.challenge)
+        self.challenges
+            .is_fresh(echo.challenge, floor, self.now)
+            .then_some(echo.challenge)
     }
 
     /// Stops this node if an authentic frame echoes a challenge that a clone of this incarnation has issued.
@@ -145,12 +147,24 @@ impl Endpoint {
     }
 
     /// Queues a link frame for one node, padded to `bytes` bytes. Returns its length when sealed.
-    pub(super) fn post(&mut self, node: NodeId, to: LinkAddress, frame: &LinkFrame, bytes: usize) -> usize {
+    pub(super) fn post(
+        &mut self,
+        node: NodeId,
+        to: LinkAddress,
+        frame: &LinkFrame,
+        bytes: usize,
+    ) -> usize {
         self.post_encoded(node, to, &frame.encode_padded(bytes))
     }
 
     /// Queues a message of a handshake for one node.
-    pub(super) fn post_handshake(&mut self, node: NodeId, to: LinkAddress, kind: Kind, message: &[u8]) {
+    pub(super) fn post_handshake(
+        &mut self,
+        node: NodeId,
+        to: LinkAddress,
+        kind: Kind,
+        message: &[u8],
+    ) {
         if !self.is_stopped {
             self.post_encoded(
                 node,
@@ -169,7 +183,10 @@ impl Endpoint {
 
     /// Queues a hello of `bytes` bytes. Returns its length when sealed.
     pub(super) fn greet(&mut self, to: LinkAddress, bytes: usize, hellos: &mut Hellos) -> usize {
-        let known = hellos.iter().find(|(size, _)| *size == bytes).map(|(_, range)| range.clone());
+        let known = hellos
+            .iter()
+            .find(|(size, _)| *size == bytes)
+            .map(|(_, range)| range.clone());
         let range = known.unwrap_or_else(|| {
             let challenge = self.challenges.issue(self.now, bytes > LinkFrame::BYTES);
             let hello = self.frame(Kind::Hello, challenge).encode_padded(bytes);

@@ -118,7 +118,9 @@ impl LinkFrame {
     pub const fn echo(&self) -> Option<Echo> {
         match self.kind {
             Kind::Hello | Kind::Crashed | Kind::KeyRequest | Kind::KeyGrant => None,
-            Kind::Ping(echo) | Kind::Pong(echo) | Kind::Probe(echo) | Kind::Refused(echo) => Some(echo),
+            Kind::Ping(echo) | Kind::Pong(echo) | Kind::Probe(echo) | Kind::Refused(echo) => {
+                Some(echo)
+            }
         }
     }
 
@@ -141,7 +143,11 @@ impl LinkFrame {
         bytes[4..12].copy_from_slice(&self.challenge.0.to_be_bytes());
         bytes[12..20].copy_from_slice(&echo.session.0.to_be_bytes());
         bytes[20..28].copy_from_slice(&echo.challenge.0.to_be_bytes());
-        let Tally { sent, seen, received } = self.tally;
+        let Tally {
+            sent,
+            seen,
+            received,
+        } = self.tally;
         bytes[28..32].copy_from_slice(&sent.to_be_bytes());
         bytes[32..36].copy_from_slice(&seen.to_be_bytes());
         bytes[36..40].copy_from_slice(&received.to_be_bytes());
@@ -161,10 +167,18 @@ impl LinkFrame {
     /// # Errors
     /// If the bytes are not a valid link frame.
     pub fn decode(bytes: &[u8]) -> Result<Self, LinkFrameError> {
-        let bytes =
-            bytes.first_chunk::<{ Self::BYTES }>().ok_or(LinkFrameError::Length { have: bytes.len() })?;
-        let word = |at: usize| bytes[at..at + 8].iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
-        let echo = Echo { session: BootId(word(12)), challenge: Challenge(word(20)) };
+        let bytes = bytes
+            .first_chunk::<{ Self::BYTES }>()
+            .ok_or(LinkFrameError::Length { have: bytes.len() })?;
+        let word = |at: usize| {
+            bytes[at..at + 8]
+                .iter()
+                .fold(0, |word, byte| word << 8 | u64::from(*byte))
+        };
+        let echo = Echo {
+            session: BootId(word(12)),
+            challenge: Challenge(word(20)),
+        };
         let kind = match bytes[0] {
             1 if echo == NO_ECHO => Kind::Hello,
             7 if echo == NO_ECHO => Kind::Crashed,
@@ -177,9 +191,20 @@ impl LinkFrame {
             5 => Kind::Refused(echo),
             kind => return Err(LinkFrameError::Kind { kind }),
         };
-        let half = |at: usize| bytes[at..at + 4].iter().fold(0, |half, byte| half << 8 | u32::from(*byte));
-        let tally = Tally { sent: half(28), seen: half(32), received: half(36) };
-        let versions = Versions { oldest: bytes[2], newest: bytes[3] };
+        let half = |at: usize| {
+            bytes[at..at + 4]
+                .iter()
+                .fold(0, |half, byte| half << 8 | u32::from(*byte))
+        };
+        let tally = Tally {
+            sent: half(28),
+            seen: half(32),
+            received: half(36),
+        };
+        let versions = Versions {
+            oldest: bytes[2],
+            newest: bytes[3],
+        };
         Ok(Self {
             kind,
             avoided: bytes[1],
@@ -192,7 +217,10 @@ impl LinkFrame {
 }
 
 /// The content of the echo fields in frames without an echo.
-const NO_ECHO: Echo = Echo { session: BootId(0), challenge: Challenge(0) };
+const NO_ECHO: Echo = Echo {
+    session: BootId(0),
+    challenge: Challenge(0),
+};
 
 #[cfg(test)]
 mod tests {
@@ -209,15 +237,28 @@ mod tests {
         0, 0, 0, 5, // sender key
     ];
 
-    const VERSIONS: Versions = Versions { oldest: 6, newest: 7 };
-    const TALLY: Tally = Tally { sent: 0x102, seen: 3, received: 4 };
+    const VERSIONS: Versions = Versions {
+        oldest: 6,
+        newest: 7,
+    };
+    const TALLY: Tally = Tally {
+        sent: 0x102,
+        seen: 3,
+        received: 4,
+    };
 
     #[test]
     fn a_link_frame_is_these_bytes() {
-        let echo = Echo { session: BootId(0xfedc_ba98_7654_3210), challenge: Challenge(1_000_000_000) };
-        for (code, kind) in
-            [(2, Kind::Ping(echo)), (3, Kind::Pong(echo)), (4, Kind::Probe(echo)), (5, Kind::Refused(echo))]
-        {
+        let echo = Echo {
+            session: BootId(0xfedc_ba98_7654_3210),
+            challenge: Challenge(1_000_000_000),
+        };
+        for (code, kind) in [
+            (2, Kind::Ping(echo)),
+            (3, Kind::Pong(echo)),
+            (4, Kind::Probe(echo)),
+            (5, Kind::Refused(echo)),
+        ] {
             let mut bytes = PING;
             bytes[0] = code;
             let frame = LinkFrame {
@@ -251,7 +292,10 @@ mod tests {
         let mut bytes = [0; LinkFrame::BYTES];
         bytes[0] = 7;
         let frame = LinkFrame::decode(&bytes).unwrap();
-        assert_eq!((frame.kind, frame.echo(), frame.encode()), (Kind::Crashed, None, bytes));
+        assert_eq!(
+            (frame.kind, frame.echo(), frame.encode()),
+            (Kind::Crashed, None, bytes)
+        );
         bytes[19] = 1;
         assert_eq!(LinkFrame::decode(&bytes), Err(LinkFrameError::Reserved));
     }
@@ -259,7 +303,10 @@ mod tests {
     #[test]
     fn what_is_not_a_link_frame_is_named() {
         for length in 0..PING.len() {
-            assert_eq!(LinkFrame::decode(&PING[..length]), Err(LinkFrameError::Length { have: length }));
+            assert_eq!(
+                LinkFrame::decode(&PING[..length]),
+                Err(LinkFrameError::Length { have: length })
+            );
         }
         let with = |at: usize, byte: u8| {
             let mut bytes = PING;

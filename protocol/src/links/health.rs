@@ -62,10 +62,14 @@ impl Health {
         let earliest = vouched.min(asked).max(asked - limits.silence / ASKED_SHARE);
         self.asked = challenge;
         self.waits.sign.get_or_insert(self.heard.max(earliest));
-        self.waits.echo.get_or_insert(self.echoed.issued().max(earliest));
+        self.waits
+            .echo
+            .get_or_insert(self.echoed.issued().max(earliest));
         if challenge.is_base() {
             self.asked_base = challenge;
-            self.waits.base.get_or_insert(self.echoed_base.issued().max(earliest));
+            self.waits
+                .base
+                .get_or_insert(self.echoed_base.issued().max(earliest));
         }
     }
 
@@ -97,7 +101,10 @@ impl Health {
     /// ring continues. The peer may then be back although nothing has come over this link yet.
     pub(super) fn forgive(&mut self, now: Instant, limits: &Timeouts, is_in_ring: bool) {
         if is_in_ring {
-            self.waits.sign = self.waits.sign.map(|since| since.max(now + limits.grace - limits.silence));
+            self.waits.sign = self
+                .waits
+                .sign
+                .map(|since| since.max(now + limits.grace - limits.silence));
         }
         if is_in_ring || now.since(self.heard) < limits.silence {
             self.waits.echo = self.waits.echo.map(|since| since.max(now));
@@ -107,17 +114,23 @@ impl Health {
 
     /// For how long nothing has arrived although it was expected.
     pub(super) fn silence(&self, now: Instant) -> Duration {
-        self.waits.sign.map_or(Duration::ZERO, |since| now.since(since))
+        self.waits
+            .sign
+            .map_or(Duration::ZERO, |since| now.since(since))
     }
 
     /// How long an answer has been missing. The time before a pause of this node does not count.
     pub(super) fn unanswered(&self, now: Instant, limits: &Timeouts) -> Duration {
-        self.waits.echo.map_or(Duration::ZERO, |since| now.since(since.max(limits.resumed)))
+        self.waits
+            .echo
+            .map_or(Duration::ZERO, |since| now.since(since.max(limits.resumed)))
     }
 
     /// Whether answers of the base size have been missing for so long that each heartbeat should ask for one.
     pub(super) fn lacks_base(&self, now: Instant, limits: &Timeouts) -> bool {
-        self.waits.base.is_some_and(|since| now.since(since) >= limits.heartbeat * BASE_LATER_HEARTBEATS)
+        self.waits
+            .base
+            .is_some_and(|since| now.since(since) >= limits.heartbeat * BASE_LATER_HEARTBEATS)
     }
 
     /// Whether a ping was answered that is later than the last one of the base size.
@@ -140,12 +153,31 @@ impl Health {
 
     /// When the link counts as disconnected if no further datagram arrives, and why. If several causes apply at once,
     /// silence is reported. Datagrams that this node missed during a pause do not count against the peer.
-    pub(super) fn expiry(&self, limits: &Timeouts, poor_since: Option<Instant>) -> (Instant, DownCause) {
-        let Timeouts { silence, echo, base, grace, resumed, detection, .. } = *limits;
+    pub(super) fn expiry(
+        &self,
+        limits: &Timeouts,
+        poor_since: Option<Instant>,
+    ) -> (Instant, DownCause) {
+        let Timeouts {
+            silence,
+            echo,
+            base,
+            grace,
+            resumed,
+            detection,
+            ..
+        } = *limits;
         let after = |last: Option<Instant>, limit: Duration| {
-            let Some(last) = last else { return Instant::NEVER };
-            let lives_on = detection == FailureDetection::Fast && poor_since.is_some_and(|poor| last > poor);
-            last + if lives_on { limit * PATIENCE_POOR } else { limit }
+            let Some(last) = last else {
+                return Instant::NEVER;
+            };
+            let lives_on =
+                detection == FailureDetection::Fast && poor_since.is_some_and(|poor| last > poor);
+            last + if lives_on {
+                limit * PATIENCE_POOR
+            } else {
+                limit
+            }
         };
         let heard = after(self.waits.sign, silence).max(resumed + grace);
         let echoed = after(self.waits.echo.map(|since| since.max(resumed)), echo);
@@ -162,14 +194,18 @@ impl Health {
 
     /// How long to wait for the answer to a ping.
     pub(super) fn patience(&self) -> Duration {
-        self.rtt.map_or(Duration::ZERO, |rtt| rtt.smoothed * 2 + rtt.variation * 4).max(SCHEDULING)
+        self.rtt
+            .map_or(Duration::ZERO, |rtt| rtt.smoothed * 2 + rtt.variation * 4)
+            .max(SCHEDULING)
     }
 }
 
 /// Since when an answer has been missing, after `echo` has arrived. Pings up to `asked` were sent, and the last ones may
 /// still be without an answer. The echo may be older than `since`, because frames without a request carry echoes, too.
 fn still_waits(since: Option<Instant>, echo: Challenge, asked: Challenge) -> Option<Instant> {
-    since.filter(|_| echo < asked).map(|since| since.max(echo.issued()))
+    since
+        .filter(|_| echo < asked)
+        .map(|since| since.max(echo.issued()))
 }
 
 /// The time that a busy machine may need to schedule the daemon. It is short compared with the time in which a ring forms.
@@ -196,7 +232,9 @@ impl Timeouts {
     pub(super) fn new(settings: &LinkSettings, resumed: Instant) -> Self {
         let (silence, heartbeat) = (settings.peer_timeout, settings.heartbeat);
         // With a long timeout, there are enough heartbeats anyway, and twice the timeout would double the failover time.
-        let echo = (silence * 2).min(heartbeat * ECHO_HEARTBEATS).max(silence + heartbeat * 2);
+        let echo = (silence * 2)
+            .min(heartbeat * ECHO_HEARTBEATS)
+            .max(silence + heartbeat * 2);
         Self {
             heartbeat,
             silence,
@@ -263,8 +301,14 @@ impl Rtt {
     /// The round-trip time after one more measurement.
     fn update(before: Option<Self>, sample: Duration) -> Self {
         match before {
-            None => Self { smoothed: sample, variation: sample / 2 },
-            Some(Self { smoothed, variation }) => Self {
+            None => Self {
+                smoothed: sample,
+                variation: sample / 2,
+            },
+            Some(Self {
+                smoothed,
+                variation,
+            }) => Self {
                 smoothed: (smoothed * 7 + sample) / 8,
                 variation: (variation * 3 + smoothed.abs_diff(sample)) / 4,
             },
@@ -280,7 +324,19 @@ mod tests {
     fn round_trips_are_smoothed() {
         let ms = Duration::from_millis;
         let first = Rtt::update(None, ms(8));
-        assert_eq!(first, Rtt { smoothed: ms(8), variation: ms(4) });
-        assert_eq!(Rtt::update(Some(first), ms(16)), Rtt { smoothed: ms(9), variation: ms(5) });
+        assert_eq!(
+            first,
+            Rtt {
+                smoothed: ms(8),
+                variation: ms(4)
+            }
+        );
+        assert_eq!(
+            Rtt::update(Some(first), ms(16)),
+            Rtt {
+                smoothed: ms(9),
+                variation: ms(5)
+            }
+        );
     }
 }

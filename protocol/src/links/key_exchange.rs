@@ -46,12 +46,20 @@ struct Request {
 
 impl KeyExchange {
     /// Nothing is lacking, because there is no session, or the cluster has no key.
-    pub(super) const IDLE: Self =
-        Self { announced: (0, 0), granted_under: None, request: None, due: Instant::NEVER };
+    pub(super) const IDLE: Self = Self {
+        announced: (0, 0),
+        granted_under: None,
+        request: None,
+        due: Instant::NEVER,
+    };
 
     /// For a new session whose peer has named this key in this packet.
     pub(super) fn new(now: Instant, announced: (u64, u32)) -> Self {
-        Self { announced, due: now, ..Self::IDLE }
+        Self {
+            announced,
+            due: now,
+            ..Self::IDLE
+        }
     }
 
     pub(super) const fn due(&self) -> Instant {
@@ -70,23 +78,48 @@ impl KeyExchange {
         }
         self.due = local.now + patience;
         let cluster_key = local.keyring.for_peer(peer.node).fingerprint();
-        if self.request.as_ref().is_none_or(|request| request.cluster_key != cluster_key) {
+        if self
+            .request
+            .as_ref()
+            .is_none_or(|request| request.cluster_key != cluster_key)
+        {
             let ephemeral = local.keyring.draw(&[]);
-            let mut handshake =
-                handshake(Role::Initiator, local.keyring.for_peer(peer.node), [local.me, peer], &ephemeral);
+            let mut handshake = handshake(
+                Role::Initiator,
+                local.keyring.for_peer(peer.node),
+                [local.me, peer],
+                &ephemeral,
+            );
             // The padding makes the request as long as its answer.
             let message = handshake.write(&[0; SenderKeys::BYTES]).ok()?;
-            self.request = Some(Request { handshake, message, cluster_key });
+            self.request = Some(Request {
+                handshake,
+                message,
+                cluster_key,
+            });
         }
-        self.request.as_ref().map(|request| request.message.as_slice())
+        self.request
+            .as_ref()
+            .map(|request| request.message.as_slice())
     }
 
     /// Takes the keys from the body of a key grant. Returns whether it is the answer to the open request.
-    pub(super) fn on_grant(&mut self, local: &Endpoint, opener: &mut Opener, message: &[u8]) -> bool {
-        let Some(request) = &mut self.request else { return false };
-        let Ok(payload) = request.handshake.read(message) else { return false };
+    pub(super) fn on_grant(
+        &mut self,
+        local: &Endpoint,
+        opener: &mut Opener,
+        message: &[u8],
+    ) -> bool {
+        let Some(request) = &mut self.request else {
+            return false;
+        };
+        let Ok(payload) = request.handshake.read(message) else {
+            return false;
+        };
         self.granted_under = self.request.take().map(|request| request.cluster_key);
-        let Some(keys) = SenderKeys::decode(local.keyring.present().suite(), &payload) else { return false };
+        let Some(keys) = SenderKeys::decode(local.keyring.present().suite(), &payload) else {
+            return false;
+        };
         opener.keys = Some(keys);
         self.due = Instant::NEVER;
         self.on_announced(local.now, opener, self.announced);
@@ -94,9 +127,16 @@ impl KeyExchange {
     }
 
     /// The peer has named its current key in the packet with this number.
-    pub(super) fn on_announced(&mut self, now: Instant, opener: &mut Opener, announced: (u64, u32)) {
+    pub(super) fn on_announced(
+        &mut self,
+        now: Instant,
+        opener: &mut Opener,
+        announced: (u64, u32),
+    ) {
         self.announced = self.announced.max(announced);
-        let Some(held) = opener.keys.as_ref().map(SenderKeys::number) else { return };
+        let Some(held) = opener.keys.as_ref().map(SenderKeys::number) else {
+            return;
+        };
         if self.announced.1 > held.saturating_add(1) {
             opener.keys = None;
         }
@@ -106,8 +146,14 @@ impl KeyExchange {
     }
 
     /// The cluster key has changed to `present`. What was granted or requested under another one is void.
-    pub(super) fn on_cluster_key(&mut self, now: Instant, opener: &mut Opener, present: Fingerprint) {
-        self.request.take_if(|request| request.cluster_key != present);
+    pub(super) fn on_cluster_key(
+        &mut self,
+        now: Instant,
+        opener: &mut Opener,
+        present: Fingerprint,
+    ) {
+        self.request
+            .take_if(|request| request.cluster_key != present);
         if self.granted_under != Some(present) {
             (opener.keys, self.due) = (None, now);
         }
@@ -115,11 +161,20 @@ impl KeyExchange {
 }
 
 /// The body of the key grant that answers `request` of `peer`. `None` if the request is not authentic.
-pub(super) fn grant(keyring: &mut Keyring, [peer, me]: [Member; 2], request: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn grant(
+    keyring: &mut Keyring,
+    [peer, me]: [Member; 2],
+    request: &[u8],
+) -> Option<Vec<u8>> {
     let keys = keyring.sender_keys().encode();
     // If a restored snapshot repeats its random numbers, equal ephemeral keys still mean equal messages.
     let ephemeral = keyring.draw(&[request, &keys]);
-    let mut handshake = handshake(Role::Responder, keyring.for_peer(peer.node), [peer, me], &ephemeral);
+    let mut handshake = handshake(
+        Role::Responder,
+        keyring.for_peer(peer.node),
+        [peer, me],
+        &ephemeral,
+    );
     handshake.read(request).ok()?;
     handshake.write(&keys).ok()
 }

@@ -28,8 +28,8 @@ use std::{collections::BTreeMap, time::Duration};
 use super::{DatagramError, prober::RECHECK};
 use crate::{
     crypto::{
-        Class, ClusterSecret, Entropy, Header, KeyId, Salt, SealBuffer, Sealed, Sealer, SenderKeys, Suite,
-        noise::Key, secret,
+        Class, ClusterSecret, Entropy, Header, KeyId, Salt, SealBuffer, Sealed, Sealer, SenderKeys,
+        Suite, noise::Key, secret,
     },
     identity::{Member, NodeId},
     mutant,
@@ -89,8 +89,17 @@ impl Keyring {
     pub(super) fn new(now: Instant, present: ClusterSecret, me: Member, entropy: Entropy) -> Self {
         let sealer = Sealer::new(&present, me, SenderKeys::cleartext());
         let (next, displaced, former, advances_at) = (None, None, Vec::new(), Instant::NEVER);
-        let mut keyring =
-            Self { me, present, next, displaced, former, sealer, advances_at, entropy, draws: 0 };
+        let mut keyring = Self {
+            me,
+            present,
+            next,
+            displaced,
+            former,
+            sealer,
+            advances_at,
+            entropy,
+            draws: 0,
+        };
         keyring.replace_sender_keys(now);
         keyring
     }
@@ -117,19 +126,27 @@ impl Keyring {
     /// Opens a link frame.
     pub(super) fn open<'d>(&self, sealed: Sealed<'d>) -> Result<&'d [u8], DatagramError> {
         let node = sealed.header.sender;
-        let secret = self.named(sealed.header.key).ok_or(DatagramError::OtherKey { node })?;
-        Ok(sealed.open_link(secret, self.me.node).map_err(|cause| DatagramError::Open { node, cause })?)
+        let secret = self
+            .named(sealed.header.key)
+            .ok_or(DatagramError::OtherKey { node })?;
+        Ok(sealed
+            .open_link(secret, self.me.node)
+            .map_err(|cause| DatagramError::Open { node, cause })?)
     }
 
     /// Seals the datagrams of a batch.
     pub(super) fn seal(&mut self, salt: Salt, batch: &mut SealBuffer) {
         let (present, next) = (&self.present, self.next.as_ref());
-        self.sealer.seal(salt, batch, |to| to.map_or(present, |node| key_for(node, present, next)));
+        self.sealer.seal(salt, batch, |to| {
+            to.map_or(present, |node| key_for(node, present, next))
+        });
     }
 
     /// Whether `quoted` is the beginning of a datagram that this incarnation sent recently.
     pub(super) fn has_sealed(&self, quoted: &[u8]) -> bool {
-        let header = quoted.first_chunk::<{ Header::BYTES }>().and_then(|head| Header::decode(head).ok());
+        let header = quoted
+            .first_chunk::<{ Header::BYTES }>()
+            .and_then(|head| Header::decode(head).ok());
         header.is_some_and(|header| self.sealer.has_sealed(&header, QUOTED_MAX))
     }
 
@@ -168,12 +185,25 @@ impl Keyring {
         if origin == Origin::Proposed {
             self.displaced = None;
         }
-        if let Some(next) = self.next.as_mut().filter(|next| next.secret.fingerprint() == key) {
+        if let Some(next) = self
+            .next
+            .as_mut()
+            .filter(|next| next.secret.fingerprint() == key)
+        {
             // The check of a reload accepts a proposed key again. It stays a proposed one.
-            next.origin = if next.origin == Origin::File { origin } else { Origin::Proposed };
+            next.origin = if next.origin == Origin::File {
+                origin
+            } else {
+                Origin::Proposed
+            };
             return next.since = now;
         }
-        let before = self.next.replace(NextKey { secret, origin, since: now, users: BTreeMap::new() });
+        let before = self.next.replace(NextKey {
+            secret,
+            origin,
+            since: now,
+            users: BTreeMap::new(),
+        });
         if let Some(before) =
             before.filter(|before| before.origin == Origin::Proposed && origin == Origin::File)
         {
@@ -191,9 +221,13 @@ impl Keyring {
     /// Changes to the proposed key if this node has missed the decision, and returns whether it did. A peer with a session has
     /// probably only been faster, so the decision gets some time to arrive.
     pub(super) fn adopt(&mut self, now: Instant, has_session: impl Fn(NodeId) -> bool) -> bool {
-        let shows = |(node, since): (&NodeId, &Instant)| !has_session(*node) || now.since(*since) >= RECHECK;
+        let shows = |(node, since): (&NodeId, &Instant)| {
+            !has_session(*node) || now.since(*since) >= RECHECK
+        };
         self.change_if(|next| {
-            next.origin == Origin::Proposed && next.users.iter().any(shows) && !mutant!(StoredKeyNotAdopted)
+            next.origin == Origin::Proposed
+                && next.users.iter().any(shows)
+                && !mutant!(StoredKeyNotAdopted)
         })
     }
 
@@ -220,7 +254,11 @@ impl Keyring {
     /// Seals with a sender key that no other node has yet. Returns the former ones, unless the cluster has no key.
     pub(super) fn replace_sender_keys(&mut self, now: Instant) -> Option<SenderKeys> {
         let suite = Some(self.present.suite()).filter(|suite| *suite != Suite::Cleartext)?;
-        let keys = SenderKeys::new(suite, self.sealer.keys.number() + 2, [self.draw(&[]), self.draw(&[])]);
+        let keys = SenderKeys::new(
+            suite,
+            self.sealer.keys.number() + 2,
+            [self.draw(&[]), self.draw(&[])],
+        );
         self.advances_at = now + SENDER_KEY_TIME;
         secret::wipe_stack();
         Some(std::mem::replace(&mut self.sealer.keys, keys))
@@ -236,11 +274,16 @@ impl Keyring {
     /// The accepted key with this name.
     fn named(&self, key: KeyId) -> Option<&ClusterSecret> {
         let next = self.next.as_ref().map(|next| &next.secret);
-        [Some(&self.present), next].into_iter().flatten().find(|secret| secret.id() == key)
+        [Some(&self.present), next]
+            .into_iter()
+            .flatten()
+            .find(|secret| secret.id() == key)
     }
 
     fn change_if(&mut self, applies: impl FnOnce(&mut NextKey) -> bool) -> bool {
-        let Some(next) = self.next.take_if(applies) else { return false };
+        let Some(next) = self.next.take_if(applies) else {
+            return false;
+        };
         if self.former.len() == FORMER_MAX {
             self.former.remove(0);
         }
@@ -250,6 +293,11 @@ impl Keyring {
     }
 }
 
-fn key_for<'k>(node: NodeId, present: &'k ClusterSecret, next: Option<&'k NextKey>) -> &'k ClusterSecret {
-    next.filter(|next| next.users.contains_key(&node)).map_or(present, |next| &next.secret)
+fn key_for<'k>(
+    node: NodeId,
+    present: &'k ClusterSecret,
+    next: Option<&'k NextKey>,
+) -> &'k ClusterSecret {
+    next.filter(|next| next.users.contains_key(&node))
+        .map_or(present, |next| &next.secret)
 }

@@ -116,7 +116,11 @@ impl Link {
 
     /// The largest frame that the path carries, in bytes; 0 while the link is not connected.
     pub(super) fn frame_bytes(&self) -> usize {
-        if self.is_connected() { path::frame_bytes(self.path.mtu(), self.to.address) } else { 0 }
+        if self.is_connected() {
+            path::frame_bytes(self.path.mtu(), self.to.address)
+        } else {
+            0
+        }
     }
 
     /// The peer has echoed `proof` in a datagram of the base size. `challenge` is the peer's latest one.
@@ -157,21 +161,27 @@ impl Link {
 
     /// The earliest time at which a probe is due, or the link expires.
     pub(super) fn deadline(&self, local: &Endpoint, remote: Remote) -> Instant {
-        let due = self.probe_due(remote).min(self.expiry(local, remote).0).min(self.path_due());
+        let due = self
+            .probe_due(remote)
+            .min(self.expiry(local, remote).0)
+            .min(self.path_due());
         self.prober.check_due().map_or(due, |check| due.min(check))
     }
 
     /// When the link counts as disconnected if no further datagram arrives, and why.
     pub(super) fn expiry(&self, local: &Endpoint, remote: Remote) -> (Instant, DownCause) {
         match &self.health {
-            Some(health) if !remote.is_awaited => health.expiry(&local.timeouts, self.estimator.poor_since()),
+            Some(health) if !remote.is_awaited => {
+                health.expiry(&local.timeouts, self.estimator.poor_since())
+            }
             _ => (Instant::NEVER, DownCause::Silent),
         }
     }
 
     /// When the next hello or heartbeat is due.
     pub(super) fn probe_due(&self, remote: Remote) -> Instant {
-        let is_vouched = remote.is_suppressed && self.health.as_ref().is_some_and(Health::is_answered);
+        let is_vouched =
+            remote.is_suppressed && self.health.as_ref().is_some_and(Health::is_answered);
         self.prober.next(match is_vouched {
             false => Confidence::Low,
             true if self.estimator.is_suspicious() => Confidence::Doubted,
@@ -181,17 +191,29 @@ impl Link {
 
     /// Path MTU discovery waits for a silent peer, which proves nothing about sizes.
     fn path_due(&self) -> Instant {
-        if self.is_connected() && !self.prober.is_silent() { self.path.due() } else { Instant::NEVER }
+        if self.is_connected() && !self.prober.is_silent() {
+            self.path.due()
+        } else {
+            Instant::NEVER
+        }
     }
 
     /// Sends a hello over a link that is not connected. If the peer has a session over another link, it is a ping.
     pub(super) fn greet(&mut self, local: &mut Endpoint, remote: Remote, hellos: &mut Hellos) {
-        let is_small = self.prober.on_hello(local.now, local.timeouts.heartbeat, &mut local.jitter);
-        let bytes = if is_small { LinkFrame::BYTES } else { local.base_bytes(self.to.address) };
+        let is_small = self
+            .prober
+            .on_hello(local.now, local.timeouts.heartbeat, &mut local.jitter);
+        let bytes = if is_small {
+            LinkFrame::BYTES
+        } else {
+            local.base_bytes(self.to.address)
+        };
         if remote.boot.is_some() {
             self.ping(local, remote, bytes);
         } else {
-            self.traffic.sent_pings.count(1, local.greet(self.to, bytes, hellos));
+            self.traffic
+                .sent_pings
+                .count(1, local.greet(self.to, bytes, hellos));
         }
     }
 
@@ -200,9 +222,15 @@ impl Link {
     pub(super) fn beat(&mut self, local: &mut Endpoint, remote: Remote, pace: Pace) {
         let Some(health) = &self.health else { return };
         // On a link that loses many packets, silence is often chance, and more pings end it sooner.
-        let silent_for = if self.estimator.loses_many() { Duration::ZERO } else { health.silence(local.now) };
+        let silent_for = if self.estimator.loses_many() {
+            Duration::ZERO
+        } else {
+            health.silence(local.now)
+        };
         let silence = [silent_for, self.expiry(local, remote).0.since(local.now)];
-        let interval = self.prober.on_heartbeat(local.now, pace, silence, &mut local.jitter);
+        let interval = self
+            .prober
+            .on_heartbeat(local.now, pace, silence, &mut local.jitter);
         let timeouts = &local.timeouts;
         let missing = health.unanswered(local.now, timeouts);
         // A ping that is only late is not repeated.
@@ -228,15 +256,27 @@ impl Link {
 
     /// Sends the next ping of a check, if that is due.
     pub(super) fn check(&mut self, local: &mut Endpoint, remote: Remote) {
-        if self.health.as_ref().is_some_and(|health| self.prober.poll_check(local.now, health.echoed())) {
+        if self
+            .health
+            .as_ref()
+            .is_some_and(|health| self.prober.poll_check(local.now, health.echoed()))
+        {
             self.ping(local, remote, LinkFrame::BYTES);
         }
     }
 
     /// Sends the next pings of path MTU discovery, if that is due.
     pub(super) fn probe_path(&mut self, local: &mut Endpoint, remote: Remote) {
-        let Some(health) = self.health.as_ref().filter(|_| self.path_due() <= local.now) else { return };
-        let (sizes, must_follow) = self.path.step(local.now, health.echoed(), health.patience());
+        let Some(health) = self
+            .health
+            .as_ref()
+            .filter(|_| self.path_due() <= local.now)
+        else {
+            return;
+        };
+        let (sizes, must_follow) = self
+            .path
+            .step(local.now, health.echoed(), health.patience());
         for size in sizes {
             self.ping(local, remote, path::frame_bytes(size, self.to.address));
             self.path.on_sent(size, local.challenges.latest());
@@ -254,8 +294,17 @@ impl Link {
     /// Sends a ping in a frame of `bytes` bytes, if the peer has a session.
     pub(super) fn ping(&mut self, local: &mut Endpoint, remote: Remote, bytes: usize) {
         let Some(session) = remote.boot else { return };
-        let challenge = self.health.as_ref().map(Health::challenge).unwrap_or_default();
-        self.say(local, remote, Kind::Ping(Echo { session, challenge }), bytes);
+        let challenge = self
+            .health
+            .as_ref()
+            .map(Health::challenge)
+            .unwrap_or_default();
+        self.say(
+            local,
+            remote,
+            Kind::Ping(Echo { session, challenge }),
+            bytes,
+        );
     }
 
     /// Sends a link frame with a new challenge, padded to `bytes` bytes. Only pings may exceed the base size.
@@ -263,10 +312,16 @@ impl Link {
         if local.is_stopped {
             return;
         }
-        let (base, is_ping) = (local.base_bytes(self.to.address), matches!(kind, Kind::Ping(_)));
+        let (base, is_ping) = (
+            local.base_bytes(self.to.address),
+            matches!(kind, Kind::Ping(_)),
+        );
         let bytes = if is_ping { bytes } else { bytes.min(base) };
         let challenge = local.challenges.issue(local.now, bytes >= base);
-        let mut frame = LinkFrame { avoided: remote.avoided, ..local.frame(kind, challenge) };
+        let mut frame = LinkFrame {
+            avoided: remote.avoided,
+            ..local.frame(kind, challenge)
+        };
         // Frames above the base size are probes of the path MTU. If one is lost, that is no evidence of a bad link.
         if bytes <= base {
             frame.tally = self.estimator.number();
@@ -288,7 +343,12 @@ impl Link {
     /// returns the reason from time to time.
     pub(super) fn on_claim(&mut self, local: &Endpoint) -> Option<DownCause> {
         let (now, long) = (local.now, local.timeouts.heartbeat * UNANSWERED_HEARTBEATS);
-        if self.heard.replace(now).is_none_or(|before| now.since(before) >= long / 2) || self.is_connected() {
+        if self
+            .heard
+            .replace(now)
+            .is_none_or(|before| now.since(before) >= long / 2)
+            || self.is_connected()
+        {
             self.greeted = now;
         }
         if now.since(self.greeted) < long {
@@ -305,7 +365,9 @@ impl Link {
     /// Records an authentic datagram of the proven session.
     pub(super) fn hear(&mut self, local: &mut Endpoint) {
         self.heard = Some(local.now);
-        let Some(health) = &mut self.health else { return };
+        let Some(health) = &mut self.health else {
+            return;
+        };
         health.hear(local.now);
         if self.prober.end_silence() {
             local.due = local.due.min(local.now);
@@ -321,7 +383,9 @@ impl Link {
         proof: Option<Challenge>,
         is_base: bool,
     ) {
-        let Some(health) = &mut self.health else { return };
+        let Some(health) = &mut self.health else {
+            return;
+        };
         health.on_frame(frame.challenge, proof, is_base);
         if let (Kind::Pong(_), Some(proof)) = (frame.kind, proof) {
             let latency = now.since(proof.issued());
@@ -348,7 +412,8 @@ impl Link {
     /// Speeds up the hellos, if the link is not connected.
     pub(super) fn hurry(&mut self, local: &Endpoint) {
         if !self.is_connected() {
-            self.prober.hurry_hellos(local.now, local.timeouts.heartbeat);
+            self.prober
+                .hurry_hellos(local.now, local.timeouts.heartbeat);
         }
     }
 
@@ -356,15 +421,22 @@ impl Link {
     /// connected. The quality of a peer's only link is reported as that of the peer.
     pub(super) fn evaluate(&mut self, local: &mut Endpoint, has_others: bool) -> bool {
         let was_poor = self.estimator.poor_since().is_some();
-        let (changed, losses) =
-            (self.estimator.evaluate(local.now), self.estimator.evaluate_losses(local.now));
+        let (changed, losses) = (
+            self.estimator.evaluate(local.now),
+            self.estimator.evaluate_losses(local.now),
+        );
         if changed.is_none() && losses.is_none() {
             return false;
         }
         self.prober.watch(local.now);
         let (node, link) = (self.node, self.id());
         let (lost_from, lost_to) = (self.estimator.lost_from(), self.estimator.lost_to());
-        let rtt_ms = self.health.as_ref().and_then(Health::rtt).unwrap_or_default().as_millis();
+        let rtt_ms = self
+            .health
+            .as_ref()
+            .and_then(Health::rtt)
+            .unwrap_or_default()
+            .as_millis();
         match changed {
             Some(Quality::Poor) if has_others => tracing::warn!(
                 %node, %link, lost_from, lost_to, rtt_ms,
@@ -378,7 +450,11 @@ impl Link {
         }
         if let Some(is_lossy) = losses {
             let percent = is_lossy.then_some([lost_from, lost_to]);
-            local.events.push_back(LinkEvent::Losses { node, link, percent });
+            local.events.push_back(LinkEvent::Losses {
+                node,
+                link,
+                percent,
+            });
         }
         true
     }
@@ -390,7 +466,12 @@ impl Link {
             match self.mtu_found.replace(mtu) {
                 None => tracing::info!(%node, %link, %address, mtu, "path MTU discovered"),
                 Some(before) if before == mtu => {}
-                Some(before) => local.events.push_back(LinkEvent::PathMtu { node, link, mtu, before }),
+                Some(before) => local.events.push_back(LinkEvent::PathMtu {
+                    node,
+                    link,
+                    mtu,
+                    before,
+                }),
             }
         }
         if self.path.take_changed() {
@@ -400,7 +481,11 @@ impl Link {
 
     fn report(&self, local: &mut Endpoint) {
         let frame_bytes = self.is_connected().then(|| self.frame_bytes());
-        local.events.push_back(LinkEvent::Link { node: self.node, link: self.id(), frame_bytes });
+        local.events.push_back(LinkEvent::Link {
+            node: self.node,
+            link: self.id(),
+            frame_bytes,
+        });
         local.are_recipients_stale = true;
     }
 

@@ -23,8 +23,9 @@ const USUAL: usize = 1_500;
 
 /// Common path MTUs where [`USUAL`] does not pass or is exceeded: tunnels, DSL, clouds, jumbo frames. Other sizes are found
 /// by dividing the remaining interval.
-const COMMON: [usize; 13] =
-    [1_280, 1_400, 1_420, 1_450, 1_480, 1_492, 1_500, 2_000, 4_000, 8_000, 8_896, 8_950, 9_000];
+const COMMON: [usize; 13] = [
+    1_280, 1_400, 1_420, 1_450, 1_480, 1_492, 1_500, 2_000, 4_000, 8_000, 8_896, 8_950, 9_000,
+];
 
 /// Number of sizes that are tried at once when no size of [`COMMON`] is left.
 const DIVISIONS: usize = 4;
@@ -131,14 +132,29 @@ impl PathMtu {
 
     /// Evaluates the pending pings. Returns the sizes to send now, and whether a small ping must follow. `echoed` is the
     /// latest challenge that the peer has echoed, and `wait` the time that it has to answer.
-    pub(super) fn step(&mut self, now: Instant, echoed: Challenge, wait: Duration) -> (Vec<usize>, bool) {
+    pub(super) fn step(
+        &mut self,
+        now: Instant,
+        echoed: Challenge,
+        wait: Duration,
+    ) -> (Vec<usize>, bool) {
         self.evaluate(echoed);
         self.search();
-        self.due = if self.asked.is_empty() { Instant::NEVER } else { now + wait };
+        self.due = if self.asked.is_empty() {
+            Instant::NEVER
+        } else {
+            now + wait
+        };
         let is_due = |asked: &&Asked| asked.challenge.is_none_or(|challenge| challenge < echoed);
-        let sizes: Vec<_> = self.asked.iter().filter(is_due).map(|asked| asked.size).collect();
+        let sizes: Vec<_> = self
+            .asked
+            .iter()
+            .filter(is_due)
+            .map(|asked| asked.size)
+            .collect();
         self.is_followed &= sizes.is_empty();
-        let must_follow = !self.is_followed && self.asked.iter().any(|asked| asked.challenge.is_some());
+        let must_follow =
+            !self.is_followed && self.asked.iter().any(|asked| asked.challenge.is_some());
         self.is_followed |= must_follow;
         (sizes, must_follow)
     }
@@ -152,7 +168,11 @@ impl PathMtu {
 
     fn ask(&mut self, size: usize) {
         if self.asked.iter().all(|asked| asked.size != size) {
-            self.asked.push(Asked { size, challenge: None, losses: 0 });
+            self.asked.push(Asked {
+                size,
+                challenge: None,
+                losses: 0,
+            });
         }
     }
 
@@ -166,10 +186,18 @@ impl PathMtu {
             self.limit = self.mtu;
             self.mtu = self.base;
         }
-        let lost = self.asked.iter().filter(|asked| asked.losses >= LOSSES_SEARCH && asked.size > self.mtu);
-        self.limit = lost.map(|asked| asked.size).min().unwrap_or(self.limit).min(self.limit);
+        let lost = self
+            .asked
+            .iter()
+            .filter(|asked| asked.losses >= LOSSES_SEARCH && asked.size > self.mtu);
+        self.limit = lost
+            .map(|asked| asked.size)
+            .min()
+            .unwrap_or(self.limit)
+            .min(self.limit);
         // A size at or above the limit is tried only once.
-        self.asked.retain(|asked| asked.size < self.limit || asked.challenge.is_none());
+        self.asked
+            .retain(|asked| asked.size < self.limit || asked.challenge.is_none());
     }
 
     /// Adds sizes between the size in use and the smallest size that is already being tried.
@@ -177,7 +205,12 @@ impl PathMtu {
         if self.asked.iter().any(|asked| asked.size == self.mtu) {
             return;
         }
-        let lowest = self.asked.iter().map(|asked| asked.size).min().unwrap_or(self.limit);
+        let lowest = self
+            .asked
+            .iter()
+            .map(|asked| asked.size)
+            .min()
+            .unwrap_or(self.limit);
         for size in self.between(self.mtu, lowest) {
             self.ask(size);
         }
@@ -189,11 +222,17 @@ impl PathMtu {
         if low == self.base && high > self.most {
             return [USUAL, self.most].into_iter().filter(inside).collect();
         }
-        let common: Vec<_> = COMMON.into_iter().chain([self.most]).filter(inside).collect();
+        let common: Vec<_> = COMMON
+            .into_iter()
+            .chain([self.most])
+            .filter(inside)
+            .collect();
         if !common.is_empty() || high - low <= GRAIN {
             return common;
         }
-        (1..=DIVISIONS).map(|part| low + (high - low) * part / (DIVISIONS + 1)).collect()
+        (1..=DIVISIONS)
+            .map(|part| low + (high - low) * part / (DIVISIONS + 1))
+            .collect()
     }
 
     /// Whether the search is finished: no ping is pending, and no size is left to try.
@@ -213,8 +252,11 @@ impl PathMtu {
 
     /// Handles the answer to a ping.
     pub(super) fn on_echo(&mut self, now: Instant, challenge: Challenge) {
-        let Some(size) =
-            self.asked.iter().find(|asked| asked.challenge == Some(challenge)).map(|asked| asked.size)
+        let Some(size) = self
+            .asked
+            .iter()
+            .find(|asked| asked.challenge == Some(challenge))
+            .map(|asked| asked.size)
         else {
             return;
         };
@@ -242,7 +284,11 @@ impl PathMtu {
 
 /// The base size for this address family, in bytes of the IP packet.
 pub(super) fn base(address: SocketAddr, netmtu: usize) -> usize {
-    netmtu.min(if address.is_ipv6() { IPV6_BASE } else { IPV4_BASE })
+    netmtu.min(if address.is_ipv6() {
+        IPV6_BASE
+    } else {
+        IPV4_BASE
+    })
 }
 
 /// The frame size in bytes whose sealed datagram fills an IP packet of `mtu` bytes.

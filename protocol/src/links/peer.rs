@@ -3,8 +3,8 @@
 use std::{ops::Range, time::Duration};
 
 use super::{
-    Addresses, DatagramError, DownCause, LinkAddress, LinkEvent, Opened, PeerSettings, Quality, Recipients,
-    TokenVisit,
+    Addresses, DatagramError, DownCause, LinkAddress, LinkEvent, Opened, PeerSettings, Quality,
+    Recipients, TokenVisit,
     challenges::NEVER,
     endpoint::{Endpoint, Fault, Hellos},
     frame::{Challenge, Echo, Kind, LinkFrame},
@@ -47,7 +47,15 @@ impl Peer {
             .collect();
         let session = Session::new(local.challenges.next());
         let selection = Selection::new(node);
-        Self { node, links, session, selection, in_ring: false, vouched: Instant::ZERO, is_awaited: false }
+        Self {
+            node,
+            links,
+            session,
+            selection,
+            in_ring: false,
+            vouched: Instant::ZERO,
+            is_awaited: false,
+        }
     }
 
     pub(super) const fn is_up(&self) -> bool {
@@ -68,8 +76,16 @@ impl Peer {
         let works = |link: &Link| link.is_connected() && link.estimator.quality() != Quality::Poor;
         Remote {
             boot: self.session.boot(),
-            avoided: if self.links.iter().any(works) { set_of(&self.links, |link| !works(link)) } else { 0 },
-            vouched: if self.in_ring { local.rotation.vouches_until() } else { self.vouched },
+            avoided: if self.links.iter().any(works) {
+                set_of(&self.links, |link| !works(link))
+            } else {
+                0
+            },
+            vouched: if self.in_ring {
+                local.rotation.vouches_until()
+            } else {
+                self.vouched
+            },
             is_suppressed: self.in_ring && local.rotation.is_suppressed(),
             is_awaited: self.is_awaited,
         }
@@ -87,7 +103,9 @@ impl Peer {
     /// Ends checks and links that are over, and sends the probes that are due.
     pub(super) fn handle_timeout(&mut self, local: &mut Endpoint, pace: Pace, hellos: &mut Hellos) {
         let remote = self.remote(local);
-        self.links.iter_mut().for_each(|link| link.check(local, remote));
+        self.links
+            .iter_mut()
+            .for_each(|link| link.check(local, remote));
         if !self.is_checking() {
             self.end_contest(local);
             self.end_comparison(local, pace);
@@ -129,10 +147,16 @@ impl Peer {
         sealed: Sealed<'d>,
     ) -> Result<Opened<'d>, DatagramError> {
         let datagram_bytes = sealed.datagram_bytes();
-        let from = self.session.member().ok_or(DatagramError::Unproven { node: self.node })?;
+        let from = self
+            .session
+            .member()
+            .ok_or(DatagramError::Unproven { node: self.node })?;
         let frame = self.session.open(local, sealed)?;
         self.links[at].hear(local);
-        self.links[at].traffic.received_frames.count(1, datagram_bytes);
+        self.links[at]
+            .traffic
+            .received_frames
+            .count(1, datagram_bytes);
         Ok(Opened { from, frame })
     }
 
@@ -155,7 +179,10 @@ impl Peer {
                 source_address: claim.source.address,
             });
         };
-        let claim = Claim { source: self.links[at].to, ..claim };
+        let claim = Claim {
+            source: self.links[at].to,
+            ..claim
+        };
         if self.session.member() == Some(claim.member) {
             self.on_proven(local, at, &claim, rest)
         } else {
@@ -172,27 +199,45 @@ impl Peer {
         rest: &[u8],
     ) -> Result<(), DatagramError> {
         self.session.accept(local.now, claim)?;
-        local.keyring.on_used(local.now, self.node, claim.cluster_key);
+        local
+            .keyring
+            .on_used(local.now, self.node, claim.cluster_key);
         self.links[at].hear(local);
         let is_valid = match claim.frame.kind {
-            Kind::KeyRequest => key_exchange::grant(&mut local.keyring, [claim.member, local.me], rest)
-                .map(|grant| local.post_handshake(self.node, claim.source, Kind::KeyGrant, &grant))
-                .is_some(),
+            Kind::KeyRequest => {
+                key_exchange::grant(&mut local.keyring, [claim.member, local.me], rest)
+                    .map(|grant| {
+                        local.post_handshake(self.node, claim.source, Kind::KeyGrant, &grant)
+                    })
+                    .is_some()
+            }
             Kind::KeyGrant => {
-                let Session { opener, exchange, .. } = &mut self.session;
-                opener.as_mut().is_some_and(|opener| exchange.on_grant(local, opener, rest))
+                let Session {
+                    opener, exchange, ..
+                } = &mut self.session;
+                opener
+                    .as_mut()
+                    .is_some_and(|opener| exchange.on_grant(local, opener, rest))
             }
             _ => self.on_heartbeat(local, at, claim),
         };
         self.session.report_up(local);
         self.request_keys(local);
-        if is_valid { Ok(()) } else { Err(DatagramError::Stale { node: self.node }) }
+        if is_valid {
+            Ok(())
+        } else {
+            Err(DatagramError::Stale { node: self.node })
+        }
     }
 
     /// Asks the peer for its sender keys over all connected links, if that is due.
     fn request_keys(&mut self, local: &mut Endpoint) {
-        let (Some(peer), patience) = (self.session.member(), self.patience()) else { return };
-        let Some(request) = self.session.exchange.poll_request(local, peer, patience) else { return };
+        let (Some(peer), patience) = (self.session.member(), self.patience()) else {
+            return;
+        };
+        let Some(request) = self.session.exchange.poll_request(local, peer, patience) else {
+            return;
+        };
         for link in self.links.iter().filter(|link| link.is_connected()) {
             local.post_handshake(self.node, link.to, Kind::KeyRequest, request);
         }
@@ -200,19 +245,33 @@ impl Peer {
 
     /// This node seals with a sender key that the peer lacks. The next heartbeats tell it so, and they follow quickly.
     pub(super) fn announce_keys(&mut self, local: &Endpoint) {
-        self.links.iter_mut().for_each(|link| link.prober.resume(local.now));
+        self.links
+            .iter_mut()
+            .for_each(|link| link.prober.resume(local.now));
     }
 
     /// The cluster key has changed.
     pub(super) fn on_cluster_key(&mut self, local: &Endpoint) {
         if let Some(opener) = &mut self.session.opener {
-            self.session.exchange.on_cluster_key(local.now, opener, local.keyring.present().fingerprint());
+            self.session.exchange.on_cluster_key(
+                local.now,
+                opener,
+                local.keyring.present().fingerprint(),
+            );
         }
     }
 
     /// Handles a link frame of the proven session that is no part of a handshake. Returns `false` if it is stale.
     fn on_heartbeat(&mut self, local: &mut Endpoint, at: usize, claim: &Claim) -> bool {
-        let (Claim { member: from, frame, bytes, .. }, link) = (*claim, &mut self.links[at]);
+        let (
+            Claim {
+                member: from,
+                frame,
+                bytes,
+                ..
+            },
+            link,
+        ) = (*claim, &mut self.links[at]);
         let base = local.base_bytes(link.to.address);
         let counter = match frame.kind {
             Kind::Pong(_) => &mut link.traffic.received_pongs,
@@ -254,7 +313,8 @@ impl Peer {
         if link.is_connected() {
             link.report_path(local);
             self.report_frame_bytes(local);
-            if let Some((claim, incumbent)) = self.session.on_echo(proof).zip(self.session.member()) {
+            if let Some((claim, incumbent)) = self.session.on_echo(proof).zip(self.session.member())
+            {
                 claim.refuse(local, incumbent);
             }
         } else if is_base && proof.is_base() {
@@ -268,18 +328,29 @@ impl Peer {
     }
 
     /// Handles a link frame that has come over link `at`, but belongs to a session that is not proven.
-    fn on_unproven(&mut self, local: &mut Endpoint, at: usize, claim: Claim) -> Result<(), DatagramError> {
+    fn on_unproven(
+        &mut self,
+        local: &mut Endpoint,
+        at: usize,
+        claim: Claim,
+    ) -> Result<(), DatagramError> {
         let (node, link) = (self.node, &mut self.links[at]);
         let proof = local.proof(&claim.frame, self.session.floor);
         let asks = matches!(claim.frame.kind, Kind::Hello | Kind::Ping(_));
-        link.attempts.admit(local.now, claim.member, claim.number, asks && proof.is_none())?;
+        link.attempts.admit(
+            local.now,
+            claim.member,
+            claim.number,
+            asks && proof.is_none(),
+        )?;
         local.keyring.on_used(local.now, node, claim.cluster_key);
         if self.session.refused.is_none() {
             link.hurry(local);
         }
         self.check_numbers(local, at, &claim, proof.is_some())?;
         if proof.is_some() {
-            self.session.check_versions(local.now, local.versions, &claim)?;
+            self.session
+                .check_versions(local.now, local.versions, &claim)?;
         } else if self.session.is_address_taken(local.now, claim.member.boot) {
             local.events.push_back(LinkEvent::AddressTaken { node });
         }
@@ -314,24 +385,43 @@ impl Peer {
     ) -> Result<(), DatagramError> {
         local.detect_clone(&claim.frame);
         let (node, session, number) = (self.node, claim.member.boot, claim.number);
-        if !self.links[at].attempts.has_used(session, number) || !is_alive || !local.is_protected() {
+        if !self.links[at].attempts.has_used(session, number) || !is_alive || !local.is_protected()
+        {
             // The usual answer follows. Only a sender that is alive can echo it.
             return Ok(());
         }
         if local.may_report(node, Fault::Cloned) {
             tracing::warn!(%node, %session, "the node's VM was restored from a snapshot or cloned: its daemon must restart");
         }
-        self.say(local, at, Kind::Pong(Echo { session, challenge: NEVER }), claim.bytes);
-        Err(DatagramError::Open { node, cause: ReplayError::Seen { number }.into() })
+        self.say(
+            local,
+            at,
+            Kind::Pong(Echo {
+                session,
+                challenge: NEVER,
+            }),
+            claim.bytes,
+        );
+        Err(DatagramError::Open {
+            node,
+            cause: ReplayError::Seen { number }.into(),
+        })
     }
 
     /// Handles a datagram that claims to be from this peer, but comes from another address. It is always dropped. But a
     /// second incarnation of a peer that is up may receive a refusal, so that its administrator learns the cause.
     fn on_unlisted(&mut self, local: &mut Endpoint, claim: Claim) {
-        if self.session.boot().is_none_or(|boot| boot == claim.member.boot) {
+        if self
+            .session
+            .boot()
+            .is_none_or(|boot| boot == claim.member.boot)
+        {
             return;
         }
-        match (claim.frame.kind, local.proof(&claim.frame, self.session.floor)) {
+        match (
+            claim.frame.kind,
+            local.proof(&claim.frame, self.session.floor),
+        ) {
             (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) => self.contend(local, claim),
             (Kind::Hello | Kind::Ping(_), None) => claim.answer(local, Kind::Probe(claim.echo())),
             _ => {}
@@ -341,13 +431,19 @@ impl Peer {
     /// A second incarnation has proven that it is alive. Checks whether the incumbent is alive, too.
     fn contend(&mut self, local: &Endpoint, claim: Claim) {
         if self.session.contend(local, claim) {
-            self.begin_check(Check::quick(local.now, local.challenges.next(), self.patience()));
+            self.begin_check(Check::quick(
+                local.now,
+                local.challenges.next(),
+                self.patience(),
+            ));
         }
     }
 
     /// The incumbent has not answered. The new incarnation replaces it, provided that it sends from a configured address.
     fn end_contest(&mut self, local: &mut Endpoint) {
-        let Some(Contest { claim, after }) = self.session.contest.take() else { return };
+        let Some(Contest { claim, after }) = self.session.contest.take() else {
+            return;
+        };
         if let Some(at) = self.link_from(claim.source) {
             self.end_session(local, DownCause::Replaced);
             self.accept(local, at, &claim, after);
@@ -356,7 +452,9 @@ impl Peer {
 
     /// A frame to or from the peer was probably lost: watches its links, and compares them if there are several.
     pub(super) fn compare_links(&mut self, local: &Endpoint) {
-        self.links.iter_mut().for_each(|link| link.prober.watch(local.now));
+        self.links
+            .iter_mut()
+            .for_each(|link| link.prober.watch(local.now));
         let first = local.challenges.next();
         let may_differ =
             self.connected().count() > 1 && !self.connected().all(|link| link.prober.is_silent());
@@ -366,11 +464,20 @@ impl Peer {
     }
 
     fn end_comparison(&mut self, local: &mut Endpoint, pace: Pace) {
-        let Some(answered) = self.selection.end_comparison(local.now, &mut self.links, pace) else { return };
+        let Some(answered) = self
+            .selection
+            .end_comparison(local.now, &mut self.links, pace)
+        else {
+            return;
+        };
         self.select(local);
         // The peer may get nothing over the other links either. These pings name them.
         let remote = self.remote(local);
-        for link in self.links.iter_mut().filter(|link| answered & link.id().bit() != 0) {
+        for link in self
+            .links
+            .iter_mut()
+            .filter(|link| answered & link.id().bit() != 0)
+        {
             link.ping(local, remote, LinkFrame::BYTES);
         }
     }
@@ -383,7 +490,9 @@ impl Peer {
     }
 
     fn is_checking(&self) -> bool {
-        self.links.iter().any(|link| link.prober.check_due().is_some())
+        self.links
+            .iter()
+            .any(|link| link.prober.check_due().is_some())
     }
 
     /// How long an answer over the slowest link may take.
@@ -423,7 +532,10 @@ impl Peer {
 
     /// Sends the ping that proves a link to the peer.
     fn prove(&mut self, local: &mut Endpoint, at: usize) {
-        let (remote, bytes) = (self.remote(local), local.base_bytes(self.links[at].to.address));
+        let (remote, bytes) = (
+            self.remote(local),
+            local.base_bytes(self.links[at].to.address),
+        );
         self.links[at].ping(local, remote, bytes);
     }
 
@@ -446,14 +558,19 @@ impl Peer {
     }
 
     pub(super) fn end_session(&mut self, local: &mut Endpoint, cause: DownCause) {
-        let Some((opener, was_up)) = self.session.end(local) else { return };
+        let Some((opener, was_up)) = self.session.end(local) else {
+            return;
+        };
         self.selection.end_session();
         (self.in_ring, self.is_awaited) = (false, false);
         for link in &mut self.links {
             link.attempts.end_session(&opener);
             link.disconnect(local);
         }
-        local.events.extend(was_up.then_some(LinkEvent::PeerDown { member: opener.member(), cause }));
+        local.events.extend(was_up.then_some(LinkEvent::PeerDown {
+            member: opener.member(),
+            cause,
+        }));
     }
 
     fn evaluate(&mut self, local: &mut Endpoint, at: usize) -> bool {
@@ -469,18 +586,29 @@ impl Peer {
 
     /// Reports the size of frames that all links in use carry, if it has changed.
     pub(super) fn report_frame_bytes(&mut self, local: &mut Endpoint) {
-        if let Some((member, frame_bytes)) =
-            self.session.member().zip(self.selection.take_frame_bytes(&self.links))
+        if let Some((member, frame_bytes)) = self
+            .session
+            .member()
+            .zip(self.selection.take_frame_bytes(&self.links))
         {
-            local.events.push_back(LinkEvent::Path { member, frame_bytes });
+            local.events.push_back(LinkEvent::Path {
+                member,
+                frame_bytes,
+            });
         }
     }
 
     /// Queues the frame of the ring at `range` of the batch: over the links in use, or over all connected ones.
     pub(super) fn queue(&mut self, local: &mut Endpoint, range: &Range<usize>, is_redundant: bool) {
-        let carriers = if is_redundant { u8::MAX } else { self.selection.carriers(&local.policy) };
-        for link in
-            self.links.iter_mut().filter(|link| link.is_connected() && carriers & link.id().bit() != 0)
+        let carriers = if is_redundant {
+            u8::MAX
+        } else {
+            self.selection.carriers(&local.policy)
+        };
+        for link in self
+            .links
+            .iter_mut()
+            .filter(|link| link.is_connected() && carriers & link.id().bit() != 0)
         {
             link.traffic.sent_frames.count(1, range.len());
             local.queue(Recipients::One(link.to), range);
@@ -493,7 +621,10 @@ impl Peer {
             None => (self.vouched, self.in_ring) = (self.remote(local).vouched, false),
             Some(visit) if local.rotation.is_of(visit.ring) => {}
             Some(visit) => {
-                self.in_ring = self.session.member().is_some_and(|peer| visit.members.contains(&peer));
+                self.in_ring = self
+                    .session
+                    .member()
+                    .is_some_and(|peer| visit.members.contains(&peer));
             }
         }
         let awaited = visit.and_then(|visit| visit.awaited);
@@ -501,7 +632,9 @@ impl Peer {
             self.in_ring && awaited.is_some_and(|node| node == self.node || node == local.me.node);
         if std::mem::replace(&mut self.is_awaited, is_awaited) && !is_awaited {
             for link in &mut self.links {
-                let Some(health) = &mut link.health else { continue };
+                let Some(health) = &mut link.health else {
+                    continue;
+                };
                 health.forgive(local.now, &local.timeouts, self.in_ring);
                 link.prober.end_silence();
             }
@@ -521,7 +654,10 @@ impl Peer {
         self.links.retain(|link| addresses.on(link.id()).is_some());
         for (link, address) in addresses.iter() {
             if let Err(position) = self.links.binary_search_by_key(&link, Link::id) {
-                self.links.insert(position, Link::new(local.now, self.node, LinkAddress { link, address }));
+                self.links.insert(
+                    position,
+                    Link::new(local.now, self.node, LinkAddress { link, address }),
+                );
             }
         }
         // Their pings may have gone to former addresses. The next hello begins another contest.

@@ -100,7 +100,8 @@ pub(super) struct Check {
 impl Pace {
     /// The pace of a node with this many connected links, and this many peers for which no token vouches.
     pub(super) fn new(heartbeat: Duration, links: usize, unvouched: usize) -> Self {
-        let [links, unvouched] = [links, unvouched].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+        let [links, unvouched] =
+            [links, unvouched].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
         Self {
             heartbeat,
             usual: heartbeat.max(CROWD_SPACING * unvouched),
@@ -113,12 +114,24 @@ impl Pace {
 impl Check {
     /// For a comparison of links. A path that loses every third datagram rarely loses four pings or their answers.
     pub(super) const fn thorough(now: Instant, first: Challenge, patience: Duration) -> Self {
-        Self { first, due: now, pings_left: 4, interval: RETRY, patience }
+        Self {
+            first,
+            due: now,
+            pings_left: 4,
+            interval: RETRY,
+            patience,
+        }
     }
 
     /// For a contest of two incarnations, which delays a restart: all of it takes `patience`.
     pub(super) fn quick(now: Instant, first: Challenge, patience: Duration) -> Self {
-        Self { first, due: now, pings_left: 3, interval: patience / 3, patience: patience / 3 }
+        Self {
+            first,
+            due: now,
+            pings_left: 3,
+            interval: patience / 3,
+            patience: patience / 3,
+        }
     }
 }
 
@@ -143,17 +156,28 @@ impl Prober {
     /// When the next hello or heartbeat is due.
     pub(super) fn next(&self, confidence: Confidence) -> Instant {
         self.silent.unwrap_or(match confidence {
-            Confidence::High if self.urgent == 0 && self.last >= self.watched_until => self.suppressed,
+            Confidence::High if self.urgent == 0 && self.last >= self.watched_until => {
+                self.suppressed
+            }
             Confidence::High | Confidence::Doubted if self.urgent == 0 => self.watched,
             _ => self.usual,
         })
     }
 
     /// Counts a hello, and plans the next one. Returns whether this one is small.
-    pub(super) fn on_hello(&mut self, now: Instant, heartbeat: Duration, jitter: &mut Jitter) -> bool {
+    pub(super) fn on_hello(
+        &mut self,
+        now: Instant,
+        heartbeat: Duration,
+        jitter: &mut Jitter,
+    ) -> bool {
         self.count = self.count.wrapping_add(1);
         self.plan(now + jitter.around(self.hello_wait));
-        let most = if self.count > HELLOS_QUICK { heartbeat * SLOWEST_HEARTBEATS } else { heartbeat };
+        let most = if self.count > HELLOS_QUICK {
+            heartbeat * SLOWEST_HEARTBEATS
+        } else {
+            heartbeat
+        };
         self.hello_wait = (self.hello_wait * 2).min(most);
         self.count.is_multiple_of(SMALL_EVERY)
     }
@@ -177,7 +201,10 @@ impl Prober {
         self.suppressed = now + jitter.around(pace.suppressed);
         let [past, left] = silence.map(|time| time / SILENT_SHARE);
         let is_silent = past > pace.heartbeat && self.urgent == 0;
-        let slow = past.min(left).min(pace.heartbeat * SLOWEST_HEARTBEATS).max(pace.usual);
+        let slow = past
+            .min(left)
+            .min(pace.heartbeat * SLOWEST_HEARTBEATS)
+            .max(pace.usual);
         self.silent = is_silent.then(|| now + jitter.around(slow));
         self.urgent = self.urgent.saturating_sub(1);
         if is_silent { slow } else { pace.usual }
@@ -186,8 +213,8 @@ impl Prober {
     /// Whether the last heartbeat tests the packet size in use. `patience`: how long an answer may take. If that is long, the
     /// path may be a slow one with a queue, and large pings become rare.
     pub(super) fn take_wide(&mut self, patience: Duration) -> bool {
-        let is_wide =
-            self.count.is_multiple_of(WIDE_EVERY) && self.last.since(self.last_wide) >= patience * WIDE_EVERY;
+        let is_wide = self.count.is_multiple_of(WIDE_EVERY)
+            && self.last.since(self.last_wide) >= patience * WIDE_EVERY;
         if is_wide {
             self.last_wide = self.last;
         }
@@ -242,12 +269,19 @@ impl Prober {
 
     /// Advances the check. `echoed`: the latest challenge that the peer has echoed. Returns whether to send a ping.
     pub(super) fn poll_check(&mut self, now: Instant, echoed: Challenge) -> bool {
-        let Some(mut check) = self.check.take_if(|check| check.due <= now) else { return false };
+        let Some(mut check) = self.check.take_if(|check| check.due <= now) else {
+            return false;
+        };
         if check.pings_left == 0 || echoed >= check.first {
             return false;
         }
         check.pings_left -= 1;
-        check.due = now + if check.pings_left > 0 { check.interval } else { check.patience };
+        check.due = now
+            + if check.pings_left > 0 {
+                check.interval
+            } else {
+                check.patience
+            };
         self.check = Some(check);
         true
     }

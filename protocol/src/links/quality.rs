@@ -157,7 +157,8 @@ impl Direction {
         self.evidence.add(LOSS_WEIGHT * lost, LOSS_LIMIT);
         self.evidence.take(LOSS_WEIGHT * came.min(LOST_MAX));
         self.recovery.take(LOST_RELAPSES * lost);
-        self.recovery.add(CAME_RECOVERS * came.min(LOST_MAX), RECOVERY_LIMIT);
+        self.recovery
+            .add(CAME_RECOVERS * came.min(LOST_MAX), RECOVERY_LIMIT);
         let lost = if is_outage { 0 } else { lost };
         self.gaps = self.gaps.saturating_add(lost.min(1));
         for _ in 0..lost {
@@ -171,7 +172,8 @@ impl Direction {
     /// A frame that was counted as lost has arrived late: corrects the count.
     fn find(&mut self) {
         self.evidence.take(2 * LOSS_WEIGHT);
-        self.recovery.add(LOST_RELAPSES + CAME_RECOVERS, RECOVERY_LIMIT);
+        self.recovery
+            .add(LOST_RELAPSES + CAME_RECOVERS, RECOVERY_LIMIT);
         self.lost = self.lost.saturating_sub(WHOLE / SHARE_FRAMES);
     }
 
@@ -205,7 +207,11 @@ impl QualityEstimator {
     /// The counters for the next frame to the peer.
     pub(super) fn number(&mut self) -> Tally {
         self.sent = self.sent.wrapping_add(1).max(1);
-        Tally { sent: self.sent, seen: self.seen.unwrap_or_default(), received: self.received }
+        Tally {
+            sent: self.sent,
+            seen: self.seen.unwrap_or_default(),
+            received: self.received,
+        }
     }
 
     /// A session begins. Frames lost between sessions, and the end of the last session, are no evidence about this one.
@@ -242,7 +248,10 @@ impl QualityEstimator {
             return;
         }
         if let Some((seen, received)) = self.reported {
-            let (numbered, came) = (tally.seen.wrapping_sub(seen), tally.received.wrapping_sub(received));
+            let (numbered, came) = (
+                tally.seen.wrapping_sub(seen),
+                tally.received.wrapping_sub(received),
+            );
             if numbered > u32::MAX / 2 {
                 return;
             }
@@ -269,12 +278,24 @@ impl QualityEstimator {
 
     /// Updates the quality. Returns it if it has changed.
     pub(super) fn evaluate(&mut self, now: Instant) -> Option<Quality> {
-        let found = self.from.evidence.quality(LOSS_LIMIT).max(self.to.evidence.quality(LOSS_LIMIT));
+        let found = self
+            .from
+            .evidence
+            .quality(LOSS_LIMIT)
+            .max(self.to.evidence.quality(LOSS_LIMIT));
         let found = found.max(self.late.quality(LATE_LIMIT));
         // The evidence is noisy while it is small.
         let doubtful = self.loses_many() || self.silent_beats >= DOUBTFUL_BEATS;
-        let found = if doubtful { found.max(Quality::Doubtful) } else { found };
-        let found = if mutant!(PoorLinksIgnored) { Quality::Good } else { found };
+        let found = if doubtful {
+            found.max(Quality::Doubtful)
+        } else {
+            found
+        };
+        let found = if mutant!(PoorLinksIgnored) {
+            Quality::Good
+        } else {
+            found
+        };
         let next = if self.is_on_probation {
             self.evaluate_probation(now, found)
         } else {
@@ -300,8 +321,9 @@ impl QualityEstimator {
             // recovery.
             (self.from.evidence, self.to.evidence, self.late) = Default::default();
         }
-        let clean =
-            found < Quality::Suspect && !self.overdue && self.from.lost.max(self.to.lost) < CLEAN_LOST;
+        let clean = found < Quality::Suspect
+            && !self.overdue
+            && self.from.lost.max(self.to.lost) < CLEAN_LOST;
         if !clean {
             self.clean = None;
             return Quality::Poor;
@@ -309,7 +331,11 @@ impl QualityEstimator {
         let has_recovered = self.from.recovery.0.min(self.to.recovery.0) >= RECOVERY_LIMIT;
         // With many nodes and links, few frames go over each of them.
         let unsure = (self.probation.wait() * PROBATIONS_UNSURE).min(Backoff::MAX);
-        let probation = if has_recovered { self.probation.wait() } else { unsure };
+        let probation = if has_recovered {
+            self.probation.wait()
+        } else {
+            unsure
+        };
         if now.since(*self.clean.get_or_insert(now)) < probation {
             return Quality::Suspect;
         }
@@ -321,7 +347,11 @@ impl QualityEstimator {
     /// `Some(true)` when losses have been high for [`WATCHED`], `Some(false)` when they have been over for that long.
     pub(super) fn evaluate_losses(&mut self, now: Instant) -> Option<bool> {
         let most = self.from.lost.max(self.to.lost);
-        let turns = if self.reported_lossy { most < LOSSY_OVER } else { most >= LOSSY };
+        let turns = if self.reported_lossy {
+            most < LOSSY_OVER
+        } else {
+            most >= LOSSY
+        };
         if !turns {
             (self.lossy, self.from.gaps, self.to.gaps) = (None, 0, 0);
             return None;
@@ -351,7 +381,12 @@ impl QualityEstimator {
 
     /// Whether there is evidence against the link.
     pub(super) fn is_suspicious(&self) -> bool {
-        let evidence = self.from.evidence.0.max(self.to.evidence.0).max(self.late.0);
+        let evidence = self
+            .from
+            .evidence
+            .0
+            .max(self.to.evidence.0)
+            .max(self.late.0);
         let is_lossy = self.reported_lossy || self.lossy.is_some();
         evidence > 0 || self.quality != Quality::Good || self.is_on_probation || is_lossy
     }
@@ -401,7 +436,12 @@ mod tests {
     impl Pair {
         fn new(seed: u64) -> Self {
             let estimator = || QualityEstimator::new();
-            Self { one: estimator(), other: estimator(), now: Instant::ZERO, random: seed | 1 }
+            Self {
+                one: estimator(),
+                other: estimator(),
+                now: Instant::ZERO,
+                random: seed | 1,
+            }
         }
 
         fn chance(&mut self, percent: u64) -> bool {
@@ -441,10 +481,18 @@ mod tests {
 
     #[test]
     fn a_path_that_loses_most_frames_in_either_direction_is_found_within_seconds() {
-        for (to, from, most) in [(90, 0, 10), (0, 90, 10), (80, 80, 6), (70, 70, 10), (60, 60, 20)] {
+        for (to, from, most) in [
+            (90, 0, 10),
+            (0, 90, 10),
+            (80, 80, 6),
+            (70, 70, 10),
+            (60, 60, 20),
+        ] {
             for seed in 1..50 {
                 let found = Pair::new(seed * 7919).run(to, from, seconds(60));
-                let Some((took, Quality::Poor)) = found else { panic!("{to} {from} {seed}: {found:?}") };
+                let Some((took, Quality::Poor)) = found else {
+                    panic!("{to} {from} {seed}: {found:?}")
+                };
                 assert!(took <= seconds(most), "{to} {from} {seed}: {took:?}");
             }
         }
@@ -462,18 +510,30 @@ mod tests {
         let mut pair = Pair::new(1);
         let mut waits = Vec::new();
         for _ in 0..9 {
-            assert!(matches!(pair.run(95, 95, seconds(60)), Some((_, Quality::Poor))));
-            let Some((took, Quality::Good)) = pair.run(0, 0, seconds(600)) else { panic!("poor for good") };
+            assert!(matches!(
+                pair.run(95, 95, seconds(60)),
+                Some((_, Quality::Poor))
+            ));
+            let Some((took, Quality::Good)) = pair.run(0, 0, seconds(600)) else {
+                panic!("poor for good")
+            };
             waits.push(took.as_secs());
         }
         let probations = [2, 4, 8, 16, 32, 64, 128, 256, 300];
         assert!(
-            waits.iter().zip(probations).all(|(took, wait)| (wait..wait + 3).contains(took)),
+            waits
+                .iter()
+                .zip(probations)
+                .all(|(took, wait)| (wait..wait + 3).contains(took)),
             "{waits:?}"
         );
         pair.run(0, 0, seconds(1_200));
         pair.run(95, 95, seconds(60));
-        assert!(pair.run(0, 0, seconds(600)).is_some_and(|(took, _)| took < seconds(5)), "forgiven");
+        assert!(
+            pair.run(0, 0, seconds(600))
+                .is_some_and(|(took, _)| took < seconds(5)),
+            "forgiven"
+        );
     }
 
     #[test]
@@ -526,7 +586,11 @@ mod tests {
             estimator.evaluate(Instant::ZERO);
             estimator.quality()
         };
-        assert_eq!(beats(&mut estimator, 6, true), Quality::Doubtful, "a pause of a second");
+        assert_eq!(
+            beats(&mut estimator, 6, true),
+            Quality::Doubtful,
+            "a pause of a second"
+        );
         assert_eq!(beats(&mut estimator, 100, false), Quality::Good);
         assert_eq!(beats(&mut estimator, 14, true), Quality::Suspect);
         assert_eq!(beats(&mut estimator, 1, true), Quality::Poor);
@@ -541,7 +605,13 @@ mod tests {
             other.on_frame(first);
             one.on_frame(other.number());
         }
-        assert_eq!((other.quality(), one.evaluate(Instant::ZERO)), (Quality::Good, None));
-        assert_eq!((other.from.evidence.0, other.lost_from(), one.lost_to()), (0, 0, 0));
+        assert_eq!(
+            (other.quality(), one.evaluate(Instant::ZERO)),
+            (Quality::Good, None)
+        );
+        assert_eq!(
+            (other.from.evidence.0, other.lost_from(), one.lost_to()),
+            (0, 0, 0)
+        );
     }
 }

@@ -78,7 +78,12 @@ impl Rotation {
     }
 
     /// Records the last visit of the token to node `me`. Returns whether heartbeats are no longer suppressed.
-    pub(super) fn update(&mut self, now: Instant, me: NodeId, visit: Option<&TokenVisit<'_>>) -> bool {
+    pub(super) fn update(
+        &mut self,
+        now: Instant,
+        me: NodeId,
+        visit: Option<&TokenVisit<'_>>,
+    ) -> bool {
         if self.differs(visit) {
             self.ring = visit.map(|visit| (visit.ring, visit.awaited));
             let members = visit.map_or(&[][..], |visit| visit.members);
@@ -99,7 +104,8 @@ impl Rotation {
     /// Whether to test the path MTU to all members now. A frame was lost twice in a row, by chance or because of its size.
     /// The next regular test of a link may be seconds away, and meanwhile the ring would wait for the frame.
     pub(super) fn take_size_test(&mut self, now: Instant, visit: &TokenVisit<'_>) -> bool {
-        let is_due = visit.repeated_at > self.sizes_tested_at && now.since(self.sizes_tested_at) >= RECHECK;
+        let is_due =
+            visit.repeated_at > self.sizes_tested_at && now.since(self.sizes_tested_at) >= RECHECK;
         if is_due {
             self.sizes_tested_at = now;
         }
@@ -121,7 +127,11 @@ impl Rotation {
 
     /// How long the ring's own frames may delay an answer. Those of two rotations can be queued.
     pub(super) fn queue_delay(&self) -> Duration {
-        if self.is_saturated { self.interval * 2 } else { Duration::ZERO }
+        if self.is_saturated {
+            self.interval * 2
+        } else {
+            Duration::ZERO
+        }
     }
 
     pub(super) const fn successor(&self) -> Option<NodeId> {
@@ -135,7 +145,11 @@ impl Rotation {
 
     /// The time at which the token is overdue.
     pub(super) fn overdue(&self) -> Instant {
-        if self.is_suppressed { self.last_visit + self.patience() } else { Instant::NEVER }
+        if self.is_suppressed {
+            self.last_visit + self.patience()
+        } else {
+            Instant::NEVER
+        }
     }
 
     /// How long the token may be absent.

@@ -61,7 +61,11 @@ pub(super) struct Policy {
 
 impl Policy {
     pub(super) const fn new(settings: &LinkSettings) -> Self {
-        Self { mode: settings.mode, priorities: settings.priorities, turn: 0 }
+        Self {
+            mode: settings.mode,
+            priorities: settings.priorities,
+            turn: 0,
+        }
     }
 
     /// A batch begins. Returns whether it takes other links than the last one.
@@ -99,8 +103,11 @@ impl Selection {
         if policy.mode != LinkMode::RoundRobin {
             return self.used;
         }
-        let mut bits = (0..LinkId::COUNT).map(|number| 1_u8 << number).filter(|bit| self.used & bit != 0);
-        bits.nth(policy.turn % self.used.count_ones().max(1) as usize).unwrap_or_default()
+        let mut bits = (0..LinkId::COUNT)
+            .map(|number| 1_u8 << number)
+            .filter(|bit| self.used & bit != 0);
+        bits.nth(policy.turn % self.used.count_ones().max(1) as usize)
+            .unwrap_or_default()
     }
 
     /// The peer avoids these links. Returns whether that is a change.
@@ -119,9 +126,15 @@ impl Selection {
     }
 
     /// The checks are over. If some links have answered and others have not, those are poor, and it returns the former.
-    pub(super) fn end_comparison(&mut self, now: Instant, links: &mut [Link], pace: Pace) -> Option<u8> {
+    pub(super) fn end_comparison(
+        &mut self,
+        now: Instant,
+        links: &mut [Link],
+        pace: Pace,
+    ) -> Option<u8> {
         let first = self.comparison.take()?;
-        let has_answered = |link: &Link| link.health.as_ref().map(|health| health.echoed() >= first);
+        let has_answered =
+            |link: &Link| link.health.as_ref().map(|health| health.echoed() >= first);
         let answered = set_of(links, |link| has_answered(link) == Some(true));
         if answered == 0 {
             // The peer itself does not answer: that says nothing about its links.
@@ -129,7 +142,10 @@ impl Selection {
         }
         self.compare_after = now + RECHECK.max(pace.watched);
         let mut result = None;
-        for link in links.iter_mut().filter(|link| has_answered(link) == Some(false)) {
+        for link in links
+            .iter_mut()
+            .filter(|link| has_answered(link) == Some(false))
+        {
             result = Some(answered);
             link.estimator.mark_poor(now);
             let (node, id) = (self.node, link.id());
@@ -149,20 +165,25 @@ impl Selection {
             link.stability.record(local.now, is_good);
         }
         let used = match local.policy.mode {
-            LinkMode::Passive => {
-                self.best(local.now, links, local.policy.priorities).map_or(0, |link| link.id().bit())
-            }
+            LinkMode::Passive => self
+                .best(local.now, links, local.policy.priorities)
+                .map_or(0, |link| link.id().bit()),
             LinkMode::Active => set_of(links, Link::is_connected),
             LinkMode::RoundRobin => {
                 let least = links.iter().filter_map(|link| self.trouble(link)).min();
-                set_of(links, |link| link.is_connected() && self.trouble(link) == least)
+                set_of(links, |link| {
+                    link.is_connected() && self.trouble(link) == least
+                })
             }
         };
         if std::mem::replace(&mut self.used, used) != used {
             local.are_recipients_stale = true;
             if links.len() > 1 {
-                let used: Vec<_> =
-                    links.iter().filter(|link| self.uses(link)).map(|link| link.id().get()).collect();
+                let used: Vec<_> = links
+                    .iter()
+                    .filter(|link| self.uses(link))
+                    .map(|link| link.id().get())
+                    .collect();
                 tracing::info!(node = %self.node, links = ?used, "active links to the node changed");
             }
         }
@@ -170,9 +191,18 @@ impl Selection {
 
     /// The best connected link. The link in use stays unless another one is healthier, or has a higher priority and was good
     /// for long enough.
-    fn best<'l>(&self, now: Instant, links: &'l [Link], priorities: [u8; LinkId::COUNT]) -> Option<&'l Link> {
+    fn best<'l>(
+        &self,
+        now: Instant,
+        links: &'l [Link],
+        priorities: [u8; LinkId::COUNT],
+    ) -> Option<&'l Link> {
         let rank = |link: &Link| {
-            (Reverse(self.trouble(link)), priorities[usize::from(link.id().get())], Reverse(link.id()))
+            (
+                Reverse(self.trouble(link)),
+                priorities[usize::from(link.id().get())],
+                Reverse(link.id()),
+            )
         };
         let connected = || links.iter().filter(|link| link.is_connected());
         let current = connected().find(|link| self.uses(link));
@@ -182,7 +212,10 @@ impl Selection {
                     || rank(link) > rank(current) && link.stability.is_over(now)
             })
         };
-        connected().filter(is_better).max_by_key(|link| rank(link)).or(current)
+        connected()
+            .filter(is_better)
+            .max_by_key(|link| rank(link))
+            .or(current)
     }
 
     /// How much a link should be avoided; `None` if it is not connected.
@@ -196,7 +229,11 @@ impl Selection {
 
     /// The size of frames that all links in use carry, if it has changed.
     pub(super) fn take_frame_bytes(&mut self, links: &[Link]) -> Option<usize> {
-        let bytes = links.iter().filter(|link| self.uses(link)).map(Link::frame_bytes).min()?;
+        let bytes = links
+            .iter()
+            .filter(|link| self.uses(link))
+            .map(Link::frame_bytes)
+            .min()?;
         (std::mem::replace(&mut self.frame_bytes, bytes) != bytes).then_some(bytes)
     }
 
@@ -207,11 +244,20 @@ impl Selection {
     /// Reports the quality of the best link, if it has changed.
     pub(super) fn report_quality(&mut self, local: &mut Endpoint, links: &[Link]) {
         let connected = links.iter().filter(|link| link.is_connected()).count();
-        let links = links.iter().filter(|link| link.is_connected() || connected == 0);
-        let Some(mut quality) = links.map(|link| link.estimator.quality()).min() else { return };
-        self.all_poor_since = (quality == Quality::Poor).then_some(self.all_poor_since.unwrap_or(local.now));
-        let poor_for = self.all_poor_since.map_or(Duration::ZERO, |since| local.now.since(since));
-        if self.quality < Quality::Suspect && local.timeouts.poor_min().is_some_and(|min| poor_for < min) {
+        let links = links
+            .iter()
+            .filter(|link| link.is_connected() || connected == 0);
+        let Some(mut quality) = links.map(|link| link.estimator.quality()).min() else {
+            return;
+        };
+        self.all_poor_since =
+            (quality == Quality::Poor).then_some(self.all_poor_since.unwrap_or(local.now));
+        let poor_for = self
+            .all_poor_since
+            .map_or(Duration::ZERO, |since| local.now.since(since));
+        if self.quality < Quality::Suspect
+            && local.timeouts.poor_min().is_some_and(|min| poor_for < min)
+        {
             // Short outages and pauses in a row look like a poor link, and corosync would keep the node.
             quality = quality.min(Quality::Doubtful);
         } else if quality == Quality::Poor && connected > 1 && poor_for < RECHECK {
@@ -219,12 +265,18 @@ impl Selection {
             quality = self.quality.max(Quality::Suspect);
         }
         if std::mem::replace(&mut self.quality, quality) != quality {
-            local.events.push_back(LinkEvent::QualityChanged { node: self.node, quality });
+            local.events.push_back(LinkEvent::QualityChanged {
+                node: self.node,
+                quality,
+            });
         }
     }
 }
 
 /// The set of the links that match.
 pub(super) fn set_of(links: &[Link], matches: impl Fn(&Link) -> bool) -> u8 {
-    links.iter().filter(|link| matches(link)).fold(0, |set, link| set | link.id().bit())
+    links
+        .iter()
+        .filter(|link| matches(link))
+        .fold(0, |set, link| set | link.id().bit())
 }

@@ -129,18 +129,33 @@ impl Session {
         local: &Endpoint,
         sealed: Sealed<'d>,
     ) -> Result<&'d [u8], DatagramError> {
-        let Header { sender: node, session: boot, .. } = sealed.header;
-        let opener = self.opener.as_mut().filter(|opener| opener.member().boot == boot);
-        let frame = opener.ok_or(DatagramError::Unproven { node })?.open(sealed, local.me.node);
+        let Header {
+            sender: node,
+            session: boot,
+            ..
+        } = sealed.header;
+        let opener = self
+            .opener
+            .as_mut()
+            .filter(|opener| opener.member().boot == boot);
+        let frame = opener
+            .ok_or(DatagramError::Unproven { node })?
+            .open(sealed, local.me.node);
         Ok(frame.map_err(|cause| DatagramError::Open { node, cause })?)
     }
 
     /// Checks that a link frame of the proven session is no replay.
     pub(super) fn accept(&mut self, now: Instant, claim: &Claim) -> Result<(), DatagramError> {
         let node = claim.member.node;
-        let opener = self.opener.as_mut().ok_or(DatagramError::Unproven { node })?;
-        opener.accept(claim.number).map_err(|cause| DatagramError::Open { node, cause })?;
-        self.exchange.on_announced(now, opener, (claim.number, claim.frame.sender_key));
+        let opener = self
+            .opener
+            .as_mut()
+            .ok_or(DatagramError::Unproven { node })?;
+        opener
+            .accept(claim.number)
+            .map_err(|cause| DatagramError::Open { node, cause })?;
+        self.exchange
+            .on_announced(now, opener, (claim.number, claim.frame.sender_key));
         Ok(())
     }
 
@@ -168,14 +183,18 @@ impl Session {
     /// prove anything.
     pub(super) fn end(&mut self, local: &Endpoint) -> Option<(Opener, bool)> {
         let opener = self.opener.take()?;
-        (self.contest, self.floor, self.exchange) = (None, local.challenges.next(), KeyExchange::IDLE);
+        (self.contest, self.floor, self.exchange) =
+            (None, local.challenges.next(), KeyExchange::IDLE);
         Some((opener, std::mem::take(&mut self.is_reported)))
     }
 
     /// A second incarnation has proven that it is alive. Returns whether a contest begins.
     pub(super) fn contend(&mut self, local: &Endpoint, claim: Claim) -> bool {
         let Some(Contest { claim: last, .. }) = &mut self.contest else {
-            self.contest = Some(Contest { claim, after: local.challenges.next() });
+            self.contest = Some(Contest {
+                claim,
+                after: local.challenges.next(),
+            });
             return true;
         };
         // One contest at a time is enough, because a third incarnation soon tries again.
@@ -188,8 +207,11 @@ impl Session {
     /// The proven incarnation has echoed `proof`. Returns the claim that must be refused therefore, if there is one.
     pub(super) fn on_echo(&mut self, proof: Challenge) -> Option<Claim> {
         // An answer to an older ping proves nothing: it was in flight when "port unreachable" arrived.
-        self.unreachable.take_if(|(_, since)| proof.issued() >= *since);
-        self.contest.take_if(|contest| proof >= contest.after).map(|contest| contest.claim)
+        self.unreachable
+            .take_if(|(_, since)| proof.issued() >= *since);
+        self.contest
+            .take_if(|contest| proof >= contest.after)
+            .map(|contest| contest.claim)
     }
 
     /// Checks that this node speaks a version of a peer that has proven that it is alive.
@@ -201,8 +223,13 @@ impl Session {
     ) -> Result<(), DatagramError> {
         let theirs = claim.frame.versions;
         self.refused = (!ours.meet(theirs)).then_some((theirs, now));
-        self.refused
-            .map_or(Ok(()), |_| Err(DatagramError::OtherVersion { node: claim.member.node, ours, theirs }))
+        self.refused.map_or(Ok(()), |_| {
+            Err(DatagramError::OtherVersion {
+                node: claim.member.node,
+                ours,
+                theirs,
+            })
+        })
     }
 
     /// The peer's machine has reported "port unreachable".
@@ -214,20 +241,33 @@ impl Session {
 
     /// Whether it has done so since the peer last answered.
     pub(super) fn is_port_closed(&self) -> bool {
-        self.unreachable.is_some_and(|(boot, _)| Some(boot) == self.boot())
+        self.unreachable
+            .is_some_and(|(boot, _)| Some(boot) == self.boot())
     }
 
     /// This incarnation still sends. Returns whether the machine at its address has reported long ago that no daemon runs
     /// there: then it is another machine.
     pub(super) fn is_address_taken(&mut self, now: Instant, boot: BootId) -> bool {
-        self.unreachable.take_if(|(dead, at)| *dead == boot && now.since(*at) > LAST_MAX).is_some()
+        self.unreachable
+            .take_if(|(dead, at)| *dead == boot && now.since(*at) > LAST_MAX)
+            .is_some()
     }
 
     /// Checks that a crash notice is new, and comes from the proven incarnation.
     pub(super) fn accept_crash_notice(&mut self, claim: &Claim) -> Result<(), DatagramError> {
-        let Claim { member: Member { node, boot }, number, .. } = *claim;
-        if self.crash_notice.is_some_and(|(known, last)| known == boot && number <= last) {
-            return Err(DatagramError::Open { node, cause: ReplayError::Seen { number }.into() });
+        let Claim {
+            member: Member { node, boot },
+            number,
+            ..
+        } = *claim;
+        if self
+            .crash_notice
+            .is_some_and(|(known, last)| known == boot && number <= last)
+        {
+            return Err(DatagramError::Open {
+                node,
+                cause: ReplayError::Seen { number }.into(),
+            });
         }
         if self.boot() != Some(boot) {
             return Err(DatagramError::Unproven { node });
@@ -244,17 +284,33 @@ impl Claim {
         source: LinkAddress,
         sealed: Sealed<'d>,
     ) -> Result<(Self, &'d [u8]), DatagramError> {
-        let Header { sender: node, session: boot, number, key: cluster_key, .. } = sealed.header;
+        let Header {
+            sender: node,
+            session: boot,
+            number,
+            key: cluster_key,
+            ..
+        } = sealed.header;
         let text = local.keyring.open(sealed)?;
-        let frame = LinkFrame::decode(text).map_err(|cause| DatagramError::LinkFrame { node, cause })?;
-        let claim =
-            Self { member: Member { node, boot }, source, number, cluster_key, frame, bytes: text.len() };
+        let frame =
+            LinkFrame::decode(text).map_err(|cause| DatagramError::LinkFrame { node, cause })?;
+        let claim = Self {
+            member: Member { node, boot },
+            source,
+            number,
+            cluster_key,
+            frame,
+            bytes: text.len(),
+        };
         Ok((claim, &text[LinkFrame::BYTES..]))
     }
 
     /// The echo of its challenge.
     pub(super) const fn echo(&self) -> Echo {
-        Echo { session: self.member.boot, challenge: self.frame.challenge }
+        Echo {
+            session: self.member.boot,
+            challenge: self.frame.challenge,
+        }
     }
 
     /// Answers a claim that has come over no configured link. The answer is not larger than the claim. All such answers share
@@ -270,21 +326,39 @@ impl Claim {
 
     /// Its sender and `incumbent` are both alive: refuses the sender.
     pub(super) fn refuse(&self, local: &mut Endpoint, incumbent: Member) {
-        Self { bytes: LinkFrame::BYTES, ..*self }.answer(local, Kind::Refused(self.echo()));
+        Self {
+            bytes: LinkFrame::BYTES,
+            ..*self
+        }
+        .answer(local, Kind::Refused(self.echo()));
         if local.may_report(incumbent.node, Fault::Duplicate) {
             let (refused, source) = (self.member.boot, self.source.address);
-            local.events.push_back(LinkEvent::DuplicateNode { incumbent, refused, source });
+            local.events.push_back(LinkEvent::DuplicateNode {
+                incumbent,
+                refused,
+                source,
+            });
         }
     }
 
     /// Handles a claim to this node's own id. Of two nodes with one id, the one that has peers stays.
-    pub(super) fn on_own_id(&self, local: &mut Endpoint, has_peers: bool) -> Result<(), DatagramError> {
+    pub(super) fn on_own_id(
+        &self,
+        local: &mut Endpoint,
+        has_peers: bool,
+    ) -> Result<(), DatagramError> {
         let me = local.me;
         match (self.frame.kind, local.proof(&self.frame, Challenge(0))) {
-            (Kind::Refused(_), Some(_)) if !has_peers => local.stop(LinkEvent::Refused { by: self.member }),
+            (Kind::Refused(_), Some(_)) if !has_peers => {
+                local.stop(LinkEvent::Refused { by: self.member })
+            }
             (Kind::Probe(_), Some(_)) => self.answer(local, Kind::Pong(self.echo())),
-            (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) if has_peers => self.refuse(local, me),
-            (Kind::Hello | Kind::Ping(_), None) if has_peers => self.answer(local, Kind::Probe(self.echo())),
+            (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) if has_peers => {
+                self.refuse(local, me)
+            }
+            (Kind::Hello | Kind::Ping(_), None) if has_peers => {
+                self.answer(local, Kind::Probe(self.echo()))
+            }
             (_, Some(_)) | (Kind::Hello | Kind::Ping(_), None) => {
                 return Err(DatagramError::Unproven { node: me.node });
             }

@@ -19,7 +19,11 @@ impl LinkId {
 
     /// The link with this number; `None` above 7.
     pub const fn new(number: u8) -> Option<Self> {
-        if (number as usize) < Self::COUNT { Some(Self(number)) } else { None }
+        if (number as usize) < Self::COUNT {
+            Some(Self(number))
+        } else {
+            None
+        }
     }
 
     /// The number.
@@ -56,7 +60,10 @@ pub struct LinkAddress {
 /// The address on link 0.
 impl From<SocketAddr> for LinkAddress {
     fn from(address: SocketAddr) -> Self {
-        Self { link: LinkId::default(), address }
+        Self {
+            link: LinkId::default(),
+            address,
+        }
     }
 }
 
@@ -189,7 +196,12 @@ impl LinkSettings {
     pub const KEY_BYTES_MIN: usize = 32;
 
     /// Settings with default values for the fields that have one.
-    pub fn new(node: NodeId, protection: Protection, cluster_name: String, peers: Vec<PeerSettings>) -> Self {
+    pub fn new(
+        node: NodeId,
+        protection: Protection,
+        cluster_name: String,
+        peers: Vec<PeerSettings>,
+    ) -> Self {
         Self {
             node,
             protection,
@@ -232,21 +244,30 @@ impl LinkSettings {
             }
         }
         if self.netmtu < Self::NETMTU_MIN {
-            return Err(LinkSettingsError::NetmtuTooSmall { netmtu: self.netmtu });
+            return Err(LinkSettingsError::NetmtuTooSmall {
+                netmtu: self.netmtu,
+            });
         }
         if !(Self::HEARTBEAT_MIN..=Self::HEARTBEAT_MAX).contains(&self.heartbeat) {
-            return Err(LinkSettingsError::Heartbeat { heartbeat: self.heartbeat });
+            return Err(LinkSettingsError::Heartbeat {
+                heartbeat: self.heartbeat,
+            });
         }
         let min = self.heartbeat * Self::HEARTBEATS_PER_TIMEOUT;
         if self.peer_timeout < min {
-            return Err(LinkSettingsError::PeerTimeoutTooShort { peer_timeout: self.peer_timeout, min });
+            return Err(LinkSettingsError::PeerTimeoutTooShort {
+                peer_timeout: self.peer_timeout,
+                min,
+            });
         }
         self.check_peers()
     }
 
     fn check_peers(&self) -> Result<(), LinkSettingsError> {
         if self.peers.len() > Self::PEERS_MAX {
-            return Err(LinkSettingsError::TooManyPeers { have: self.peers.len() });
+            return Err(LinkSettingsError::TooManyPeers {
+                have: self.peers.len(),
+            });
         }
         let mut owners: Vec<(SocketAddr, NodeId)> = Vec::new();
         for (i, peer) in self.peers.iter().enumerate() {
@@ -261,11 +282,18 @@ impl LinkSettings {
                 return Err(LinkSettingsError::NoAddress { node });
             }
             for (_, address) in peer.addresses.iter() {
-                if address.port() == 0 || address.ip().is_unspecified() || address.ip().is_multicast() {
+                if address.port() == 0
+                    || address.ip().is_unspecified()
+                    || address.ip().is_multicast()
+                {
                     return Err(LinkSettingsError::Address { node, address });
                 }
                 if let Some(&(_, other)) = owners.iter().find(|(used, _)| *used == address) {
-                    return Err(LinkSettingsError::SameAddress { node, other, address });
+                    return Err(LinkSettingsError::SameAddress {
+                        node,
+                        other,
+                        address,
+                    });
                 }
                 owners.push((address, node));
             }
@@ -363,7 +391,10 @@ mod tests {
 
     fn peer(node: u32, address: &str) -> PeerSettings {
         let address: SocketAddr = address.parse().unwrap();
-        PeerSettings { node: NodeId::new(node).unwrap(), addresses: address.into() }
+        PeerSettings {
+            node: NodeId::new(node).unwrap(),
+            addresses: address.into(),
+        }
     }
 
     fn settings() -> LinkSettings {
@@ -378,7 +409,10 @@ mod tests {
     #[test]
     fn the_defaults_pass() {
         assert_eq!(settings().check(), Ok(()));
-        let cleartext = LinkSettings { protection: Protection::Cleartext, ..settings() };
+        let cleartext = LinkSettings {
+            protection: Protection::Cleartext,
+            ..settings()
+        };
         assert_eq!(cleartext.check(), Ok(()));
     }
 
@@ -392,20 +426,45 @@ mod tests {
             settings.check().unwrap_err()
         };
         let short = Protection::HmacSha256(ClusterKey(Zeroizing::new(vec![7; 31])));
-        assert_eq!(check(&|s| s.protection = short.clone()), LinkSettingsError::KeyTooShort { have: 31 });
-        assert_eq!(check(&|s| s.netmtu = 575), LinkSettingsError::NetmtuTooSmall { netmtu: 575 });
-        assert_eq!(check(&|s| s.heartbeat = ms(9)), LinkSettingsError::Heartbeat { heartbeat: ms(9) });
-        assert_eq!(check(&|s| s.heartbeat = ms(2001)), LinkSettingsError::Heartbeat { heartbeat: ms(2001) });
+        assert_eq!(
+            check(&|s| s.protection = short.clone()),
+            LinkSettingsError::KeyTooShort { have: 31 }
+        );
+        assert_eq!(
+            check(&|s| s.netmtu = 575),
+            LinkSettingsError::NetmtuTooSmall { netmtu: 575 }
+        );
+        assert_eq!(
+            check(&|s| s.heartbeat = ms(9)),
+            LinkSettingsError::Heartbeat { heartbeat: ms(9) }
+        );
+        assert_eq!(
+            check(&|s| s.heartbeat = ms(2001)),
+            LinkSettingsError::Heartbeat {
+                heartbeat: ms(2001)
+            }
+        );
         assert_eq!(
             check(&|s| s.peer_timeout = ms(299)),
-            LinkSettingsError::PeerTimeoutTooShort { peer_timeout: ms(299), min: ms(300) }
+            LinkSettingsError::PeerTimeoutTooShort {
+                peer_timeout: ms(299),
+                min: ms(300)
+            }
         );
         assert_eq!(
-            check(&|s| s.peers = (2..131).map(|n| peer(n, &format!("10.0.0.{}:{n}", n % 250 + 1))).collect()),
+            check(&|s| s.peers = (2..131)
+                .map(|n| peer(n, &format!("10.0.0.{}:{n}", n % 250 + 1)))
+                .collect()),
             LinkSettingsError::TooManyPeers { have: 129 }
         );
-        assert_eq!(check(&|s| s.peers[1].node = node(1)), LinkSettingsError::OwnNode { node: node(1) });
-        assert_eq!(check(&|s| s.peers[1].node = node(2)), LinkSettingsError::SameNode { node: node(2) });
+        assert_eq!(
+            check(&|s| s.peers[1].node = node(1)),
+            LinkSettingsError::OwnNode { node: node(1) }
+        );
+        assert_eq!(
+            check(&|s| s.peers[1].node = node(2)),
+            LinkSettingsError::SameNode { node: node(2) }
+        );
         assert_eq!(
             check(&|s| s.peers[1].addresses = s.peers[0].addresses.clone()),
             LinkSettingsError::SameAddress {
@@ -418,18 +477,30 @@ mod tests {
             check(&|s| s.peers[1].addresses = Addresses::default()),
             LinkSettingsError::NoAddress { node: node(3) }
         );
-        for address in ["10.0.0.3:0", "0.0.0.0:5405", "[::]:5405", "224.0.0.1:5405", "[ff02::1]:5405"] {
+        for address in [
+            "10.0.0.3:0",
+            "0.0.0.0:5405",
+            "[::]:5405",
+            "224.0.0.1:5405",
+            "[ff02::1]:5405",
+        ] {
             let address: SocketAddr = address.parse().unwrap();
             assert_eq!(
                 check(&|s| s.peers[1].addresses = address.into()),
-                LinkSettingsError::Address { node: node(3), address }
+                LinkSettingsError::Address {
+                    node: node(3),
+                    address
+                }
             );
         }
     }
 
     #[test]
     fn a_full_frame_fills_the_packet() {
-        let v4 = LinkSettings { netmtu: 1_500, ..settings() };
+        let v4 = LinkSettings {
+            netmtu: 1_500,
+            ..settings()
+        };
         assert_eq!(v4.frame_bytes_max(), 1_500 - 28 - 36 - 16);
     }
 }

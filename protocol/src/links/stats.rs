@@ -100,20 +100,28 @@ impl Drops {
             DatagramError::UnknownSender { .. } => &mut self.unknown_sender,
             DatagramError::UnlistedSource { .. } => &mut self.unlisted_source,
             DatagramError::Reflected => &mut self.reflected,
-            DatagramError::Unproven { .. } | DatagramError::Open { cause: OpenError::UnknownKey, .. } => {
-                &mut self.unproven
-            }
+            DatagramError::Unproven { .. }
+            | DatagramError::Open {
+                cause: OpenError::UnknownKey,
+                ..
+            } => &mut self.unproven,
             DatagramError::Limited { .. } => &mut self.limited,
-            DatagramError::Open { cause: OpenError::Replay(ReplayError::Seen { .. }), .. } => {
-                &mut self.replayed
-            }
-            DatagramError::Open { cause: OpenError::Replay(ReplayError::TooOld { .. }), .. } => {
-                &mut self.too_old
-            }
-            DatagramError::Open { cause: OpenError::Replay(ReplayError::FarAhead { .. }), .. } => {
-                &mut self.far_ahead
-            }
-            DatagramError::Open { cause: OpenError::Forged, .. } => &mut self.forged,
+            DatagramError::Open {
+                cause: OpenError::Replay(ReplayError::Seen { .. }),
+                ..
+            } => &mut self.replayed,
+            DatagramError::Open {
+                cause: OpenError::Replay(ReplayError::TooOld { .. }),
+                ..
+            } => &mut self.too_old,
+            DatagramError::Open {
+                cause: OpenError::Replay(ReplayError::FarAhead { .. }),
+                ..
+            } => &mut self.far_ahead,
+            DatagramError::Open {
+                cause: OpenError::Forged,
+                ..
+            } => &mut self.forged,
             DatagramError::LinkFrame { .. } => &mut self.link_frame,
             DatagramError::Stale { .. } => &mut self.stale,
         };
@@ -144,7 +152,9 @@ impl Drops {
 
     /// Sum of all counters.
     pub fn total(&self) -> u64 {
-        self.by_reason().into_iter().fold(0, |sum, (_, count)| sum.wrapping_add(count))
+        self.by_reason()
+            .into_iter()
+            .fold(0, |sum, (_, count)| sum.wrapping_add(count))
     }
 }
 
@@ -182,7 +192,12 @@ pub struct LinkTraffic {
 impl LinkTraffic {
     /// Total traffic sent.
     pub fn sent(&self) -> Traffic {
-        Traffic::sum([self.sent_frames, self.sent_pings, self.sent_size_tests, self.sent_pongs])
+        Traffic::sum([
+            self.sent_frames,
+            self.sent_pings,
+            self.sent_size_tests,
+            self.sent_pongs,
+        ])
     }
 
     /// Total traffic received.

@@ -42,7 +42,10 @@ fn node(id: u32) -> NodeId {
 }
 
 fn member(id: u32, boot: u64) -> Member {
-    Member { node: node(id), boot: BootId(boot) }
+    Member {
+        node: node(id),
+        boot: BootId(boot),
+    }
 }
 
 fn down(member: Member, cause: DownCause) -> LinkEvent {
@@ -56,7 +59,9 @@ fn home(id: u32) -> SocketAddr {
 
 /// The address on this link of the node that has `home` on link 0. The second byte is the number of the link.
 fn on_link(home: SocketAddr, link: u8) -> SocketAddr {
-    let SocketAddr::V4(address) = home else { return home };
+    let SocketAddr::V4(address) = home else {
+        return home;
+    };
     let [net, _, subnet, host] = address.ip().octets();
     (([net, link, subnet, host]), address.port()).into()
 }
@@ -67,7 +72,10 @@ fn placed(address: SocketAddr) -> LinkAddress {
         SocketAddr::V4(address) => address.ip().octets()[1],
         SocketAddr::V6(_) => 0,
     };
-    LinkAddress { link: LinkId::new(number).unwrap(), address }
+    LinkAddress {
+        link: LinkId::new(number).unwrap(),
+        address,
+    }
 }
 
 fn protection(key: u8) -> Protection {
@@ -78,7 +86,10 @@ fn protection(key: u8) -> Protection {
 fn settings(id: u32, nodes: u32) -> LinkSettings {
     let peers = (1..=nodes)
         .filter(|peer| *peer != id)
-        .map(|peer| PeerSettings { node: node(peer), addresses: home(peer).into() })
+        .map(|peer| PeerSettings {
+            node: node(peer),
+            addresses: home(peer).into(),
+        })
         .collect();
     LinkSettings::new(node(id), protection(7), "alpha".to_owned(), peers)
 }
@@ -104,7 +115,10 @@ struct Host {
 impl Host {
     fn handle(&mut self, now: Instant, source: SocketAddr, datagram: &[u8]) {
         let mut datagram = datagram.to_vec();
-        match self.links.handle_datagram(now, placed(source), &mut datagram) {
+        match self
+            .links
+            .handle_datagram(now, placed(source), &mut datagram)
+        {
             Ok(Some(opened)) => self.frames.push((opened.from, opened.frame.to_vec())),
             Ok(None) => {}
             Err(error) => self.errors.push(error),
@@ -115,10 +129,15 @@ impl Host {
     fn note_events(&mut self, now: Instant) {
         while let Some(event) = self.links.poll_event() {
             match event {
-                LinkEvent::Path { member, frame_bytes } => self.paths.push((member, frame_bytes)),
+                LinkEvent::Path {
+                    member,
+                    frame_bytes,
+                } => self.paths.push((member, frame_bytes)),
                 LinkEvent::Unanswered { cause, .. } => self.unanswered = Some(cause),
                 LinkEvent::Losses { .. } => self.loss_reports += 1,
-                LinkEvent::QualityChanged { .. } | LinkEvent::Link { .. } | LinkEvent::PathMtu { .. } => {}
+                LinkEvent::QualityChanged { .. }
+                | LinkEvent::Link { .. }
+                | LinkEvent::PathMtu { .. } => {}
                 event => self.events.push((now, event)),
             }
         }
@@ -145,11 +164,19 @@ impl Host {
 
     /// The path MTU that it has found to a peer.
     fn mtu_to(&self, id: u32) -> Option<usize> {
-        self.links.links().find(|link| link.node == node(id)).unwrap().path_mtu
+        self.links
+            .links()
+            .find(|link| link.node == node(id))
+            .unwrap()
+            .path_mtu
     }
 
     fn session_of(&self, id: u32) -> Option<BootId> {
-        self.links.peers().find(|peer| peer.node == node(id)).unwrap().session
+        self.links
+            .peers()
+            .find(|peer| peer.node == node(id))
+            .unwrap()
+            .session
     }
 }
 
@@ -198,8 +225,18 @@ struct World {
 impl World {
     /// The token visits all nodes of a ring now, and may be held for 180 ms. They wait for this member.
     fn visit(&mut self, awaited: Option<NodeId>) {
-        let (at, members) = (self.now, self.hosts.iter().map(|host| host.member).collect::<Vec<_>>());
-        let ring = crate::RingId { seq: crate::RingSeq(4), rep: node(1), nonce: 1 };
+        let (at, members) = (
+            self.now,
+            self.hosts
+                .iter()
+                .map(|host| host.member)
+                .collect::<Vec<_>>(),
+        );
+        let ring = crate::RingId {
+            seq: crate::RingSeq(4),
+            rep: node(1),
+            nonce: 1,
+        };
         let repeated_at = Instant::ZERO;
         let visit = TokenVisit {
             ring,
@@ -210,7 +247,9 @@ impl World {
             repeated_at,
             is_saturated: false,
         };
-        self.hosts.iter_mut().for_each(|host| host.links.handle_rotation(at, Some(visit)));
+        self.hosts
+            .iter_mut()
+            .for_each(|host| host.links.handle_rotation(at, Some(visit)));
     }
 
     fn new() -> Self {
@@ -253,7 +292,10 @@ impl World {
     }
 
     fn start_with(&mut self, settings: LinkSettings, boot: u64, address: SocketAddr) -> usize {
-        let member = Member { node: settings.node, boot: BootId(boot) };
+        let member = Member {
+            node: settings.node,
+            boot: BootId(boot),
+        };
         self.hosts.push(Host {
             links: Links::new(settings, BootId(boot), boot, Default::default, self.now),
             address,
@@ -276,7 +318,10 @@ impl World {
     }
 
     fn index(&self, boot: u64) -> usize {
-        self.hosts.iter().position(|host| host.member.boot == BootId(boot)).unwrap()
+        self.hosts
+            .iter()
+            .position(|host| host.member.boot == BootId(boot))
+            .unwrap()
     }
 
     fn host(&mut self, boot: u64) -> &mut Host {
@@ -289,8 +334,16 @@ impl World {
         loop {
             self.collect();
             let packet = self.flying.first_key_value().map(|((at, _), _)| *at);
-            let timer = self.hosts.iter().filter_map(|host| host.links.poll_timeout()).min();
-            let next = packet.into_iter().chain(timer).min().unwrap_or(Instant::NEVER);
+            let timer = self
+                .hosts
+                .iter()
+                .filter_map(|host| host.links.poll_timeout())
+                .min();
+            let next = packet
+                .into_iter()
+                .chain(timer)
+                .min()
+                .unwrap_or(Instant::NEVER);
             if next > end {
                 self.now = end;
                 return;
@@ -300,7 +353,10 @@ impl World {
             for host in &mut self.hosts {
                 if host.links.poll_timeout().is_some_and(|at| at <= self.now) {
                     host.links.handle_timeout(self.now);
-                    assert!(host.links.poll_timeout().is_none_or(|at| at > self.now), "a timer stays due");
+                    assert!(
+                        host.links.poll_timeout().is_none_or(|at| at > self.now),
+                        "a timer stays due"
+                    );
                     host.note_events(self.now);
                 }
             }
@@ -309,15 +365,25 @@ impl World {
 
     /// All hosts with the address receive the packet, as if a hub connected them, unless they take turns.
     fn deliver_due(&mut self) {
-        while let Some(entry) = self.flying.first_entry().filter(|entry| entry.key().0 <= self.now) {
+        while let Some(entry) = self
+            .flying
+            .first_entry()
+            .filter(|entry| entry.key().0 <= self.now)
+        {
             let ((_, turn), packet) = entry.remove_entry();
-            let mut owners: Vec<_> =
-                self.hosts.iter_mut().filter(|host| host.address == on_link(packet.to, 0)).collect();
+            let mut owners: Vec<_> = self
+                .hosts
+                .iter_mut()
+                .filter(|host| host.address == on_link(packet.to, 0))
+                .collect();
             if self.takes_turns && owners.len() > 1 {
                 let turn = usize::try_from(turn).unwrap() % owners.len();
                 owners = vec![owners.swap_remove(turn)];
             }
-            let translated = self.translated.iter().find(|(from, _)| *from == packet.from);
+            let translated = self
+                .translated
+                .iter()
+                .find(|(from, _)| *from == packet.from);
             let source = translated.map_or(packet.from, |(_, source)| *source);
             for host in owners {
                 host.handle(self.now, source, &packet.bytes);
@@ -340,7 +406,10 @@ impl World {
     fn fly(&mut self, mut packet: Packet) {
         if let Some((victim, elsewhere)) = self.relay {
             if packet.from == victim {
-                self.put_in_the_air(Packet { from: elsewhere, ..packet.clone() });
+                self.put_in_the_air(Packet {
+                    from: elsewhere,
+                    ..packet.clone()
+                });
             }
             if packet.to == elsewhere {
                 packet.to = victim;
@@ -353,18 +422,24 @@ impl World {
         let len = packet.bytes.len();
         let is_stopped = self.cut_paths.contains(&(packet.from, packet.to))
             || self.weather.size_max > 0 && len > self.weather.size_max
-            || self.narrow_from.is_some_and(|(from, size_max)| packet.from == from && len > size_max);
+            || self
+                .narrow_from
+                .is_some_and(|(from, size_max)| packet.from == from && len > size_max);
         let link_loss = self.link_loss[usize::from(placed(packet.to).link.get())];
-        let copies = if is_stopped || self.rolls(self.weather.loss) || link_loss > 0 && self.rolls(link_loss)
+        let copies = if is_stopped
+            || self.rolls(self.weather.loss)
+            || link_loss > 0 && self.rolls(link_loss)
         {
             0
         } else {
             1 + u32::from(self.rolls(self.weather.duplication))
         };
         for _ in 0..copies {
-            let delay = self.weather.delay * u32::try_from(self.dice.next() % 1_000).unwrap() / 1_000;
+            let delay =
+                self.weather.delay * u32::try_from(self.dice.next() % 1_000).unwrap() / 1_000;
             self.sent += 1;
-            self.flying.insert((self.now + LATENCY + delay, self.sent), packet.clone());
+            self.flying
+                .insert((self.now + LATENCY + delay, self.sent), packet.clone());
         }
     }
 
@@ -394,7 +469,11 @@ fn outgoing(links: &mut Links, from: SocketAddr) -> Vec<Packet> {
         let bytes = &batch.bytes()[*start..start + len];
         packets.extend(batch.addresses(*to).map(|to| {
             let from = on_link(from, to.link.get());
-            Packet { from, to: to.address, bytes: bytes.to_vec() }
+            Packet {
+                from,
+                to: to.address,
+                bytes: bytes.to_vec(),
+            }
         }));
     }
     batch.clear();

@@ -79,6 +79,9 @@ pub(crate) enum Step {
 
 impl Step {
     pub(crate) fn gather(cause: GatherCause) -> Self {
-        Self::Gather { cause, without: None }
+        Self::Gather {
+            cause,
+            without: None,
+        }
     }
 }

@@ -28,8 +28,8 @@ use crate::{
     ring_id::{RingId, RingSeq},
     time::Instant,
     wire::{
-        CommitToken, Entries, FlapTable, PART_HEAD_BYTES, Part, REGULAR_HEAD_BYTES, Regular, RegularHead,
-        Seq, Stake, Token, Way,
+        CommitToken, Entries, FlapTable, PART_HEAD_BYTES, Part, REGULAR_HEAD_BYTES, Regular,
+        RegularHead, Seq, Stake, Token, Way,
     },
 };
 
@@ -101,12 +101,19 @@ pub(crate) struct Common {
 
 impl Common {
     pub(crate) fn new(settings: RingSettings, boot: Boot, now: Instant) -> Self {
-        let me = Member { node: settings.node, boot: boot.id };
+        let me = Member {
+            node: settings.node,
+            boot: boot.id,
+        };
         let mut random = boot.seed ^ boot.id.0;
         // The configuration of this node alone, before any ring. It is never delivered. Its id is unique to this
         // incarnation, so no other node can claim to come from it.
         let seq = rules::first_ring_seq(boot.ring_seq);
-        let ring = RingId { seq, rep: me.node, nonce: next_random(&mut random) };
+        let ring = RingId {
+            seq,
+            rep: me.node,
+            nonce: next_random(&mut random),
+        };
         Self {
             packer: Packer::new(settings.send_queue_bytes_max, settings.message_bytes_max),
             assembler: Assembler::new(settings.message_bytes_max),
@@ -123,7 +130,10 @@ impl Common {
             reach: Reach::new(me, Stake::equal(settings.peers + 1)),
             damping: Damping::default(),
             paths: Paths::new(),
-            visits: Visits { previous: now, last: now },
+            visits: Visits {
+                previous: now,
+                last: now,
+            },
             progress: Progress::default(),
             repeated_at: Instant::ZERO,
             is_waiting: false,
@@ -152,7 +162,11 @@ impl Common {
 
     /// A ring of `members` is about to be formed. If it needs a member with poor links, its timeouts are longer.
     pub(crate) fn choose_patience(&mut self, members: &[Member]) {
-        self.patience = if self.reach.has_poor_links(members) { PATIENCE_POOR } else { 1 };
+        self.patience = if self.reach.has_poor_links(members) {
+            PATIENCE_POOR
+        } else {
+            1
+        };
     }
 
     /// How long the installed ring, or the one that is being formed, waits for its token.
@@ -184,7 +198,9 @@ impl Common {
     /// Brings this node's row up to date with the installed ring and the peers that it damps.
     pub(crate) fn refresh_standing(&mut self) {
         let waits = |&peer: &Member| {
-            self.damping.until(peer, &self.reach).is_some_and(|until| until > self.now)
+            self.damping
+                .until(peer, &self.reach)
+                .is_some_and(|until| until > self.now)
                 && !self.installed.has_member(peer)
                 && self.reach.has_own_quorum(&self.installed.members)
         };
@@ -196,19 +212,32 @@ impl Common {
     pub(crate) fn damped(&self) -> impl Iterator<Item = DampedNode> {
         self.reach.damped_by(self.me).iter().filter_map(|&peer| {
             let until = self.damping.until(peer, &self.reach)?;
-            Some(DampedNode { node: peer.node, by: self.me.node, until })
+            Some(DampedNode {
+                node: peer.node,
+                by: self.me.node,
+                until,
+            })
         })
     }
 
     /// Writes the new ring's flap table into the commit token, if this node comes from the latest ring with quorum. A ring
     /// without quorum gets an empty table: there, a node that flaps is better than none.
     pub(crate) fn hand_over_flaps(&self, token: &mut CommitToken) {
-        let (source, old, new) =
-            (self.installed.ring.seq, &self.installed.members, Vec::from_iter(token.members()));
+        let (source, old, new) = (
+            self.installed.ring.seq,
+            &self.installed.members,
+            Vec::from_iter(token.members()),
+        );
         let has_quorum = |members| self.reach.has_own_quorum(members);
         if self.formed && source > token.flaps.source && has_quorum(old) && has_quorum(&new) {
-            let missed = self.tried.iter().copied().filter(|tried| !new.contains(tried));
-            let records = self.damping.next_records(self.now, (old, &new), missed, &self.reach);
+            let missed = self
+                .tried
+                .iter()
+                .copied()
+                .filter(|tried| !new.contains(tried));
+            let records = self
+                .damping
+                .next_records(self.now, (old, &new), missed, &self.reach);
             token.flaps = FlapTable { source, records };
         }
     }
@@ -229,12 +258,16 @@ impl Common {
 
     /// The largest frame that reaches all members of the installed ring.
     pub(crate) fn frame_bytes(&self) -> usize {
-        self.paths.ring().min(self.settings.frame_bytes_max).min(frame_bytes_in(self.way()))
+        self.paths
+            .ring()
+            .min(self.settings.frame_bytes_max)
+            .min(frame_bytes_in(self.way()))
     }
 
     /// The way of sending that the members of the installed ring need.
     fn way(&self) -> Way {
-        self.progress.way(self.now, self.me.node, |node| self.installed.has_node(node))
+        self.progress
+            .way(self.now, self.me.node, |node| self.installed.has_node(node))
     }
 
     /// Builds a frame in pooled memory.
@@ -265,7 +298,13 @@ impl Common {
         }
         let out = if is_large { &mut own } else { &mut self.pool };
         let (sender, ring) = (self.me.node, self.installed.ring);
-        let mut head = RegularHead { guarantee: Guarantee::Agreed, count: 0, sender, ring, seq };
+        let mut head = RegularHead {
+            guarantee: Guarantee::Agreed,
+            count: 0,
+            sender,
+            ring,
+            seq,
+        };
         head.encode(out);
         let Some(packed) = self.packer.fill(out, frame_bytes - REGULAR_HEAD_BYTES) else {
             out.clear();
@@ -312,14 +351,24 @@ impl Common {
     /// Sends a frame of any size, in fragments if it is larger than the path carries.
     pub(crate) fn send_large(&mut self, routing: Routing, to: Destination, frame: Bytes) {
         let way = self.way();
-        self.send_within(routing_in(way, routing), to, frame, self.paths.to(to).min(frame_bytes_in(way)));
+        self.send_within(
+            routing_in(way, routing),
+            to,
+            frame,
+            self.paths.to(to).min(frame_bytes_in(way)),
+        );
     }
 
     /// Retransmits a control frame that did not arrive, perhaps because of its size: it goes in fragments that every
     /// path carries. From the fifth copy on, every second one has still smaller fragments, in case a path loses just that size.
     pub(crate) fn send_again(&mut self, to: Destination, frame: Bytes, copy: u32) {
         let divisor = if copy >= 5 && copy % 2 == 1 { 3 } else { 1 };
-        self.send_within(Routing::Retransmitted, to, frame, FRAME_BYTES_LEAST / divisor);
+        self.send_within(
+            Routing::Retransmitted,
+            to,
+            frame,
+            FRAME_BYTES_LEAST / divisor,
+        );
     }
 
     /// Retransmits a sequenced frame. It may be larger than the paths carry now: they have
@@ -328,14 +377,29 @@ impl Common {
     ///
     /// A remedy that this node keeps does not apply: the receiver concludes from the way that it has asked for.
     pub(crate) fn send_ordered_again(&mut self, way: Way, frame: Bytes) -> u32 {
-        let half = if way >= Way::Small { frame.len().div_ceil(2) + PART_HEAD_BYTES } else { usize::MAX };
+        let half = if way >= Way::Small {
+            frame.len().div_ceil(2) + PART_HEAD_BYTES
+        } else {
+            usize::MAX
+        };
         let frame_bytes = self.paths.ring().min(frame_bytes_in(way)).min(half);
         let weight = weight(&frame);
-        weight.max(self.send_within(routing_in(way, Routing::Usual), Destination::All, frame, frame_bytes))
+        weight.max(self.send_within(
+            routing_in(way, Routing::Usual),
+            Destination::All,
+            frame,
+            frame_bytes,
+        ))
     }
 
     /// Sends a frame in datagrams of at most this size. Returns their number.
-    fn send_within(&mut self, routing: Routing, to: Destination, frame: Bytes, frame_bytes: usize) -> u32 {
+    fn send_within(
+        &mut self,
+        routing: Routing,
+        to: Destination,
+        frame: Bytes,
+        frame_bytes: usize,
+    ) -> u32 {
         let frame_bytes = frame_bytes.min(self.settings.frame_bytes_max);
         if to == Destination::Node(self.me.node) || frame.len() <= frame_bytes {
             self.output(routing, to, frame);
@@ -347,11 +411,22 @@ impl Common {
         let count = frame.len().div_ceil(room);
         let (id, total) = (digest(&frame), u8::try_from(count).unwrap_or(u8::MAX));
         if room + PART_HEAD_BYTES > self.settings.frame_bytes_max {
-            trace!(bytes = frame.len(), "a control frame is too large to be sent");
+            trace!(
+                bytes = frame.len(),
+                "a control frame is too large to be sent"
+            );
             return 0;
         }
         for (index, bytes) in (0..total).zip(frame.chunks(room)) {
-            let part = self.build(|out| Part { id, index, count: total, bytes }.encode(out));
+            let part = self.build(|out| {
+                Part {
+                    id,
+                    index,
+                    count: total,
+                    bytes,
+                }
+                .encode(out)
+            });
             self.output(routing, to, part);
         }
         u32::from(total)
@@ -360,7 +435,9 @@ impl Common {
     /// Stores a frame of the installed ring if a member has sent it, if it is new, and if its sequence number is within the
     /// queue.
     pub(crate) fn take_regular(&mut self, regular: &Regular<'_>) {
-        if !self.installed.has_node(regular.head.sender) || !self.installed.queue.wants(regular.head.seq) {
+        if !self.installed.has_node(regular.head.sender)
+            || !self.installed.queue.wants(regular.head.seq)
+        {
             return;
         }
         self.installed.high_seen = self.installed.high_seen.max(regular.head.seq);
@@ -374,7 +451,9 @@ impl Common {
     pub(crate) fn deliver_ready(&mut self) {
         loop {
             let seq = self.installed.delivered.next();
-            let Some(slot) = self.installed.queue.get(seq) else { return };
+            let Some(slot) = self.installed.queue.get(seq) else {
+                return;
+            };
             if !rules::may_be_delivered(slot.head.guarantee, seq, self.installed.stable) {
                 return;
             }
@@ -384,16 +463,37 @@ impl Common {
 
     /// Delivers the messages of the frame at `seq`, if it has been received.
     pub(crate) fn deliver(&mut self, seq: Seq) {
-        let Some(slot) = self.installed.queue.get(seq) else { return };
+        let Some(slot) = self.installed.queue.get(seq) else {
+            return;
+        };
         let (ring, sender, guarantee) = (slot.head.ring, slot.head.sender, slot.head.guarantee);
-        self.trace.note(|| TraceEvent::Delivered { ring, seq, sender, guarantee });
+        self.trace.note(|| TraceEvent::Delivered {
+            ring,
+            seq,
+            sender,
+            guarantee,
+        });
         for entry in Entries::new(&slot.head, &slot.frame) {
             let message = match entry.fragment {
-                None => Some(Assembled { first: slot.frame.slice_ref(entry.bytes), rest: Vec::new() }),
-                Some(fragment) => self.assembler.push(sender, fragment, &slot.frame, entry.bytes),
+                None => Some(Assembled {
+                    first: slot.frame.slice_ref(entry.bytes),
+                    rest: Vec::new(),
+                }),
+                Some(fragment) => self
+                    .assembler
+                    .push(sender, fragment, &slot.frame, entry.bytes),
             };
-            if let Some(Assembled { first: message, rest }) = message {
-                self.outputs.push_back(Output::Deliver(Delivery { sender, guarantee, message, rest }));
+            if let Some(Assembled {
+                first: message,
+                rest,
+            }) = message
+            {
+                self.outputs.push_back(Output::Deliver(Delivery {
+                    sender,
+                    guarantee,
+                    message,
+                    rest,
+                }));
             }
         }
         self.installed.delivered = seq;
@@ -401,19 +501,29 @@ impl Common {
 
     /// Whether the frame at `seq` has been received and contains safe messages.
     pub(crate) fn is_safe(&self, seq: Seq) -> bool {
-        self.installed.queue.get(seq).is_some_and(|slot| slot.head.guarantee == Guarantee::Safe)
+        self.installed
+            .queue
+            .get(seq)
+            .is_some_and(|slot| slot.head.guarantee == Guarantee::Safe)
     }
 
     /// Records a visit of the regular token.
     pub(crate) fn note_visit(&mut self, token: &Token) {
         let (own_aru, stable) = (self.installed.queue.aru(), self.installed.stable);
         let (ring, seq, aru) = (token.ring, token.seq, token.aru);
-        self.trace.note(|| TraceEvent::TokenVisited { ring, seq, aru, own_aru, stable });
+        self.trace.note(|| TraceEvent::TokenVisited {
+            ring,
+            seq,
+            aru,
+            own_aru,
+            stable,
+        });
         self.visits.previous = std::mem::replace(&mut self.visits.last, self.now);
     }
 
     pub(crate) fn configure(&mut self, configuration: Configuration) {
-        self.trace.note(|| TraceEvent::Configured(configuration.clone()));
+        self.trace
+            .note(|| TraceEvent::Configured(configuration.clone()));
         self.outputs.push_back(Output::Configure(configuration));
     }
 }
@@ -441,7 +551,11 @@ fn routing_in(way: Way, routing: Routing) -> Routing {
 
 /// The largest frame that is sent in this way.
 fn frame_bytes_in(way: Way) -> usize {
-    if way >= Way::Small { FRAME_BYTES_LEAST } else { usize::MAX }
+    if way >= Way::Small {
+        FRAME_BYTES_LEAST
+    } else {
+        usize::MAX
+    }
 }
 
 /// The flow-control weight of a frame: the number of standard Ethernet packets that its bytes would fill. So a full window

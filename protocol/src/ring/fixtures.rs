@@ -34,21 +34,45 @@ pub fn settings(node: u32, peers: usize) -> RingSettings {
 
 /// A join from the first member of `proc`, which reaches all others.
 pub fn join(ring_seq: RingSeq, serial: u32, proc: &[Member], fail: &[Member]) -> bytes::BytesMut {
-    let table = ReachTable { members: proc.to_vec(), rows: Vec::new() };
+    let table = ReachTable {
+        members: proc.to_vec(),
+        rows: Vec::new(),
+    };
     let fail = table.marks(fail.iter().copied());
     let chosen = Marks(table.marks(proc.iter().copied()).0 & !fail.0);
-    let row =
-        ReachRow { version: serial, reaches: table.marks(proc[1..].iter().copied()), ..ReachRow::default() };
-    let reach = ReachTable { rows: vec![row], ..table };
+    let row = ReachRow {
+        version: serial,
+        reaches: table.marks(proc[1..].iter().copied()),
+        ..ReachRow::default()
+    };
+    let reach = ReachTable {
+        rows: vec![row],
+        ..table
+    };
     let mut frame = bytes::BytesMut::new();
-    Join { ring_seq, serial, reach, fail, heard: chosen, chosen }.encode(&mut frame);
+    Join {
+        ring_seq,
+        serial,
+        reach,
+        fail,
+        heard: chosen,
+        chosen,
+    }
+    .encode(&mut frame);
     frame
 }
 
 /// A frame with one empty message.
 pub fn empty_message(sender: NodeId, ring: RingId, seq: Seq) -> bytes::BytesMut {
     let mut frame = bytes::BytesMut::new();
-    RegularHead { guarantee: Guarantee::Agreed, count: 1, sender, ring, seq }.encode(&mut frame);
+    RegularHead {
+        guarantee: Guarantee::Agreed,
+        count: 1,
+        sender,
+        ring,
+        seq,
+    }
+    .encode(&mut frame);
     Entry::encode_head(&mut frame, None, 0);
     frame
 }
@@ -76,7 +100,11 @@ pub fn retransmits_token(ring: &Ring) -> bool {
 /// Sets an idle ring to the state after `base` frames that were all delivered and freed.
 pub fn skip_to(ring: &mut Ring, base: Seq) {
     let installed = &mut ring.common.installed;
-    assert_eq!(installed.queue.aru(), installed.high_seen, "no frame is in flight");
+    assert_eq!(
+        installed.queue.aru(),
+        installed.high_seen,
+        "no frame is in flight"
+    );
     installed.queue = SortQueue::after(base);
     (installed.high_seen, installed.delivered, installed.stable) = (base, base, base);
 }
@@ -88,7 +116,12 @@ pub fn forget_stable(ring: &mut Ring) {
 
 /// Records on this node alone that a merge with `peer` has failed because the peer was lost.
 pub fn record_flap(ring: &mut Ring, now: Instant, peer: Member) {
-    let Common { damping, installed, reach, .. } = &mut ring.common;
+    let Common {
+        damping,
+        installed,
+        reach,
+        ..
+    } = &mut ring.common;
     let members = &installed.members[..];
     let records = damping.next_records(now, (members, members), [peer].into_iter(), reach);
     damping.adopt(now, &records, false);

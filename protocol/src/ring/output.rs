@@ -28,8 +28,16 @@ impl Delivery {
     /// The same message in one piece. It is copied if it has several.
     #[must_use]
     pub fn joined(self) -> Self {
-        let message = Assembled { first: self.message, rest: self.rest }.joined();
-        Self { message, rest: Vec::new(), ..self }
+        let message = Assembled {
+            first: self.message,
+            rest: self.rest,
+        }
+        .joined();
+        Self {
+            message,
+            rest: Vec::new(),
+            ..self
+        }
     }
 }
 

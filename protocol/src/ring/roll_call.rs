@@ -83,10 +83,20 @@ fn first_call(common: &Common) -> Duration {
 impl RollCall {
     /// A ring was installed.
     pub(super) fn begin(&mut self, common: &mut Common) {
-        let others = common.installed.members.iter().filter(|member| **member != common.me);
+        let others = common
+            .installed
+            .members
+            .iter()
+            .filter(|member| **member != common.me);
         let (answered, confirmed) = (Instant::ZERO, Instant::ZERO);
-        self.others =
-            others.map(|member| Other { node: member.node, answered, confirmed, waited: None }).collect();
+        self.others = others
+            .map(|member| Other {
+                node: member.node,
+                answered,
+                confirmed,
+                waited: None,
+            })
+            .collect();
         self.end_wait(common);
         self.drain = Some(Drain::default());
         self.on_visit(common);
@@ -96,7 +106,8 @@ impl RollCall {
     pub(super) fn on_visit(&mut self, common: &mut Common) {
         let (timeout, hold) = (common.token_timeout(), common.settings.token_hold);
         // A shorter absence may have another reason than the announced pause.
-        let is_back = |node| node != common.me.node && common.now.since(common.visits.last) > timeout + hold;
+        let is_back =
+            |node| node != common.me.node && common.now.since(common.visits.last) > timeout + hold;
         if self.awaited.is_some_and(|(node, _)| is_back(node)) {
             self.end_wait(common);
         }
@@ -114,14 +125,23 @@ impl RollCall {
 
     /// Each other member with the time of the last call that it has answered with a promise.
     pub(super) fn answers(&self) -> impl Iterator<Item = (NodeId, Instant)> + Clone {
-        self.others.iter().map(|other| (other.node, other.confirmed))
+        self.others
+            .iter()
+            .map(|other| (other.node, other.confirmed))
     }
 
     /// The members that do not answer the calls. `None` unless the token is so overdue that they have had time for that.
     pub(super) fn silent(&self, now: Instant, common: &Common) -> Option<Vec<NodeId>> {
         let first = common.visits.last + first_call(common);
-        let lately = common.visits.last.max(now - common.token_timeout() / AWAY_DIVISOR);
-        let silent = self.others.iter().filter(|other| other.answered <= lately).map(|other| other.node);
+        let lately = common
+            .visits
+            .last
+            .max(now - common.token_timeout() / AWAY_DIVISOR);
+        let silent = self
+            .others
+            .iter()
+            .filter(|other| other.answered <= lately)
+            .map(|other| other.node);
         (!self.others.is_empty() && now > first + LOOK_WAIT_MAX).then(|| silent.collect())
     }
 
@@ -156,7 +176,11 @@ impl RollCall {
             Some((awaited, _)) => self.postpone_loss(common, awaited),
             None => {}
         }
-        let (ring, called_at, generation) = (common.installed.ring, common.now.as_nanos(), self.generation);
+        let (ring, called_at, generation) = (
+            common.installed.ring,
+            common.now.as_nanos(),
+            self.generation,
+        );
         let call = wire::RollCall {
             ring,
             called_at,
@@ -169,18 +193,30 @@ impl RollCall {
         let frame = common.build(|out| call.encode(out));
         let lately = common.now - common.token_timeout() / CALLS;
         for other in self.others.iter().filter(|other| other.confirmed <= lately) {
-            common.send_over(Routing::Redundant, Destination::Node(other.node), frame.clone());
+            common.send_over(
+                Routing::Redundant,
+                Destination::Node(other.node),
+                frame.clone(),
+            );
         }
-        common.timers.arm(Timer::RollCall, common.now + LOOK_WAIT_MAX.min(common.token_timeout() / LOOKS));
+        common.timers.arm(
+            Timer::RollCall,
+            common.now + LOOK_WAIT_MAX.min(common.token_timeout() / LOOKS),
+        );
     }
 
     fn reports_queue(&self, common: &Common) -> bool {
-        self.drain.as_ref().is_some_and(|drain| drain.is_reported(common.now))
+        self.drain
+            .as_ref()
+            .is_some_and(|drain| drain.is_reported(common.now))
     }
 
     /// Logs which members do not answer, once for each absence of the token.
     pub(super) fn warn(&mut self, common: &Common) {
-        let Some(first) = self.unlogged.take_if(|first| common.now.since(*first) >= WARN_AFTER) else {
+        let Some(first) = self
+            .unlogged
+            .take_if(|first| common.now.since(*first) >= WARN_AFTER)
+        else {
             return;
         };
         // Otherwise this node was paused, and has called nobody.
@@ -208,16 +244,28 @@ impl RollCall {
             return self.on_answer(common, from.node, call);
         }
         let away = common.token_timeout() / AWAY_DIVISOR;
-        let receives =
-            |other: &Other| other.answered > Instant::ZERO && common.now.since(other.answered) < away;
+        let receives = |other: &Other| {
+            other.answered > Instant::ZERO && common.now.since(other.answered) < away
+        };
         let is_promise = call.generation >= self.generation
-            && self.others.iter().any(|other| other.node == from.node && receives(other));
+            && self
+                .others
+                .iter()
+                .any(|other| other.node == from.node && receives(other));
         if is_promise {
             self.promised.insert(from.node, common.now);
         }
-        let awaits_caller = self.awaited.is_some_and(|(awaited, _)| awaited == from.node);
+        let awaits_caller = self
+            .awaited
+            .is_some_and(|(awaited, _)| awaited == from.node);
         let reports_queue = self.reports_queue(common);
-        let answer = wire::RollCall { is_answer: true, awaits_caller, is_promise, reports_queue, ..call };
+        let answer = wire::RollCall {
+            is_answer: true,
+            awaits_caller,
+            is_promise,
+            reports_queue,
+            ..call
+        };
         let frame = common.build(|out| answer.encode(out));
         common.send_over(Routing::Redundant, Destination::Node(from.node), frame);
     }
@@ -225,7 +273,10 @@ impl RollCall {
     fn on_answer(&mut self, common: &mut Common, from: NodeId, answer: wire::RollCall) {
         let called_at = Instant::from_nanos(answer.called_at);
         // This node has sent no call in the future.
-        let other = self.others.iter_mut().find(|other| other.node == from && called_at <= common.now);
+        let other = self
+            .others
+            .iter_mut()
+            .find(|other| other.node == from && called_at <= common.now);
         let Some(other) = other else { return };
         // Over several links, only the first copy shows the delay that the token has.
         if let Some(drain) = self.drain.as_mut().filter(|_| called_at > other.answered) {
@@ -239,8 +290,13 @@ impl RollCall {
             other.waited = other.waited.max(Some(called_at));
         }
         // It has seen the end of the pause. This node may not have noticed the pause: its clock can be paused, too.
-        let is_over = !answer.awaits_caller && other.waited.is_some_and(|waited| waited < called_at);
-        if is_over && self.awaited.is_some_and(|(awaited, _)| awaited == common.me.node) {
+        let is_over =
+            !answer.awaits_caller && other.waited.is_some_and(|waited| waited < called_at);
+        if is_over
+            && self
+                .awaited
+                .is_some_and(|(awaited, _)| awaited == common.me.node)
+        {
             self.end_wait(common);
         }
     }
@@ -254,7 +310,12 @@ impl RollCall {
         let since = if awaited == common.me.node {
             self.others.iter().all(is_away).then_some(now)
         } else {
-            let all_present = self.others.iter().filter(|other| other.node != awaited).map(present).min();
+            let all_present = self
+                .others
+                .iter()
+                .filter(|other| other.node != awaited)
+                .map(present)
+                .min();
             self.others
                 .iter()
                 .any(|other| other.node == awaited && is_away(other))

@@ -25,8 +25,16 @@ use super::output::Guarantee;
 ///
 /// Amir, section 3. Broken by: LoweredAruIgnored, OneVisitStability.
 pub(super) fn stable_after_rotation(sent: Seq, returned: Seq) -> Seq {
-    let lowest = if mutant!(LoweredAruIgnored) { sent } else { sent.min(returned) };
-    if mutant!(OneVisitStability) { returned } else { lowest }
+    let lowest = if mutant!(LoweredAruIgnored) {
+        sent
+    } else {
+        sent.min(returned)
+    };
+    if mutant!(OneVisitStability) {
+        returned
+    } else {
+        lowest
+    }
 }
 
 /// A token that arrives twice counts as one visit: only a full rotation proves anything.
@@ -40,14 +48,20 @@ pub(super) fn is_visit(is_new: bool) -> bool {
 ///
 /// Amir, section 3. Broken by: AruRaisedByOthers.
 pub(super) fn may_set_aru(token: &Token, me: NodeId, held: Seq) -> bool {
-    held < token.aru || token.aru_setter.is_none_or(|setter| setter == me) || mutant!(AruRaisedByOthers)
+    held < token.aru
+        || token.aru_setter.is_none_or(|setter| setter == me)
+        || mutant!(AruRaisedByOthers)
 }
 
 /// A frame is freed when it is both delivered here and stable: until then another member may request it.
 ///
 /// Amir, section 3. Broken by: FreedWhenDelivered.
 pub(super) fn freed_up_to(delivered: Seq, stable: Seq) -> Seq {
-    if mutant!(FreedWhenDelivered) { delivered } else { delivered.min(stable) }
+    if mutant!(FreedWhenDelivered) {
+        delivered
+    } else {
+        delivered.min(stable)
+    }
 }
 
 /// A node requests frames only up to `seq` as it was at the node's previous visit (`seen`). Newer frames may still be in
@@ -55,7 +69,11 @@ pub(super) fn freed_up_to(delivered: Seq, stable: Seq) -> Seq {
 ///
 /// Deviation 6. Broken by: AsksForTheYoungest.
 pub(super) fn requested_up_to(seen: Seq, seq: Seq) -> Seq {
-    if mutant!(AsksForTheYoungest) { seq } else { seen }
+    if mutant!(AsksForTheYoungest) {
+        seq
+    } else {
+        seen
+    }
 }
 
 /// A token that names a missing frame, or carries requests, is forwarded at once.
@@ -150,7 +168,12 @@ pub(super) fn accelerates(agreed: bool, offered: bool) -> bool {
 /// every member has known the ring's sequence since before the installation, so an older join of a member was late.
 ///
 /// Broken by: StaleJoinCounts.
-pub(super) fn is_join_current(is_new: bool, is_member: bool, join: RingSeq, installed: RingSeq) -> bool {
+pub(super) fn is_join_current(
+    is_new: bool,
+    is_member: bool,
+    join: RingSeq,
+    installed: RingSeq,
+) -> bool {
     is_new && !(is_member && join < installed) || mutant!(StaleJoinCounts)
 }
 
@@ -208,7 +231,11 @@ pub(super) fn waits_for_storage() -> bool {
 ///
 /// Amir, section 5; corosync 2011 and 2019. Broken by: RingSeqRestarts.
 pub(super) fn first_ring_seq(stored: RingSeq) -> RingSeq {
-    if mutant!(RingSeqRestarts) { RingSeq(1) } else { RingSeq(stored.0.saturating_add(1)) }
+    if mutant!(RingSeqRestarts) {
+        RingSeq(1)
+    } else {
+        RingSeq(stored.0.saturating_add(1))
+    }
 }
 
 /// Two members are linked only if both reach each other. `row`: the nodes that one of them reaches, as bits. `by`: the
@@ -216,7 +243,11 @@ pub(super) fn first_ring_seq(stored: RingSeq) -> RingSeq {
 ///
 /// Deviation 17. Broken by: OneEndMakesALink.
 pub(super) fn links(row: u128, by: u128) -> u128 {
-    if mutant!(OneEndMakesALink) { row | by } else { row & by }
+    if mutant!(OneEndMakesALink) {
+        row | by
+    } else {
+        row & by
+    }
 }
 
 /// The members of a ring all reach each other (`clique`). `links`: all that this node reaches.
@@ -224,7 +255,11 @@ pub(super) fn links(row: u128, by: u128) -> u128 {
 /// Deviation 17; corosync forms rings of nodes that do not reach each other, and they fall apart again.
 /// Broken by: CliqueIgnored.
 pub(super) fn members_of_ring(clique: impl FnOnce() -> u128, links: u128) -> u128 {
-    if mutant!(CliqueIgnored) { links } else { clique() }
+    if mutant!(CliqueIgnored) {
+        links
+    } else {
+        clique()
+    }
 }
 
 /// A peer that is up and does not participate is left out when the consensus timeout is over.
@@ -253,7 +288,11 @@ pub(super) fn waits_before_merge() -> bool {
 ///
 /// Deviation 17. Broken by: MembersDisplaced.
 pub(super) fn incumbents(members: u128) -> u128 {
-    if mutant!(MembersDisplaced) { 0 } else { members }
+    if mutant!(MembersDisplaced) {
+        0
+    } else {
+        members
+    }
 }
 
 /// A node that is lost repeatedly waits longer each time before a ring admits it.
@@ -278,7 +317,11 @@ pub(super) fn keeps_old_ring() -> bool {
 ///
 /// corosync 2009: it looked at the first 206 frames and locked up beyond them. Broken by: RecoveryBringsFew.
 pub(super) fn recovered_up_to(high: Seq, released: Seq) -> Seq {
-    if mutant!(RecoveryBringsFew) { high.min(Seq(released.0 + 206)) } else { high }
+    if mutant!(RecoveryBringsFew) {
+        high.min(Seq(released.0 + 206))
+    } else {
+        high
+    }
 }
 
 /// A frame that is larger than the path now carries is retransmitted in fragments.
@@ -299,7 +342,11 @@ pub(super) fn may_start_token(has_started: bool, is_new: &mut dyn FnMut() -> boo
 ///
 /// Amir, section 4.4. Broken by: CompletionNotReset.
 pub(super) fn complete_after_gap(complete: u16) -> u16 {
-    if mutant!(CompletionNotReset) { complete } else { 0 }
+    if mutant!(CompletionNotReset) {
+        complete
+    } else {
+        0
+    }
 }
 
 /// Before a member reports that it has everything, it takes on the obligation to deliver what another member may then
@@ -313,15 +360,26 @@ pub(super) fn takes_on_obligations() -> bool {
 /// Members that continue together merge their obligations.
 ///
 /// Moser, section 4. Broken by: ObligationsNotUnited.
-pub(super) fn united_obligations(own: &BTreeSet<NodeId>, all: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    if mutant!(ObligationsNotUnited) { own.clone() } else { all }
+pub(super) fn united_obligations(
+    own: &BTreeSet<NodeId>,
+    all: BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
+    if mutant!(ObligationsNotUnited) {
+        own.clone()
+    } else {
+        all
+    }
 }
 
 /// What one member knows to be stable counts for all members that come from the same ring. `own`: what this node knows.
 ///
 /// Moser, section 4. Broken by: PlanIgnoresOthers.
 pub(super) fn proven_stable(own: Seq, highest: Seq) -> Seq {
-    if mutant!(PlanIgnoresOthers) { own } else { highest }
+    if mutant!(PlanIgnoresOthers) {
+        own
+    } else {
+        highest
+    }
 }
 
 /// The old regular configuration ends before the first hole, and before the first safe message that is not proven

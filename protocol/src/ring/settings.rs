@@ -77,7 +77,14 @@ impl RingSettings {
 
     /// The terms that this node offers for a new ring.
     pub(crate) fn terms(&self) -> Terms {
-        let accelerated = if self.accelerated { Terms::ACCELERATED } else { 0 };
-        Terms { features: accelerated, window: self.window_size }
+        let accelerated = if self.accelerated {
+            Terms::ACCELERATED
+        } else {
+            0
+        };
+        Terms {
+            features: accelerated,
+            window: self.window_size,
+        }
     }
 }

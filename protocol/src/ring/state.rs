@@ -9,7 +9,9 @@ mod operational;
 mod recovery;
 mod stuck_token;
 
-pub(super) use self::{commit::Commit, gather::Gather, operational::Operational, recovery::Recovery};
+pub(super) use self::{
+    commit::Commit, gather::Gather, operational::Operational, recovery::Recovery,
+};
 use super::{
     cause::{GatherCause, Step},
     common::Common,
@@ -40,7 +42,9 @@ impl State {
         let is_installed = rules::belongs_to(regular.head.ring, common.installed.ring);
         match self {
             Self::Recovery(recovery) => recovery.on_regular(common, regular),
-            Self::Operational(operational) if is_installed => operational.on_regular(common, regular),
+            Self::Operational(operational) if is_installed => {
+                operational.on_regular(common, regular)
+            }
             Self::Gather(gather) if is_installed => gather.on_regular(common, regular),
             Self::Commit(commit) if is_installed => commit.on_regular(common, regular),
             // A late frame of an older ring, or one of a ring that will announce itself by merge-detects.
@@ -49,7 +53,9 @@ impl State {
     }
 
     pub(super) fn on_token_ack(&mut self, common: &mut Common, from: Member, ack: TokenAck) {
-        let Some(retransmitter) = self.any_token() else { return };
+        let Some(retransmitter) = self.any_token() else {
+            return;
+        };
         if ack.ring == retransmitter.ring()
             && rules::may_acknowledge_token(from.node, retransmitter.successor())
         {
@@ -57,9 +63,17 @@ impl State {
         }
     }
 
-    pub(super) fn on_commit_token(&mut self, common: &mut Common, from: Member, token: CommitToken) -> Step {
+    pub(super) fn on_commit_token(
+        &mut self,
+        common: &mut Common,
+        from: Member,
+        token: CommitToken,
+    ) -> Step {
         let members: Vec<_> = token.members().collect();
-        if !rules::may_pass_commit_token(from, token_retransmitter::predecessor(&members, common.me)) {
+        if !rules::may_pass_commit_token(
+            from,
+            token_retransmitter::predecessor(&members, common.me),
+        ) {
             return match self {
                 Self::Gather(gather) => gather.on_given_up(common, from, &token),
                 _ => self.on_given_up(common, from, token.ring, token.hop.into()),
@@ -80,9 +94,17 @@ impl State {
     }
 
     /// A token with this counter has come from another member than the predecessor: see [`stuck_token`].
-    pub(super) fn on_given_up(&mut self, common: &mut Common, from: Member, ring: RingId, hop: u64) -> Step {
+    pub(super) fn on_given_up(
+        &mut self,
+        common: &mut Common,
+        from: Member,
+        ring: RingId,
+        hop: u64,
+    ) -> Step {
         let has_rotated = matches!(self, Self::Operational(operational) if operational.has_rotated);
-        let Some(retransmitter) = self.any_token().filter(|_| !has_rotated) else { return Step::Stay };
+        let Some(retransmitter) = self.any_token().filter(|_| !has_rotated) else {
+            return Step::Stay;
+        };
         let is_last = ring == retransmitter.ring() && hop > retransmitter.accepted();
         if is_last && stuck_token::on_given_up(common, from, retransmitter.route()) {
             return Step::gather(GatherCause::Stalled);
@@ -106,7 +128,9 @@ impl State {
         if from.node == common.me.node || !common.reach.is_news(from, notice.serial) {
             return Step::Stay;
         }
-        common.damping.on_announced(common.now, from.node, &notice.waits);
+        common
+            .damping
+            .on_announced(common.now, from.node, &notice.waits);
         if !common.formed {
             // The stored sequence may be out of date, and this node's first ring may have no other member. There may be
             // a node that this one receives from, and that does not receive from this one yet. That node must never see
@@ -148,9 +172,17 @@ impl State {
     }
 
     /// An incarnation of a node has ended: it left, or another one has replaced it.
-    pub(super) fn on_member_over(&mut self, common: &mut Common, member: Member, cause: GatherCause) -> Step {
+    pub(super) fn on_member_over(
+        &mut self,
+        common: &mut Common,
+        member: Member,
+        cause: GatherCause,
+    ) -> Step {
         common.reach.down(member);
-        let step = Step::Gather { cause, without: Some(member) };
+        let step = Step::Gather {
+            cause,
+            without: Some(member),
+        };
         match self {
             Self::Operational(operational) => operational.on_peer_gone(common, member, step),
             Self::Commit(commit) if commit.has(member) => step,
@@ -172,14 +204,19 @@ impl State {
     }
 
     pub(super) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
-        if let Some(step) = self.any_token().and_then(|token| stuck_token::on_timeout(common, token, timer)) {
+        if let Some(step) = self
+            .any_token()
+            .and_then(|token| stuck_token::on_timeout(common, token, timer))
+        {
             return step;
         }
         match self {
             Self::Listen if timer == Timer::Listen => Step::gather(GatherCause::Started),
             Self::Gather(gather) => gather.on_timeout(common, timer),
             Self::Commit(commit) => commit.on_timeout(common, timer),
-            Self::Recovery(_) if timer == Timer::TokenLoss => Step::gather(GatherCause::RecoveryTokenLost),
+            Self::Recovery(_) if timer == Timer::TokenLoss => {
+                Step::gather(GatherCause::RecoveryTokenLost)
+            }
             Self::Operational(operational) => operational.on_timeout(common, timer),
             Self::Listen | Self::Recovery(_) | Self::Left => Step::Stay,
         }

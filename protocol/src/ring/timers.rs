@@ -45,7 +45,9 @@ pub(crate) struct Timers {
 
 impl Default for Timers {
     fn default() -> Self {
-        Self { due: [Instant::NEVER; TIMERS.len()] }
+        Self {
+            due: [Instant::NEVER; TIMERS.len()],
+        }
     }
 }
 
@@ -110,8 +112,17 @@ impl Timers {
 
     /// The earliest armed timer. Ties are broken by the order of [`TIMERS`].
     pub(crate) fn next(&self) -> Option<(Instant, Timer)> {
-        let earliest = self.due.iter().copied().min().filter(|&due| due < Instant::NEVER)?;
-        let (_, timer) = self.due.iter().zip(TIMERS).find(|&(&due, _)| due == earliest)?;
+        let earliest = self
+            .due
+            .iter()
+            .copied()
+            .min()
+            .filter(|&due| due < Instant::NEVER)?;
+        let (_, timer) = self
+            .due
+            .iter()
+            .zip(TIMERS)
+            .find(|&(&due, _)| due == earliest)?;
         Some((earliest, timer))
     }
 

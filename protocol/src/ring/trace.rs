@@ -66,7 +66,10 @@ pub enum TraceEvent {
 
 /// A state of the ring. Gather has one phase for each important cause.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-#[expect(missing_docs, reason = "the states and causes are documented where they are")]
+#[expect(
+    missing_docs,
+    reason = "the states and causes are documented where they are"
+)]
 pub enum Phase {
     GatherStarted,
     GatherTokenLost,
@@ -86,7 +89,10 @@ pub enum Phase {
 impl Phase {
     /// Whether the state is Gather, for any cause.
     pub fn is_gather(self) -> bool {
-        !matches!(self, Self::Commit | Self::Recovery | Self::Operational | Self::Left)
+        !matches!(
+            self,
+            Self::Commit | Self::Recovery | Self::Operational | Self::Left
+        )
     }
 }
 

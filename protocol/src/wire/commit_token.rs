@@ -103,7 +103,10 @@ impl Terms {
     /// The terms that both members support.
     #[must_use]
     pub fn common(self, other: Self) -> Self {
-        Self { features: self.features & other.features, window: self.window.min(other.window) }
+        Self {
+            features: self.features & other.features,
+            window: self.window.min(other.window),
+        }
     }
 
     /// Whether [`Self::ACCELERATED`] is offered.
@@ -122,7 +125,12 @@ impl Held {
 
     /// Adds the sequence number `aru + 1 + offset`. Sequence numbers beyond [`Self::SPAN_MAX`] are left out.
     pub fn insert(&mut self, offset: u64) {
-        let Some(offset) = usize::try_from(offset).ok().filter(|&o| o < HELD_BYTES_MAX * 8) else { return };
+        let Some(offset) = usize::try_from(offset)
+            .ok()
+            .filter(|&o| o < HELD_BYTES_MAX * 8)
+        else {
+            return;
+        };
         if self.0.len() <= offset / 8 {
             self.0.resize(offset / 8 + 1, 0);
         }
@@ -153,7 +161,10 @@ impl CommitToken {
 
     /// The common terms of all members that have reported; `None` if none has.
     pub fn terms(&self) -> Option<Terms> {
-        let reports = self.entries.iter().filter_map(|entry| entry.report.as_ref());
+        let reports = self
+            .entries
+            .iter()
+            .filter_map(|entry| entry.report.as_ref());
         reports.map(|report| report.terms).reduce(Terms::common)
     }
 
@@ -169,7 +180,8 @@ impl CommitToken {
             out.put_u16(0);
             if let Some(report) = &entry.report {
                 report.encode(out);
-                let bytes = u16::try_from(out.len() - start - 2).expect("all parts of a report have limits");
+                let bytes = u16::try_from(out.len() - start - 2)
+                    .expect("all parts of a report have limits");
                 out[start..start + 2].copy_from_slice(&bytes.to_be_bytes());
             }
         }
@@ -194,13 +206,21 @@ impl CommitToken {
         if !entries.is_sorted_by(|a, b| a.member.node < b.member.node) {
             return Err(FrameError::Unsorted { kind });
         }
-        if entries.first().is_none_or(|first| first.member.node != ring.rep) {
+        if entries
+            .first()
+            .is_none_or(|first| first.member.node != ring.rep)
+        {
             return Err(FrameError::Contradiction {
                 kind,
                 what: "the lowest member is not the representative",
             });
         }
-        Ok(Self { ring, hop, entries, flaps: FlapTable::decode(&mut from)? })
+        Ok(Self {
+            ring,
+            hop,
+            entries,
+            flaps: FlapTable::decode(&mut from)?,
+        })
     }
 }
 
@@ -223,22 +243,45 @@ impl CommitReport {
 
     fn decode(mut from: Reader<'_>) -> Result<Self, FrameError> {
         let kind = FrameKind::CommitToken;
-        let terms = Terms { features: from.u32()?, window: from.u32()? };
+        let terms = Terms {
+            features: from.u32()?,
+            window: from.u32()?,
+        };
         let old_ring = from.ring()?;
-        let (aru, delivered, stable, high_seen) = (from.seq()?, from.seq()?, from.seq()?, from.seq()?);
+        let (aru, delivered, stable, high_seen) =
+            (from.seq()?, from.seq()?, from.seq()?, from.seq()?);
         if delivered > aru || stable > aru || aru > high_seen {
-            return Err(FrameError::Contradiction { kind, what: "a report's numbers are out of order" });
+            return Err(FrameError::Contradiction {
+                kind,
+                what: "a report's numbers are out of order",
+            });
         }
         let count = from.count(MEMBERS_MAX, 4)?;
-        let obligations = (0..count).map(|_| from.node()).collect::<Result<Vec<_>, _>>()?;
+        let obligations = (0..count)
+            .map(|_| from.node())
+            .collect::<Result<Vec<_>, _>>()?;
         super::check_sorted(kind, &obligations)?;
         let bytes = from.count(HELD_BYTES_MAX, 1)?;
         let held = Held(from.take(bytes)?.to_vec());
         let count = from.remaining();
         if count > MORE_BYTES_MAX {
-            return Err(FrameError::TooMany { kind, count, max: MORE_BYTES_MAX });
+            return Err(FrameError::TooMany {
+                kind,
+                count,
+                max: MORE_BYTES_MAX,
+            });
         }
         let more = from.take(count)?.to_vec();
-        Ok(Self { terms, old_ring, aru, delivered, stable, high_seen, obligations, held, more })
+        Ok(Self {
+            terms,
+            old_ring,
+            aru,
+            delivered,
+            stable,
+            high_seen,
+            obligations,
+            held,
+            more,
+        })
     }
 }

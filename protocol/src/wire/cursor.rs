@@ -27,7 +27,11 @@ impl<'a> Reader<'a> {
                 self.rest = rest;
                 Ok(taken)
             }
-            None => Err(FrameError::Truncated { kind: self.kind, need, have: self.rest.len() }),
+            None => Err(FrameError::Truncated {
+                kind: self.kind,
+                need,
+                have: self.rest.len(),
+            }),
         }
     }
 
@@ -63,11 +67,18 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn member(&mut self) -> Result<Member, FrameError> {
-        Ok(Member { node: self.node()?, boot: BootId(self.u64()?) })
+        Ok(Member {
+            node: self.node()?,
+            boot: BootId(self.u64()?),
+        })
     }
 
     pub(crate) fn ring(&mut self) -> Result<RingId, FrameError> {
-        Ok(RingId { seq: RingSeq(self.u64()?), rep: self.node()?, nonce: self.u32()? })
+        Ok(RingId {
+            seq: RingSeq(self.u64()?),
+            rep: self.node()?,
+            nonce: self.u32()?,
+        })
     }
 
     /// Reads a count of items that follow, each of at least `item_bytes` bytes. The count is compared with its limit
@@ -75,11 +86,19 @@ impl<'a> Reader<'a> {
     pub(crate) fn count(&mut self, max: usize, item_bytes: usize) -> Result<usize, FrameError> {
         let count = usize::from(self.u16()?);
         if count > max {
-            return Err(FrameError::TooMany { kind: self.kind, count, max });
+            return Err(FrameError::TooMany {
+                kind: self.kind,
+                count,
+                max,
+            });
         }
         let need = count.saturating_mul(item_bytes);
         if need > self.rest.len() {
-            return Err(FrameError::Truncated { kind: self.kind, need, have: self.rest.len() });
+            return Err(FrameError::Truncated {
+                kind: self.kind,
+                need,
+                have: self.rest.len(),
+            });
         }
         Ok(count)
     }
@@ -109,6 +128,8 @@ impl Writer for BytesMut {
     }
 
     fn put_count(&mut self, count: usize) {
-        self.put_u16(u16::try_from(count).expect("lists are bounded far below 65,536 where they are built"));
+        self.put_u16(
+            u16::try_from(count).expect("lists are bounded far below 65,536 where they are built"),
+        );
     }
 }

@@ -70,12 +70,24 @@ impl FlapTable {
         let source = RingSeq(from.u64()?);
         let count = from.count(MEMBERS_MAX, RECORD_BYTES)?;
         let record = |_| {
-            let (member, losses, crashes, flags) = (from.member()?, from.u8()?, from.u8()?, from.u8()?);
+            let (member, losses, crashes, flags) =
+                (from.member()?, from.u8()?, from.u8()?, from.u8()?);
             let (is_lost, has_left) = (flags & 1 != 0, flags & 2 != 0);
             let (age_ms, waited_ms) = (from.u32()?, from.u32()?);
-            Ok(FlapRecord { member, losses, crashes, is_lost, has_left, age_ms, waited_ms })
+            Ok(FlapRecord {
+                member,
+                losses,
+                crashes,
+                is_lost,
+                has_left,
+                age_ms,
+                waited_ms,
+            })
         };
-        Ok(Self { source, records: (0..count).map(record).collect::<Result<_, FrameError>>()? })
+        Ok(Self {
+            source,
+            records: (0..count).map(record).collect::<Result<_, FrameError>>()?,
+        })
     }
 }
 
@@ -90,7 +102,14 @@ impl FlapWait {
 
     pub(super) fn decode_all(from: &mut Reader<'_>) -> Result<Vec<Self>, FrameError> {
         let count = from.count(MEMBERS_MAX, 8)?;
-        (0..count).map(|_| Ok(Self { node: from.node()?, left_ms: from.u32()? })).collect()
+        (0..count)
+            .map(|_| {
+                Ok(Self {
+                    node: from.node()?,
+                    left_ms: from.u32()?,
+                })
+            })
+            .collect()
     }
 }
 

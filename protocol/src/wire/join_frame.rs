@@ -52,6 +52,13 @@ impl Join {
         let fail = reach.decode_marks(&mut from, kind)?;
         let heard = reach.decode_marks(&mut from, kind)?;
         let chosen = reach.decode_marks(&mut from, kind)?;
-        Ok(Self { ring_seq, serial, reach, fail, heard, chosen })
+        Ok(Self {
+            ring_seq,
+            serial,
+            reach,
+            fail,
+            heard,
+            chosen,
+        })
     }
 }

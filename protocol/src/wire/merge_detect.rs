@@ -52,6 +52,13 @@ impl MergeDetect {
         let reach = ReachTable::decode(&mut from, kind)?;
         let members = reach.decode_marks(&mut from, kind)?;
         let chosen = reach.decode_marks(&mut from, kind)?;
-        Ok(Self { ring, serial, reach, members, chosen, waits: FlapWait::decode_all(&mut from)? })
+        Ok(Self {
+            ring,
+            serial,
+            reach,
+            members,
+            chosen,
+            waits: FlapWait::decode_all(&mut from)?,
+        })
     }
 }

@@ -53,7 +53,10 @@ pub struct Nack {
 /// Body: the ring's id, the time of the call (8 bytes), flags (1 byte): 1 for an answer, 2 if its sender waits for the
 /// caller, 4 for a promise, 8 for a queue; then the generation (8 bytes).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[expect(clippy::struct_excessive_bools, reason = "independent flags on the wire")]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent flags on the wire"
+)]
 pub struct RollCall {
     /// The sender's ring.
     pub ring: RingId,
@@ -83,7 +86,10 @@ macro_rules! token_notice {
 
             pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
                 let mut from = Reader::new(FrameKind::$name, body);
-                Ok(Self { ring: from.ring()?, token_seq: from.u64()? })
+                Ok(Self {
+                    ring: from.ring()?,
+                    token_seq: from.u64()?,
+                })
             }
         }
     };
@@ -98,15 +104,25 @@ impl RollCall {
         put_head(out, FrameKind::RollCall);
         out.put_ring(self.ring);
         out.put_u64(self.called_at);
-        let flags = [self.reports_queue, self.is_promise, self.awaits_caller, self.is_answer];
-        out.put_u8(flags.into_iter().fold(0, |bits, flag| bits << 1 | u8::from(flag)));
+        let flags = [
+            self.reports_queue,
+            self.is_promise,
+            self.awaits_caller,
+            self.is_answer,
+        ];
+        out.put_u8(
+            flags
+                .into_iter()
+                .fold(0, |bits, flag| bits << 1 | u8::from(flag)),
+        );
         out.put_u64(self.generation);
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
         let mut from = Reader::new(FrameKind::RollCall, body);
         let (ring, called_at, flags) = (from.ring()?, from.u64()?, from.u8()?);
-        let [is_answer, awaits_caller, is_promise, reports_queue] = [1, 2, 4, 8].map(|bit| flags & bit != 0);
+        let [is_answer, awaits_caller, is_promise, reports_queue] =
+            [1, 2, 4, 8].map(|bit| flags & bit != 0);
         Ok(Self {
             ring,
             called_at,
@@ -130,7 +146,11 @@ impl Nack {
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
         let mut from = Reader::new(FrameKind::Nack, body);
-        Ok(Self { ring: from.ring()?, first: from.seq()?, count: from.u16()? })
+        Ok(Self {
+            ring: from.ring()?,
+            first: from.seq()?,
+            count: from.u16()?,
+        })
     }
 }
 
@@ -142,6 +162,8 @@ impl Leave {
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
-        Ok(Self { ring: Reader::new(FrameKind::Leave, body).ring()? })
+        Ok(Self {
+            ring: Reader::new(FrameKind::Leave, body).ring()?,
+        })
     }
 }

@@ -48,8 +48,16 @@ impl<'a> Part<'a> {
         let (id, index, count) = (from.u64()?, from.u8()?, from.u8()?);
         let bytes = from.take(from.remaining())?;
         if index >= count || bytes.is_empty() {
-            return Err(FrameError::Contradiction { kind, what: "empty fragment, or index not below count" });
+            return Err(FrameError::Contradiction {
+                kind,
+                what: "empty fragment, or index not below count",
+            });
         }
-        Ok(Self { id, index, count, bytes })
+        Ok(Self {
+            id,
+            index,
+            count,
+            bytes,
+        })
     }
 }

@@ -48,7 +48,10 @@ impl Marks {
         }
         let marks = Self(u128::from_le_bytes(bytes));
         if marks.span() > count {
-            return Err(FrameError::Contradiction { kind, what: "marks more members than it lists" });
+            return Err(FrameError::Contradiction {
+                kind,
+                what: "marks more members than it lists",
+            });
         }
         Ok(marks)
     }
@@ -71,14 +74,22 @@ pub struct Stake {
 impl Stake {
     /// One vote, in a cluster of `nodes` nodes with one vote each.
     pub fn equal(nodes: usize) -> Self {
-        Self { votes: 2, device: 0, needed: u16::try_from(nodes + 1).unwrap_or(u16::MAX) }
+        Self {
+            votes: 2,
+            device: 0,
+            needed: u16::try_from(nodes + 1).unwrap_or(u16::MAX),
+        }
     }
 }
 
 impl Default for Stake {
     /// The stake of a member from which no row was received: one vote, and a quorum that cannot be reached.
     fn default() -> Self {
-        Self { votes: 2, device: 0, needed: u16::MAX }
+        Self {
+            votes: 2,
+            device: 0,
+            needed: u16::MAX,
+        }
     }
 }
 
@@ -141,7 +152,9 @@ pub struct InstalledRing {
 impl ReachTable {
     /// The members that `marks` selects.
     pub fn marked(&self, marks: Marks) -> impl Iterator<Item = Member> {
-        marks.indices().map_while(|index| self.members.get(index).copied())
+        marks
+            .indices()
+            .map_while(|index| self.members.get(index).copied())
     }
 
     /// Marks those of `members` that are in the list.
@@ -165,11 +178,27 @@ impl ReachTable {
         for row in &self.rows {
             out.put_u8(row.owner);
             out.put_u32(row.version);
-            let Stake { votes, device, needed } = row.stake;
-            [votes, device, needed].into_iter().for_each(|number| out.put_u16(number));
-            let optional = [(FLAG_POOR, row.poor), (FLAG_DOUBTFUL, row.doubtful), (FLAG_DAMPED, row.damped)];
-            let given = || optional.into_iter().filter(|(_, marks)| *marks != Marks::default());
-            let new_ring = row.ring.filter(|&ring| last_ring.replace(ring) != Some(ring));
+            let Stake {
+                votes,
+                device,
+                needed,
+            } = row.stake;
+            [votes, device, needed]
+                .into_iter()
+                .for_each(|number| out.put_u16(number));
+            let optional = [
+                (FLAG_POOR, row.poor),
+                (FLAG_DOUBTFUL, row.doubtful),
+                (FLAG_DAMPED, row.damped),
+            ];
+            let given = || {
+                optional
+                    .into_iter()
+                    .filter(|(_, marks)| *marks != Marks::default())
+            };
+            let new_ring = row
+                .ring
+                .filter(|&ring| last_ring.replace(ring) != Some(ring));
             let ring_flag = match (new_ring, row.ring) {
                 (Some(_), _) => FLAG_RING,
                 (None, Some(_)) => FLAG_SAME_RING,
@@ -187,31 +216,59 @@ impl ReachTable {
 
     pub(super) fn decode(from: &mut Reader<'_>, kind: FrameKind) -> Result<Self, FrameError> {
         let count = from.count(MEMBERS_MAX, 12)?;
-        let members = (0..count).map(|_| from.member()).collect::<Result<Vec<_>, _>>()?;
+        let members = (0..count)
+            .map(|_| from.member())
+            .collect::<Result<Vec<_>, _>>()?;
         check_sorted(kind, &members)?;
         let rows = from.count(count, ROW_HEAD_BYTES + count.div_ceil(8))?;
         let mut last_ring = None;
         let row = |_| {
             let (owner, version) = (from.u8()?, from.u32()?);
-            let stake = Stake { votes: from.u16()?, device: from.u16()?, needed: from.u16()? };
+            let stake = Stake {
+                votes: from.u16()?,
+                device: from.u16()?,
+                needed: from.u16()?,
+            };
             let flags = from.u8()?;
-            let mut marks = |given| if given { Marks::decode(from, kind, count) } else { Ok(Marks(0)) };
+            let mut marks = |given| {
+                if given {
+                    Marks::decode(from, kind, count)
+                } else {
+                    Ok(Marks(0))
+                }
+            };
             let (reaches, poor) = (marks(true)?, marks(flags & FLAG_POOR != 0)?);
             let doubtful = marks(flags & FLAG_DOUBTFUL != 0)?;
             let damped = marks(flags & FLAG_DAMPED != 0)?;
             if flags & FLAG_RING != 0 {
                 let seq = RingSeq(from.u64()?);
-                last_ring = Some(InstalledRing { seq, members: Marks::decode(from, kind, count)? });
+                last_ring = Some(InstalledRing {
+                    seq,
+                    members: Marks::decode(from, kind, count)?,
+                });
             }
             let ring = last_ring.filter(|_| flags & (FLAG_RING | FLAG_SAME_RING) != 0);
             for _ in 0..(flags & FLAGS_UNKNOWN).count_ones() {
                 Marks::decode(from, kind, count)?;
             }
-            Ok(ReachRow { owner, version, stake, reaches, poor, doubtful, ring, damped })
+            Ok(ReachRow {
+                owner,
+                version,
+                stake,
+                reaches,
+                poor,
+                doubtful,
+                ring,
+                damped,
+            })
         };
         let rows = (0..rows).map(row).collect::<Result<Vec<_>, FrameError>>()?;
         let ascending = rows.is_sorted_by(|a, b| a.owner < b.owner);
-        if !ascending || rows.last().is_some_and(|row| usize::from(row.owner) >= count) {
+        if !ascending
+            || rows
+                .last()
+                .is_some_and(|row| usize::from(row.owner) >= count)
+        {
             return Err(FrameError::Unsorted { kind });
         }
         Ok(Self { members, rows })
@@ -221,7 +278,11 @@ impl ReachTable {
         marks.encode(out, self.members.len());
     }
 
-    pub(super) fn decode_marks(&self, from: &mut Reader<'_>, kind: FrameKind) -> Result<Marks, FrameError> {
+    pub(super) fn decode_marks(
+        &self,
+        from: &mut Reader<'_>,
+        kind: FrameKind,
+    ) -> Result<Marks, FrameError> {
         Marks::decode(from, kind, self.members.len())
     }
 }

@@ -78,20 +78,33 @@ impl<'a> Regular<'a> {
         let reserved = from.u8()?;
         let count = from.u16()?;
         let head = RegularHead {
-            guarantee: if flags & 1 == 0 { Guarantee::Agreed } else { Guarantee::Safe },
+            guarantee: if flags & 1 == 0 {
+                Guarantee::Agreed
+            } else {
+                Guarantee::Safe
+            },
             count,
             sender: from.node()?,
             ring: from.ring()?,
             seq: from.seq()?,
         };
         if flags > 1 || reserved != 0 {
-            return Err(FrameError::Contradiction { kind, what: "reserved bits are set" });
+            return Err(FrameError::Contradiction {
+                kind,
+                what: "reserved bits are set",
+            });
         }
         if head.seq == Seq(0) {
-            return Err(FrameError::Contradiction { kind, what: "place 0" });
+            return Err(FrameError::Contradiction {
+                kind,
+                what: "place 0",
+            });
         }
         if count == 0 {
-            return Err(FrameError::Contradiction { kind, what: "no entry" });
+            return Err(FrameError::Contradiction {
+                kind,
+                what: "no entry",
+            });
         }
         for _ in 0..count {
             Entry::read(&mut from)?;
@@ -149,7 +162,11 @@ pub struct Fragment {
 impl Fragment {
     /// The lane of its message.
     pub fn lane(&self) -> Lane {
-        if self.message & 1 == 0 { Lane::Client } else { Lane::Urgent }
+        if self.message & 1 == 0 {
+            Lane::Client
+        } else {
+            Lane::Urgent
+        }
     }
 }
 
@@ -172,17 +189,27 @@ impl<'a> Entry<'a> {
         let reserved = from.u8()?;
         let len = usize::from(from.u16()?);
         if flags > 1 || reserved != 0 {
-            return Err(FrameError::Contradiction { kind, what: "reserved bits are set" });
+            return Err(FrameError::Contradiction {
+                kind,
+                what: "reserved bits are set",
+            });
         }
         let fragment = match flags {
             0 => None,
-            _ => Some(Fragment { message: from.u32()?, offset: from.u32()?, total: from.u32()? }),
+            _ => Some(Fragment {
+                message: from.u32()?,
+                offset: from.u32()?,
+                total: from.u32()?,
+            }),
         };
         let bytes = from.take(len)?;
         if let Some(Fragment { offset, total, .. }) = fragment {
             let end = u64::from(offset) + bytes.len() as u64;
             if bytes.is_empty() || end > u64::from(total) {
-                return Err(FrameError::Contradiction { kind, what: "a fragment exceeds its message" });
+                return Err(FrameError::Contradiction {
+                    kind,
+                    what: "a fragment exceeds its message",
+                });
             }
         }
         Ok(Self { fragment, bytes })
@@ -200,7 +227,10 @@ impl<'a> Entries<'a> {
     /// The entries of a checked frame.
     pub fn new(head: &RegularHead, bytes: &'a [u8]) -> Self {
         let body = bytes.get(REGULAR_HEAD_BYTES..).unwrap_or_default();
-        Self { left: head.count, from: Reader::new(FrameKind::Regular, body) }
+        Self {
+            left: head.count,
+            from: Reader::new(FrameKind::Regular, body),
+        }
     }
 }
 

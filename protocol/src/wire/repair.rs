@@ -66,8 +66,17 @@ pub struct Remedy {
 
 impl Way {
     fn decode(from: &mut Reader<'_>) -> Result<Self, FrameError> {
-        let ways = [Self::Usual, Self::Alone, Self::AllLinks, Self::Small, Self::AllHolders];
-        let unknown = FrameError::Contradiction { kind: FrameKind::Token, what: "unknown way of sending" };
+        let ways = [
+            Self::Usual,
+            Self::Alone,
+            Self::AllLinks,
+            Self::Small,
+            Self::AllHolders,
+        ];
+        let unknown = FrameError::Contradiction {
+            kind: FrameKind::Token,
+            what: "unknown way of sending",
+        };
         ways.get(usize::from(from.u8()?)).copied().ok_or(unknown)
     }
 }
@@ -104,10 +113,16 @@ impl Remedy {
     }
 
     pub(super) fn decode(from: &mut Reader<'_>) -> Result<Self, FrameError> {
-        Ok(Self { sender: from.node()?, receiver: from.node()?, way: Way::decode(from)? })
+        Ok(Self {
+            sender: from.node()?,
+            receiver: from.node()?,
+            way: Way::decode(from)?,
+        })
     }
 }
 
 fn marks(from: &mut Reader<'_>) -> Result<Marks, FrameError> {
-    Ok(Marks(u128::from(from.u64()?) << 64 | u128::from(from.u64()?)))
+    Ok(Marks(
+        u128::from(from.u64()?) << 64 | u128::from(from.u64()?),
+    ))
 }

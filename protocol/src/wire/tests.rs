@@ -15,11 +15,18 @@ fn node(id: u32) -> NodeId {
 }
 
 fn member(id: u32) -> Member {
-    Member { node: node(id), boot: BootId(u64::from(id) << 56 | 0xb007) }
+    Member {
+        node: node(id),
+        boot: BootId(u64::from(id) << 56 | 0xb007),
+    }
 }
 
 fn ring() -> RingId {
-    RingId { seq: RingSeq(0x0102), rep: node(1), nonce: 0xaabb_ccdd }
+    RingId {
+        seq: RingSeq(0x0102),
+        rep: node(1),
+        nonce: 0xaabb_ccdd,
+    }
 }
 
 const RING: [u8; 16] = [0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 1, 0xaa, 0xbb, 0xcc, 0xdd];
@@ -37,7 +44,10 @@ fn check_extended(frame: &Frame<'_>, encoded: &[u8], by_hand: &[u8], least: usiz
     assert_eq!(encoded, by_hand);
     assert_eq!(Frame::decode(by_hand).as_ref(), Ok(frame));
     for end in 0..least {
-        assert!(Frame::decode(&by_hand[..end]).is_err(), "cut to {end} bytes");
+        assert!(
+            Frame::decode(&by_hand[..end]).is_err(),
+            "cut to {end} bytes"
+        );
     }
     // The bytes of a regular frame are kept as they came, and a part ends with the frame.
     if !matches!(frame, Frame::Part(_) | Frame::Regular(_)) {
@@ -63,7 +73,11 @@ fn token() {
         fcc: 3,
         backlog: 4,
         complete: 5,
-        rtr: vec![RetransmitRange { ring: ring(), first: Seq(0x10), count: 1 }],
+        rtr: vec![RetransmitRange {
+            ring: ring(),
+            first: Seq(0x10),
+            count: 1,
+        }],
         missing: None,
         remedy: None,
         congestion: 2,
@@ -71,19 +85,38 @@ fn token() {
         unloaded: std::time::Duration::from_micros(8),
     };
     let numbers = [
-        0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 0, 0, 0, 0, 0, 0, 0, 0x0f, 0, 0, 0, 2, 0, 0, 0, 3,
-        0, 0, 0, 4, 0, 5, 0, 1,
+        0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 0, 0, 0, 0, 0, 0, 0, 0x0f, 0, 0, 0, 2,
+        0, 0, 0, 3, 0, 0, 0, 4, 0, 5, 0, 1,
     ];
     let range = [0, 0, 0, 0, 0, 0, 0, 0x10, 0, 1];
-    let by_hand = bytes(&[&[0, 1], &RING, &numbers, &RING, &range, &[0, 2, 0, 0, 0, 6, 0, 0, 0, 8]]);
-    check(&Frame::Token(token.clone()), &encode(|out| token.encode(out)), &by_hand);
+    let by_hand = bytes(&[
+        &[0, 1],
+        &RING,
+        &numbers,
+        &RING,
+        &range,
+        &[0, 2, 0, 0, 0, 6, 0, 0, 0, 8],
+    ]);
+    check(
+        &Frame::Token(token.clone()),
+        &encode(|out| token.encode(out)),
+        &by_hand,
+    );
 }
 
 #[test]
 fn nack() {
-    let nack = Nack { ring: ring(), first: Seq(9), count: 2 };
+    let nack = Nack {
+        ring: ring(),
+        first: Seq(9),
+        count: 2,
+    };
     let by_hand = bytes(&[&[10, 1], &RING, &[0, 0, 0, 0, 0, 0, 0, 9, 0, 2]]);
-    check(&Frame::Nack(nack), &encode(|out| nack.encode(out)), &by_hand);
+    check(
+        &Frame::Nack(nack),
+        &encode(|out| nack.encode(out)),
+        &by_hand,
+    );
 }
 
 #[test]
@@ -99,20 +132,46 @@ fn token_with_a_missing_frame_and_a_remedy() {
         holders,
         lacking,
     };
-    let remedy = Remedy { sender: node(1), receiver: node(3), way: Way::Alone };
-    let token = Token { missing: Some(missing), remedy: Some(remedy), ..Token::first(ring()) };
+    let remedy = Remedy {
+        sender: node(1),
+        receiver: node(3),
+        way: Way::Alone,
+    };
+    let token = Token {
+        missing: Some(missing),
+        remedy: Some(remedy),
+        ..Token::first(ring())
+    };
     let encoded = encode(|out| token.encode(out));
-    let missing = bytes(&[&[0, 0, 0, 2], &RING, &[0, 0, 0, 0, 0, 0, 0, 9, 4, 16, 1, 0x80], &[0; 14], &[5]]);
+    let missing = bytes(&[
+        &[0, 0, 0, 2],
+        &RING,
+        &[0, 0, 0, 0, 0, 0, 0, 9, 4, 16, 1, 0x80],
+        &[0; 14],
+        &[5],
+    ]);
     let by_hand = bytes(&[&[3], &missing, &[0; 15], &[2], &[0, 0, 0, 1, 0, 0, 0, 3, 1]]);
-    assert!(encoded.windows(by_hand.len()).any(|part| part == by_hand), "{encoded:?}");
+    assert!(
+        encoded.windows(by_hand.len()).any(|part| part == by_hand),
+        "{encoded:?}"
+    );
     assert_eq!(Frame::decode(&encoded), Ok(Frame::Token(token)));
 }
 
 #[test]
 fn regular() {
-    let head =
-        RegularHead { guarantee: Guarantee::Safe, count: 2, sender: node(3), ring: ring(), seq: Seq(9) };
-    let fragment = Fragment { message: 1, offset: 2, total: 5 };
+    let head = RegularHead {
+        guarantee: Guarantee::Safe,
+        count: 2,
+        sender: node(3),
+        ring: ring(),
+        seq: Seq(9),
+    };
+    let fragment = Fragment {
+        message: 1,
+        offset: 2,
+        total: 5,
+    };
     let encoded = encode(|out| {
         head.encode(out);
         Entry::encode_head(out, None, 2);
@@ -129,14 +188,37 @@ fn regular() {
         &[1, 0, 0, 3, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 5],
         b"abc",
     ]);
-    check(&Frame::Regular(Regular { head, bytes: &by_hand }), &encoded, &by_hand);
+    check(
+        &Frame::Regular(Regular {
+            head,
+            bytes: &by_hand,
+        }),
+        &encoded,
+        &by_hand,
+    );
     let entries: Vec<_> = Entries::new(&head, &by_hand).collect();
-    let whole = Entry { fragment: None, bytes: b"hi" };
-    assert_eq!(entries, [whole, Entry { fragment: Some(fragment), bytes: b"abc" }]);
+    let whole = Entry {
+        fragment: None,
+        bytes: b"hi",
+    };
+    assert_eq!(
+        entries,
+        [
+            whole,
+            Entry {
+                fragment: Some(fragment),
+                bytes: b"abc"
+            }
+        ]
+    );
 }
 
 fn reach() -> ReachTable {
-    let stake = Stake { votes: 2, device: 0x102, needed: 4 };
+    let stake = Stake {
+        votes: 2,
+        device: 0x102,
+        needed: 4,
+    };
     let row = |owner, reaches| ReachRow {
         owner,
         version: 7,
@@ -144,15 +226,23 @@ fn reach() -> ReachTable {
         reaches: Marks(reaches),
         ..ReachRow::default()
     };
-    let judges = ReachRow { poor: Marks(0b010), doubtful: Marks(0b100), ..row(0, 0b110) };
-    ReachTable { members: vec![member(1), member(2), member(3)], rows: vec![judges, row(2, 0b001)] }
+    let judges = ReachRow {
+        poor: Marks(0b010),
+        doubtful: Marks(0b100),
+        ..row(0, 0b110)
+    };
+    ReachTable {
+        members: vec![member(1), member(2), member(3)],
+        rows: vec![judges, row(2, 0b001)],
+    }
 }
 
 fn reach_by_hand() -> Vec<u8> {
     let one = |id| [0, 0, 0, id, id, 0, 0, 0, 0, 0, 0xb0, 0x07];
     let rows = [
         0, 2, // count
-        0, 0, 0, 0, 7, 0, 2, 1, 2, 0, 4, 3, 0b110, 0b010, 0b100, // owner, version, stake, flags, marks
+        0, 0, 0, 0, 7, 0, 2, 1, 2, 0, 4, 3, 0b110, 0b010,
+        0b100, // owner, version, stake, flags, marks
         2, 0, 0, 0, 7, 0, 2, 1, 2, 0, 4, 0, 0b001,
     ];
     bytes(&[&[0, 3], &one(1), &one(2), &one(3), &rows])
@@ -161,50 +251,117 @@ fn reach_by_hand() -> Vec<u8> {
 #[test]
 fn join() {
     let (fail, heard, chosen) = (Marks(0b010), Marks(0b111), Marks(0b101));
-    let join = Join { ring_seq: RingSeq(8), serial: 9, reach: reach(), fail, heard, chosen };
+    let join = Join {
+        ring_seq: RingSeq(8),
+        serial: 9,
+        reach: reach(),
+        fail,
+        heard,
+        chosen,
+    };
     let head = [2, 1, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9];
     let by_hand = bytes(&[&head, &reach_by_hand(), &[0b010, 0b111, 0b101]]);
-    check(&Frame::Join(join.clone()), &encode(|out| join.encode(out)), &by_hand);
+    check(
+        &Frame::Join(join.clone()),
+        &encode(|out| join.encode(out)),
+        &by_hand,
+    );
     let mut beyond = by_hand.clone();
     *beyond.last_mut().unwrap() = 0b1000;
     assert!(Frame::decode(&beyond).is_err(), "a fourth of three members");
     let one = |id| [0, 0, 0, id, id, 0, 0, 0, 0, 0, 0xb0, 0x07];
     let unsorted = bytes(&[&head, &[0, 2], &one(2), &one(1), &[0, 0, 0, 0, 0]]);
-    assert_eq!(Frame::decode(&unsorted), Err(FrameError::Unsorted { kind: FrameKind::Join }));
+    assert_eq!(
+        Frame::decode(&unsorted),
+        Err(FrameError::Unsorted {
+            kind: FrameKind::Join
+        })
+    );
     for owners in [[2, 0], [0, 0], [0, 3]] {
         let row = |owner| [owner, 0, 0, 0, 7, 0, 2, 0, 0, 0, 4, 0, 0];
-        let table = bytes(&[&reach_by_hand()[..38], &[0, 2], &row(owners[0]), &row(owners[1])]);
+        let table = bytes(&[
+            &reach_by_hand()[..38],
+            &[0, 2],
+            &row(owners[0]),
+            &row(owners[1]),
+        ]);
         let rows = Frame::decode(&bytes(&[&head, &table, &[0, 0, 0]])).err();
-        assert_eq!(rows, Some(FrameError::Unsorted { kind: FrameKind::Join }), "rows of {owners:?}");
+        assert_eq!(
+            rows,
+            Some(FrameError::Unsorted {
+                kind: FrameKind::Join
+            }),
+            "rows of {owners:?}"
+        );
     }
 }
 
 #[test]
 fn merge_detect() {
     let (members, chosen) = (Marks(0b001), Marks(0b111));
-    let waits = vec![FlapWait { node: node(3), left_ms: 0x0102 }];
-    let notice = MergeDetect { ring: ring(), serial: 9, reach: reach(), members, chosen, waits };
+    let waits = vec![FlapWait {
+        node: node(3),
+        left_ms: 0x0102,
+    }];
+    let notice = MergeDetect {
+        ring: ring(),
+        serial: 9,
+        reach: reach(),
+        members,
+        chosen,
+        waits,
+    };
     let waits = [0, 1, 0, 0, 0, 3, 0, 0, 1, 2];
-    let by_hand = bytes(&[&[4, 1], &RING, &[0, 0, 0, 9], &reach_by_hand(), &[0b001, 0b111], &waits]);
-    check(&Frame::MergeDetect(notice.clone()), &encode(|out| notice.encode(out)), &by_hand);
+    let by_hand = bytes(&[
+        &[4, 1],
+        &RING,
+        &[0, 0, 0, 9],
+        &reach_by_hand(),
+        &[0b001, 0b111],
+        &waits,
+    ]);
+    check(
+        &Frame::MergeDetect(notice.clone()),
+        &encode(|out| notice.encode(out)),
+        &by_hand,
+    );
 }
 
 #[test]
 fn rows_of_one_ring_give_it_once() {
-    let ring = Some(InstalledRing { seq: RingSeq(0x0c), members: Marks(0b101) });
+    let ring = Some(InstalledRing {
+        seq: RingSeq(0x0c),
+        members: Marks(0b101),
+    });
     let mut reach = reach();
-    reach.rows.iter_mut().for_each(|row| (row.ring, row.poor, row.doubtful) = (ring, Marks(0), Marks(0)));
+    reach
+        .rows
+        .iter_mut()
+        .for_each(|row| (row.ring, row.poor, row.doubtful) = (ring, Marks(0), Marks(0)));
     reach.rows[0].damped = Marks(0b010);
     let none = Marks(0);
-    let join = Join { ring_seq: RingSeq(8), serial: 9, reach, fail: none, heard: none, chosen: none };
+    let join = Join {
+        ring_seq: RingSeq(8),
+        serial: 9,
+        reach,
+        fail: none,
+        heard: none,
+        chosen: none,
+    };
     let by_hand = bytes(&[
         &[2, 1, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9],
         &reach_by_hand()[..40],
-        &[0, 0, 0, 0, 7, 0, 2, 1, 2, 0, 4, 12, 0b110, 0b010, 0, 0, 0, 0, 0, 0, 0, 0x0c, 0b101],
+        &[
+            0, 0, 0, 0, 7, 0, 2, 1, 2, 0, 4, 12, 0b110, 0b010, 0, 0, 0, 0, 0, 0, 0, 0x0c, 0b101,
+        ],
         &[2, 0, 0, 0, 7, 0, 2, 1, 2, 0, 4, 16, 0b001],
         &[0, 0, 0],
     ]);
-    check(&Frame::Join(join.clone()), &encode(|out| join.encode(out)), &by_hand);
+    check(
+        &Frame::Join(join.clone()),
+        &encode(|out| join.encode(out)),
+        &by_hand,
+    );
 }
 
 #[test]
@@ -225,7 +382,10 @@ fn commit_token() {
     held.insert(1);
     held.insert(9);
     let report = CommitReport {
-        terms: Terms { features: 1, window: 0x0203 },
+        terms: Terms {
+            features: 1,
+            window: 0x0203,
+        },
         old_ring: ring(),
         aru: Seq(3),
         delivered: Seq(2),
@@ -236,16 +396,41 @@ fn commit_token() {
         more: vec![0xee],
     };
     assert!([1, 2, 3, 5, 13].iter().all(|&seq| report.holds(Seq(seq))));
-    assert!([4, 6, 12, 14, u64::MAX].iter().all(|&seq| !report.holds(Seq(seq))));
+    assert!(
+        [4, 6, 12, 14, u64::MAX]
+            .iter()
+            .all(|&seq| !report.holds(Seq(seq)))
+    );
     let entries = vec![
-        CommitEntry { member: member(1), report: Some(report) },
-        CommitEntry { member: member(2), report: None },
+        CommitEntry {
+            member: member(1),
+            report: Some(report),
+        },
+        CommitEntry {
+            member: member(2),
+            report: None,
+        },
     ];
     let (losses, crashes, age_ms, waited_ms) = (4, 5, 0x0607, 8);
-    let record =
-        FlapRecord { member: member(3), losses, crashes, is_lost: true, has_left: false, age_ms, waited_ms };
-    let flaps = FlapTable { source: RingSeq(9), records: vec![record] };
-    let token = CommitToken { ring: ring(), hop: 6, entries, flaps };
+    let record = FlapRecord {
+        member: member(3),
+        losses,
+        crashes,
+        is_lost: true,
+        has_left: false,
+        age_ms,
+        waited_ms,
+    };
+    let flaps = FlapTable {
+        source: RingSeq(9),
+        records: vec![record],
+    };
+    let token = CommitToken {
+        ring: ring(),
+        hop: 6,
+        entries,
+        flaps,
+    };
     let by_hand = bytes(&[
         &[3, 1],
         &RING,
@@ -253,24 +438,48 @@ fn commit_token() {
         &[0, 0, 0, 1, 1, 0, 0, 0, 0, 0, 0xb0, 0x07, 0, 67],
         &[0, 0, 0, 1, 0, 0, 2, 3],
         &RING,
-        &[0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 13],
+        &[
+            0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0,
+            0, 0, 13,
+        ],
         &[0, 1, 0, 0, 0, 7, 0, 2, 0b10, 0b10, 0xee],
         &[0, 0, 0, 2, 2, 0, 0, 0, 0, 0, 0xb0, 0x07, 0, 0],
         &[0, 0, 0, 0, 0, 0, 0, 9, 0, 1],
-        &[0, 0, 0, 3, 3, 0, 0, 0, 0, 0, 0xb0, 0x07, 4, 5, 1, 0, 0, 6, 7, 0, 0, 0, 8],
+        &[
+            0, 0, 0, 3, 3, 0, 0, 0, 0, 0, 0xb0, 0x07, 4, 5, 1, 0, 0, 6, 7, 0, 0, 0, 8,
+        ],
     ]);
-    check(&Frame::CommitToken(token.clone()), &encode(|out| token.encode(out)), &by_hand);
+    check(
+        &Frame::CommitToken(token.clone()),
+        &encode(|out| token.encode(out)),
+        &by_hand,
+    );
 }
 
 #[test]
 fn notices_and_parts() {
     let ring = ring();
     let leave = Leave { ring };
-    check(&Frame::Leave(leave), &encode(|out| leave.encode(out)), &bytes(&[&[6, 1], &RING]));
-    let (request, ack) = (HoldCancel { ring, token_seq: 5 }, TokenAck { ring, token_seq: 5 });
+    check(
+        &Frame::Leave(leave),
+        &encode(|out| leave.encode(out)),
+        &bytes(&[&[6, 1], &RING]),
+    );
+    let (request, ack) = (
+        HoldCancel { ring, token_seq: 5 },
+        TokenAck { ring, token_seq: 5 },
+    );
     let by_hand = |kind| bytes(&[&[kind, 1], &RING, &[0, 0, 0, 0, 0, 0, 0, 5]]);
-    check(&Frame::HoldCancel(request), &encode(|out| request.encode(out)), &by_hand(5));
-    check(&Frame::TokenAck(ack), &encode(|out| ack.encode(out)), &by_hand(7));
+    check(
+        &Frame::HoldCancel(request),
+        &encode(|out| request.encode(out)),
+        &by_hand(5),
+    );
+    check(
+        &Frame::TokenAck(ack),
+        &encode(|out| ack.encode(out)),
+        &by_hand(7),
+    );
     for (is_answer, awaits_caller, is_promise, reports_queue, flags) in [
         (false, false, false, false, 0),
         (true, false, false, false, 1),
@@ -288,10 +497,23 @@ fn notices_and_parts() {
             reports_queue,
         };
         let by_hand = bytes(&[&by_hand(9), &[flags, 0, 0, 0, 0, 0, 0, 0, 7]]);
-        check(&Frame::RollCall(call), &encode(|out| call.encode(out)), &by_hand);
+        check(
+            &Frame::RollCall(call),
+            &encode(|out| call.encode(out)),
+            &by_hand,
+        );
     }
-    let part = Part { id: 1, index: 2, count: 3, bytes: b"x" };
-    check(&Frame::Part(part), &encode(|out| part.encode(out)), &[8, 1, 0, 0, 0, 0, 0, 0, 0, 1, 2, 3, b'x']);
+    let part = Part {
+        id: 1,
+        index: 2,
+        count: 3,
+        bytes: b"x",
+    };
+    check(
+        &Frame::Part(part),
+        &encode(|out| part.encode(out)),
+        &[8, 1, 0, 0, 0, 0, 0, 0, 0, 1, 2, 3, b'x'],
+    );
 }
 
 #[test]
@@ -301,9 +523,19 @@ fn what_cannot_be_is_refused() {
     assert_eq!(Frame::decode(&[0, 2]), Err(FrameError::Version { got: 2 }));
     // A count that exceeds the frame's length causes no allocation.
     let greedy = bytes(&[&[2, 1, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9, 0, 128]]);
-    assert!(matches!(Frame::decode(&greedy), Err(FrameError::Truncated { .. })));
+    assert!(matches!(
+        Frame::decode(&greedy),
+        Err(FrameError::Truncated { .. })
+    ));
     let too_many = bytes(&[&[2, 1, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9, 0xff, 0xff]]);
-    assert!(matches!(Frame::decode(&too_many), Err(FrameError::TooMany { count: 65535, max: 128, .. })));
+    assert!(matches!(
+        Frame::decode(&too_many),
+        Err(FrameError::TooMany {
+            count: 65535,
+            max: 128,
+            ..
+        })
+    ));
 }
 
 proptest! {

@@ -142,16 +142,27 @@ impl Token {
             unloaded: Duration::ZERO,
         };
         if token.aru > token.seq {
-            return Err(FrameError::Contradiction { kind, what: "aru above seq" });
+            return Err(FrameError::Contradiction {
+                kind,
+                what: "aru above seq",
+            });
         }
         let count = from.count(RTR_MAX, 26)?;
         token.rtr.reserve_exact(count);
         for _ in 0..count {
-            token.rtr.push(RetransmitRange { ring: from.ring()?, first: from.seq()?, count: from.u16()? });
+            token.rtr.push(RetransmitRange {
+                ring: from.ring()?,
+                first: from.seq()?,
+                count: from.u16()?,
+            });
         }
         let present = from.u8()?;
-        token.missing = (present & 1 != 0).then(|| MissingFrame::decode(&mut from)).transpose()?;
-        token.remedy = (present & 2 != 0).then(|| Remedy::decode(&mut from)).transpose()?;
+        token.missing = (present & 1 != 0)
+            .then(|| MissingFrame::decode(&mut from))
+            .transpose()?;
+        token.remedy = (present & 2 != 0)
+            .then(|| Remedy::decode(&mut from))
+            .transpose()?;
         token.congestion = from.u8()?;
         token.shortest = Duration::from_micros(from.u32()?.into());
         token.unloaded = Duration::from_micros(from.u32()?.into());

@@ -56,18 +56,29 @@ impl PauseAnnouncements {
         out: &mut Outbox,
     ) -> Result<(), Error> {
         if seconds > PAUSE_SECONDS_MAX {
-            return Err(Error::new(ErrorKind::BadRequest, format!("the maximum is {PAUSE_SECONDS_MAX} s")));
+            return Err(Error::new(
+                ErrorKind::BadRequest,
+                format!("the maximum is {PAUSE_SECONDS_MAX} s"),
+            ));
         }
         if seconds == 0 && self.awaited != Some(target) {
-            return Err(Error::new(ErrorKind::Refused, "there is no announcement to revoke"));
+            return Err(Error::new(
+                ErrorKind::Refused,
+                "there is no announcement to revoke",
+            ));
         }
         if self.pending.is_some() || self.awaited.is_some_and(|awaited| awaited != target) {
             let message = "the cluster is already waiting for another node (see `corosyncctl status`), or another client \
                            is announcing a pause";
             return Err(Error::new(ErrorKind::InProgress, message));
         }
-        self.pending = Some(PendingPause { command, target, until: now + ANSWER_MAX });
-        out.messages.push_back(AdminMessage::ExpectPause { target, seconds }.send());
+        self.pending = Some(PendingPause {
+            command,
+            target,
+            until: now + ANSWER_MAX,
+        });
+        out.messages
+            .push_back(AdminMessage::ExpectPause { target, seconds }.send());
         Ok(())
     }
 
@@ -104,9 +115,12 @@ impl PauseAnnouncements {
             }
         }
         if pause.by == me {
-            let needed =
-                "without it, they have no majority of all votes. A pause will be treated as a node failure";
-            let answer = if takes_effect { Ok(()) } else { Err(Error::new(ErrorKind::NoQuorum, needed)) };
+            let needed = "without it, they have no majority of all votes. A pause will be treated as a node failure";
+            let answer = if takes_effect {
+                Ok(())
+            } else {
+                Err(Error::new(ErrorKind::NoQuorum, needed))
+            };
             self.reply(answer, out, |target| target == pause.member);
         }
         takes_effect
@@ -119,12 +133,20 @@ impl PauseAnnouncements {
 
     /// A ring is synchronised. An announcement that has not been delivered before must be repeated: the member may be lost.
     pub(super) fn on_ring(&mut self, out: &mut Outbox) {
-        self.reply(Err(Error::new(ErrorKind::Busy, "the membership has changed")), out, |_| true);
+        self.reply(
+            Err(Error::new(ErrorKind::Busy, "the membership has changed")),
+            out,
+            |_| true,
+        );
     }
 
     /// Ends a request that the ring has not delivered in time.
     pub(super) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
-        if self.pending.as_ref().is_some_and(|pending| pending.until <= now) {
+        if self
+            .pending
+            .as_ref()
+            .is_some_and(|pending| pending.until <= now)
+        {
             let message = "the ring has not delivered the announcement in time";
             self.reply(Err(Error::new(ErrorKind::Failed, message)), out, |_| true);
         }
@@ -136,7 +158,12 @@ impl PauseAnnouncements {
     }
 
     /// Answers the waiting client, if it has announced the pause of such a member.
-    fn reply(&mut self, answer: Result<(), Error>, out: &mut Outbox, is_it: impl Fn(Member) -> bool) {
+    fn reply(
+        &mut self,
+        answer: Result<(), Error>,
+        out: &mut Outbox,
+        is_it: impl Fn(Member) -> bool,
+    ) {
         if let Some(pending) = self.pending.take_if(|pending| is_it(pending.target)) {
             out.conclude(pending.command, answer);
         }

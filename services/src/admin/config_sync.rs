@@ -117,7 +117,11 @@ pub(crate) enum Output {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Note {
     /// The sender has this file.
-    News { digest: u64, version: u64, agreement: Agreement },
+    News {
+        digest: u64,
+        version: u64,
+        agreement: Agreement,
+    },
     /// The sender does not need this file. `edited`: the version of its own one if that is not agreed, else 0.
     Have { digest: u64, edited: u64 },
     /// The sender wants the text of this file from this offset on.
@@ -157,22 +161,39 @@ impl ConfigSync {
         if self.file != file {
             (self.file, self.coming) = (file, None);
             // The members of the ring get the file from the change itself.
-            self.peers.values_mut().for_each(|peer| peer.announce(now + INSTALL_MAX));
+            self.peers
+                .values_mut()
+                .for_each(|peer| peer.announce(now + INSTALL_MAX));
             self.schedule();
         }
     }
 
     /// The announcement of this node's file. `None`: other nodes must not get it.
     fn news(&self) -> Option<Note> {
-        let InstalledFile { digest, version, agreement, .. } = self.file;
+        let InstalledFile {
+            digest,
+            version,
+            agreement,
+            ..
+        } = self.file;
         let agreement = agreement.or(mutant!(UnagreedFileSpreads).then(Agreement::default));
-        agreement.filter(|_| version > 0).map(|agreement| Note::News { digest, version, agreement })
+        agreement
+            .filter(|_| version > 0)
+            .map(|agreement| Note::News {
+                digest,
+                version,
+                agreement,
+            })
     }
 
     /// The largest frame that reaches a node has changed. This comes before [`handle_up`](Self::handle_up), too.
     pub(crate) fn handle_path(&mut self, node: NodeId, frame_bytes: usize) {
         let frame_bytes = frame_bytes.clamp(FRAME_BYTES_MIN, FRAME_BYTES_MAX);
-        let peer = self.peers.entry(node).or_insert(SyncPeer { frame_bytes, news_at: None, quick_left: 0 });
+        let peer = self.peers.entry(node).or_insert(SyncPeer {
+            frame_bytes,
+            news_at: None,
+            quick_left: 0,
+        });
         peer.frame_bytes = frame_bytes;
     }
 
@@ -193,13 +214,19 @@ impl ConfigSync {
 
     /// Sends the announcements that are due.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
-        let Some(news) = self.due.filter(|at| *at <= now).and_then(|_| self.news()) else { return };
+        let Some(news) = self.due.filter(|at| *at <= now).and_then(|_| self.news()) else {
+            return;
+        };
         let news = news.encode();
         for (&node, peer) in &mut self.peers {
             if peer.news_at.is_none_or(|at| at > now) {
                 continue;
             }
-            let interval = if peer.quick_left > 0 { NEWS_INTERVAL } else { NEWS_INTERVAL_LONG };
+            let interval = if peer.quick_left > 0 {
+                NEWS_INTERVAL
+            } else {
+                NEWS_INTERVAL_LONG
+            };
             peer.quick_left = peer.quick_left.saturating_sub(1);
             peer.news_at = Some(now + interval);
             self.outputs.push_back(Output::Send(node, news.clone()));
@@ -213,7 +240,9 @@ impl ConfigSync {
     }
 
     fn schedule(&mut self) {
-        self.due = self.news().and_then(|_| self.peers.values().filter_map(|peer| peer.news_at).min());
+        self.due = self
+            .news()
+            .and_then(|_| self.peers.values().filter_map(|peer| peer.news_at).min());
     }
 
     /// Returns the next effect to carry out.
@@ -225,15 +254,28 @@ impl ConfigSync {
     ///
     /// # Errors
     /// The frame was dropped.
-    pub(crate) fn handle_frame(&mut self, now: Instant, from: NodeId, frame: &[u8]) -> Result<(), NoteError> {
+    pub(crate) fn handle_frame(
+        &mut self,
+        now: Instant,
+        from: NodeId,
+        frame: &[u8],
+    ) -> Result<(), NoteError> {
         match Note::decode(frame)? {
-            Note::News { digest, version, agreement } => {
+            Note::News {
+                digest,
+                version,
+                agreement,
+            } => {
                 // A file that the daemon could not use is fetched again at each slow announcement, and at no quick one.
                 let is_taken = |(taken, at): (u64, Instant)| {
                     taken == digest && now.since(at) < NEWS_INTERVAL_LONG * 3 / 4
                 };
                 if digest == self.file.digest || !self.file.yields_to(version, agreement) {
-                    let edited = if self.file.agreement.is_none() { self.file.version } else { 0 };
+                    let edited = if self.file.agreement.is_none() {
+                        self.file.version
+                    } else {
+                        0
+                    };
                     self.send(from, &Note::Have { digest, edited });
                 } else if !self.taken.is_some_and(is_taken) {
                     let goes_on = |coming: &Fetch| {
@@ -242,8 +284,13 @@ impl ConfigSync {
                     };
                     if !self.coming.as_ref().is_some_and(goes_on) {
                         info!(node = %from, version, "node has a newer configuration file: fetching it");
-                        self.coming =
-                            Some(Fetch { from, digest, agreement, text: BytesMut::new(), progress: now });
+                        self.coming = Some(Fetch {
+                            from,
+                            digest,
+                            agreement,
+                            text: BytesMut::new(),
+                            progress: now,
+                        });
                     }
                     self.fetch(from);
                 }
@@ -252,7 +299,11 @@ impl ConfigSync {
             Note::Have { digest, .. } | Note::Ask(digest, _)
                 if digest != self.file.digest || self.news().is_none() => {}
             Note::Have { edited, .. } => {
-                let was_due = self.peers.get_mut(&from).and_then(|peer| peer.news_at.take()).is_some();
+                let was_due = self
+                    .peers
+                    .get_mut(&from)
+                    .and_then(|peer| peer.news_at.take())
+                    .is_some();
                 if was_due && edited > self.file.version {
                     warn!(
                         node = %from, version = edited, own = self.file.version,
@@ -263,7 +314,12 @@ impl ConfigSync {
                 self.schedule();
             }
             Note::Ask(digest, offset) => self.answer(from, digest, offset),
-            Note::Piece { digest, offset, total, bytes } => {
+            Note::Piece {
+                digest,
+                offset,
+                total,
+                bytes,
+            } => {
                 self.on_piece(now, from, digest, (offset, total, &bytes));
             }
         }
@@ -272,7 +328,9 @@ impl ConfigSync {
 
     /// Asks for the next part of the newer text, if it comes from this node.
     fn fetch(&mut self, from: NodeId) {
-        if let Some(Fetch { digest, text, .. }) = self.coming.as_ref().filter(|coming| coming.from == from) {
+        if let Some(Fetch { digest, text, .. }) =
+            self.coming.as_ref().filter(|coming| coming.from == from)
+        {
             let note = Note::Ask(*digest, bytes_u32(text.len()));
             self.send(from, &note);
         }
@@ -280,12 +338,21 @@ impl ConfigSync {
 
     /// Sends a part of this node's text.
     fn answer(&mut self, to: NodeId, digest: u64, offset: u32) {
-        let Some(peer) = self.peers.get(&to) else { return };
+        let Some(peer) = self.peers.get(&to) else {
+            return;
+        };
         let room = peer.frame_bytes - HEAD_BYTES;
-        let start = usize::try_from(offset).unwrap_or(usize::MAX).min(self.file.text.len());
+        let start = usize::try_from(offset)
+            .unwrap_or(usize::MAX)
+            .min(self.file.text.len());
         let end = self.file.text.len().min(start.saturating_add(room));
         let bytes = self.file.text.slice(start..end);
-        let note = Note::Piece { digest, offset, total: bytes_u32(self.file.text.len()), bytes };
+        let note = Note::Piece {
+            digest,
+            offset,
+            total: bytes_u32(self.file.text.len()),
+            bytes,
+        };
         self.send(to, &note);
     }
 
@@ -297,8 +364,19 @@ impl ConfigSync {
         (offset, total, bytes): (u32, u32, &[u8]),
     ) {
         let total = usize::try_from(total).unwrap_or(usize::MAX);
-        let coming = self.coming.as_mut().filter(|coming| (coming.from, coming.digest) == (from, digest));
-        let Some(Fetch { agreement, text, progress, .. }) = coming else { return };
+        let coming = self
+            .coming
+            .as_mut()
+            .filter(|coming| (coming.from, coming.digest) == (from, digest));
+        let Some(Fetch {
+            agreement,
+            text,
+            progress,
+            ..
+        }) = coming
+        else {
+            return;
+        };
         let is_next = bytes_u32(text.len()) == offset && !bytes.is_empty();
         if !is_next || total > TEXT_BYTES_MAX || text.len() + bytes.len() > total {
             // A late duplicate, or a fault of the sender. The next announcement starts again here.
@@ -310,7 +388,8 @@ impl ConfigSync {
         if text.len() < total {
             return self.fetch(from);
         }
-        self.outputs.push_back(Output::Take(std::mem::take(text).freeze(), *agreement));
+        self.outputs
+            .push_back(Output::Take(std::mem::take(text).freeze(), *agreement));
         self.coming = None;
         self.taken = Some((digest, now));
     }
@@ -331,7 +410,11 @@ impl Note {
         let mut out = BytesMut::with_capacity(HEAD_BYTES);
         out.put_slice(&[KIND, FORMAT]);
         match self {
-            Self::News { digest, version, agreement } => {
+            Self::News {
+                digest,
+                version,
+                agreement,
+            } => {
                 out.put_u8(1);
                 out.put_u64(*digest);
                 out.put_u64(*version);
@@ -347,7 +430,12 @@ impl Note {
                 out.put_u64(*digest);
                 out.put_u32(*offset);
             }
-            Self::Piece { digest, offset, total, bytes } => {
+            Self::Piece {
+                digest,
+                offset,
+                total,
+                bytes,
+            } => {
                 out.put_u8(4);
                 out.put_u64(*digest);
                 out.put_u32(*offset);
@@ -368,10 +456,15 @@ impl Note {
         }
         let digest = rest.try_get_u64()?;
         Ok(match what {
-            1 => {
-                Self::News { digest, version: rest.try_get_u64()?, agreement: Agreement::decode(&mut rest)? }
-            }
-            2 => Self::Have { digest, edited: rest.try_get_u64()? },
+            1 => Self::News {
+                digest,
+                version: rest.try_get_u64()?,
+                agreement: Agreement::decode(&mut rest)?,
+            },
+            2 => Self::Have {
+                digest,
+                edited: rest.try_get_u64()?,
+            },
             3 => Self::Ask(digest, rest.try_get_u32()?),
             4 => Self::Piece {
                 digest,
@@ -405,8 +498,16 @@ mod tests {
 
     /// A file. `agreed`: the sequence of the ring that has agreed on it, and the round.
     fn file(text: &[u8], version: u64, agreed: Option<(u64, u32)>) -> InstalledFile {
-        let agreement = agreed.map(|(seq, round)| Agreement { forced: 0, seq, rep: 1, round });
-        InstalledFile { agreement, ..InstalledFile::new(Bytes::copy_from_slice(text), version, Vec::new()) }
+        let agreement = agreed.map(|(seq, round)| Agreement {
+            forced: 0,
+            seq,
+            rep: 1,
+            round,
+        });
+        InstalledFile {
+            agreement,
+            ..InstalledFile::new(Bytes::copy_from_slice(text), version, Vec::new())
+        }
     }
 
     /// Node 1 has a text of version 9, and node 2 one of version 7.
@@ -430,7 +531,8 @@ mod tests {
     /// texts that node 2 has got.
     fn talk(pair: &mut [ConfigSync; 2], now: Instant, loses: &[usize]) -> Vec<Bytes> {
         let (mut taken, mut frames) = (Vec::new(), 0);
-        pair.iter_mut().for_each(|config_sync| config_sync.handle_timeout(now));
+        pair.iter_mut()
+            .for_each(|config_sync| config_sync.handle_timeout(now));
         while let Some((from, output)) =
             (0..2).find_map(|from| pair[from].poll_output().map(|output| (from, output)))
         {
@@ -445,7 +547,9 @@ mod tests {
                     if !loses.contains(&frames) {
                         let receiver = to.get() as usize - 1;
                         assert_ne!(receiver, from);
-                        pair[receiver].handle_frame(now, node(from as u32 + 1), &frame).expect("a frame");
+                        pair[receiver]
+                            .handle_frame(now, node(from as u32 + 1), &frame)
+                            .expect("a frame");
                     }
                 }
             }
@@ -462,7 +566,10 @@ mod tests {
         assert!(talk(&mut pair, at(1), &[]).is_empty());
         pair[1].keep(at(1), file(&text, 9, Some((4, 1))));
         assert!(talk(&mut pair, at(5), &[]).is_empty());
-        assert_eq!([pair[0].poll_timeout(), pair[1].poll_timeout()], [None, None]);
+        assert_eq!(
+            [pair[0].poll_timeout(), pair[1].poll_timeout()],
+            [None, None]
+        );
     }
 
     #[test]
@@ -491,17 +598,61 @@ mod tests {
     #[test]
     fn only_an_agreed_file_of_a_higher_rank_is_taken() {
         for (why, first, second, is_taken) in [
-            ("one node's edit", file(b"a", 9, None), file(b"b", 7, None), false),
-            ("a higher version", file(b"a", 9, Some((4, 0))), file(b"b", 7, Some((8, 1))), true),
-            ("a later command", file(b"a", 9, Some((8, 1))), file(b"b", 9, Some((4, 2))), true),
-            ("a later majority", file(b"a", 9, Some((8, 0))), file(b"b", 9, Some((4, 1))), true),
-            ("the same text", file(b"a", 9, Some((8, 1))), file(b"a", 9, Some((4, 1))), false),
-            ("an edit is kept", file(b"a", 9, Some((8, 1))), file(b"b", 9, None), false),
-            ("a higher edit is kept", file(b"a", 9, Some((8, 1))), file(b"b", 10, None), false),
-            ("an agreed edit is kept", file(b"a", 9, Some((8, 1))), file(b"b", 9, Some((4, 0))), false),
+            (
+                "one node's edit",
+                file(b"a", 9, None),
+                file(b"b", 7, None),
+                false,
+            ),
+            (
+                "a higher version",
+                file(b"a", 9, Some((4, 0))),
+                file(b"b", 7, Some((8, 1))),
+                true,
+            ),
+            (
+                "a later command",
+                file(b"a", 9, Some((8, 1))),
+                file(b"b", 9, Some((4, 2))),
+                true,
+            ),
+            (
+                "a later majority",
+                file(b"a", 9, Some((8, 0))),
+                file(b"b", 9, Some((4, 1))),
+                true,
+            ),
+            (
+                "the same text",
+                file(b"a", 9, Some((8, 1))),
+                file(b"a", 9, Some((4, 1))),
+                false,
+            ),
+            (
+                "an edit is kept",
+                file(b"a", 9, Some((8, 1))),
+                file(b"b", 9, None),
+                false,
+            ),
+            (
+                "a higher edit is kept",
+                file(b"a", 9, Some((8, 1))),
+                file(b"b", 10, None),
+                false,
+            ),
+            (
+                "an agreed edit is kept",
+                file(b"a", 9, Some((8, 1))),
+                file(b"b", 9, Some((4, 0))),
+                false,
+            ),
         ] {
             let mut pair = pair_with(first, second);
-            assert_eq!(talk(&mut pair, at(0), &[]).len(), usize::from(is_taken), "{why}");
+            assert_eq!(
+                talk(&mut pair, at(0), &[]).len(),
+                usize::from(is_taken),
+                "{why}"
+            );
             assert_eq!(pair[0].poll_timeout().is_some(), is_taken, "{why}");
         }
     }
@@ -519,11 +670,27 @@ mod tests {
     fn a_sender_that_breaks_the_rules_costs_no_memory() {
         let mut config_sync = ConfigSync::default();
         config_sync.handle_path(node(1), 1_000);
-        let piece =
-            |offset, total| Note::Piece { digest: 3, offset, total, bytes: Bytes::from_static(b"four") };
-        let news = Note::News { digest: 3, version: 1, agreement: Agreement::default() };
-        for note in [piece(0, 4), news, piece(4, 8), piece(0, 3), piece(0, u32::MAX)] {
-            config_sync.handle_frame(at(0), node(1), &note.encode()).expect("a frame");
+        let piece = |offset, total| Note::Piece {
+            digest: 3,
+            offset,
+            total,
+            bytes: Bytes::from_static(b"four"),
+        };
+        let news = Note::News {
+            digest: 3,
+            version: 1,
+            agreement: Agreement::default(),
+        };
+        for note in [
+            piece(0, 4),
+            news,
+            piece(4, 8),
+            piece(0, 3),
+            piece(0, u32::MAX),
+        ] {
+            config_sync
+                .handle_frame(at(0), node(1), &note.encode())
+                .expect("a frame");
         }
         let outputs: Vec<Output> = std::iter::from_fn(|| config_sync.poll_output()).collect();
         assert_eq!(outputs, [Output::Send(node(1), Note::Ask(3, 0).encode())]);
@@ -532,48 +699,100 @@ mod tests {
 
     #[test]
     fn all_of_a_text_comes_from_the_node_that_has_announced_it() {
-        let news = Note::News { digest: 3, version: 1, agreement: Agreement::default() };
-        let piece =
-            |offset, bytes| Note::Piece { digest: 3, offset, total: 4, bytes: Bytes::from_static(bytes) };
+        let news = Note::News {
+            digest: 3,
+            version: 1,
+            agreement: Agreement::default(),
+        };
+        let piece = |offset, bytes| Note::Piece {
+            digest: 3,
+            offset,
+            total: 4,
+            bytes: Bytes::from_static(bytes),
+        };
         let mut config_sync = ConfigSync::default();
         let mut taken = |notes: &[(u64, u32, Note)]| {
             for (second, from, note) in notes {
-                config_sync.handle_frame(at(*second), node(*from), &note.encode()).expect("a frame");
+                config_sync
+                    .handle_frame(at(*second), node(*from), &note.encode())
+                    .expect("a frame");
             }
             std::iter::from_fn(|| config_sync.poll_output()).find_map(|output| match output {
                 Output::Take(text, _) => Some(text),
                 Output::Send(..) => None,
             })
         };
-        let mixed =
-            [(0, 1, news.clone()), (0, 1, piece(0, b"aa")), (0, 2, news.clone()), (0, 2, piece(2, b"bb"))];
+        let mixed = [
+            (0, 1, news.clone()),
+            (0, 1, piece(0, b"aa")),
+            (0, 2, news.clone()),
+            (0, 2, piece(2, b"bb")),
+        ];
         assert_eq!(taken(&mixed), None);
         // Node 1 has stopped answering.
-        let again = [(1, 2, news), (1, 2, piece(0, b"bb")), (1, 1, piece(2, b"aa")), (1, 2, piece(2, b"bb"))];
+        let again = [
+            (1, 2, news),
+            (1, 2, piece(0, b"bb")),
+            (1, 1, piece(2, b"aa")),
+            (1, 2, piece(2, b"bb")),
+        ];
         assert_eq!(taken(&again), Some(Bytes::from_static(b"bbbb")));
     }
 
     #[test]
     fn bytes_are_where_the_table_says() {
-        let piece = Note::Piece { digest: 9, offset: 2, total: 5, bytes: Bytes::from_static(b"cde") };
+        let piece = Note::Piece {
+            digest: 9,
+            offset: 2,
+            total: 5,
+            bytes: Bytes::from_static(b"cde"),
+        };
         let bytes = b"\x80\x02\x04\0\0\0\0\0\0\0\x09\0\0\0\x02\0\0\0\x05cde";
         assert_eq!(piece.encode()[..], bytes[..]);
         let news = Note::News {
             digest: 1,
             version: 2,
-            agreement: Agreement { forced: 0, seq: 3, rep: 4, round: 5 },
+            agreement: Agreement {
+                forced: 0,
+                seq: 3,
+                rep: 4,
+                round: 5,
+            },
         };
-        let numbers =
-            [&1_u64.to_be_bytes()[..], &2_u64.to_be_bytes(), &[0; 4], &3_u64.to_be_bytes()].concat();
-        assert_eq!(news.encode()[..], [&b"\x80\x02\x01"[..], &numbers, b"\0\0\0\x04\0\0\0\x05"].concat());
-        for note in [news, Note::Have { digest: 2, edited: 3 }, Note::Ask(3, 4), piece] {
+        let numbers = [
+            &1_u64.to_be_bytes()[..],
+            &2_u64.to_be_bytes(),
+            &[0; 4],
+            &3_u64.to_be_bytes(),
+        ]
+        .concat();
+        assert_eq!(
+            news.encode()[..],
+            [&b"\x80\x02\x01"[..], &numbers, b"\0\0\0\x04\0\0\0\x05"].concat()
+        );
+        for note in [
+            news,
+            Note::Have {
+                digest: 2,
+                edited: 3,
+            },
+            Note::Ask(3, 4),
+            piece,
+        ] {
             assert_eq!(Note::decode(&note.encode()), Ok(note));
         }
         for length in 0..HEAD_BYTES {
-            assert_eq!(Note::decode(&bytes[..length]), Err(NoteError::Truncated), "{length}");
+            assert_eq!(
+                Note::decode(&bytes[..length]),
+                Err(NoteError::Truncated),
+                "{length}"
+            );
         }
         assert_eq!(Note::decode(b"\x80\x03\x01"), Err(NoteError::Unknown(3, 1)));
-        assert_eq!(Note::decode(b"\x80\x02\x05\0\0\0\0\0\0\0\0"), Err(NoteError::Unknown(2, 5)));
+        assert_eq!(
+            Note::decode(b"\x80\x02\x05\0\0\0\0\0\0\0\0"),
+            Err(NoteError::Unknown(2, 5))
+        );
     }
 
     #[test]
@@ -582,14 +801,30 @@ mod tests {
             Note::News {
                 digest: 1,
                 version: 2,
-                agreement: Agreement { forced: 3, seq: 4, rep: 5, round: 6 },
+                agreement: Agreement {
+                    forced: 3,
+                    seq: 4,
+                    rep: 5,
+                    round: 6,
+                },
             },
-            Note::Have { digest: 1, edited: 2 },
+            Note::Have {
+                digest: 1,
+                edited: 2,
+            },
             Note::Ask(1, 2),
-            Note::Piece { digest: 1, offset: 2, total: 30, bytes: Bytes::from_static(b"text") },
+            Note::Piece {
+                digest: 1,
+                offset: 2,
+                total: 30,
+                bytes: Bytes::from_static(b"text"),
+            },
         ];
-        samples::check_bytes("wire/config-sync", &[1, 2], examples.map(|note| note.encode()), |bytes| {
-            Some(Note::decode(bytes).ok()?.encode().into())
-        });
+        samples::check_bytes(
+            "wire/config-sync",
+            &[1, 2],
+            examples.map(|note| note.encode()),
+            |bytes| Some(Note::decode(bytes).ok()?.encode().into()),
+        );
     }
 }

@@ -259,10 +259,19 @@ impl AdminMessage {
                 let (kind, content) = match proposal {
                     None => return bytes.freeze(),
                     Some(Proposal::Unknown(kind)) => (*kind, &Bytes::new()),
-                    Some(Proposal::Key(KeyProposal { wrapped, force: false })) => (PROPOSAL_KEY, wrapped),
-                    Some(Proposal::Key(KeyProposal { wrapped, .. })) => (PROPOSAL_KEY_FORCED, wrapped),
+                    Some(Proposal::Key(KeyProposal {
+                        wrapped,
+                        force: false,
+                    })) => (PROPOSAL_KEY, wrapped),
+                    Some(Proposal::Key(KeyProposal { wrapped, .. })) => {
+                        (PROPOSAL_KEY_FORCED, wrapped)
+                    }
                     Some(Proposal::File(FileProposal { text, base, force })) => {
-                        bytes.put_u8(if *force { PROPOSAL_FILE_FORCED } else { PROPOSAL_FILE });
+                        bytes.put_u8(if *force {
+                            PROPOSAL_FILE_FORCED
+                        } else {
+                            PROPOSAL_FILE
+                        });
                         base.iter().for_each(|hash| bytes.put_u64(*hash));
                         bytes.put_slice(text);
                         return bytes.freeze();
@@ -291,7 +300,9 @@ impl AdminMessage {
                     CheckVerdict::Good(common) => {
                         put_nodes(&common.nodes, &mut bytes);
                         let line = |(name, value)| format!("{name}{SEPARATOR}{value}");
-                        bytes.put_slice(text(&common.values.iter().map(line).collect::<Vec<_>>()).as_bytes());
+                        bytes.put_slice(
+                            text(&common.values.iter().map(line).collect::<Vec<_>>()).as_bytes(),
+                        );
                     }
                     CheckVerdict::Bad(lines) => bytes.put_slice(text(lines).as_bytes()),
                     CheckVerdict::NoQuorum(reason) => {
@@ -311,22 +322,37 @@ impl AdminMessage {
         let kind = rest.try_get_u8()?;
         Ok(match kind {
             KIND_KILL => {
-                let target = Member { node: node(rest.try_get_u32()?)?, boot: BootId(rest.try_get_u64()?) };
+                let target = Member {
+                    node: node(rest.try_get_u32()?)?,
+                    boot: BootId(rest.try_get_u64()?),
+                };
                 let reason = String::from_utf8_lossy(rest);
-                Self::Kill { target, reason: cut(&reason, REASON_BYTES_MAX).to_owned() }
+                Self::Kill {
+                    target,
+                    reason: cut(&reason, REASON_BYTES_MAX).to_owned(),
+                }
             }
             KIND_PAUSE => {
-                let target = Member { node: node(rest.try_get_u32()?)?, boot: BootId(rest.try_get_u64()?) };
-                Self::ExpectPause { target, seconds: rest.try_get_u32()? }
+                let target = Member {
+                    node: node(rest.try_get_u32()?)?,
+                    boot: BootId(rest.try_get_u64()?),
+                };
+                Self::ExpectPause {
+                    target,
+                    seconds: rest.try_get_u32()?,
+                }
             }
-            KIND_RESTART => {
-                Self::Restart(Member { node: node(rest.try_get_u32()?)?, boot: BootId(rest.try_get_u64()?) })
-            }
+            KIND_RESTART => Self::Restart(Member {
+                node: node(rest.try_get_u32()?)?,
+                boot: BootId(rest.try_get_u64()?),
+            }),
             KIND_RESTART_ANSWER => Self::RestartAnswer(match rest.try_get_u8()? {
                 0 => RestartAnswer::Agreed,
                 1 => RestartAnswer::Second,
                 2 => RestartAnswer::Needed,
-                _ => RestartAnswer::Refused(cut(&String::from_utf8_lossy(rest), LINES_BYTES_MAX).to_owned()),
+                _ => RestartAnswer::Refused(
+                    cut(&String::from_utf8_lossy(rest), LINES_BYTES_MAX).to_owned(),
+                ),
             }),
             KIND_ADMIT => Self::Admit(node(rest.try_get_u32()?)?),
             KIND_RELOAD => {
@@ -334,9 +360,17 @@ impl AdminMessage {
                 let proposal = match rest.split_first() {
                     None => None,
                     Some((&kind @ (PROPOSAL_FILE | PROPOSAL_FILE_FORCED), mut text)) => {
-                        let base = [text.try_get_u64()?, text.try_get_u64()?, text.try_get_u64()?];
+                        let base = [
+                            text.try_get_u64()?,
+                            text.try_get_u64()?,
+                            text.try_get_u64()?,
+                        ];
                         let force = kind == PROPOSAL_FILE_FORCED;
-                        Some(Proposal::File(FileProposal { text: message.slice_ref(text), base, force }))
+                        Some(Proposal::File(FileProposal {
+                            text: message.slice_ref(text),
+                            base,
+                            force,
+                        }))
                     }
                     Some((&kind @ (PROPOSAL_KEY | PROPOSAL_KEY_FORCED), wrapped)) => {
                         Some(Proposal::Key(KeyProposal {
@@ -352,11 +386,23 @@ impl AdminMessage {
             KIND_GOOD | KIND_BAD | KIND_NO_QUORUM | KIND_ABSENT => {
                 let seq = RingSeq(rest.try_get_u64()?);
                 let rep = node(rest.try_get_u32()?)?;
-                let ring = RingId { seq, rep, nonce: rest.try_get_u32()? };
+                let ring = RingId {
+                    seq,
+                    rep,
+                    nonce: rest.try_get_u32()?,
+                };
                 let by = node(rest.try_get_u32()?)?;
-                let round = RoundId { ring, by, number: rest.try_get_u64()? };
+                let round = RoundId {
+                    ring,
+                    by,
+                    number: rest.try_get_u64()?,
+                };
                 let has_nodes = matches!(kind, KIND_GOOD | KIND_ABSENT);
-                let nodes = if has_nodes { take_nodes(&mut rest)? } else { Vec::new() };
+                let nodes = if has_nodes {
+                    take_nodes(&mut rest)?
+                } else {
+                    Vec::new()
+                };
                 let text = String::from_utf8_lossy(rest);
                 let text = cut(&text, LINES_BYTES_MAX);
                 let lines = text.split_terminator('\n');
@@ -365,9 +411,10 @@ impl AdminMessage {
                     (name.to_owned(), value.to_owned())
                 };
                 let verdict = match kind {
-                    KIND_GOOD => {
-                        CheckVerdict::Good(CommonSettings { nodes, values: lines.map(pair).collect() })
-                    }
+                    KIND_GOOD => CheckVerdict::Good(CommonSettings {
+                        nodes,
+                        values: lines.map(pair).collect(),
+                    }),
                     KIND_NO_QUORUM => CheckVerdict::NoQuorum(text.to_owned()),
                     KIND_ABSENT => CheckVerdict::Absent(nodes),
                     _ => CheckVerdict::Bad(lines.map(str::to_owned).collect()),
@@ -382,8 +429,18 @@ impl AdminMessage {
 impl MemberState {
     pub(super) fn encode(&self) -> Bytes {
         let (mut bytes, file) = (BytesMut::new(), &self.file);
-        let others = [self.key.0, self.stored_key.0, file.version, file.digest, self.stored_votes];
-        self.settings.parts().into_iter().chain(others).for_each(|number| bytes.put_u64(number));
+        let others = [
+            self.key.0,
+            self.stored_key.0,
+            file.version,
+            file.digest,
+            self.stored_votes,
+        ];
+        self.settings
+            .parts()
+            .into_iter()
+            .chain(others)
+            .for_each(|number| bytes.put_u64(number));
         bytes.put_u8(file.agreement.is_some().into());
         file.agreement.unwrap_or_default().encode(&mut bytes);
         put_nodes(&file.nodes, &mut bytes);
@@ -397,9 +454,20 @@ impl MemberState {
         let (key, stored_key) = (Fingerprint(number()?), Fingerprint(number()?));
         let (version, digest, stored_votes) = (number()?, number()?, number()?);
         let agreement = (rest.try_get_u8()? == 1).then_some(Agreement::decode(&mut rest)?);
-        let file =
-            InstalledFile { text: Bytes::new(), digest, version, nodes: take_nodes(&mut rest)?, agreement };
-        Ok(Self { settings, key, stored_key, file, stored_votes })
+        let file = InstalledFile {
+            text: Bytes::new(),
+            digest,
+            version,
+            nodes: take_nodes(&mut rest)?,
+            agreement,
+        };
+        Ok(Self {
+            settings,
+            key,
+            stored_key,
+            file,
+            stored_votes,
+        })
     }
 }
 
@@ -410,11 +478,16 @@ fn node(number: u32) -> Result<NodeId, AdminMessageError> {
 fn put_nodes(nodes: &[NodeId], bytes: &mut BytesMut) {
     let count = u16::try_from(nodes.len()).unwrap_or(u16::MAX);
     bytes.put_u16(count);
-    nodes.iter().take(count.into()).for_each(|node| bytes.put_u32(node.get()));
+    nodes
+        .iter()
+        .take(count.into())
+        .for_each(|node| bytes.put_u32(node.get()));
 }
 
 fn take_nodes(rest: &mut &[u8]) -> Result<Vec<NodeId>, AdminMessageError> {
-    (0..rest.try_get_u16()?).map(|_| node(rest.try_get_u32()?)).collect()
+    (0..rest.try_get_u16()?)
+        .map(|_| node(rest.try_get_u32()?))
+        .collect()
 }
 
 /// Joins the lines to one text. If they exceed [`LINES_BYTES_MAX`], the last line gives the number of missing lines.
@@ -442,61 +515,135 @@ mod tests {
     }
 
     fn round() -> RoundId {
-        let ring = RingId { seq: RingSeq(0x0102), rep: node(3), nonce: 4 };
-        RoundId { ring, by: node(5), number: 6 }
+        let ring = RingId {
+            seq: RingSeq(0x0102),
+            rep: node(3),
+            nonce: 4,
+        };
+        RoundId {
+            ring,
+            by: node(5),
+            number: 6,
+        }
     }
 
     fn bad(lines: &[String]) -> AdminMessage {
-        AdminMessage::CheckVerdict { round: round(), verdict: CheckVerdict::Bad(lines.to_vec()) }
+        AdminMessage::CheckVerdict {
+            round: round(),
+            verdict: CheckVerdict::Bad(lines.to_vec()),
+        }
     }
 
     #[test]
     fn bytes_are_where_the_table_says() {
-        let target = Member { node: node(0x0a0b), boot: BootId(7) };
-        let kill = AdminMessage::Kill { target, reason: "why".into() };
-        assert_eq!(kill.encode()[..], *b"\x04\x01\0\0\x0a\x0b\0\0\0\0\0\0\0\x07why");
+        let target = Member {
+            node: node(0x0a0b),
+            boot: BootId(7),
+        };
+        let kill = AdminMessage::Kill {
+            target,
+            reason: "why".into(),
+        };
+        assert_eq!(
+            kill.encode()[..],
+            *b"\x04\x01\0\0\x0a\x0b\0\0\0\0\0\0\0\x07why"
+        );
         let (restart, answer) = (
             AdminMessage::Restart(target),
             AdminMessage::RestartAnswer(RestartAnswer::Refused("why".into())),
         );
-        assert_eq!(restart.encode()[..], *b"\x04\x0c\0\0\x0a\x0b\0\0\0\0\0\0\0\x07");
+        assert_eq!(
+            restart.encode()[..],
+            *b"\x04\x0c\0\0\x0a\x0b\0\0\0\0\0\0\0\x07"
+        );
         assert_eq!(answer.encode()[..], *b"\x04\x0d\x03why");
-        assert_eq!(AdminMessage::Admit(node(0x0a0b)).encode()[..], *b"\x04\x0e\0\0\x0a\x0b");
-        let pause = AdminMessage::ExpectPause { target, seconds: 30 };
-        assert_eq!(pause.encode()[..], *b"\x04\x0a\0\0\x0a\x0b\0\0\0\0\0\0\0\x07\0\0\0\x1e");
+        assert_eq!(
+            AdminMessage::Admit(node(0x0a0b)).encode()[..],
+            *b"\x04\x0e\0\0\x0a\x0b"
+        );
+        let pause = AdminMessage::ExpectPause {
+            target,
+            seconds: 30,
+        };
+        assert_eq!(
+            pause.encode()[..],
+            *b"\x04\x0a\0\0\x0a\x0b\0\0\0\0\0\0\0\x07\0\0\0\x1e"
+        );
         assert_eq!(pause.send().guarantee, Guarantee::Safe);
-        let reload = AdminMessage::Reload { number: 9, proposal: None };
+        let reload = AdminMessage::Reload {
+            number: 9,
+            proposal: None,
+        };
         assert_eq!(reload.encode()[..], *b"\x04\x02\0\0\0\0\0\0\0\x09");
-        let key = KeyProposal { wrapped: Bytes::from_static(b"secret"), force: true };
-        let rotation = AdminMessage::Reload { number: 9, proposal: Some(Proposal::Key(key)) };
-        assert_eq!(rotation.encode()[..], *b"\x04\x02\0\0\0\0\0\0\0\x09\x01secret");
+        let key = KeyProposal {
+            wrapped: Bytes::from_static(b"secret"),
+            force: true,
+        };
+        let rotation = AdminMessage::Reload {
+            number: 9,
+            proposal: Some(Proposal::Key(key)),
+        };
+        assert_eq!(
+            rotation.encode()[..],
+            *b"\x04\x02\0\0\0\0\0\0\0\x09\x01secret"
+        );
         let file = Proposal::File(FileProposal {
             text: Bytes::from_static(b"[totem]"),
             base: [1, 2, 3],
             force: true,
         });
-        let distribution = AdminMessage::Reload { number: 9, proposal: Some(file) };
+        let distribution = AdminMessage::Reload {
+            number: 9,
+            proposal: Some(file),
+        };
         let base = b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03";
         let head = b"\x04\x02\0\0\0\0\0\0\0\x09\x03";
-        assert_eq!(distribution.encode()[..], [&head[..], base, b"[totem]"].concat());
+        assert_eq!(
+            distribution.encode()[..],
+            [&head[..], base, b"[totem]"].concat()
+        );
 
         let head = b"\0\0\0\0\0\0\x01\x02\0\0\0\x03\0\0\0\x04\0\0\0\x05\0\0\0\0\0\0\0\x06";
-        let values = [("a", "1"), ("b", "2 ms")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let common = CommonSettings { nodes: vec![node(1), node(0x0203)], values: values.into() };
-        let good = AdminMessage::CheckVerdict { round: round(), verdict: CheckVerdict::Good(common) };
+        let values =
+            [("a", "1"), ("b", "2 ms")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let common = CommonSettings {
+            nodes: vec![node(1), node(0x0203)],
+            values: values.into(),
+        };
+        let good = AdminMessage::CheckVerdict {
+            round: round(),
+            verdict: CheckVerdict::Good(common),
+        };
         let common = b"\0\x02\0\0\0\x01\0\0\x02\x03a = 1\nb = 2 ms\n";
         assert_eq!(good.encode()[..], [&b"\x04\x03"[..], head, common].concat());
         assert_eq!(good.send().guarantee, Guarantee::Safe);
         let lines = ["f:1:2: a".to_owned(), "f:3:4: b".to_owned()];
-        assert_eq!(bad(&lines).encode()[..], [&b"\x04\x04"[..], head, b"f:1:2: a\nf:3:4: b\n"].concat());
+        assert_eq!(
+            bad(&lines).encode()[..],
+            [&b"\x04\x04"[..], head, b"f:1:2: a\nf:3:4: b\n"].concat()
+        );
 
-        let verdict = |verdict| AdminMessage::CheckVerdict { round: round(), verdict };
+        let verdict = |verdict| AdminMessage::CheckVerdict {
+            round: round(),
+            verdict,
+        };
         let no_quorum = verdict(CheckVerdict::NoQuorum("why".to_owned()));
-        assert_eq!(no_quorum.encode()[..], [&b"\x04\x05"[..], head, b"why"].concat());
+        assert_eq!(
+            no_quorum.encode()[..],
+            [&b"\x04\x05"[..], head, b"why"].concat()
+        );
         let absent = verdict(CheckVerdict::Absent(vec![node(3)]));
-        assert_eq!(absent.encode()[..], [&b"\x04\x06"[..], head, b"\0\x01\0\0\0\x03"].concat());
+        assert_eq!(
+            absent.encode()[..],
+            [&b"\x04\x06"[..], head, b"\0\x01\0\0\0\x03"].concat()
+        );
 
-        let agreement = Some(Agreement { forced: 0, seq: 8, rep: 9, round: 10 });
+        let agreement = Some(Agreement {
+            forced: 0,
+            seq: 8,
+            rep: 9,
+            round: 10,
+        });
         let state = AdminMessage::State(MemberState {
             settings: Digest::from_parts([1, 2, 3]),
             key: Fingerprint(4),
@@ -512,30 +659,62 @@ mod tests {
         });
         let numbers: Vec<u8> = (1..=8).flat_map(u64::to_be_bytes).collect();
         let rest = b"\x01\0\0\0\0\0\0\0\0\0\0\0\x08\0\0\0\x09\0\0\0\x0a\0\x01\0\0\0\x0b";
-        assert_eq!(state.encode()[..], [&b"\x04\x07"[..], &numbers, rest].concat());
+        assert_eq!(
+            state.encode()[..],
+            [&b"\x04\x07"[..], &numbers, rest].concat()
+        );
 
-        let others = [pause, restart, answer, reload, rotation, distribution, no_quorum, absent, state];
-        for message in others.into_iter().chain([kill, good, bad(&lines), bad(&[])]) {
+        let others = [
+            pause,
+            restart,
+            answer,
+            reload,
+            rotation,
+            distribution,
+            no_quorum,
+            absent,
+            state,
+        ];
+        for message in others
+            .into_iter()
+            .chain([kill, good, bad(&lines), bad(&[])])
+        {
             assert_eq!(AdminMessage::decode(&message.encode()), Ok(message));
         }
     }
 
     #[test]
     fn what_is_too_short_or_unknown_is_named() {
-        let common = CommonSettings { nodes: vec![node(1)], ..CommonSettings::default() };
-        let bytes =
-            AdminMessage::CheckVerdict { round: round(), verdict: CheckVerdict::Good(common) }.encode();
+        let common = CommonSettings {
+            nodes: vec![node(1)],
+            ..CommonSettings::default()
+        };
+        let bytes = AdminMessage::CheckVerdict {
+            round: round(),
+            verdict: CheckVerdict::Good(common),
+        }
+        .encode();
         for len in 1..bytes.len() {
-            assert_eq!(AdminMessage::decode(&bytes.slice(..len)), Err(AdminMessageError::Truncated), "{len}");
+            assert_eq!(
+                AdminMessage::decode(&bytes.slice(..len)),
+                Err(AdminMessageError::Truncated),
+                "{len}"
+            );
         }
         let decode = |bytes: &'static [u8]| AdminMessage::decode(&Bytes::from_static(bytes));
         assert_eq!(decode(b"\x04\x0f"), Err(AdminMessageError::UnknownKind(15)));
         let later = b"\x04\x02\0\0\0\0\0\0\0\x09\x04what";
         assert_eq!(
             decode(later),
-            Ok(AdminMessage::Reload { number: 9, proposal: Some(Proposal::Unknown(4)) })
+            Ok(AdminMessage::Reload {
+                number: 9,
+                proposal: Some(Proposal::Unknown(4))
+            })
         );
-        assert_eq!(decode(&[4, 1, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1, 1, 1]), Err(AdminMessageError::NoNode));
+        assert_eq!(
+            decode(&[4, 1, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1, 1, 1]),
+            Err(AdminMessageError::NoNode)
+        );
     }
 
     #[test]
@@ -543,26 +722,50 @@ mod tests {
         let lines: Vec<String> = (0..10_000).map(|number| format!("line {number}")).collect();
         let message = bad(&lines).encode();
         assert!(message.len() <= 30 + LINES_BYTES_MAX, "{}", message.len());
-        let Ok(AdminMessage::CheckVerdict { verdict: CheckVerdict::Bad(told), .. }) =
-            AdminMessage::decode(&message)
+        let Ok(AdminMessage::CheckVerdict {
+            verdict: CheckVerdict::Bad(told),
+            ..
+        }) = AdminMessage::decode(&message)
         else {
             panic!("a verdict");
         };
         assert_eq!(told[..told.len() - 1], lines[..told.len() - 1]);
         let left_out = 10_000 - (told.len() - 1);
-        assert_eq!(told.last().map(String::as_str), Some(format!("and {left_out} more lines").as_str()));
+        assert_eq!(
+            told.last().map(String::as_str),
+            Some(format!("and {left_out} more lines").as_str())
+        );
         assert!(bad(&["x".repeat(100_000)]).encode().len() <= 30 + LINES_BYTES_MAX);
     }
 
     #[test]
     fn messages_of_earlier_releases_are_read() {
-        let (target, text) = (Member { node: node(1), boot: BootId(2) }, || "text".to_owned());
+        let (target, text) = (
+            Member {
+                node: node(1),
+                boot: BootId(2),
+            },
+            || "text".to_owned(),
+        );
         let proposals = [false, true].into_iter().flat_map(|force| {
-            let file = FileProposal { text: Bytes::from_static(b"file"), base: [1, 2, 3], force };
-            [Proposal::Key(KeyProposal { wrapped: Bytes::from_static(b"key"), force }), Proposal::File(file)]
+            let file = FileProposal {
+                text: Bytes::from_static(b"file"),
+                base: [1, 2, 3],
+                force,
+            };
+            [
+                Proposal::Key(KeyProposal {
+                    wrapped: Bytes::from_static(b"key"),
+                    force,
+                }),
+                Proposal::File(file),
+            ]
         });
         let reloads = (1..).zip(proposals.map(Some).chain([None]));
-        let common = CommonSettings { nodes: vec![node(1)], values: [("name".to_owned(), text())].into() };
+        let common = CommonSettings {
+            nodes: vec![node(1)],
+            values: [("name".to_owned(), text())].into(),
+        };
         let verdicts = [
             CheckVerdict::Good(common),
             CheckVerdict::Bad(vec![text()]),
@@ -575,7 +778,12 @@ mod tests {
             RestartAnswer::Needed,
             RestartAnswer::Refused(text()),
         ];
-        let agreement = Some(Agreement { forced: 7, seq: 8, rep: 9, round: 10 });
+        let agreement = Some(Agreement {
+            forced: 7,
+            seq: 8,
+            rep: 9,
+            round: 10,
+        });
         let state = MemberState {
             settings: Digest::from_parts([1, 2, 3]),
             key: Fingerprint(4),
@@ -587,18 +795,35 @@ mod tests {
             },
         };
         let others = [
-            AdminMessage::Kill { target, reason: text() },
+            AdminMessage::Kill {
+                target,
+                reason: text(),
+            },
             AdminMessage::ExpectPause { target, seconds: 3 },
             AdminMessage::Restart(target),
             AdminMessage::Admit(node(1)),
             AdminMessage::State(state),
         ];
-        let examples = (reloads.map(|(number, proposal)| AdminMessage::Reload { number, proposal }))
-            .chain(verdicts.map(|verdict| AdminMessage::CheckVerdict { round: round(), verdict }))
-            .chain(answers.map(AdminMessage::RestartAnswer))
-            .chain(others);
-        samples::check_bytes("wire/admin", &[1], examples.map(|message| message.encode()), |bytes| {
-            Some(AdminMessage::decode(&Bytes::copy_from_slice(bytes)).ok()?.encode().into())
-        });
+        let examples = (reloads
+            .map(|(number, proposal)| AdminMessage::Reload { number, proposal }))
+        .chain(verdicts.map(|verdict| AdminMessage::CheckVerdict {
+            round: round(),
+            verdict,
+        }))
+        .chain(answers.map(AdminMessage::RestartAnswer))
+        .chain(others);
+        samples::check_bytes(
+            "wire/admin",
+            &[1],
+            examples.map(|message| message.encode()),
+            |bytes| {
+                Some(
+                    AdminMessage::decode(&Bytes::copy_from_slice(bytes))
+                        .ok()?
+                        .encode()
+                        .into(),
+                )
+            },
+        );
     }
 }

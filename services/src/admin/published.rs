@@ -100,25 +100,49 @@ mod tests {
     #[test]
     fn the_reasons_stand_there_until_the_next_reload() {
         let node = |number| NodeId::new(number).expect("not zero");
-        let lines = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect::<Vec<_>>();
+        let lines = |lines: &[&str]| {
+            lines
+                .iter()
+                .map(|line| (*line).to_owned())
+                .collect::<Vec<_>>()
+        };
         let reasons = BTreeMap::from([(node(2), lines(&["a", "b"])), (node(10), lines(&["c"]))]);
         let mut map = Map::default();
         refused(&mut map, CsError::InvalidParam, &reasons);
         let expected = [
             ("config.reload_error.10", "c"),
             ("config.reload_error.2", "a\nb"),
-            ("config.reload_error_message", "node 2: a\nnode 2: b\nnode 10: c"),
+            (
+                "config.reload_error_message",
+                "node 2: a\nnode 2: b\nnode 10: c",
+            ),
             ("config.reload_in_progress", "0"),
             ("config.reload_status", "7"),
         ];
-        assert_eq!(entries(&map), expected.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        assert_eq!(
+            entries(&map),
+            expected.map(|(key, value)| (key.to_owned(), value.to_owned()))
+        );
 
         refused(&mut map, CsError::TryAgain, &BTreeMap::new());
-        let left = [("config.reload_in_progress", "0"), ("config.reload_status", "6")];
-        assert_eq!(entries(&map), left.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let left = [
+            ("config.reload_in_progress", "0"),
+            ("config.reload_status", "6"),
+        ];
+        assert_eq!(
+            entries(&map),
+            left.map(|(key, value)| (key.to_owned(), value.to_owned()))
+        );
 
-        refused(&mut map, CsError::InvalidParam, &BTreeMap::from([(node(3), lines(&[&"x".repeat(40_000)]))]));
-        let longest = entries(&map).into_iter().map(|(_, value)| value.len()).max();
+        refused(
+            &mut map,
+            CsError::InvalidParam,
+            &BTreeMap::from([(node(3), lines(&[&"x".repeat(40_000)]))]),
+        );
+        let longest = entries(&map)
+            .into_iter()
+            .map(|(_, value)| value.len())
+            .max();
         assert_eq!(longest, Some(TEXT_BYTES_MAX));
         forget(&mut map);
         assert!(entries(&map).iter().all(|(key, _)| !key.contains("error")));

@@ -98,7 +98,15 @@ struct Query {
 impl Queries {
     pub(crate) fn new(this: NodeId) -> Self {
         let (members, preparing, uploads) = Default::default();
-        Self { this, members, number: 0, query: None, preparing, uploads, is_sending: false }
+        Self {
+            this,
+            members,
+            number: 0,
+            query: None,
+            preparing,
+            uploads,
+            is_sending: false,
+        }
     }
 
     /// Asks all members. The answers to an earlier query are dropped.
@@ -107,18 +115,31 @@ impl Queries {
         let mut waiting = BTreeMap::new();
         if self.members.len() > 1 {
             waiting.extend(self.members.iter().map(|node| (*node, Vec::new())));
-            out.messages.push_back(QueryMessage::Question { number: self.number, question }.send());
+            out.messages.push_back(
+                QueryMessage::Question {
+                    number: self.number,
+                    question,
+                }
+                .send(),
+            );
         }
-        self.query = Some(Query { waiting, result: Answers::default(), until: now + PART_MAX });
+        self.query = Some(Query {
+            waiting,
+            result: Answers::default(),
+            until: now + PART_MAX,
+        });
         self.give_up(|_| false, out);
     }
 
     /// A ring of these members starts. What is in transit from members that stay comes in the new ring.
     pub(crate) fn enter(&mut self, members: &[Member], out: &mut Outbox) {
         self.members = members.iter().map(|member| member.node).collect();
-        self.uploads.retain(|(asked, _)| self.members.contains(&asked.by));
+        self.uploads
+            .retain(|(asked, _)| self.members.contains(&asked.by));
         // They are not missing, because they are no members any more.
-        self.query.iter_mut().for_each(|query| query.waiting.retain(|node, _| self.members.contains(node)));
+        self.query
+            .iter_mut()
+            .for_each(|query| query.waiting.retain(|node, _| self.members.contains(node)));
         self.give_up(|_| false, out);
     }
 
@@ -132,14 +153,28 @@ impl Queries {
     ) -> bool {
         match decode(message) {
             Some(QueryMessage::Question { number, question }) => {
-                if let Some(query) =
-                    self.query.as_mut().filter(|_| (sender, number) == (self.this, self.number))
+                if let Some(query) = self
+                    .query
+                    .as_mut()
+                    .filter(|_| (sender, number) == (self.this, self.number))
                 {
                     query.until = now + PART_MAX;
                 }
-                self.prepare(Asked { by: sender, number, question }, out);
+                self.prepare(
+                    Asked {
+                        by: sender,
+                        number,
+                        question,
+                    },
+                    out,
+                );
             }
-            Some(QueryMessage::Part { to, number, is_last, part }) => {
+            Some(QueryMessage::Part {
+                to,
+                number,
+                is_last,
+                part,
+            }) => {
                 if sender == self.this {
                     self.is_sending = false;
                     self.send_next(out);
@@ -177,7 +212,13 @@ impl Queries {
 
     fn prepare(&mut self, asked: Asked, out: &mut Outbox) {
         self.uploads.retain(|(earlier, _)| earlier.by != asked.by);
-        if self.preparing.entry(asked.by).and_modify(|later| *later = Some(asked)).or_default().is_none() {
+        if self
+            .preparing
+            .entry(asked.by)
+            .and_modify(|later| *later = Some(asked))
+            .or_default()
+            .is_none()
+        {
             out.effects.push_back(Effect::Asked(asked));
         }
     }
@@ -192,24 +233,37 @@ impl Queries {
         out: &mut Outbox,
     ) {
         let Some(query) = &mut self.query else { return };
-        let Some(parts) = query.waiting.get_mut(&sender) else { return };
+        let Some(parts) = query.waiting.get_mut(&sender) else {
+            return;
+        };
         query.until = delivered.map_or(query.until, |now| now + PART_MAX);
         parts.push(part);
         let is_full = parts.len() * PART_BYTES >= ANSWER_BYTES_MAX;
         if is_last {
-            query.result.answers.extend(query.waiting.remove_entry(&sender));
+            query
+                .result
+                .answers
+                .extend(query.waiting.remove_entry(&sender));
         }
         self.give_up(|node| node == sender && is_full, out);
     }
 
     /// Stops waiting for these members, and ends the query if no other is left.
     fn give_up(&mut self, is_missing: impl Fn(NodeId) -> bool, out: &mut Outbox) {
-        if let Some(Query { waiting, result, .. }) = &mut self.query {
-            result.missing.extend(waiting.keys().filter(|node| is_missing(**node) && **node != self.this));
+        if let Some(Query {
+            waiting, result, ..
+        }) = &mut self.query
+        {
+            result.missing.extend(
+                waiting
+                    .keys()
+                    .filter(|node| is_missing(**node) && **node != self.this),
+            );
             waiting.retain(|node, _| !is_missing(*node));
         }
         let ended = self.query.take_if(|query| query.waiting.is_empty());
-        out.effects.extend(ended.map(|query| Effect::Answers(query.result)));
+        out.effects
+            .extend(ended.map(|query| Effect::Answers(query.result)));
     }
 
     /// Sends the next part, unless one is in transit. The askers take turns, so that none waits for a long answer to another.
@@ -217,21 +271,38 @@ impl Queries {
         if self.is_sending {
             return;
         }
-        let Some((asked, mut rest)) = self.uploads.pop_front() else { return };
+        let Some((asked, mut rest)) = self.uploads.pop_front() else {
+            return;
+        };
         let part = rest.split_to(rest.len().min(PART_BYTES));
         let is_last = rest.is_empty();
         self.uploads.extend((!is_last).then_some((asked, rest)));
         self.is_sending = true;
-        out.messages
-            .push_back(QueryMessage::Part { to: asked.by, number: asked.number, is_last, part }.send());
+        out.messages.push_back(
+            QueryMessage::Part {
+                to: asked.by,
+                number: asked.number,
+                is_last,
+                part,
+            }
+            .send(),
+        );
     }
 }
 
 /// A message of this topic.
 #[derive(Clone, Debug, Eq, PartialEq)]
 enum QueryMessage {
-    Question { number: u64, question: Question },
-    Part { to: NodeId, number: u64, is_last: bool, part: Bytes },
+    Question {
+        number: u64,
+        question: Question,
+    },
+    Part {
+        to: NodeId,
+        number: u64,
+        is_last: bool,
+        part: Bytes,
+    },
 }
 
 const KIND_QUESTION: u8 = 1;
@@ -247,14 +318,28 @@ impl QueryMessage {
         let mut head = BytesMut::new();
         head.put_u8(Topic::Query as u8);
         let body = match self {
-            Self::Question { number, question: Question { with_checks, history_ms } } => {
+            Self::Question {
+                number,
+                question:
+                    Question {
+                        with_checks,
+                        history_ms,
+                    },
+            } => {
                 head.put_u8(KIND_QUESTION);
                 head.put_u64(number);
-                head.put_u8((u8::from(with_checks) * WITH_CHECKS) | history_ms.map_or(0, |_| WITH_HISTORY));
+                head.put_u8(
+                    (u8::from(with_checks) * WITH_CHECKS) | history_ms.map_or(0, |_| WITH_HISTORY),
+                );
                 head.put_u64(history_ms.unwrap_or(0));
                 Bytes::new()
             }
-            Self::Part { to, number, is_last, part } => {
+            Self::Part {
+                to,
+                number,
+                is_last,
+                part,
+            } => {
                 head.put_u8(if is_last { KIND_LAST } else { KIND_PART });
                 head.put_u64(number);
                 head.put_u32(to.get());
@@ -262,7 +347,14 @@ impl QueryMessage {
             }
         };
         let (class, guarantee) = (Class::Client, Guarantee::Agreed);
-        OrderedMessage { class, guarantee, origin: None, process: None, head: head.freeze(), body }
+        OrderedMessage {
+            class,
+            guarantee,
+            origin: None,
+            process: None,
+            head: head.freeze(),
+            body,
+        }
     }
 }
 
@@ -275,14 +367,27 @@ fn decode(message: &Bytes) -> Option<QueryMessage> {
     match kind {
         KIND_QUESTION => {
             let (flags, age) = (rest.try_get_u8().ok()?, rest.try_get_u64().ok()?);
-            let (with_checks, history_ms) =
-                (flags & WITH_CHECKS != 0, (flags & WITH_HISTORY != 0).then_some(age));
-            Some(QueryMessage::Question { number, question: Question { with_checks, history_ms } })
+            let (with_checks, history_ms) = (
+                flags & WITH_CHECKS != 0,
+                (flags & WITH_HISTORY != 0).then_some(age),
+            );
+            Some(QueryMessage::Question {
+                number,
+                question: Question {
+                    with_checks,
+                    history_ms,
+                },
+            })
         }
         KIND_PART | KIND_LAST => {
             let (to, is_last) = (NodeId::new(rest.try_get_u32().ok()?)?, kind == KIND_LAST);
             let fits = rest.len() == PART_BYTES || is_last && rest.len() < PART_BYTES;
-            fits.then(|| QueryMessage::Part { to, number, is_last, part: message.slice_ref(rest) })
+            fits.then(|| QueryMessage::Part {
+                to,
+                number,
+                is_last,
+                part: message.slice_ref(rest),
+            })
         }
         _ => None,
     }
@@ -312,7 +417,13 @@ mod tests {
     }
 
     fn ring(nodes: &[u32]) -> Vec<Member> {
-        nodes.iter().map(|&number| Member { node: node(number), boot: BootId(number.into()) }).collect()
+        nodes
+            .iter()
+            .map(|&number| Member {
+                node: node(number),
+                boot: BootId(number.into()),
+            })
+            .collect()
     }
 
     fn bytes(message: &OrderedMessage) -> Bytes {
@@ -323,20 +434,32 @@ mod tests {
         /// Node 1 has asked.
         fn new() -> Self {
             let queries = (1..=3).map(|number| Queries::new(node(number))).collect();
-            let mut members = Self { queries, effects: vec![Vec::new(); 3], queue: VecDeque::new() };
-            (0..3).for_each(|at| members.with(at, |queries, out| queries.enter(&ring(&[1, 2, 3]), out)));
+            let mut members = Self {
+                queries,
+                effects: vec![Vec::new(); 3],
+                queue: VecDeque::new(),
+            };
+            (0..3).for_each(|at| {
+                members.with(at, |queries, out| queries.enter(&ring(&[1, 2, 3]), out))
+            });
             members.ask();
             members
         }
 
         fn ask(&mut self) {
-            self.with(0, |queries, out| queries.ask(Instant::ZERO, Question::default(), out));
+            self.with(0, |queries, out| {
+                queries.ask(Instant::ZERO, Question::default(), out)
+            });
         }
 
         fn with(&mut self, at: usize, act: impl FnOnce(&mut Queries, &mut Outbox)) {
             let mut out = Outbox::default();
             act(&mut self.queries[at], &mut out);
-            self.queue.extend(out.messages.iter().map(|message| (self.queries[at].this, bytes(message))));
+            self.queue.extend(
+                out.messages
+                    .iter()
+                    .map(|message| (self.queries[at].this, bytes(message))),
+            );
             self.effects[at].extend(out.effects);
         }
 
@@ -353,7 +476,9 @@ mod tests {
                         });
                     }
                 }
-                let Some((sender, message)) = self.queue.pop_front() else { return };
+                let Some((sender, message)) = self.queue.pop_front() else {
+                    return;
+                };
                 for at in 0..3 {
                     self.with(at, |queries, out| {
                         assert!(queries.handle_message(Instant::ZERO, sender, &message, out));
@@ -364,7 +489,9 @@ mod tests {
 
         /// The length of each answer, and who is missing.
         fn result(&self) -> (Vec<(u32, usize)>, Vec<u32>) {
-            let [Effect::Answers(result)] = &self.effects[0][..] else { panic!("{:?}", self.effects[0]) };
+            let [Effect::Answers(result)] = &self.effects[0][..] else {
+                panic!("{:?}", self.effects[0])
+            };
             let length = |(node, parts): (&NodeId, &Vec<Bytes>)| (node.get(), parts.concat().len());
             (
                 result.answers.iter().map(length).collect(),
@@ -376,8 +503,16 @@ mod tests {
     #[test]
     fn all_members_send_their_answers_part_by_part() {
         let mut members = Members::new();
-        members.run([Some(2 * ANSWER_BYTES_MAX), Some(3 * PART_BYTES + 5), Some(ANSWER_BYTES_MAX)]);
-        let lengths = vec![(1, 2 * ANSWER_BYTES_MAX), (2, 3 * PART_BYTES + 5), (3, ANSWER_BYTES_MAX)];
+        members.run([
+            Some(2 * ANSWER_BYTES_MAX),
+            Some(3 * PART_BYTES + 5),
+            Some(ANSWER_BYTES_MAX),
+        ]);
+        let lengths = vec![
+            (1, 2 * ANSWER_BYTES_MAX),
+            (2, 3 * PART_BYTES + 5),
+            (3, ANSWER_BYTES_MAX),
+        ];
         assert_eq!(members.result(), (lengths, vec![]));
     }
 
@@ -391,7 +526,10 @@ mod tests {
                 true => queries.enter(&ring(&[1, 2]), out),
                 false => queries.handle_timeout(until, out),
             });
-            assert_eq!(members.result(), (vec![(1, 1), (2, 0)], if is_lost { vec![] } else { vec![3] }));
+            assert_eq!(
+                members.result(),
+                (vec![(1, 1), (2, 0)], if is_lost { vec![] } else { vec![3] })
+            );
         }
     }
 
@@ -425,7 +563,10 @@ mod tests {
 
     #[test]
     fn bytes_are_where_the_table_says() {
-        let question = Question { with_checks: true, history_ms: Some(6) };
+        let question = Question {
+            with_checks: true,
+            history_ms: Some(6),
+        };
         let part = |is_last| QueryMessage::Part {
             to: node(2),
             number: 5,
@@ -434,7 +575,10 @@ mod tests {
         };
         for (message, expected, head) in [
             (
-                QueryMessage::Question { number: 5, question },
+                QueryMessage::Question {
+                    number: 5,
+                    question,
+                },
                 &b"\x07\x01\0\0\0\0\0\0\0\x05\x03\0\0\0\0\0\0\0\x06"[..],
                 19,
             ),
@@ -444,7 +588,11 @@ mod tests {
             assert_eq!((&encoded[..], decode(&encoded)), (expected, Some(message)));
             assert!((0..head).all(|length| decode(&encoded.slice(..length)).is_none()));
         }
-        assert_eq!(decode(&bytes(&part(false).send())), None, "short parts could prolong a query");
+        assert_eq!(
+            decode(&bytes(&part(false).send())),
+            None,
+            "short parts could prolong a query"
+        );
     }
 
     #[test]
@@ -454,13 +602,32 @@ mod tests {
             [head, body].concat()
         };
         let examples = [
-            QueryMessage::Question { number: 1, question: Question { with_checks: true, history_ms: None } },
+            QueryMessage::Question {
+                number: 1,
+                question: Question {
+                    with_checks: true,
+                    history_ms: None,
+                },
+            },
             QueryMessage::Question {
                 number: 2,
-                question: Question { with_checks: false, history_ms: Some(3) },
+                question: Question {
+                    with_checks: false,
+                    history_ms: Some(3),
+                },
             },
-            QueryMessage::Part { to: node(1), number: 2, is_last: false, part: vec![0; PART_BYTES].into() },
-            QueryMessage::Part { to: node(1), number: 2, is_last: true, part: Bytes::from_static(b"{}") },
+            QueryMessage::Part {
+                to: node(1),
+                number: 2,
+                is_last: false,
+                part: vec![0; PART_BYTES].into(),
+            },
+            QueryMessage::Part {
+                to: node(1),
+                number: 2,
+                is_last: true,
+                part: Bytes::from_static(b"{}"),
+            },
         ];
         samples::check_bytes("wire/query", &[1], examples.map(encode), |bytes| {
             decode(&Bytes::copy_from_slice(bytes)).map(encode)

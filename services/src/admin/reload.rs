@@ -191,9 +191,17 @@ impl Reload {
         proposal: Option<Proposal>,
         out: &mut Outbox,
     ) -> Result<(), Error> {
-        let busy = || Err(Error::new(ErrorKind::InProgress, "another change is in progress: try again"));
-        let mut waiting =
-            self.asked.iter().flat_map(|asked| &asked.clients).chain(self.next.iter().flatten());
+        let busy = || {
+            Err(Error::new(
+                ErrorKind::InProgress,
+                "another change is in progress: try again",
+            ))
+        };
+        let mut waiting = self
+            .asked
+            .iter()
+            .flat_map(|asked| &asked.clients)
+            .chain(self.next.iter().flatten());
         if client.is_some_and(|client| waiting.any(|&other| other == client)) {
             return busy();
         }
@@ -201,7 +209,9 @@ impl Reload {
             None => self.send(now, (client.into_iter().collect(), proposal), out),
             Some(_) if proposal.is_some() => return busy(),
             // The files are read later, so they already have what this client wants to apply.
-            Some(asked) if asked.proposal.is_none() && asked.progress != RequestProgress::Checking => {
+            Some(asked)
+                if asked.proposal.is_none() && asked.progress != RequestProgress::Checking =>
+            {
                 asked.clients.extend(client);
             }
             Some(_) => self.next.get_or_insert_default().extend(client),
@@ -216,15 +226,38 @@ impl Reload {
         out: &mut Outbox,
     ) {
         let progress = RequestProgress::Interrupted;
-        let asked = PendingReload { number: 0, proposal, clients, progress, attempts: 0, is_in_doubt: false };
+        let asked = PendingReload {
+            number: 0,
+            proposal,
+            clients,
+            progress,
+            attempts: 0,
+            is_in_doubt: false,
+        };
         self.attempt(now, asked, out);
     }
 
     fn attempt(&mut self, now: Instant, asked: PendingReload, out: &mut Outbox) {
         self.requests += 1;
-        let (number, progress) = (self.requests, RequestProgress::Sent { until: now + ANSWER_MAX });
-        out.messages.push_back(AdminMessage::Reload { number, proposal: asked.proposal.clone() }.send());
-        self.asked = Some(PendingReload { number, progress, attempts: asked.attempts + 1, ..asked });
+        let (number, progress) = (
+            self.requests,
+            RequestProgress::Sent {
+                until: now + ANSWER_MAX,
+            },
+        );
+        out.messages.push_back(
+            AdminMessage::Reload {
+                number,
+                proposal: asked.proposal.clone(),
+            }
+            .send(),
+        );
+        self.asked = Some(PendingReload {
+            number,
+            progress,
+            attempts: asked.attempts + 1,
+            ..asked
+        });
     }
 
     /// Ends this node's request, and sends the one that has waited for that.
@@ -238,14 +271,33 @@ impl Reload {
 
     /// Removes a client that has disconnected. Its reload continues.
     pub(super) fn forget(&mut self, client: Requester) {
-        let lists = [self.asked.as_mut().map(|asked| &mut asked.clients), self.next.as_mut()];
-        lists.into_iter().flatten().for_each(|clients| clients.retain(|other| *other != client));
+        let lists = [
+            self.asked.as_mut().map(|asked| &mut asked.clients),
+            self.next.as_mut(),
+        ];
+        lists
+            .into_iter()
+            .flatten()
+            .for_each(|clients| clients.retain(|other| *other != client));
     }
 
     /// Queues a delivered request for [`Self::begin`]. `is_current`: the ring is synchronised, and not ending.
-    pub(super) fn on_request(&mut self, (by, request): (NodeId, Delivered), is_current: bool, me: NodeId) {
-        if let Some(asked) = self.asked.as_mut().filter(|asked| by == me && asked.number == request.number) {
-            asked.progress = if is_current { RequestProgress::Queued } else { RequestProgress::Interrupted };
+    pub(super) fn on_request(
+        &mut self,
+        (by, request): (NodeId, Delivered),
+        is_current: bool,
+        me: NodeId,
+    ) {
+        if let Some(asked) = self
+            .asked
+            .as_mut()
+            .filter(|asked| by == me && asked.number == request.number)
+        {
+            asked.progress = if is_current {
+                RequestProgress::Queued
+            } else {
+                RequestProgress::Interrupted
+            };
         }
         if is_current {
             self.queued.insert(by, request);
@@ -257,11 +309,21 @@ impl Reload {
         let queued = std::mem::take(&mut self.queued).into_iter();
         let (plain, mut others): (BTreeMap<_, _>, BTreeMap<_, _>) =
             queued.partition(|(_, request)| request.proposal.is_none());
-        let first = if plain.is_empty() { others.pop_first() } else { None };
+        let first = if plain.is_empty() {
+            others.pop_first()
+        } else {
+            None
+        };
         self.queued = others;
         match first {
             Some((node, request)) => (BTreeMap::from([(node, request.number)]), request.proposal),
-            None => (plain.into_iter().map(|(node, request)| (node, request.number)).collect(), None),
+            None => (
+                plain
+                    .into_iter()
+                    .map(|(node, request)| (node, request.number))
+                    .collect(),
+                None,
+            ),
         }
     }
 
@@ -279,15 +341,25 @@ impl Reload {
             return;
         }
         let (served, proposal) = self.take_queued();
-        let Some((&by, &number)) = served.first_key_value() else { return };
+        let Some((&by, &number)) = served.first_key_value() else {
+            return;
+        };
         let own = served.get(&me).copied();
-        let asked = self.asked.as_mut().filter(|asked| Some(asked.number) == own);
+        let asked = self
+            .asked
+            .as_mut()
+            .filter(|asked| Some(asked.number) == own);
         // This node's clients were told that their request has failed, so it must not be applied for them alone.
         let is_given_up = served.len() == 1 && own.is_some() && asked.is_none();
-        asked.into_iter().for_each(|asked| asked.progress = RequestProgress::Checking);
+        asked
+            .into_iter()
+            .for_each(|asked| asked.progress = RequestProgress::Checking);
         self.checks += 1;
         self.rounds = self.rounds.saturating_add(1);
-        let (check, agreement) = (CheckId(self.checks), Agreement::new(forced, ring, self.rounds));
+        let (check, agreement) = (
+            CheckId(self.checks),
+            Agreement::new(forced, ring, self.rounds),
+        );
         let round = self.round.insert(ReloadRound {
             id: RoundId { ring, by, number },
             served,
@@ -307,7 +379,9 @@ impl Reload {
             Some(Proposal::Unknown(_)) => {
                 bad("this node's version does not support the proposed change: upgrade it first")
             }
-            Some(proposal) if !quorate && !proposal.is_forced() && !mutant!(ProposalWithoutQuorum) => {
+            Some(proposal)
+                if !quorate && !proposal.is_forced() && !mutant!(ProposalWithoutQuorum) =>
+            {
                 Some(CheckVerdict::NoQuorum(NO_QUORUM.to_owned()))
             }
             Some(proposal) => round.absent(listed).or_else(|| objection(by, proposal)),
@@ -331,7 +405,10 @@ impl Reload {
         obstacle: Option<String>,
         out: &mut Outbox,
     ) {
-        let Some(round) = self.round.as_mut().filter(|round| round.check == check && round.until.is_some())
+        let Some(round) = self
+            .round
+            .as_mut()
+            .filter(|round| round.check == check && round.until.is_some())
         else {
             return;
         };
@@ -342,7 +419,9 @@ impl Reload {
             Checked::Good(settings) => {
                 let common = CommonSettings::of(&settings);
                 round.settings = Some(settings);
-                let refusal = obstacle.map(CheckVerdict::NoQuorum).or_else(|| round.absent(&common.nodes));
+                let refusal = obstacle
+                    .map(CheckVerdict::NoQuorum)
+                    .or_else(|| round.absent(&common.nodes));
                 refusal.unwrap_or(CheckVerdict::Good(common))
             }
             Checked::Bad(lines) => CheckVerdict::Bad(lines),
@@ -362,31 +441,49 @@ impl Reload {
         out: &mut Outbox,
     ) -> Option<Finished> {
         let round = self.round.as_mut().filter(|round| round.id == id)?;
-        *round.verdicts.get_mut(&sender).filter(|index| index.is_none())? = Some(verdict);
+        *round
+            .verdicts
+            .get_mut(&sender)
+            .filter(|index| index.is_none())? = Some(verdict);
         let outcome = round.outcome().filter(|_| !round.is_interrupted)?;
         let round = self.round.take()?;
         out.effects.push_back(match &outcome {
             ReloadOutcome::Applied(_) => Effect::Apply(round.check),
-            ReloadOutcome::Postponed(leaving) if !leaving.contains(&me) => Effect::KeepFile(round.check),
+            ReloadOutcome::Postponed(leaving) if !leaving.contains(&me) => {
+                Effect::KeepFile(round.check)
+            }
             _ => Effect::DropCheck(round.check),
         });
         match &outcome {
             ReloadOutcome::Postponed(leaving) => {
                 self.leaving.clone_from(leaving);
-                let quorum = round.settings.as_ref().and_then(|settings| settings.quorum.as_ref());
+                let quorum = round
+                    .settings
+                    .as_ref()
+                    .and_then(|settings| settings.quorum.as_ref());
                 out.postponed = quorum.filter(|_| !leaving.contains(&me)).cloned();
-                self.staying =
-                    round.verdicts.keys().copied().filter(|node| !leaving.contains(node)).collect();
+                self.staying = round
+                    .verdicts
+                    .keys()
+                    .copied()
+                    .filter(|node| !leaving.contains(node))
+                    .collect();
             }
             ReloadOutcome::Applied(_) => self.leaving.clear(),
             _ => {}
         }
-        let asked = if self.is_served(&round, me) { self.finish(now, out) } else { None };
+        let asked = if self.is_served(&round, me) {
+            self.finish(now, out)
+        } else {
+            None
+        };
         Some(Finished::new(asked, id.by, outcome, Some(&round)))
     }
 
     fn is_served(&self, round: &ReloadRound, me: NodeId) -> bool {
-        self.asked.as_ref().is_some_and(|asked| round.served.get(&me) == Some(&asked.number))
+        self.asked
+            .as_ref()
+            .is_some_and(|asked| round.served.get(&me) == Some(&asked.number))
     }
 
     /// The configuration of the ring ends, so the round decides nothing any more.
@@ -417,7 +514,10 @@ impl Reload {
         self.staying.retain(|node| survivors.contains(node));
         (self.rounds, self.is_resumed) = (0, false);
         let round = self.round.take().filter(|round| self.is_served(round, me));
-        let asked = self.asked.as_mut().filter(|asked| asked.progress == RequestProgress::Interrupted)?;
+        let asked = self
+            .asked
+            .as_mut()
+            .filter(|asked| asked.progress == RequestProgress::Interrupted)?;
         asked.is_in_doubt |= round
             .as_ref()
             .and_then(ReloadRound::outcome)
@@ -432,7 +532,12 @@ impl Reload {
             self.attempt(now, asked, out);
             return None;
         };
-        Some(Finished::new(self.finish(now, out), me, outcome, round.as_ref()))
+        Some(Finished::new(
+            self.finish(now, out),
+            me,
+            outcome,
+            round.as_ref(),
+        ))
     }
 
     /// Requests the reload that applies a postponed node list, if a member that it lacks has left and is no voter any more.
@@ -444,9 +549,14 @@ impl Reload {
         (me, out): (NodeId, &mut Outbox),
     ) {
         // `leaving` stays until a list is applied: that reload may be refused, or the member that requests it may be lost.
-        let has_left =
-            self.leaving.iter().any(|node| !members.contains(node) && !votes.voters.contains(node));
-        if has_left && self.staying.first() == Some(&me) && !std::mem::replace(&mut self.is_resumed, true) {
+        let has_left = self
+            .leaving
+            .iter()
+            .any(|node| !members.contains(node) && !votes.voters.contains(node));
+        if has_left
+            && self.staying.first() == Some(&me)
+            && !std::mem::replace(&mut self.is_resumed, true)
+        {
             // Only a client or a proposal can be refused.
             let _ = self.ask(now, None, None, out);
         }
@@ -458,14 +568,31 @@ impl Reload {
     }
 
     /// Handles an expired check or request.
-    pub(super) fn handle_timeout(&mut self, now: Instant, me: NodeId, out: &mut Outbox) -> Option<Finished> {
-        if self.round.as_ref().and_then(|round| round.until).is_some_and(|until| until <= now) {
-            let line =
-                format!("this node could not check its configuration within {} s", ANSWER_MAX.as_secs());
+    pub(super) fn handle_timeout(
+        &mut self,
+        now: Instant,
+        me: NodeId,
+        out: &mut Outbox,
+    ) -> Option<Finished> {
+        if self
+            .round
+            .as_ref()
+            .and_then(|round| round.until)
+            .is_some_and(|until| until <= now)
+        {
+            let line = format!(
+                "this node could not check its configuration within {} s",
+                ANSWER_MAX.as_secs()
+            );
             self.speak(CheckVerdict::Bad(vec![line]), out);
         }
         self.asked.as_ref()?.until().filter(|until| *until <= now)?;
-        Some(Finished::new(self.finish(now, out), me, ReloadOutcome::GivenUp, None))
+        Some(Finished::new(
+            self.finish(now, out),
+            me,
+            ReloadOutcome::GivenUp,
+            None,
+        ))
     }
 
     /// When to call [`Self::handle_timeout`] next.
@@ -479,7 +606,13 @@ impl Reload {
     fn speak(&mut self, verdict: CheckVerdict, out: &mut Outbox) {
         let Some(round) = &mut self.round else { return };
         round.until = None;
-        out.messages.push_back(AdminMessage::CheckVerdict { round: round.id, verdict }.send());
+        out.messages.push_back(
+            AdminMessage::CheckVerdict {
+                round: round.id,
+                verdict,
+            }
+            .send(),
+        );
     }
 }
 
@@ -492,18 +625,38 @@ impl Finished {
         round: Option<&ReloadRound>,
     ) -> Self {
         let may_be_applied = outcome.is_good() || matches!(outcome, ReloadOutcome::InDoubt);
-        let unconfirmed = asked.as_mut().zip(round).filter(|_| may_be_applied).and_then(|(asked, round)| {
-            let proposal = asked.proposal.as_ref()?;
-            let goal = match proposal {
-                Proposal::Key(_) => Goal::Key(round.settings.as_ref()?.links.cluster_key()),
-                _ => Goal::File(round.agreement),
-            };
-            let (clients, force) = (std::mem::take(&mut asked.clients), proposal.is_forced());
-            Some(Unconfirmed { clients, goal, ring: round.id.ring, force, has_forced: false })
-        });
-        let is_in_doubt = !outcome.is_good() && asked.as_ref().is_some_and(|asked| asked.is_in_doubt);
-        let outcome = if is_in_doubt { ReloadOutcome::InDoubt } else { outcome };
-        Self { requesters: asked.map(|asked| asked.clients).unwrap_or_default(), by, outcome, unconfirmed }
+        let unconfirmed = asked
+            .as_mut()
+            .zip(round)
+            .filter(|_| may_be_applied)
+            .and_then(|(asked, round)| {
+                let proposal = asked.proposal.as_ref()?;
+                let goal = match proposal {
+                    Proposal::Key(_) => Goal::Key(round.settings.as_ref()?.links.cluster_key()),
+                    _ => Goal::File(round.agreement),
+                };
+                let (clients, force) = (std::mem::take(&mut asked.clients), proposal.is_forced());
+                Some(Unconfirmed {
+                    clients,
+                    goal,
+                    ring: round.id.ring,
+                    force,
+                    has_forced: false,
+                })
+            });
+        let is_in_doubt =
+            !outcome.is_good() && asked.as_ref().is_some_and(|asked| asked.is_in_doubt);
+        let outcome = if is_in_doubt {
+            ReloadOutcome::InDoubt
+        } else {
+            outcome
+        };
+        Self {
+            requesters: asked.map(|asked| asked.clients).unwrap_or_default(),
+            by,
+            outcome,
+            unconfirmed,
+        }
     }
 }
 
@@ -514,12 +667,16 @@ impl ReloadOutcome {
         match self {
             Self::Applied(_) | Self::Postponed(_) => Ok(()),
             Self::Refused(reasons) => Err(Error {
-                rejections: reasons.iter().map(|(node, lines)| (node.get(), lines.clone())).collect(),
+                rejections: reasons
+                    .iter()
+                    .map(|(node, lines)| (node.get(), lines.clone()))
+                    .collect(),
                 ..Error::new(ErrorKind::Rejected, "nothing has changed on any node")
             }),
-            Self::NoQuorum(_, reason) => {
-                error(ErrorKind::NoQuorum, &format!("nothing has changed: {reason}"))
-            }
+            Self::NoQuorum(_, reason) => error(
+                ErrorKind::NoQuorum,
+                &format!("nothing has changed: {reason}"),
+            ),
             Self::InDoubt => error(ErrorKind::OutcomeUnknown, UNCONFIRMED),
             Self::Interrupted => error(ErrorKind::Busy, "the membership keeps changing"),
             Self::GivenUp => error(
@@ -551,7 +708,8 @@ impl ReloadRound {
             return None;
         }
         let leaving = self.leaving();
-        let agrees = |node: &NodeId| matches!(self.verdicts.get(node), Some(Some(CheckVerdict::Good(_))));
+        let agrees =
+            |node: &NodeId| matches!(self.verdicts.get(node), Some(Some(CheckVerdict::Good(_))));
         let is_postponed = match &self.proposal {
             None => true,
             // All nodes have the same file, so the verdicts of those that leave count, too.
@@ -560,14 +718,16 @@ impl ReloadRound {
         };
         if is_postponed && !leaving.is_empty() {
             // Without quorum there is nothing to wait for, and the new list may name the nodes that have it.
-            let is_listed = |own: &&ExecutiveSettings| !self.quorate && !leaving.contains(&own.links.node);
+            let is_listed =
+                |own: &&ExecutiveSettings| !self.quorate && !leaving.contains(&own.links.node);
             return Some(match self.settings.as_deref().filter(is_listed) {
                 Some(settings) => ReloadOutcome::Applied(Box::new(settings.clone())),
                 None => ReloadOutcome::Postponed(leaving),
             });
         }
         let is_unlisted = |verdict: &&Option<CheckVerdict>| matches!(verdict, Some(CheckVerdict::Good(common)) if common.nodes.is_empty());
-        let are_too_many = 2 * self.verdicts.values().filter(is_unlisted).count() > self.verdicts.len();
+        let are_too_many =
+            2 * self.verdicts.values().filter(is_unlisted).count() > self.verdicts.len();
         let mut reasons = BTreeMap::new();
         let mut first: Option<(NodeId, &CommonSettings)> = None;
         for (&node, verdict) in &self.verdicts {
@@ -588,7 +748,9 @@ impl ReloadRound {
                     }
                 }
                 (Some(CheckVerdict::Good(common)), None) => first = Some((node, common)),
-                (Some(CheckVerdict::Good(common)), Some((other, expected))) if common != expected => {
+                (Some(CheckVerdict::Good(common)), Some((other, expected)))
+                    if common != expected =>
+                {
                     reasons.insert(node, common.differences(other, expected));
                 }
                 (Some(CheckVerdict::Good(_)) | None, _) => {}
@@ -604,10 +766,12 @@ impl ReloadRound {
 
     /// The refusal of a new cluster key that some of these nodes would miss.
     fn absent(&self, listed: &[NodeId]) -> Option<CheckVerdict> {
-        let absent: Vec<NodeId> =
-            listed.iter().filter(|node| !self.verdicts.contains_key(node)).copied().collect();
-        let needs_all =
-            matches!(&self.proposal, Some(Proposal::Key(key)) if !key.force && !mutant!(KeyWithoutAll));
+        let absent: Vec<NodeId> = listed
+            .iter()
+            .filter(|node| !self.verdicts.contains_key(node))
+            .copied()
+            .collect();
+        let needs_all = matches!(&self.proposal, Some(Proposal::Key(key)) if !key.force && !mutant!(KeyWithoutAll));
         (needs_all && !absent.is_empty()).then_some(CheckVerdict::Absent(absent))
     }
 
@@ -616,10 +780,17 @@ impl ReloadRound {
     /// not remove the others.
     fn leaving(&self) -> BTreeSet<NodeId> {
         let lacks = |common: &CommonSettings| -> BTreeSet<NodeId> {
-            self.verdicts.keys().filter(|node| !common.nodes.contains(node)).copied().collect()
+            self.verdicts
+                .keys()
+                .filter(|node| !common.nodes.contains(node))
+                .copied()
+                .collect()
         };
         let agree = |common: &CommonSettings, leaving: &BTreeSet<NodeId>| {
-            let mut staying = self.verdicts.iter().filter(|(node, _)| !leaving.contains(node));
+            let mut staying = self
+                .verdicts
+                .iter()
+                .filter(|(node, _)| !leaving.contains(node));
             staying.all(|(_, verdict)| matches!(verdict, Some(CheckVerdict::Good(other)) if other == common))
         };
         let good = self.verdicts.values().filter_map(|verdict| match verdict {
@@ -628,7 +799,9 @@ impl ReloadRound {
         });
         good.map(|common| (common, lacks(common)))
             .find(|(common, leaving)| {
-                !leaving.is_empty() && 2 * leaving.len() <= self.verdicts.len() && agree(common, leaving)
+                !leaving.is_empty()
+                    && 2 * leaving.len() <= self.verdicts.len()
+                    && agree(common, leaving)
             })
             .map(|(_, leaving)| leaving)
             .unwrap_or_default()

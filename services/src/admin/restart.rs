@@ -54,7 +54,9 @@ impl Dependents {
     pub(super) fn objection_to_stop(&self) -> Option<String> {
         const TRACKED: &str = "clients on this node, such as pacemaker, must approve a shutdown: stop them first \
                                (`systemctl stop pacemaker`), or stop the whole node";
-        (self.trackers > 0).then(|| TRACKED.to_owned()).or_else(|| self.dlm.objection_to_stop())
+        (self.trackers > 0)
+            .then(|| TRACKED.to_owned())
+            .or_else(|| self.dlm.objection_to_stop())
     }
 }
 
@@ -97,7 +99,11 @@ impl Restarts {
         if self.pending.is_some() {
             return Err(Error::new(ErrorKind::InProgress, SECOND));
         }
-        self.pending = Some(PendingRestart { command, target, until: now + ANSWER_MAX });
+        self.pending = Some(PendingRestart {
+            command,
+            target,
+            until: now + ANSWER_MAX,
+        });
         out.messages.push_back(AdminMessage::Restart(target).send());
         Ok(())
     }
@@ -111,7 +117,9 @@ impl Restarts {
         out: &mut Outbox,
     ) {
         // A restart under pacemaker may fail before the member has left. It can then be repeated at once.
-        let is_first = self.away.is_none_or(|(away, until)| until <= now || away == target);
+        let is_first = self
+            .away
+            .is_none_or(|(away, until)| until <= now || away == target);
         if is_first {
             self.away = Some((target, now + AWAY_MAX));
         }
@@ -137,11 +145,18 @@ impl Restarts {
             }
             (answer, _) => answer,
         };
-        out.messages.push_back(AdminMessage::RestartAnswer(answer).send());
+        out.messages
+            .push_back(AdminMessage::RestartAnswer(answer).send());
     }
 
     /// Handles a delivered answer. If this node has agreed, it restarts now.
-    pub(super) fn on_answer(&mut self, sender: NodeId, answer: RestartAnswer, me: NodeId, out: &mut Outbox) {
+    pub(super) fn on_answer(
+        &mut self,
+        sender: NodeId,
+        answer: RestartAnswer,
+        me: NodeId,
+        out: &mut Outbox,
+    ) {
         // `Second` belongs to a later request than the one that counts.
         if !matches!(answer, RestartAnswer::Agreed | RestartAnswer::Second) {
             self.away.take_if(|(away, _)| away.node == sender);
@@ -150,9 +165,10 @@ impl Restarts {
         let result = match answer {
             RestartAnswer::Agreed => Ok(()),
             RestartAnswer::Second => Err(Error::new(ErrorKind::InProgress, SECOND)),
-            RestartAnswer::Needed => {
-                Err(Error::new(ErrorKind::NoQuorum, "the cluster would have no quorum without it"))
-            }
+            RestartAnswer::Needed => Err(Error::new(
+                ErrorKind::NoQuorum,
+                "the cluster would have no quorum without it",
+            )),
             RestartAnswer::Refused(reason) => Err(Error::new(ErrorKind::Refused, reason)),
         };
         self.reply(sender, result, out);
@@ -167,7 +183,9 @@ impl Restarts {
     /// A ring of these members is synchronised.
     pub(super) fn on_ring(&mut self, members: &[Member], out: &mut Outbox) {
         self.away.take_if(|(away, _)| {
-            members.iter().any(|member| member.node == away.node && member.boot != away.boot)
+            members
+                .iter()
+                .any(|member| member.node == away.node && member.boot != away.boot)
         });
         // The member has left, and its answer is lost.
         let target = self.pending.as_ref().map(|pending| pending.target);
@@ -180,7 +198,11 @@ impl Restarts {
     pub(super) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
         if let Some(pending) = self.pending.as_ref().filter(|pending| pending.until <= now) {
             let message = "it has not answered in time. See `corosyncctl doctor`";
-            self.reply(pending.target.node, Err(Error::new(ErrorKind::Failed, message)), out);
+            self.reply(
+                pending.target.node,
+                Err(Error::new(ErrorKind::Failed, message)),
+                out,
+            );
         }
     }
 

@@ -85,7 +85,13 @@ impl VoteFacts<'_> {
 
 impl Settlement {
     pub(super) fn new(me: NodeId, own: MemberState) -> Self {
-        Self { me, reported: own.clone(), own, members: BTreeMap::new(), commands: Vec::new() }
+        Self {
+            me,
+            reported: own.clone(),
+            own,
+            members: BTreeMap::new(),
+            commands: Vec::new(),
+        }
     }
 
     /// Forgets the reports of the last ring, and returns this node's report for the sync.
@@ -99,7 +105,8 @@ impl Settlement {
     pub(super) fn report(&mut self, out: &mut Outbox) {
         if self.reported != self.own {
             self.reported = self.own.clone();
-            out.messages.push_back(AdminMessage::State(self.own.clone()).send());
+            out.messages
+                .push_back(AdminMessage::State(self.own.clone()).send());
         }
     }
 
@@ -108,7 +115,10 @@ impl Settlement {
         let sender = self.members.get(&by)?;
         let supersedes = |file: &InstalledFile| {
             let is_rival = file.version == sender.file.version && file.digest != sender.file.digest;
-            is_rival && file.agreement.is_some_and(|agreement| sender.file.yields_to(file.version, agreement))
+            is_rival
+                && file
+                    .agreement
+                    .is_some_and(|agreement| sender.file.yields_to(file.version, agreement))
         };
         let line = match proposal {
             Proposal::Key(_) if self.members.values().any(|member| member.key != sender.key) => {
@@ -154,7 +164,8 @@ impl Settlement {
             } else if !may_force && !votes.is_quorate() {
                 command.give_up(out);
                 continue;
-            } else if removed.is_some_and(|removed| !removed.iter().any(|node| self.is_needed(*node, votes)))
+            } else if removed
+                .is_some_and(|removed| !removed.iter().any(|node| self.is_needed(*node, votes)))
             {
                 command.succeed(out);
                 continue;
@@ -171,27 +182,43 @@ impl Settlement {
                 Goal::Key(key) => member.stored_key == key,
                 // A later command of the same ring was made from this file.
                 Goal::File(wanted) => member.file.agreement.is_some_and(|agreement| {
-                    agreement >= wanted && Agreement { round: wanted.round, ..agreement } == wanted
+                    agreement >= wanted
+                        && Agreement {
+                            round: wanted.round,
+                            ..agreement
+                        } == wanted
                 }),
             })
         };
         let listed = &members.iter().find_map(has)?.file.nodes;
         let is_removed = |node: &NodeId| matches!(goal, Goal::File(_)) && !listed.contains(node);
-        let lacking: Vec<NodeId> = members.iter().filter(|node| has(node).is_none()).copied().collect();
+        let lacking: Vec<NodeId> = members
+            .iter()
+            .filter(|node| has(node).is_none())
+            .copied()
+            .collect();
         lacking.iter().all(is_removed).then_some(lacking)
     }
 
     /// Whether the others may still need this node for quorum. They do after a restart, unless one has stored the decision.
     fn is_needed(&self, node: NodeId, votes: &VoteFacts<'_>) -> bool {
-        let has_stored = |voter| self.members.get(voter).is_some_and(|it| it.stored_votes == votes.decided);
+        let has_stored = |voter| {
+            self.members
+                .get(voter)
+                .is_some_and(|it| it.stored_votes == votes.decided)
+        };
         votes.voters.contains(&node) || votes.decided > 0 && !votes.voters.iter().any(has_stored)
     }
 
     /// Whether this node's removal can no longer be undone by a partition.
     pub(super) fn is_removed(&self, members: &[NodeId], votes: &VoteFacts<'_>) -> bool {
-        let mut files = self.members.values().filter_map(|member| member.file.distribution());
+        let mut files = self
+            .members
+            .values()
+            .filter_map(|member| member.file.distribution());
         let removes = |agreement| {
-            self.installed(Goal::File(agreement), members).is_some_and(|removed| removed.contains(&self.me))
+            self.installed(Goal::File(agreement), members)
+                .is_some_and(|removed| removed.contains(&self.me))
         };
         let has_vote = self.is_needed(self.me, votes) && !mutant!(RetiresWithVote);
         votes.is_quorate() && !has_vote && files.any(removes)
@@ -205,14 +232,20 @@ impl Settlement {
     ) -> Option<Agreement> {
         let own = &self.own.file;
         // Until this node's report is delivered, its former file would count for the present one.
-        if own.agreement.is_some() || own.version == 0 || self.members.get(&self.me) != Some(&self.own) {
+        if own.agreement.is_some()
+            || own.version == 0
+            || self.members.get(&self.me) != Some(&self.own)
+        {
             return None;
         }
-        let same_text = || self.members.values().filter(|member| member.file.digest == own.digest);
-        let same_settings = self
-            .members
-            .values()
-            .filter(|member| member.file.version == own.version && member.settings == self.own.settings);
+        let same_text = || {
+            self.members
+                .values()
+                .filter(|member| member.file.digest == own.digest)
+        };
+        let same_settings = self.members.values().filter(|member| {
+            member.file.version == own.version && member.settings == self.own.settings
+        });
         // With a quorum device or unequal votes, a quorate ring may have only half of the nodes, or fewer.
         let is_majority = |count: usize| {
             votes.is_quorate() && 2 * count > members.len().max(own.nodes.len())
@@ -221,16 +254,24 @@ impl Settlement {
         same_text()
             .filter_map(|member| member.file.agreement)
             .max()
-            .or_else(|| is_majority(same_text().count()).then(|| Agreement::new(self.forced(votes), ring, 0)))
             .or_else(|| {
-                is_majority(same_settings.count())
-                    .then(|| Agreement { forced: self.forced(votes), ..Agreement::default() })
+                is_majority(same_text().count())
+                    .then(|| Agreement::new(self.forced(votes), ring, 0))
+            })
+            .or_else(|| {
+                is_majority(same_settings.count()).then(|| Agreement {
+                    forced: self.forced(votes),
+                    ..Agreement::default()
+                })
             })
     }
 
     /// [`Agreement::forced`] for a file that is agreed now. Without quorum, that is only possible by force.
     pub(super) fn forced(&self, votes: &VoteFacts<'_>) -> u32 {
-        let files = self.members.values().filter_map(|member| member.file.agreement);
+        let files = self
+            .members
+            .values()
+            .filter_map(|member| member.file.agreement);
         files
             .map(|agreement| agreement.forced)
             .fold(votes.forced, u32::max)
@@ -252,7 +293,9 @@ impl Settlement {
 
 impl Unconfirmed {
     fn succeed(self, out: &mut Outbox) {
-        self.clients.into_iter().for_each(|client| out.conclude(client, Ok(())));
+        self.clients
+            .into_iter()
+            .for_each(|client| out.conclude(client, Ok(())));
     }
 
     fn give_up(self, out: &mut Outbox) {
@@ -265,7 +308,10 @@ impl Unconfirmed {
              does"
         );
         for client in self.clients {
-            out.conclude(client, Err(Error::new(ErrorKind::OutcomeUnknown, UNCONFIRMED)));
+            out.conclude(
+                client,
+                Err(Error::new(ErrorKind::OutcomeUnknown, UNCONFIRMED)),
+            );
         }
     }
 }

@@ -47,21 +47,42 @@ fn kill(admin: &Admin, nodeid: u32) -> Outbox {
 }
 
 fn completion(nodes: &[u32]) -> Completion {
-    let member = |&number: &u32| Member { node: node(number), boot: BootId(u64::from(number) + 100) };
+    let member = |&number: &u32| Member {
+        node: node(number),
+        boot: BootId(u64::from(number) + 100),
+    };
     let members: Vec<Member> = nodes.iter().map(member).collect();
-    let ring = RingId { seq: RingSeq(4), rep: members[0].node, nonce: 1 };
-    Completion { ring, survivors: members.clone(), void: Vec::new(), members }
+    let ring = RingId {
+        seq: RingSeq(4),
+        rep: members[0].node,
+        nonce: 1,
+    };
+    Completion {
+        ring,
+        survivors: members.clone(),
+        void: Vec::new(),
+        members,
+    }
 }
 
 /// Completes the sync of a ring.
 fn activate(admin: &mut Admin, completion: &Completion) {
-    admin.activate(at(0), completion, &mut Map::default(), &mut Outbox::default());
+    admin.activate(
+        at(0),
+        completion,
+        &mut Map::default(),
+        &mut Outbox::default(),
+    );
 }
 
 #[test]
 fn a_node_that_is_no_member_cannot_be_killed() {
     let mut admin = service();
-    assert_eq!(errors(&kill(&admin, 1)), [(7, CsError::NotExist)], "there is no ring yet");
+    assert_eq!(
+        errors(&kill(&admin, 1)),
+        [(7, CsError::NotExist)],
+        "there is no ring yet"
+    );
     activate(&mut admin, &completion(&[1, 2]));
     for nodeid in [0, 3, 99] {
         let out = kill(&admin, nodeid);
@@ -86,7 +107,9 @@ fn only_the_life_that_was_meant_is_killed() {
         Effectiveness::Certain,
         (&mut Map::default(), &mut out)
     ));
-    let [Effect::Killed { by, reason }] = out.effects.make_contiguous() else { panic!("{:?}", out.effects) };
+    let [Effect::Killed { by, reason }] = out.effects.make_contiguous() else {
+        panic!("{:?}", out.effects)
+    };
     assert_eq!((by.get(), reason.as_str()), (1, "why"));
 
     // The node has restarted since the message was sent.
@@ -123,9 +146,19 @@ fn another_nodes_end_is_none_of_this_ones() {
 
 #[test]
 fn a_file_that_fits_into_no_message_is_refused() {
-    let replace =
-        |bytes| run(&mut service(), Command::ReplaceConfig { text: "#".repeat(bytes), force: false });
+    let replace = |bytes| {
+        run(
+            &mut service(),
+            Command::ReplaceConfig {
+                text: "#".repeat(bytes),
+                force: false,
+            },
+        )
+    };
     assert!(replace(TEXT_BYTES_MAX).messages[0].len() <= crate::MESSAGE_BYTES_MAX);
     let out = replace(TEXT_BYTES_MAX + 1);
-    assert_eq!((outcomes(&out), out.messages.len()), (vec![Err(ErrorKind::BadRequest)], 0));
+    assert_eq!(
+        (outcomes(&out), out.messages.len()),
+        (vec![Err(ErrorKind::BadRequest)], 0)
+    );
 }

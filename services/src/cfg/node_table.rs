@@ -37,14 +37,24 @@ impl NodeTable {
     pub(super) fn new(addresses: &Addresses, links: &LinkSettings) -> Self {
         let peer = |addresses: &Addresses| {
             let link = |(link, address): (_, std::net::SocketAddr)| {
-                (link, LinkState { address: address.ip(), frame_bytes: None })
+                (
+                    link,
+                    LinkState {
+                        address: address.ip(),
+                        frame_bytes: None,
+                    },
+                )
             };
             addresses.iter().map(link).collect()
         };
         Self {
             node: links.node,
             addresses: addresses.clone(),
-            peers: links.peers.iter().map(|other| (other.node, peer(&other.addresses))).collect(),
+            peers: links
+                .peers
+                .iter()
+                .map(|other| (other.node, peer(&other.addresses)))
+                .collect(),
         }
     }
 
@@ -57,7 +67,9 @@ impl NodeTable {
     pub(super) fn reconfigure(&mut self, addresses: &Addresses, links: &LinkSettings) {
         let before = std::mem::replace(self, Self::new(addresses, links));
         for (node, peer) in before.peers {
-            let Some(now) = self.peers.get_mut(&node) else { continue };
+            let Some(now) = self.peers.get_mut(&node) else {
+                continue;
+            };
             for (link, state) in peer {
                 if let Some(now) = now.get_mut(&link) {
                     now.frame_bytes = state.frame_bytes;
@@ -68,7 +80,11 @@ impl NodeTable {
 
     /// Records the state of a link: the largest frame that it carries, or that it is not connected.
     pub(super) fn handle_link(&mut self, node: NodeId, link: LinkId, frame_bytes: Option<usize>) {
-        if let Some(link) = self.peers.get_mut(&node).and_then(|peer| peer.get_mut(&link)) {
+        if let Some(link) = self
+            .peers
+            .get_mut(&node)
+            .and_then(|peer| peer.get_mut(&link))
+        {
             link.frame_bytes = frame_bytes.map(|bytes| u32::try_from(bytes).unwrap_or(u32::MAX));
         }
     }
@@ -76,7 +92,11 @@ impl NodeTable {
     /// The addresses of a node. 0 stands for the local node.
     pub(super) fn addresses(&self, nodeid: u32) -> Result<Vec<IpAddr>, CsError> {
         match NodeId::new(nodeid).filter(|node| *node != self.node) {
-            None => Ok(self.addresses.iter().map(|(_, address)| address.ip()).collect()),
+            None => Ok(self
+                .addresses
+                .iter()
+                .map(|(_, address)| address.ip())
+                .collect()),
             Some(node) => {
                 let peer = self.peers.get(&node).ok_or(CsError::NotExist)?;
                 Ok(peer.values().map(|link| link.address).collect())
@@ -89,15 +109,24 @@ impl NodeTable {
         let interface = |(link, address): (LinkId, std::net::SocketAddr)| {
             let status = |peer: &PeerLinks| match peer.get(&link) {
                 // corosync's digits: bit 0 is "enabled", bit 1 is "connected".
-                Some(LinkState { frame_bytes: Some(_), .. }) => '3',
+                Some(LinkState {
+                    frame_bytes: Some(_),
+                    ..
+                }) => '3',
                 Some(_) => '1',
                 // The node does not have this link.
                 None => 'd',
             };
-            let mut nodes: BTreeMap<NodeId, char> =
-                self.peers.iter().map(|(&node, peer)| (node, status(peer))).collect();
+            let mut nodes: BTreeMap<NodeId, char> = self
+                .peers
+                .iter()
+                .map(|(&node, peer)| (node, status(peer)))
+                .collect();
             nodes.insert(self.node, 'n');
-            Interface { name: format!("{link} {}", address.ip()), status: nodes.into_values().collect() }
+            Interface {
+                name: format!("{link} {}", address.ip()),
+                status: nodes.into_values().collect(),
+            }
         };
         self.addresses.iter().map(interface).collect()
     }
@@ -111,7 +140,13 @@ impl NodeTable {
         let own;
         let peer = if node == self.node {
             let link = |(link, address): (_, std::net::SocketAddr)| {
-                (link, LinkState { address: address.ip(), frame_bytes: Some(LOOPBACK_MTU) })
+                (
+                    link,
+                    LinkState {
+                        address: address.ip(),
+                        frame_bytes: Some(LOOPBACK_MTU),
+                    },
+                )
             };
             own = self.addresses.iter().map(link).collect();
             &own
@@ -119,13 +154,24 @@ impl NodeTable {
             self.peers.get(&node).ok_or(CsError::FailedOperation)?
         };
         let status = |link: LinkId| {
-            let LinkState { address, frame_bytes } = *peer.get(&link)?;
+            let LinkState {
+                address,
+                frame_bytes,
+            } = *peer.get(&link)?;
             let source = self.addresses.on(link)?.ip();
             // The MTU is unknown before the link is connected.
             let (connected, mtu) = (frame_bytes.is_some(), frame_bytes.unwrap_or_default());
-            Some(LinkStatus { connected, mtu, source, destination: address })
+            Some(LinkStatus {
+                connected,
+                mtu,
+                source,
+                destination: address,
+            })
         };
-        let last = peer.keys().last().map_or(0, |link| usize::from(link.get()) + 1);
+        let last = peer
+            .keys()
+            .last()
+            .map_or(0, |link| usize::from(link.get()) + 1);
         Ok(NodeStatus {
             nodeid,
             reachable: peer.values().any(|link| link.frame_bytes.is_some()),

@@ -49,7 +49,13 @@ impl ShutdownPoll {
         until: Instant,
     ) -> Self {
         let waiting = others.into_iter().filter(|&other| other != asker).collect();
-        Self { asker, regardless: kind != Shutdown::Request, waiting, objections: 0, until }
+        Self {
+            asker,
+            regardless: kind != Shutdown::Request,
+            waiting,
+            objections: 0,
+            until,
+        }
     }
 
     /// Clients that have not answered yet.
@@ -75,7 +81,11 @@ impl ShutdownPoll {
             return None;
         }
         let objections = self.objections + self.waiting.len();
-        Some(ShutdownDecision { asker: self.asker, stops: self.regardless || objections == 0, objections })
+        Some(ShutdownDecision {
+            asker: self.asker,
+            stops: self.regardless || objections == 0,
+            objections,
+        })
     }
 
     /// When missing answers become objections.
@@ -116,7 +126,11 @@ mod tests {
         one_objects.answer(A, false);
         assert_eq!(stops(&one_objects, 0), None, "the other one has not spoken");
         one_objects.answer(B, true);
-        let decision = ShutdownDecision { asker: ASKER, stops: false, objections: 1 };
+        let decision = ShutdownDecision {
+            asker: ASKER,
+            stops: false,
+            objections: 1,
+        };
         assert_eq!(one_objects.decision(at(0)), Some(decision));
     }
 

@@ -57,7 +57,12 @@ fn ask(cfg: &mut Cfg, client: ClientId, request: Request) -> Outbox {
 
 fn answer(cfg: &mut Cfg, request: Request) -> Reply {
     match ask(cfg, CLIENT, request).effects.make_contiguous() {
-        [Effect::Reply { client: CLIENT, reply: AnyReply::Cfg(reply) }] => reply.clone(),
+        [
+            Effect::Reply {
+                client: CLIENT,
+                reply: AnyReply::Cfg(reply),
+            },
+        ] => reply.clone(),
         other => panic!("{other:?}"),
     }
 }
@@ -65,7 +70,10 @@ fn answer(cfg: &mut Cfg, request: Request) -> Reply {
 /// Client and error code of each reply to a command.
 pub(crate) fn errors(out: &Outbox) -> Vec<(u64, CsError)> {
     let error = |effect: &Effect| match effect {
-        Effect::Reply { client, reply: AnyReply::Cfg(Reply::Command(_, error)) } => Some((client.0, *error)),
+        Effect::Reply {
+            client,
+            reply: AnyReply::Cfg(Reply::Command(_, error)),
+        } => Some((client.0, *error)),
         _ => None,
     };
     out.effects.iter().filter_map(error).collect()
@@ -81,19 +89,38 @@ fn status(cfg: &mut Cfg, nodeid: u32) -> Result<NodeStatus, CsError> {
 #[test]
 fn each_configured_node_has_an_address_and_others_have_none() {
     let mut cfg = service();
-    let known = [(0, "10.0.0.2"), (1, "10.0.0.1"), (2, "10.0.0.2"), (3, "10.0.0.3"), (10, "10.0.0.10")];
+    let known = [
+        (0, "10.0.0.2"),
+        (1, "10.0.0.1"),
+        (2, "10.0.0.2"),
+        (3, "10.0.0.3"),
+        (10, "10.0.0.10"),
+    ];
     for (nodeid, address) in known {
         let expected = Reply::GetNodeAddrs(Ok(vec![ip(address)]));
-        assert_eq!(answer(&mut cfg, Request::GetNodeAddrs { nodeid }), expected, "node {nodeid}");
+        assert_eq!(
+            answer(&mut cfg, Request::GetNodeAddrs { nodeid }),
+            expected,
+            "node {nodeid}"
+        );
     }
     let unknown = Reply::GetNodeAddrs(Err(CsError::NotExist));
-    assert_eq!(answer(&mut cfg, Request::GetNodeAddrs { nodeid: 4 }), unknown);
-    assert_eq!(answer(&mut cfg, Request::GetNodeAddrs { nodeid: u32::MAX }), unknown);
+    assert_eq!(
+        answer(&mut cfg, Request::GetNodeAddrs { nodeid: 4 }),
+        unknown
+    );
+    assert_eq!(
+        answer(&mut cfg, Request::GetNodeAddrs { nodeid: u32::MAX }),
+        unknown
+    );
 }
 
 #[test]
 fn the_local_node_is_this_one() {
-    assert_eq!(answer(&mut service(), Request::LocalGet), Reply::LocalGet { nodeid: 2 });
+    assert_eq!(
+        answer(&mut service(), Request::LocalGet),
+        Reply::LocalGet { nodeid: 2 }
+    );
 }
 
 #[test]
@@ -103,7 +130,12 @@ fn the_ring_status_follows_the_peers_in_the_order_of_their_numbers() {
         Reply::RingStatusGet(interfaces) => interfaces,
         other => panic!("{other:?}"),
     };
-    let expected = |status: &str| vec![Interface { name: "0 10.0.0.2".into(), status: status.into() }];
+    let expected = |status: &str| {
+        vec![Interface {
+            name: "0 10.0.0.2".into(),
+            status: status.into(),
+        }]
+    };
     assert_eq!(ring(&mut cfg), expected("1n11"));
     for peer in [10, 1, 99] {
         cfg.handle_link(node(peer), LinkId::default(), Some(504));
@@ -116,17 +148,31 @@ fn the_ring_status_follows_the_peers_in_the_order_of_their_numbers() {
 #[test]
 fn a_node_is_reachable_while_its_link_answers() {
     let mut cfg = service();
-    let link =
-        |connected, mtu, to| Some(LinkStatus { connected, mtu, source: ip("10.0.0.2"), destination: ip(to) });
+    let link = |connected, mtu, to| {
+        Some(LinkStatus {
+            connected,
+            mtu,
+            source: ip("10.0.0.2"),
+            destination: ip(to),
+        })
+    };
     let peer = |reachable, mtu| {
-        Ok(NodeStatus { nodeid: 3, reachable, links: vec![link(reachable, mtu, "10.0.0.3")] })
+        Ok(NodeStatus {
+            nodeid: 3,
+            reachable,
+            links: vec![link(reachable, mtu, "10.0.0.3")],
+        })
     };
     assert_eq!(status(&mut cfg, 3), peer(false, 0));
     cfg.handle_link(node(3), LinkId::default(), Some(504));
     assert_eq!(status(&mut cfg, 3), peer(true, 504));
     cfg.handle_link(node(3), LinkId::default(), Some(1428));
     assert_eq!(status(&mut cfg, 3), peer(true, 1428));
-    let own = NodeStatus { nodeid: 2, reachable: true, links: vec![link(true, 65_535, "10.0.0.2")] };
+    let own = NodeStatus {
+        nodeid: 2,
+        reachable: true,
+        links: vec![link(true, 65_535, "10.0.0.2")],
+    };
     assert_eq!(status(&mut cfg, 2), Ok(own));
 }
 
@@ -165,7 +211,10 @@ fn a_list_of_nodes_that_changes_keeps_what_is_known_of_those_that_stay() {
 #[test]
 fn each_link_is_told_of_and_a_node_may_lack_some() {
     let on = |link, address: &str| {
-        (LinkId::new(link).expect("a link"), SocketAddr::new(ip(address), 5405 + u16::from(link)))
+        (
+            LinkId::new(link).expect("a link"),
+            SocketAddr::new(ip(address), 5405 + u16::from(link)),
+        )
     };
     let mut settings = links(2, &[(1, "10.0.0.1"), (3, "10.0.0.3")]);
     settings.peers[0].addresses = [on(0, "10.0.0.1"), on(2, "10.2.0.1")].into_iter().collect();
@@ -177,15 +226,28 @@ fn each_link_is_told_of_and_a_node_may_lack_some() {
     let Reply::RingStatusGet(interfaces) = answer(&mut cfg, Request::RingStatusGet) else {
         panic!("a ring status");
     };
-    let told: Vec<_> = interfaces.iter().map(|link| (link.name.as_str(), link.status.as_str())).collect();
+    let told: Vec<_> = interfaces
+        .iter()
+        .map(|link| (link.name.as_str(), link.status.as_str()))
+        .collect();
     assert_eq!(told, [("0 10.0.0.2", "1n1"), ("2 10.2.0.2", "3nd")]);
     let connected = |cfg: &mut Cfg, node| {
         let status = status(cfg, node).expect("a configured node");
-        let links = status.links.into_iter().map(|link| link.map(|link| link.connected));
+        let links = status
+            .links
+            .into_iter()
+            .map(|link| link.map(|link| link.connected));
         (status.reachable, links.collect::<Vec<_>>())
     };
-    assert_eq!(connected(&mut cfg, 1), (true, vec![Some(false), None, Some(true)]));
-    assert_eq!(connected(&mut cfg, 3), (false, vec![Some(false), None]), "this node has no link 1");
+    assert_eq!(
+        connected(&mut cfg, 1),
+        (true, vec![Some(false), None, Some(true)])
+    );
+    assert_eq!(
+        connected(&mut cfg, 3),
+        (false, vec![Some(false), None]),
+        "this node has no link 1"
+    );
     // All addresses of a node, also those that this node cannot use.
     let all = Reply::GetNodeAddrs(Ok(vec![ip("10.0.0.3"), ip("10.1.0.3")]));
     assert_eq!(answer(&mut cfg, Request::GetNodeAddrs { nodeid: 3 }), all);

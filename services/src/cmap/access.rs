@@ -22,8 +22,12 @@ const RESERVED: [&str; 10] = [
 ];
 
 /// Keys that clients may set nevertheless, but not delete. The node acts on each.
-const COMMANDS: [&str; 4] =
-    ["logging.debug", "quorum.cancel_wait_for_all", "quorum.expected_votes", "runtime.force_gather"];
+const COMMANDS: [&str; 4] = [
+    "logging.debug",
+    "quorum.cancel_wait_for_all",
+    "quorum.expected_votes",
+    "runtime.force_gather",
+];
 
 /// A key that clients may delete, too: the default applies then.
 const SHUTDOWN_TIMEOUT: &str = "cfg.shutdown_timeout";
@@ -40,11 +44,22 @@ const LOCAL: [&str; 5] = [
 ];
 
 /// Keys of parts of corosync that do not exist here: its flight recorder, resource monitor, watchdog and load test.
-const ABSENT: [&str; 4] = ["pload.", "resources.system.", "resources.watchdog_", "runtime.blackbox."];
+const ABSENT: [&str; 4] = [
+    "pload.",
+    "resources.system.",
+    "resources.watchdog_",
+    "runtime.blackbox.",
+];
 
 /// The right that a client needs to set this key. `None`: no client can.
 pub fn right_to_set(key: &str) -> Option<Right> {
-    check_set(key).ok().map(|()| if is_under(key, &LOCAL) { Right::Own } else { Right::Manage })
+    check_set(key).ok().map(|()| {
+        if is_under(key, &LOCAL) {
+            Right::Own
+        } else {
+            Right::Manage
+        }
+    })
 }
 
 /// Checks that a client with [that right](right_to_set) may set this key.
@@ -52,7 +67,11 @@ pub fn right_to_set(key: &str) -> Option<Right> {
 /// # Errors
 /// `Access`: only the node writes the key. `NotSupported`: it belongs to a part that does not exist here.
 pub(super) fn check_set(key: &str) -> Result<(), CsError> {
-    if COMMANDS.contains(&key) { Ok(()) } else { check_delete(key) }
+    if COMMANDS.contains(&key) {
+        Ok(())
+    } else {
+        check_delete(key)
+    }
 }
 
 /// Checks that a client with the same right may delete this key.
@@ -79,19 +98,34 @@ mod tests {
 
     #[test]
     fn a_client_sets_its_own_keys_and_those_that_take_effect() {
-        for key in
-            ["totem.token", "quorum.two_node", "logging.to_syslog", "runtime.members.1.status", "system.x"]
-        {
+        for key in [
+            "totem.token",
+            "quorum.two_node",
+            "logging.to_syslog",
+            "runtime.members.1.status",
+            "system.x",
+        ] {
             assert_eq!(check_set(key), Err(CsError::Access), "{key}");
             assert_eq!(check_delete(key), Err(CsError::Access), "{key}");
         }
-        for key in
-            ["quorum.expected_votes", "cfg.shutdown_timeout", "quorum.device.net.host", "my.key", "totem"]
-        {
+        for key in [
+            "quorum.expected_votes",
+            "cfg.shutdown_timeout",
+            "quorum.device.net.host",
+            "my.key",
+            "totem",
+        ] {
             assert_eq!(check_set(key), Ok(()), "{key}");
         }
-        assert_eq!(check_set("runtime.blackbox.dump_state"), Err(CsError::NotSupported));
+        assert_eq!(
+            check_set("runtime.blackbox.dump_state"),
+            Err(CsError::NotSupported)
+        );
         assert_eq!(check_delete("uidgid.gid.7"), Ok(()));
-        assert_eq!(check_delete("quorum.expected_votes"), Err(CsError::Access), "this has no effect");
+        assert_eq!(
+            check_delete("quorum.expected_votes"),
+            Err(CsError::Access),
+            "this has no effect"
+        );
     }
 }

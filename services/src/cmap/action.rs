@@ -37,7 +37,9 @@ pub(super) fn requested(key: &str, value: &Value) -> Option<Action> {
     match value {
         Value::U8(1) if is(&well_known::CANCEL_WAIT_FOR_ALL) => Some(Action::CancelWaitForAll),
         Value::U32(votes) if is(&well_known::EXPECTED_VOTES) => Some(Action::ExpectedVotes(*votes)),
-        value if is(&well_known::FORCE_GATHER) => (value.as_str() == Some("yes")).then_some(Action::Gather),
+        value if is(&well_known::FORCE_GATHER) => {
+            (value.as_str() == Some("yes")).then_some(Action::Gather)
+        }
         value if is(&well_known::LOGGING_DEBUG) => match value.as_str()? {
             "off" => Some(Action::LogLevel(Verbosity::Normal)),
             "on" => Some(Action::LogLevel(Verbosity::Debug)),
@@ -74,7 +76,9 @@ pub(super) fn accepts(key: &str, value: &Value) -> bool {
     } else if is(&well_known::LOGGING_DEBUG) {
         requested(key, value).is_some()
     } else {
-        let user = key.strip_prefix("uidgid.uid.").or_else(|| key.strip_prefix("uidgid.gid."));
+        let user = key
+            .strip_prefix("uidgid.uid.")
+            .or_else(|| key.strip_prefix("uidgid.gid."));
         let gives = matches!(value, Value::U8(_)) || right_of(value).is_some();
         user.is_none_or(|user| id_of(user).is_some() && gives)
     }
@@ -116,7 +120,11 @@ fn id_of(name: &str) -> Option<u32> {
 }
 
 fn right_of(value: &Value) -> Option<Right> {
-    if *value == Value::U8(1) { Some(Right::Use) } else { Right::from_name(value.as_str()?) }
+    if *value == Value::U8(1) {
+        Some(Right::Use)
+    } else {
+        Right::from_name(value.as_str()?)
+    }
 }
 
 #[cfg(test)]
@@ -136,7 +144,10 @@ mod tests {
         ] {
             assert!(accepts(key, &good) && !accepts(key, &bad), "{key}");
         }
-        assert!(!accepts("uidgid.gid.haclient", &Value::U8(1)), "groups have numbers here");
+        assert!(
+            !accepts("uidgid.gid.haclient", &Value::U8(1)),
+            "groups have numbers here"
+        );
         assert!(accepts("my.key", &text("anything")));
     }
 
@@ -161,7 +172,10 @@ mod tests {
             map.set(Key::new(name).expect("a key"), value);
         }
         let access = access(&map);
-        assert_eq!(access.uids, BTreeMap::from([(7, Right::Use), (189, Right::Use)]));
+        assert_eq!(
+            access.uids,
+            BTreeMap::from([(7, Right::Use), (189, Right::Use)])
+        );
         let groups = BTreeMap::from([(190, Right::Use), (191, Right::Read), (193, Right::Manage)]);
         assert_eq!(access.gids, groups, "the higher of two rights counts");
     }

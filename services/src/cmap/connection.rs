@@ -50,7 +50,10 @@ pub(super) struct Tracking {
 
 impl Connection {
     pub(super) fn new(user: Option<u32>) -> Self {
-        Self { user, ..Self::default() }
+        Self {
+            user,
+            ..Self::default()
+        }
     }
 
     /// The number of trackings.
@@ -79,8 +82,13 @@ impl Connection {
         if self.iterations.len() >= ITERATIONS_MAX {
             return Err(CsError::NoResources);
         }
-        self.iterations
-            .insert(handle, KeyIteration { prefix: prefix.as_str().map(str::to_owned), index: None });
+        self.iterations.insert(
+            handle,
+            KeyIteration {
+                prefix: prefix.as_str().map(str::to_owned),
+                index: None,
+            },
+        );
         Ok(handle)
     }
 
@@ -88,9 +96,16 @@ impl Connection {
     ///
     /// # Errors
     /// `BadHandle`: there is no such iteration. `NoSections`: the iteration is at its end.
-    pub(super) fn step<'a>(&mut self, handle: u64, map: &'a Map) -> Result<(&'a Key, &'a Value), CsError> {
+    pub(super) fn step<'a>(
+        &mut self,
+        handle: u64,
+        map: &'a Map,
+    ) -> Result<(&'a Key, &'a Value), CsError> {
         let iteration = self.iterations.get_mut(&handle).ok_or(CsError::BadHandle)?;
-        let next = iteration.prefix.as_deref().and_then(|prefix| map.next(prefix, iteration.index.as_ref()));
+        let next = iteration
+            .prefix
+            .as_deref()
+            .and_then(|prefix| map.next(prefix, iteration.index.as_ref()));
         let (key, value) = next.ok_or(CsError::NoSections)?;
         iteration.index = Some(key.clone());
         Ok((key, value))
@@ -101,7 +116,10 @@ impl Connection {
     /// # Errors
     /// There is no such iteration.
     pub(super) fn end_iteration(&mut self, handle: u64) -> Result<(), CsError> {
-        self.iterations.remove(&handle).map(|_| ()).ok_or(CsError::BadHandle)
+        self.iterations
+            .remove(&handle)
+            .map(|_| ())
+            .ok_or(CsError::BadHandle)
     }
 
     /// Starts to send changes to the client, under `handle`.
@@ -120,10 +138,15 @@ impl Connection {
         }
         // Keys of statistics appear and disappear with their objects, so a prefix must be tracked for both.
         let both = track::ADD | track::DELETE;
-        if self.map == MapId::Stats && track_type & track::PREFIX != 0 && track_type & both != both {
+        if self.map == MapId::Stats && track_type & track::PREFIX != 0 && track_type & both != both
+        {
             return Err(CsError::NotSupported);
         }
-        let tracking = Tracking { name, track_type, instance };
+        let tracking = Tracking {
+            name,
+            track_type,
+            instance,
+        };
         if self.trackings.len() >= TRACKINGS_MAX || self.overlaps(&tracking) >= OVERLAPS_MAX {
             return Err(CsError::NoResources);
         }
@@ -134,9 +157,19 @@ impl Connection {
     /// The largest number of trackings that match the same key as this new one.
     fn overlaps(&self, new: &Tracking) -> usize {
         // Between the names of two trackings, no tracking starts to match. So these names are enough.
-        let names = self.trackings.values().map(|tracking| tracking.name.as_bytes());
-        let common = names.filter(|name| new.covers(name)).chain([new.name.as_bytes()]);
-        let matching = |name: &[u8]| self.trackings.values().filter(|tracking| tracking.covers(name)).count();
+        let names = self
+            .trackings
+            .values()
+            .map(|tracking| tracking.name.as_bytes());
+        let common = names
+            .filter(|name| new.covers(name))
+            .chain([new.name.as_bytes()]);
+        let matching = |name: &[u8]| {
+            self.trackings
+                .values()
+                .filter(|tracking| tracking.covers(name))
+                .count()
+        };
         common.map(matching).max().unwrap_or(0)
     }
 
@@ -145,7 +178,10 @@ impl Connection {
     /// # Errors
     /// There is no such tracking.
     pub(super) fn untrack(&mut self, handle: u64) -> Result<u64, CsError> {
-        self.trackings.remove(&handle).map(|tracking| tracking.instance).ok_or(CsError::BadHandle)
+        self.trackings
+            .remove(&handle)
+            .map(|tracking| tracking.instance)
+            .ok_or(CsError::BadHandle)
     }
 
     /// Whether the client tracks anything.
@@ -158,15 +194,22 @@ impl Connection {
         let overlaps = |tracking: &Tracking| {
             let (name, prefix) = (tracking.name.as_bytes(), prefix.as_bytes());
             name.starts_with(prefix)
-                || (prefix.starts_with(name) && (name.is_empty() || tracking.track_type & track::PREFIX != 0))
+                || (prefix.starts_with(name)
+                    && (name.is_empty() || tracking.track_type & track::PREFIX != 0))
         };
         self.trackings.values().any(overlaps)
     }
 
     /// The client's ids of the trackings that match this change, oldest first.
-    pub(super) fn interested<'a>(&'a self, record: &'a JournalEntry) -> impl Iterator<Item = u64> + 'a {
+    pub(super) fn interested<'a>(
+        &'a self,
+        record: &'a JournalEntry,
+    ) -> impl Iterator<Item = u64> + 'a {
         let wants = move |tracking: &&Tracking| tracking.wants(record);
-        self.trackings.values().filter(wants).map(|tracking| tracking.instance)
+        self.trackings
+            .values()
+            .filter(wants)
+            .map(|tracking| tracking.instance)
     }
 }
 
@@ -180,6 +223,10 @@ impl Tracking {
         let name = self.name.as_bytes();
         // An empty name matches all keys, with or without the prefix flag.
         name.is_empty()
-            || if self.track_type & track::PREFIX != 0 { key.starts_with(name) } else { key == name }
+            || if self.track_type & track::PREFIX != 0 {
+                key.starts_with(name)
+            } else {
+                key == name
+            }
     }
 }

@@ -81,8 +81,13 @@ impl Map {
     }
 
     /// The keys with this prefix and their values, ascending.
-    pub(crate) fn iter<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Key, &'a Value)> {
-        let range = self.entries.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+    pub(crate) fn iter<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a Key, &'a Value)> {
+        let range = self
+            .entries
+            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         range
             .take_while(move |(key, _)| key.as_str().starts_with(prefix))
             .map(|(key, entry)| (key, &entry.value))
@@ -94,8 +99,13 @@ impl Map {
             Some(key) => Bound::Excluded(key.as_str()),
             None => Bound::Included(prefix),
         };
-        let (key, entry) = self.entries.range::<str, _>((start, Bound::Unbounded)).next()?;
-        key.as_str().starts_with(prefix).then_some((key, &entry.value))
+        let (key, entry) = self
+            .entries
+            .range::<str, _>((start, Bound::Unbounded))
+            .next()?;
+        key.as_str()
+            .starts_with(prefix)
+            .then_some((key, &entry.value))
     }
 
     /// Replaces the keys of the configuration. Keys that are missing in `entries` are deleted first. Keys that clients
@@ -106,7 +116,9 @@ impl Map {
         let is_stale = |(key, entry): (&Key, &Slot)| {
             let configured = match entry.author {
                 Author::Configuration => true,
-                Author::Client => CONFIGURED.iter().any(|prefix| key.as_str().starts_with(prefix)),
+                Author::Client => CONFIGURED
+                    .iter()
+                    .any(|prefix| key.as_str().starts_with(prefix)),
                 Author::Node => false,
             };
             (configured && !new.contains_key(key)).then(|| key.clone())
@@ -162,20 +174,36 @@ impl Map {
             self.usage.keys += 1;
             self.usage.bytes += cost(&key, &value);
         }
-        let old = self.entries.insert(key.clone(), Slot { value: value.clone(), author });
+        let old = self.entries.insert(
+            key.clone(),
+            Slot {
+                value: value.clone(),
+                author,
+            },
+        );
         if !same {
             let change = match old {
                 None => Change::Added(value),
                 Some(Slot { value: old, .. }) => Change::Modified { old, new: value },
             };
-            self.journal.push(JournalEntry { key, change, author });
+            self.journal.push(JournalEntry {
+                key,
+                change,
+                author,
+            });
         }
     }
 
     fn erase(&mut self, key: &str, author: Author) -> bool {
-        let Some((key, entry)) = self.entries.remove_entry(key) else { return false };
+        let Some((key, entry)) = self.entries.remove_entry(key) else {
+            return false;
+        };
         self.usage.remove(&key, &entry);
-        self.journal.push(JournalEntry { key, change: Change::Deleted(entry.value), author });
+        self.journal.push(JournalEntry {
+            key,
+            change: Change::Deleted(entry.value),
+            author,
+        });
         true
     }
 }
@@ -194,7 +222,13 @@ fn cost(key: &Key, value: &Value) -> usize {
 }
 
 /// Prefixes of the configuration's keys.
-const CONFIGURED: [&str; 5] = ["logging.", "nodelist.", "quorum.", "totem.", "uidgid.config."];
+const CONFIGURED: [&str; 5] = [
+    "logging.",
+    "nodelist.",
+    "quorum.",
+    "totem.",
+    "uidgid.config.",
+];
 
 #[cfg(test)]
 mod tests {
@@ -207,7 +241,10 @@ mod tests {
     }
 
     fn told(map: &mut Map) -> Vec<(String, Change)> {
-        map.take_journal().into_iter().map(|record| (record.key.to_string(), record.change)).collect()
+        map.take_journal()
+            .into_iter()
+            .map(|record| (record.key.to_string(), record.change))
+            .collect()
     }
 
     #[test]
@@ -215,13 +252,22 @@ mod tests {
         let mut map = Map::default();
         map.set(key("a.b"), 1u8);
         map.set(key("a.b"), 1u8);
-        assert_eq!(told(&mut map), [("a.b".to_owned(), Change::Added(Value::U8(1)))]);
+        assert_eq!(
+            told(&mut map),
+            [("a.b".to_owned(), Change::Added(Value::U8(1)))]
+        );
         map.set(key("a.b"), 1u32);
         let (old, new) = (Value::U8(1), Value::U32(1));
-        assert_eq!(told(&mut map), [("a.b".to_owned(), Change::Modified { old, new })]);
+        assert_eq!(
+            told(&mut map),
+            [("a.b".to_owned(), Change::Modified { old, new })]
+        );
         assert!(map.delete("a.b"));
         assert!(!map.delete("a.b"));
-        assert_eq!(told(&mut map), [("a.b".to_owned(), Change::Deleted(Value::U32(1)))]);
+        assert_eq!(
+            told(&mut map),
+            [("a.b".to_owned(), Change::Deleted(Value::U32(1)))]
+        );
     }
 
     #[test]
@@ -233,9 +279,17 @@ mod tests {
         }
         assert_eq!(map.set_by_client(key("one.more"), Value::U8(1)), Err(Full));
         assert_eq!(map.get("one.more"), None);
-        assert_eq!(map.set_by_client(name(0), Value::U8(2)), Ok(()), "it is there already");
+        assert_eq!(
+            map.set_by_client(name(0), Value::U8(2)),
+            Ok(()),
+            "it is there already"
+        );
         map.set(key("one.more"), 1u8);
-        assert_eq!(map.set_by_client(key("one.more"), Value::U8(1)), Err(Full), "it would become theirs");
+        assert_eq!(
+            map.set_by_client(key("one.more"), Value::U8(1)),
+            Err(Full),
+            "it would become theirs"
+        );
         assert!(map.delete_by_client("test.7"));
         assert_eq!(map.set_by_client(key("one.more"), Value::U8(2)), Ok(()));
     }
@@ -259,13 +313,22 @@ mod tests {
     fn a_configuration_replaces_the_one_before_and_what_clients_made_of_it() {
         let mut map = Map::default();
         map.set(key("runtime.x"), 7u8);
-        map.configure([(key("totem.token"), Value::U32(1)), (key("logging.debug"), Value::from("on"))]);
-        map.set_by_client(key("totem.token"), Value::U32(2)).expect("room");
-        map.set_by_client(key("quorum.mine"), Value::U32(2)).expect("room");
-        map.set_by_client(key("my.key"), Value::U32(2)).expect("room");
+        map.configure([
+            (key("totem.token"), Value::U32(1)),
+            (key("logging.debug"), Value::from("on")),
+        ]);
+        map.set_by_client(key("totem.token"), Value::U32(2))
+            .expect("room");
+        map.set_by_client(key("quorum.mine"), Value::U32(2))
+            .expect("room");
+        map.set_by_client(key("my.key"), Value::U32(2))
+            .expect("room");
         map.take_journal();
         map.configure([(key("totem.token"), Value::U32(1))]);
-        let changes: Vec<_> = told(&mut map).into_iter().map(|(key, change)| (key, change.bit())).collect();
+        let changes: Vec<_> = told(&mut map)
+            .into_iter()
+            .map(|(key, change)| (key, change.bit()))
+            .collect();
         let expected = [("logging.debug", 1), ("quorum.mine", 1), ("totem.token", 2)];
         assert_eq!(changes, expected.map(|(key, bit)| (key.to_owned(), bit)));
         let left: Vec<_> = map.iter("").map(|(key, _)| key.as_str()).collect();
@@ -296,13 +359,18 @@ mod tests {
         let key = |name: &String| Key::new(name.clone()).expect("a key");
         match step {
             Operation::Set(Author::Client, name, value) => {
-                map.set_by_client(key(name), Value::U8(*value)).expect("few");
+                map.set_by_client(key(name), Value::U8(*value))
+                    .expect("few");
             }
             Operation::Set(_, name, value) => map.set(key(name), *value),
             Operation::Delete(Author::Client, name) => _ = map.delete_by_client(name),
             Operation::Delete(_, name) => _ = map.delete(name),
             Operation::Configure(entries) => {
-                map.configure(entries.iter().map(|(name, value)| (key(name), Value::U8(*value))));
+                map.configure(
+                    entries
+                        .iter()
+                        .map(|(name, value)| (key(name), Value::U8(*value))),
+                );
             }
         }
     }

@@ -32,12 +32,18 @@ struct KnownMember {
 impl Members {
     /// No node has been in a ring yet. `addresses` are those of the configured nodes.
     pub(super) fn new(addresses: BTreeMap<NodeId, Addresses>) -> Self {
-        Self { addresses, ..Self::default() }
+        Self {
+            addresses,
+            ..Self::default()
+        }
     }
 
     /// Replaces the addresses of the configured nodes, after a reload.
     pub(super) fn reconfigure(&mut self, addresses: BTreeMap<NodeId, Addresses>, map: &mut Map) {
-        for (&node, addresses) in addresses.iter().filter(|(node, _)| self.seen.contains_key(node)) {
+        for (&node, addresses) in addresses
+            .iter()
+            .filter(|(node, _)| self.seen.contains_key(node))
+        {
             map.set(well_known::member(node, "ip"), links(addresses));
         }
         self.addresses = addresses;
@@ -64,7 +70,10 @@ impl Members {
                 map.set(well_known::member(node, "ip"), links(addresses));
             }
             map.set(well_known::member(node, "config_version"), 0u64);
-            KnownMember { life: None, joins: 0 }
+            KnownMember {
+                life: None,
+                joins: 0,
+            }
         });
         // A node may restart so fast that the others never lost it. Its new incarnation is a new member and is counted.
         if seen.life != Some(member) {
@@ -99,10 +108,17 @@ impl Members {
 
     /// Records the version that a member has sent after a reload. `false`: the message is malformed.
     pub(super) fn handle_message(&mut self, sender: NodeId, message: &[u8], map: &mut Map) -> bool {
-        let [_, VERSION, told @ ..] = message else { return false };
-        let Some(told) = told.first_chunk() else { return false };
+        let [_, VERSION, told @ ..] = message else {
+            return false;
+        };
+        let Some(told) = told.first_chunk() else {
+            return false;
+        };
         if self.seen.contains_key(&sender) {
-            map.set(well_known::member(sender, "config_version"), u64::from_be_bytes(*told));
+            map.set(
+                well_known::member(sender, "config_version"),
+                u64::from_be_bytes(*told),
+            );
         }
         true
     }
@@ -113,7 +129,11 @@ impl Members {
         let staged = std::mem::take(&mut self.staged);
         for member in &completion.members {
             let node = member.node;
-            let told = staged.get(&node).copied().filter(|_| !completion.void.contains(&node)).unwrap_or(0);
+            let told = staged
+                .get(&node)
+                .copied()
+                .filter(|_| !completion.void.contains(&node))
+                .unwrap_or(0);
             map.set(well_known::member(node, "config_version"), told);
             if told != own && told != 0 && own != 0 {
                 warn!(%node, version = told, own, "node has a different totem.config_version: reload it on all nodes");
@@ -124,7 +144,9 @@ impl Members {
 
 /// corosync's format for a list of links. It counts them, whatever their numbers are.
 fn links(addresses: &Addresses) -> String {
-    let link = |(index, (_, address)): (usize, (_, SocketAddr))| format!("r({index}) ip({}) ", address.ip());
+    let link = |(index, (_, address)): (usize, (_, SocketAddr))| {
+        format!("r({index}) ip({}) ", address.ip())
+    };
     addresses.iter().enumerate().map(link).collect()
 }
 
@@ -147,11 +169,19 @@ mod tests {
     }
 
     fn life(number: u32, boot: u64) -> Member {
-        Member { node: node(number), boot: BootId(boot) }
+        Member {
+            node: node(number),
+            boot: BootId(boot),
+        }
     }
 
     fn world() -> (Members, Map) {
-        let address = |number| (node(number), SocketAddr::from(([10, 0, 0, number as u8], 5405)).into());
+        let address = |number| {
+            (
+                node(number),
+                SocketAddr::from(([10, 0, 0, number as u8], 5405)).into(),
+            )
+        };
         (Members::new([1, 2].map(address).into()), Map::default())
     }
 
@@ -161,7 +191,9 @@ mod tests {
             None => format!("{key} gone"),
         };
         let records = map.take_journal().into_iter();
-        records.map(|record| line((record.key, record.change.new_value().cloned()))).collect()
+        records
+            .map(|record| line((record.key, record.change.new_value().cloned())))
+            .collect()
     }
 
     #[test]
@@ -180,16 +212,27 @@ mod tests {
         members.handle_ring(&[life(1, 1)], &mut map);
         assert_eq!(changes(&mut map), ["runtime.members.2.status left"]);
         members.handle_ring(&[life(1, 1), life(2, 1)], &mut map);
-        let back = ["runtime.members.2.join_count 2", "runtime.members.2.status joined"];
+        let back = [
+            "runtime.members.2.join_count 2",
+            "runtime.members.2.status joined",
+        ];
         assert_eq!(changes(&mut map), back);
         members.handle_ring(&[life(1, 1), life(2, 7)], &mut map);
-        assert_eq!(changes(&mut map), ["runtime.members.2.join_count 3"], "another life of it");
+        assert_eq!(
+            changes(&mut map),
+            ["runtime.members.2.join_count 3"],
+            "another life of it"
+        );
     }
 
     #[test]
     fn the_addresses_of_a_node_are_those_on_all_links() {
-        let address =
-            |link, net| (LinkId::new(link).expect("a link"), SocketAddr::from(([10, net, 0, 1], 5405)));
+        let address = |link, net| {
+            (
+                LinkId::new(link).expect("a link"),
+                SocketAddr::from(([10, net, 0, 1], 5405)),
+            )
+        };
         let addresses: Addresses = [address(1, 77), address(4, 78)].into_iter().collect();
         assert_eq!(links(&addresses), "r(0) ip(10.77.0.1) r(1) ip(10.78.0.1) ");
     }
@@ -197,18 +240,38 @@ mod tests {
     #[test]
     fn versions_are_what_the_nodes_told_in_this_round() {
         let (mut members, mut map) = world();
-        assert_eq!(Members::part(&map), None, "without a version there is nothing to tell");
+        assert_eq!(
+            Members::part(&map),
+            None,
+            "without a version there is nothing to tell"
+        );
         map.configure([(well_known::CONFIG_VERSION, Value::U64(7))]);
         members.handle_ring(&[life(1, 1), life(2, 1)], &mut map);
         let part = Members::part(&map).expect("there is a version");
         members.stage(node(1), &part);
         members.stage(node(2), &[1, 2, 3]);
-        let ring = RingId { seq: RingSeq(4), rep: node(1), nonce: 0 };
+        let ring = RingId {
+            seq: RingSeq(4),
+            rep: node(1),
+            nonce: 0,
+        };
         let all = vec![life(1, 1), life(2, 1)];
-        let completion = Completion { ring, members: all.clone(), survivors: all, void: vec![] };
+        let completion = Completion {
+            ring,
+            members: all.clone(),
+            survivors: all,
+            void: vec![],
+        };
         members.activate(&completion, &mut map);
-        assert_eq!(map.get("runtime.members.1.config_version"), Some(&Value::U64(7)));
-        assert_eq!(map.get("runtime.members.2.config_version"), Some(&Value::U64(0)), "it was no number");
+        assert_eq!(
+            map.get("runtime.members.1.config_version"),
+            Some(&Value::U64(7))
+        );
+        assert_eq!(
+            map.get("runtime.members.2.config_version"),
+            Some(&Value::U64(0)),
+            "it was no number"
+        );
     }
 
     #[test]
@@ -219,8 +282,14 @@ mod tests {
         let message = Members::message(&map);
         assert_eq!(message[..], [6, 1, 0, 0, 0, 0, 0, 0, 0, 9]);
         assert!(members.handle_message(node(2), &message, &mut map));
-        assert_eq!(map.get("runtime.members.2.config_version"), Some(&Value::U64(9)));
-        assert!(members.handle_message(node(3), &message, &mut map), "a node that is not known yet");
+        assert_eq!(
+            map.get("runtime.members.2.config_version"),
+            Some(&Value::U64(9))
+        );
+        assert!(
+            members.handle_message(node(3), &message, &mut map),
+            "a node that is not known yet"
+        );
         assert_eq!(map.get("runtime.members.3.config_version"), None);
         for wrong in [&message[..9], &[6, 2, 0], &[6]] {
             assert!(!members.handle_message(node(2), wrong, &mut map));
@@ -235,8 +304,12 @@ mod tests {
         samples::check_bytes("wire/cmap", &[1], [Members::message(&sender)], |bytes| {
             let (mut members, mut map) = world();
             members.handle_ring(&[life(2, 1)], &mut map);
-            members.handle_message(node(2), bytes, &mut map).then_some(())?;
-            let told = map.get(well_known::member(node(2), "config_version").as_str())?.clone();
+            members
+                .handle_message(node(2), bytes, &mut map)
+                .then_some(())?;
+            let told = map
+                .get(well_known::member(node(2), "config_version").as_str())?
+                .clone();
             map.set(well_known::CONFIG_VERSION, told);
             Some(Members::message(&map).into())
         });

@@ -76,12 +76,25 @@ pub(super) struct Miss {
 impl Stats {
     /// Whether a client uses this map and the daemon's values are too old.
     pub(super) fn wants_host_stats(&self, now: Instant) -> bool {
-        !self.clients.is_empty() && self.world.at.is_none_or(|at| now.since(at) >= REFRESH_INTERVAL)
+        !self.clients.is_empty()
+            && self
+                .world
+                .at
+                .is_none_or(|at| now.since(at) >= REFRESH_INTERVAL)
     }
 
     /// Stores the daemon's values at `now`, and updates the connections in the map.
-    pub(super) fn handle_host_stats(&mut self, now: Instant, unix_time: Duration, server: ServerStats) {
-        self.world = World { at: Some(now), server, unix_time };
+    pub(super) fn handle_host_stats(
+        &mut self,
+        now: Instant,
+        unix_time: Duration,
+        server: ServerStats,
+    ) {
+        self.world = World {
+            at: Some(now),
+            server,
+            unix_time,
+        };
         self.connections_changed = false;
         self.update_connections();
     }
@@ -106,7 +119,11 @@ impl Stats {
             self.connections.insert(client.client, prefix);
         }
         for prefix in gone.into_values() {
-            let keys = self.map.iter(&format!("{prefix}.")).map(|(key, _)| key.clone()).collect();
+            let keys = self
+                .map
+                .iter(&format!("{prefix}."))
+                .map(|(key, _)| key.clone())
+                .collect();
             self.delete(keys);
         }
         self.write(new.take());
@@ -114,7 +131,8 @@ impl Stats {
 
     /// Whether the statistics are too old for a read at `now`.
     pub(super) fn is_stale(&self, now: Instant) -> bool {
-        self.refreshed.is_none_or(|at| now.since(at) >= REFRESH_INTERVAL)
+        self.refreshed
+            .is_none_or(|at| now.since(at) >= REFRESH_INTERVAL)
     }
 
     /// A client selects this map. If its own connection is not in it yet, the next read refreshes all values. Otherwise they
@@ -129,7 +147,8 @@ impl Stats {
 
     /// When tracking clients need the next refresh.
     pub(super) fn tracked_until(&self) -> Instant {
-        self.refreshed.map_or(Instant::ZERO, |at| at + TRACK_INTERVAL)
+        self.refreshed
+            .map_or(Instant::ZERO, |at| at + TRACK_INTERVAL)
     }
 
     /// Records a scheduling miss that ended at `now`.
@@ -143,7 +162,13 @@ impl Stats {
         self.refreshed = Some(now);
         let snapshot = self.snapshot(now, node);
         let gone = |key: &&Key| !snapshot.contains_key(*key);
-        let gone: Vec<Key> = self.map.iter("").map(|(key, _)| key).filter(gone).cloned().collect();
+        let gone: Vec<Key> = self
+            .map
+            .iter("")
+            .map(|(key, _)| key)
+            .filter(gone)
+            .cloned()
+            .collect();
         self.delete(gone);
         self.write(snapshot);
     }
@@ -189,7 +214,10 @@ impl Stats {
             self.misses.clear();
         }
         for (key, counter) in &mut self.counters {
-            if prefixes.iter().any(|prefix| key.as_str().starts_with(prefix)) {
+            if prefixes
+                .iter()
+                .any(|prefix| key.as_str().starts_with(prefix))
+            {
                 counter.zero = counter.count;
             }
         }

@@ -24,15 +24,25 @@ impl Desk {
     }
 
     fn ask(&mut self, client: ClientId, request: Request) -> Reply {
-        self.cmap.handle_request(Instant::ZERO, client, request, &mut self.out);
+        self.cmap
+            .handle_request(Instant::ZERO, client, request, &mut self.out);
         match self.out.effects.pop_back() {
-            Some(Effect::Reply { client: to, reply: AnyReply::Cmap(reply) }) if to == client => reply,
+            Some(Effect::Reply {
+                client: to,
+                reply: AnyReply::Cmap(reply),
+            }) if to == client => reply,
             other => panic!("not answered: {other:?}"),
         }
     }
 
     fn set(&mut self, client: ClientId, key: &str, value: impl Into<Value>) -> CsError {
-        match self.ask(client, Request::Set { key: key.into(), value: Ok(value.into()) }) {
+        match self.ask(
+            client,
+            Request::Set {
+                key: key.into(),
+                value: Ok(value.into()),
+            },
+        ) {
             Reply::Set(error) => error,
             other => panic!("{other:?}"),
         }
@@ -46,21 +56,38 @@ impl Desk {
     }
 
     fn get(&mut self, client: ClientId, key: &str, room: u64) -> Result<Found, CsError> {
-        match self.ask(client, Request::Get { key: key.into(), room }) {
+        match self.ask(
+            client,
+            Request::Get {
+                key: key.into(),
+                room,
+            },
+        ) {
             Reply::Get(result) => result,
             other => panic!("{other:?}"),
         }
     }
 
     fn adjust(&mut self, client: ClientId, key: &str, step: i32) -> CsError {
-        match self.ask(client, Request::AdjustInt { key: key.into(), step }) {
+        match self.ask(
+            client,
+            Request::AdjustInt {
+                key: key.into(),
+                step,
+            },
+        ) {
             Reply::AdjustInt(error) => error,
             other => panic!("{other:?}"),
         }
     }
 
     fn iteration(&mut self, client: ClientId, prefix: &str) -> Result<u64, CsError> {
-        match self.ask(client, Request::IterInit { prefix: prefix.into() }) {
+        match self.ask(
+            client,
+            Request::IterInit {
+                prefix: prefix.into(),
+            },
+        ) {
             Reply::IterInit(result) => result,
             other => panic!("{other:?}"),
         }
@@ -80,7 +107,14 @@ impl Desk {
         track_type: i32,
         instance: u64,
     ) -> Result<u64, CsError> {
-        match self.ask(client, Request::TrackAdd { name: name.into(), track_type, instance }) {
+        match self.ask(
+            client,
+            Request::TrackAdd {
+                name: name.into(),
+                track_type,
+                instance,
+            },
+        ) {
             Reply::TrackAdd(result) => result,
             other => panic!("{other:?}"),
         }
@@ -97,7 +131,15 @@ impl Desk {
     fn told(&mut self) -> Vec<String> {
         let text = |value: Option<&Value>| value.map_or("-".to_owned(), Value::to_string);
         let line = |effect| match effect {
-            Effect::Notify { client, event: ipc::message::Event::Cmap(Event { instance, key, change }) } => {
+            Effect::Notify {
+                client,
+                event:
+                    ipc::message::Event::Cmap(Event {
+                        instance,
+                        key,
+                        change,
+                    }),
+            } => {
                 let (old, new) = (text(change.old_value()), text(change.new_value()));
                 format!("{}.{instance} {key} {old} > {new}", client.0)
             }
@@ -115,11 +157,24 @@ fn key(name: &'static str) -> Key {
 fn what_is_set_is_got_with_its_type() {
     let mut desk = Desk::new();
     assert_eq!(desk.set(A, "test.text", "hello"), CsError::Ok);
-    assert_eq!(desk.get(B, "test.text", 6), Ok(Found::Value(Value::from("hello"))));
-    assert_eq!(desk.get(B, "test.text", 0), Ok(Found::Size { kind: Kind::String, bytes: 6 }));
+    assert_eq!(
+        desk.get(B, "test.text", 6),
+        Ok(Found::Value(Value::from("hello")))
+    );
+    assert_eq!(
+        desk.get(B, "test.text", 0),
+        Ok(Found::Size {
+            kind: Kind::String,
+            bytes: 6
+        })
+    );
     assert_eq!(desk.get(B, "test.text", 5), Err(CsError::InvalidParam));
     assert_eq!(desk.get(B, "test.none", 0), Err(CsError::NotExist));
-    assert_eq!(desk.set(B, "test.text", 7u16), CsError::Ok, "another type is allowed");
+    assert_eq!(
+        desk.set(B, "test.text", 7u16),
+        CsError::Ok,
+        "another type is allowed"
+    );
     assert_eq!(desk.get(A, "test.text", 2), Ok(Found::Value(Value::U16(7))));
     assert_eq!(desk.get(A, "no key at all", 2), Err(CsError::NotExist));
 }
@@ -130,7 +185,10 @@ fn what_is_no_key_or_no_value_is_refused_each_with_its_code() {
     for name in ["ab", "with space", &"k".repeat(256)] {
         assert_eq!(desk.set(A, name, 1u8), CsError::NameTooLong, "{name}");
     }
-    let no_value = Request::Set { key: "test.x".into(), value: Err(ValueError::Kind { number: 0 }) };
+    let no_value = Request::Set {
+        key: "test.x".into(),
+        value: Err(ValueError::Kind { number: 0 }),
+    };
     assert_eq!(desk.ask(A, no_value), Reply::Set(CsError::InvalidParam));
     assert_eq!(desk.get(A, "test.x", 0), Err(CsError::NotExist));
 }
@@ -139,12 +197,21 @@ fn what_is_no_key_or_no_value_is_refused_each_with_its_code() {
 fn a_read_only_key_changes_only_by_the_node() {
     let mut desk = Desk::new();
     desk.cmap.map().set(key("nodelist.local_node_pos"), 0u32);
-    assert_eq!(desk.set(A, "nodelist.local_node_pos", 1u32), CsError::Access);
+    assert_eq!(
+        desk.set(A, "nodelist.local_node_pos", 1u32),
+        CsError::Access
+    );
     assert_eq!(desk.set(A, "nodelist.new", 1u32), CsError::Access);
     assert_eq!(desk.set(A, "system.with space", 1u32), CsError::Access);
     assert_eq!(desk.delete(A, "nodelist.local_node_pos"), CsError::Access);
-    assert_eq!(desk.adjust(A, "nodelist.local_node_pos", 1), CsError::Access);
-    assert_eq!(desk.get(A, "nodelist.local_node_pos", 4), Ok(Found::Value(Value::U32(0))));
+    assert_eq!(
+        desk.adjust(A, "nodelist.local_node_pos", 1),
+        CsError::Access
+    );
+    assert_eq!(
+        desk.get(A, "nodelist.local_node_pos", 4),
+        Ok(Found::Value(Value::U32(0)))
+    );
 }
 
 #[test]
@@ -176,14 +243,26 @@ fn an_iteration_sees_the_current_keys() {
     assert_eq!(desk.step(A, iteration), Ok("test.f".to_owned()));
     assert_eq!(desk.step(A, iteration), Err(CsError::NoSections));
     assert_eq!(desk.step(A, iteration), Err(CsError::NoSections));
-    assert_eq!(desk.step(B, iteration), Err(CsError::BadHandle), "walks are their connection's");
-    assert_eq!(desk.ask(A, Request::IterFinalize { handle: iteration }), Reply::IterFinalize(CsError::Ok));
+    assert_eq!(
+        desk.step(B, iteration),
+        Err(CsError::BadHandle),
+        "walks are their connection's"
+    );
+    assert_eq!(
+        desk.ask(A, Request::IterFinalize { handle: iteration }),
+        Reply::IterFinalize(CsError::Ok)
+    );
     assert_eq!(desk.step(A, iteration), Err(CsError::BadHandle));
     let again = Request::IterFinalize { handle: iteration };
     assert_eq!(desk.ask(A, again), Reply::IterFinalize(CsError::BadHandle));
     let nothing = desk.iteration(A, "nothing").expect("room");
     assert_eq!(desk.step(A, nothing), Err(CsError::NoSections));
-    let Reply::IterInit(Ok(odd)) = desk.ask(A, Request::IterInit { prefix: Name::new(&[0xff; 9]) }) else {
+    let Reply::IterInit(Ok(odd)) = desk.ask(
+        A,
+        Request::IterInit {
+            prefix: Name::new(&[0xff; 9]),
+        },
+    ) else {
         panic!("a walk begins with any prefix");
     };
     assert_eq!(desk.step(A, odd), Err(CsError::NoSections));
@@ -192,9 +271,11 @@ fn an_iteration_sees_the_current_keys() {
 #[test]
 fn trackings_hear_of_their_keys_and_kinds_of_change_in_order() {
     let mut desk = Desk::new();
-    desk.track(A, "test.x", track::MODIFY | track::DELETE, 10).expect("room");
+    desk.track(A, "test.x", track::MODIFY | track::DELETE, 10)
+        .expect("room");
     desk.track(A, "test.", track::ALL, 11).expect("room");
-    desk.track(B, "", track::ADD | track::PREFIX, 20).expect("room");
+    desk.track(B, "", track::ADD | track::PREFIX, 20)
+        .expect("room");
     desk.set(A, "test.x", 1u8);
     desk.set(B, "test.x", 1u8);
     desk.set(B, "test.x", "two");
@@ -218,14 +299,22 @@ fn trackings_hear_of_their_keys_and_kinds_of_change_in_order() {
 #[test]
 fn a_tracking_that_stands_twice_is_told_twice() {
     let mut desk = Desk::new();
-    let first = desk.track(A, "test.x", track::ADD, 5).expect("a key that is not there can be tracked");
+    let first = desk
+        .track(A, "test.x", track::ADD, 5)
+        .expect("a key that is not there can be tracked");
     desk.track(A, "test.x", track::ADD, 5).expect("room");
     desk.set(B, "test.x", 1u8);
     assert_eq!(desk.told(), ["1.5 test.x - > 1", "1.5 test.x - > 1"]);
     let stop = || Request::TrackDelete { handle: first };
-    assert_eq!(desk.ask(B, stop()), Reply::TrackDelete(Err(CsError::BadHandle)));
+    assert_eq!(
+        desk.ask(B, stop()),
+        Reply::TrackDelete(Err(CsError::BadHandle))
+    );
     assert_eq!(desk.ask(A, stop()), Reply::TrackDelete(Ok(5)));
-    assert_eq!(desk.ask(A, stop()), Reply::TrackDelete(Err(CsError::BadHandle)));
+    assert_eq!(
+        desk.ask(A, stop()),
+        Reply::TrackDelete(Err(CsError::BadHandle))
+    );
     desk.delete(B, "test.x");
     desk.set(B, "test.x", 1u8);
     assert_eq!(desk.told(), ["1.5 test.x - > 1"]);
@@ -236,10 +325,20 @@ fn a_tracking_that_stands_twice_is_told_twice() {
 fn a_change_is_told_before_it_is_answered() {
     let mut desk = Desk::new();
     desk.track(A, "test.x", track::ADD, 5).expect("room");
-    let request = Request::Set { key: "test.x".into(), value: Ok(Value::U8(1)) };
-    desk.cmap.handle_request(Instant::ZERO, A, request, &mut desk.out);
-    assert!(matches!(desk.out.effects.pop_front(), Some(Effect::Notify { .. })));
-    assert!(matches!(desk.out.effects.pop_front(), Some(Effect::Reply { .. })));
+    let request = Request::Set {
+        key: "test.x".into(),
+        value: Ok(Value::U8(1)),
+    };
+    desk.cmap
+        .handle_request(Instant::ZERO, A, request, &mut desk.out);
+    assert!(matches!(
+        desk.out.effects.pop_front(),
+        Some(Effect::Notify { .. })
+    ));
+    assert!(matches!(
+        desk.out.effects.pop_front(),
+        Some(Effect::Reply { .. })
+    ));
 }
 
 #[test]
@@ -277,9 +376,13 @@ fn a_connection_has_a_bounded_number_of_iterations_and_trackings_and_they_die_wi
     }
     assert_eq!(desk.iteration(A, ""), Err(CsError::NoResources));
     for number in 0..TRACKINGS_MAX {
-        desk.track(A, &format!("test.{number}."), track::ALL, 5).expect("room");
+        desk.track(A, &format!("test.{number}."), track::ALL, 5)
+            .expect("room");
     }
-    assert_eq!(desk.track(A, "test.x.", track::ALL, 5), Err(CsError::NoResources));
+    assert_eq!(
+        desk.track(A, "test.x.", track::ALL, 5),
+        Err(CsError::NoResources)
+    );
     assert!(desk.iteration(B, "").is_ok(), "others have their own");
     desk.cmap.disconnect(A);
     desk.set(B, "test.x", 1u8);
@@ -296,10 +399,20 @@ fn one_key_has_few_trackings_on_a_connection_however_they_are_named() {
         desk.track(A, &name[..end], track::ALL, 5).expect("room");
     }
     for name in [name, "test.longer", ""] {
-        assert_eq!(desk.track(A, name, track::ALL, 5), Err(CsError::NoResources), "{name}");
+        assert_eq!(
+            desk.track(A, name, track::ALL, 5),
+            Err(CsError::NoResources),
+            "{name}"
+        );
     }
-    assert!(desk.track(A, "tesu.", track::ALL, 5).is_ok(), "fewer match this key");
-    assert!(desk.track(B, name, track::ALL, 5).is_ok(), "others have their own");
+    assert!(
+        desk.track(A, "tesu.", track::ALL, 5).is_ok(),
+        "fewer match this key"
+    );
+    assert!(
+        desk.track(B, name, track::ALL, 5).is_ok(),
+        "others have their own"
+    );
     desk.set(B, name, 1u8);
     assert_eq!(desk.told().len(), OVERLAPS_MAX + 1);
 }
@@ -312,10 +425,20 @@ fn more_connections_give_a_user_no_more_trackings() {
             let client = ClientId(number);
             desk.cmap.connect(client, user);
             desk.ask(client, Request::SetCurrentMap { map });
-            (0..OVERLAPS_MAX).filter(|_| desk.track(client, "stats.", track::ALL, 5).is_ok()).count()
+            (0..OVERLAPS_MAX)
+                .filter(|_| desk.track(client, "stats.", track::ALL, 5).is_ok())
+                .count()
         };
-        assert_eq!((10..70).map(|number| track(number, Some(1000))).sum::<usize>(), max);
-        assert_eq!([track(70, Some(1001)), track(71, None), track(72, None)], [OVERLAPS_MAX; 3]);
+        assert_eq!(
+            (10..70)
+                .map(|number| track(number, Some(1000)))
+                .sum::<usize>(),
+            max
+        );
+        assert_eq!(
+            [track(70, Some(1001)), track(71, None), track(72, None)],
+            [OVERLAPS_MAX; 3]
+        );
     }
 }
 
@@ -327,12 +450,22 @@ fn notifications_without_end_let_other_work_pass_and_keep_their_order() {
     }
     const KEYS: usize = 2000;
     let name = |number| Key::new(format!("test.{number:04}")).expect("a key");
-    let entries = (0..KEYS).map(|number| (name(number), Value::U8(1))).collect();
+    let entries = (0..KEYS)
+        .map(|number| (name(number), Value::U8(1)))
+        .collect();
     desk.cmap.configure(ConfigureReason::Start, entries);
     desk.cmap.publish(&mut desk.out);
     let mut told = desk.told();
-    assert!((1..=EFFECTS_MAX + OVERLAPS_MAX).contains(&told.len()), "{}", told.len());
-    assert_eq!(desk.cmap.poll_timeout(), Some(Instant::ZERO), "there is more");
+    assert!(
+        (1..=EFFECTS_MAX + OVERLAPS_MAX).contains(&told.len()),
+        "{}",
+        told.len()
+    );
+    assert_eq!(
+        desk.cmap.poll_timeout(),
+        Some(Instant::ZERO),
+        "there is more"
+    );
     while told.len() < KEYS * OVERLAPS_MAX {
         desk.cmap.publish(&mut desk.out);
         let next = desk.told();
@@ -349,9 +482,14 @@ fn message_counters_are_due_while_a_client_tracks_them() {
     let is_due = |desk: &Desk| desk.cmap.poll_timeout().is_some();
     desk.track(B, "test.", track::ALL, 1).expect("tracked");
     assert!(!is_due(&desk), "other keys");
-    let handle = desk.track(A, "runtime.services.cpg.", track::ALL, 1).expect("tracked");
+    let handle = desk
+        .track(A, "runtime.services.cpg.", track::ALL, 1)
+        .expect("tracked");
     assert!(is_due(&desk));
-    assert_eq!(desk.ask(A, Request::TrackDelete { handle }), Reply::TrackDelete(Ok(1)));
+    assert_eq!(
+        desk.ask(A, Request::TrackDelete { handle }),
+        Reply::TrackDelete(Ok(1))
+    );
     assert!(!is_due(&desk));
     desk.track(A, "", track::ALL, 2).expect("tracked");
     assert!(is_due(&desk), "all keys");
@@ -364,8 +502,11 @@ fn message_counters_are_due_while_a_client_tracks_them() {
 #[test]
 fn a_client_that_is_not_connected_is_not_answered() {
     let mut desk = Desk::default();
-    let request = Request::IterInit { prefix: Name::default() };
-    desk.cmap.handle_request(Instant::ZERO, A, request, &mut desk.out);
+    let request = Request::IterInit {
+        prefix: Name::default(),
+    };
+    desk.cmap
+        .handle_request(Instant::ZERO, A, request, &mut desk.out);
     assert!(desk.out.effects.is_empty());
     assert_eq!(Change::Added(Value::U8(1)).bit(), track::ADD);
 }

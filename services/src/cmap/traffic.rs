@@ -45,8 +45,14 @@ impl Traffic {
         for (service, kinds) in Service::ALL.into_iter().zip(&self.counts) {
             for (kind, counts) in kinds.iter().enumerate() {
                 if counts.sent != 0 || counts.received != 0 {
-                    map.set(well_known::service(service, &format!("{kind}.rx")), counts.received);
-                    map.set(well_known::service(service, &format!("{kind}.tx")), counts.sent);
+                    map.set(
+                        well_known::service(service, &format!("{kind}.rx")),
+                        counts.received,
+                    );
+                    map.set(
+                        well_known::service(service, &format!("{kind}.tx")),
+                        counts.sent,
+                    );
                 }
             }
         }

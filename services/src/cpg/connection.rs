@@ -50,7 +50,12 @@ pub(super) struct Membership {
 impl Connection {
     /// A connection in no group.
     pub(super) fn new(caller: Caller) -> Self {
-        Self { caller, state: JoinState::Unjoined, upload: None, iterations: Iterations::default() }
+        Self {
+            caller,
+            state: JoinState::Unjoined,
+            upload: None,
+            iterations: Iterations::default(),
+        }
     }
 
     /// The process id for the group's members. `requested`: the id that the client claims.
@@ -83,9 +88,9 @@ impl JoinState {
     pub(super) fn membership(&self) -> Option<&Membership> {
         match self {
             Self::Unjoined => None,
-            Self::JoinStarted(membership) | Self::Joined(membership) | Self::LeaveStarted(membership) => {
-                Some(membership)
-            }
+            Self::JoinStarted(membership)
+            | Self::Joined(membership)
+            | Self::LeaveStarted(membership) => Some(membership),
         }
     }
 

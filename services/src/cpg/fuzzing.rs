@@ -16,7 +16,10 @@ pub(crate) fn message(bytes: &Bytes) {
         let group = GroupName::new(ordered.group).expect("its length was checked");
         let (head, body) = HeadPool::default().encode(ordered.pid, &group, ordered.content);
         let again = [&head[1..], &body].concat();
-        assert!(bytes[1..].starts_with(&again), "all but the topic comes back");
+        assert!(
+            bytes[1..].starts_with(&again),
+            "all but the topic comes back"
+        );
     }
 }
 

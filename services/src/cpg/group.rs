@@ -25,7 +25,11 @@ pub(super) struct Group {
 
 impl Group {
     fn new(name: GroupName) -> Self {
-        Self { name, members: Vec::new(), listeners: Vec::new() }
+        Self {
+            name,
+            members: Vec::new(),
+            listeners: Vec::new(),
+        }
     }
 
     /// The name with its exact length: `crmd` and `crmd\0` are two groups.
@@ -56,7 +60,10 @@ impl Group {
 
     /// The first `max` members, in the form that events use.
     pub(super) fn addresses(&self, max: usize) -> Vec<Address> {
-        self.members().take(max).map(|id| id.address(Reason::Undefined)).collect()
+        self.members()
+            .take(max)
+            .map(|id| id.address(Reason::Undefined))
+            .collect()
     }
 
     /// Local connections that receive the group's events, ascending.
@@ -74,7 +81,9 @@ impl Group {
     /// Cancels the messages of which only some fragments were delivered. Call this when processes have joined: they lack
     /// those fragments, and a message reaches all members of a view or none.
     pub(super) fn cancel_unfinished(&mut self) {
-        self.members.iter_mut().for_each(|member| member.fragments = None);
+        self.members
+            .iter_mut()
+            .for_each(|member| member.fragments = None);
     }
 
     /// Removes a listener, if it is there.
@@ -93,7 +102,9 @@ impl Group {
     }
 
     fn remove(&mut self, id: ProcessId) -> bool {
-        self.index(id).map(|index| self.members.remove(index)).is_ok()
+        self.index(id)
+            .map(|index| self.members.remove(index))
+            .is_ok()
     }
 
     fn index(&self, id: ProcessId) -> Result<usize, usize> {
@@ -132,8 +143,11 @@ impl Groups {
 
     /// The groups whose names begin with `prefix`, ascending by name.
     pub(super) fn starting_with<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Group> {
-        let rest = self.groups.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
-        rest.take_while(move |(name, _)| name.starts_with(prefix)).map(|(_, group)| group)
+        let rest = self
+            .groups
+            .range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        rest.take_while(move |(name, _)| name.starts_with(prefix))
+            .map(|(_, group)| group)
     }
 
     /// Number of memberships of one node.
@@ -193,7 +207,11 @@ impl Groups {
 
     /// Removes the group if it has no members.
     pub(super) fn prune(&mut self, name: &[u8]) {
-        if self.groups.get(name).is_some_and(|group| group.members.is_empty()) {
+        if self
+            .groups
+            .get(name)
+            .is_some_and(|group| group.members.is_empty())
+        {
             self.groups.remove(name);
         }
     }
@@ -213,7 +231,10 @@ mod tests {
     use super::*;
 
     fn id(node: u32, pid: u32) -> ProcessId {
-        ProcessId { node: NodeId::new(node).expect("not zero"), pid }
+        ProcessId {
+            node: NodeId::new(node).expect("not zero"),
+            pid,
+        }
     }
 
     #[test]
@@ -222,9 +243,15 @@ mod tests {
         for process in [id(2, 1), id(1, 9), id(2, 0), id(1, 10)] {
             assert!(groups.insert(b"g", process).is_some());
         }
-        assert!(groups.insert(b"g", id(2, 1)).is_none(), "it is a member already");
+        assert!(
+            groups.insert(b"g", id(2, 1)).is_none(),
+            "it is a member already"
+        );
         let group = groups.group(b"g").expect("it has members");
-        assert_eq!(group.members().collect::<Vec<_>>(), [id(1, 9), id(1, 10), id(2, 0), id(2, 1)]);
+        assert_eq!(
+            group.members().collect::<Vec<_>>(),
+            [id(1, 9), id(1, 10), id(2, 0), id(2, 1)]
+        );
     }
 
     #[test]
@@ -243,8 +270,14 @@ mod tests {
         for pid in 0..=u32::try_from(Groups::NODE_MEMBERSHIPS_MAX).expect("small") {
             groups.insert(b"g", id(1, pid));
         }
-        assert_eq!(groups.memberships(id(1, 0).node), Groups::NODE_MEMBERSHIPS_MAX);
-        assert!(groups.insert(b"g", id(2, 0)).is_some(), "another node has room");
+        assert_eq!(
+            groups.memberships(id(1, 0).node),
+            Groups::NODE_MEMBERSHIPS_MAX
+        );
+        assert!(
+            groups.insert(b"g", id(2, 0)).is_some(),
+            "another node has room"
+        );
         assert!(groups.remove(b"g", id(1, 0)).is_some());
         assert!(groups.insert(b"h", id(1, 0)).is_some(), "room was made");
     }

@@ -53,7 +53,11 @@ pub(super) struct Iteration {
 impl Iteration {
     /// Takes a snapshot of `groups`. Only [`IterationKind::OneGroup`] uses `group`.
     pub(super) fn new(groups: &Groups, kind: IterationKind, group: Option<&GroupName>) -> Self {
-        let mut iteration = Self { names: Vec::new(), entries: Vec::new(), index: 0 };
+        let mut iteration = Self {
+            names: Vec::new(),
+            entries: Vec::new(),
+            index: 0,
+        };
         match kind {
             IterationKind::NameOnly => {
                 for group in groups.iter() {
@@ -73,14 +77,19 @@ impl Iteration {
     pub(super) fn next(&mut self) -> Option<(GroupName, Address)> {
         let &(name, process) = self.entries.get(self.index)?;
         self.index += 1;
-        let none = Address { nodeid: 0, pid: 0, reason: Reason::Undefined };
+        let none = Address {
+            nodeid: 0,
+            pid: 0,
+            reason: Reason::Undefined,
+        };
         let address = process.map_or(none, |id| id.address(Reason::Undefined));
         Some((*self.names.get(name)?, address))
     }
 
     fn extend<'a>(&mut self, groups: impl IntoIterator<Item = &'a super::group::Group>) {
         for group in groups {
-            self.entries.extend(group.members().map(|id| (self.names.len(), Some(id))));
+            self.entries
+                .extend(group.members().map(|id| (self.names.len(), Some(id))));
             self.names.push(*group.name());
         }
     }
@@ -158,7 +167,13 @@ mod tests {
     fn a_snapshot_does_not_change() {
         let mut groups = groups();
         let iteration = Iteration::new(&groups, IterationKind::All, None);
-        groups.insert(b"c", ProcessId { node: NodeId::new(9).expect("not zero"), pid: 9 });
+        groups.insert(
+            b"c",
+            ProcessId {
+                node: NodeId::new(9).expect("not zero"),
+                pid: 9,
+            },
+        );
         assert_eq!(walk(iteration).len(), 3);
     }
 

@@ -28,11 +28,15 @@ pub(super) fn encode(groups: &Groups, node: NodeId) -> Vec<Bytes> {
     let mut parts = Vec::new();
     let mut part = BytesMut::new();
     for group in groups.iter() {
-        let pids: Vec<u32> = group.members().filter(|id| id.node == node).map(|id| id.pid).collect();
+        let pids: Vec<u32> = group
+            .members()
+            .filter(|id| id.node == node)
+            .map(|id| id.pid)
+            .collect();
         let mut pids = &pids[..];
         while !pids.is_empty() {
-            let room =
-                (PART_BYTES_MAX - part.len()).saturating_sub(record_bytes(group, 0)) / size_of::<u32>();
+            let room = (PART_BYTES_MAX - part.len()).saturating_sub(record_bytes(group, 0))
+                / size_of::<u32>();
             let (now, later) = pids.split_at(room.min(pids.len()));
             if now.is_empty() {
                 parts.push(part.split().freeze());
@@ -87,7 +91,10 @@ pub(super) enum JoinlistError {
 
 impl From<TryGetError> for JoinlistError {
     fn from(error: TryGetError) -> Self {
-        Self::Truncated { need: error.requested, have: error.available }
+        Self::Truncated {
+            need: error.requested,
+            have: error.available,
+        }
     }
 }
 
@@ -108,15 +115,27 @@ impl Staging {
     }
 
     /// All reported processes: groups ascending by name, processes ascending.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], impl Iterator<Item = ProcessId> + '_)> {
+    pub(super) fn iter(
+        &self,
+    ) -> impl Iterator<Item = (&[u8], impl Iterator<Item = ProcessId> + '_)> {
         self.reported.iter().map(|(name, processes)| {
-            (&**name, processes.iter().copied().filter(|id| !self.void.contains(&id.node)))
+            (
+                &**name,
+                processes
+                    .iter()
+                    .copied()
+                    .filter(|id| !self.void.contains(&id.node)),
+            )
         })
     }
 
     /// Whether the process was reported as a member of the group.
     pub(super) fn contains(&self, group: &[u8], id: ProcessId) -> bool {
-        !self.void.contains(&id.node) && self.reported.get(group).is_some_and(|ids| ids.contains(&id))
+        !self.void.contains(&id.node)
+            && self
+                .reported
+                .get(group)
+                .is_some_and(|ids| ids.contains(&id))
     }
 
     fn add_records(&mut self, node: NodeId, mut rest: &[u8]) -> Result<(), JoinlistError> {
@@ -148,7 +167,10 @@ impl Staging {
 }
 
 fn split(bytes: &[u8], len: usize) -> Result<(&[u8], &[u8]), JoinlistError> {
-    bytes.split_at_checked(len).ok_or(JoinlistError::Truncated { need: len, have: bytes.len() })
+    bytes.split_at_checked(len).ok_or(JoinlistError::Truncated {
+        need: len,
+        have: bytes.len(),
+    })
 }
 
 #[cfg(test)]
@@ -162,16 +184,43 @@ mod tests {
     }
 
     fn staged(staging: &Staging) -> Vec<(Vec<u8>, ProcessId)> {
-        staging.iter().flat_map(|(name, ids)| ids.map(move |id| (name.to_vec(), id))).collect()
+        staging
+            .iter()
+            .flat_map(|(name, ids)| ids.map(move |id| (name.to_vec(), id)))
+            .collect()
     }
 
     #[test]
     fn the_layout_is_as_documented() {
         let mut groups = Groups::default();
-        groups.insert(b"ab", ProcessId { node: node(1), pid: 7 });
-        groups.insert(b"ab", ProcessId { node: node(1), pid: 0x0102_0304 });
-        groups.insert(b"ab", ProcessId { node: node(2), pid: 8 });
-        groups.insert(b"", ProcessId { node: node(1), pid: 9 });
+        groups.insert(
+            b"ab",
+            ProcessId {
+                node: node(1),
+                pid: 7,
+            },
+        );
+        groups.insert(
+            b"ab",
+            ProcessId {
+                node: node(1),
+                pid: 0x0102_0304,
+            },
+        );
+        groups.insert(
+            b"ab",
+            ProcessId {
+                node: node(2),
+                pid: 8,
+            },
+        );
+        groups.insert(
+            b"",
+            ProcessId {
+                node: node(1),
+                pid: 9,
+            },
+        );
         assert_eq!(
             encode(&groups, node(1)),
             [&b"\0\0\x01\0\0\0\x09\x02ab\0\x02\0\0\0\x07\x01\x02\x03\x04"[..]]
@@ -184,7 +233,13 @@ mod tests {
         let mut groups = Groups::default();
         for number in 0..9_000u32 {
             let name = vec![b'n'; usize::try_from(number % 129).expect("small")];
-            groups.insert(&name, ProcessId { node: node(1), pid: number });
+            groups.insert(
+                &name,
+                ProcessId {
+                    node: node(1),
+                    pid: number,
+                },
+            );
         }
         let parts = encode(&groups, node(1));
         assert!(parts.len() > 2);
@@ -193,8 +248,10 @@ mod tests {
             assert!(part.len() <= PART_BYTES_MAX);
             assert_eq!(staging.add(node(1), part), Ok(()));
         }
-        let expected: Vec<_> =
-            groups.iter().flat_map(|g| g.members().map(|id| (g.name().as_bytes().to_vec(), id))).collect();
+        let expected: Vec<_> = groups
+            .iter()
+            .flat_map(|g| g.members().map(|id| (g.name().as_bytes().to_vec(), id)))
+            .collect();
         assert_eq!(staged(&staging), expected);
     }
 
@@ -209,8 +266,23 @@ mod tests {
             Err(JoinlistError::Truncated { need: 8, have: 4 })
         );
         assert_eq!(staging.add(node(1), good), Ok(()));
-        assert_eq!(staged(&staging), [(b"g".to_vec(), ProcessId { node: node(2), pid: 1 })]);
-        assert!(!staging.contains(b"g", ProcessId { node: node(1), pid: 1 }));
+        assert_eq!(
+            staged(&staging),
+            [(
+                b"g".to_vec(),
+                ProcessId {
+                    node: node(2),
+                    pid: 1
+                }
+            )]
+        );
+        assert!(!staging.contains(
+            b"g",
+            ProcessId {
+                node: node(1),
+                pid: 1
+            }
+        ));
     }
 
     #[test]
@@ -219,7 +291,10 @@ mod tests {
         let mut part = b"\x01g\x40\x00".to_vec();
         part.extend((0..0x4000u32).flat_map(u32::to_be_bytes));
         assert_eq!(staging.add(node(1), &part), Ok(()));
-        assert_eq!(staging.add(node(1), b"\x01g\0\x01\0\0\0\x01"), Err(JoinlistError::TooMany));
+        assert_eq!(
+            staging.add(node(1), b"\x01g\0\x01\0\0\0\x01"),
+            Err(JoinlistError::TooMany)
+        );
     }
 
     proptest! {

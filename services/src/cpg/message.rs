@@ -67,7 +67,10 @@ pub(super) enum MessageError {
 
 impl From<TryGetError> for MessageError {
     fn from(error: TryGetError) -> Self {
-        Self::Truncated { need: error.requested, have: error.available }
+        Self::Truncated {
+            need: error.requested,
+            have: error.available,
+        }
     }
 }
 
@@ -85,7 +88,10 @@ pub(super) fn decode(message: &Bytes) -> Result<CpgMessage<'_>, MessageError> {
         return Err(MessageError::NameTooLong(len));
     }
     let Some((group, rest)) = rest.split_at_checked(usize::from(len)) else {
-        return Err(MessageError::Truncated { need: usize::from(len), have: rest.len() });
+        return Err(MessageError::Truncated {
+            need: usize::from(len),
+            have: rest.len(),
+        });
     };
     let content = match kind {
         KIND_JOIN => CpgContent::Join(decode_client(rest)?),
@@ -97,16 +103,28 @@ pub(super) fn decode(message: &Bytes) -> Result<CpgMessage<'_>, MessageError> {
         KIND_LAST => decode_fragment(message, rest, Fragment::Last)?,
         _ => return Err(MessageError::UnknownKind(kind)),
     };
-    Ok(CpgMessage { pid, group, content })
+    Ok(CpgMessage {
+        pid,
+        group,
+        content,
+    })
 }
 
 fn decode_client(mut rest: &[u8]) -> Result<ClientId, MessageError> {
     Ok(ClientId(rest.try_get_u64()?))
 }
 
-fn decode_fragment(message: &Bytes, mut rest: &[u8], kind: Fragment) -> Result<CpgContent, MessageError> {
+fn decode_fragment(
+    message: &Bytes,
+    mut rest: &[u8],
+    kind: Fragment,
+) -> Result<CpgContent, MessageError> {
     let message_bytes = rest.try_get_u32()?;
-    Ok(CpgContent::Fragment { kind, message_bytes, payload: message.slice_ref(rest) })
+    Ok(CpgContent::Fragment {
+        kind,
+        message_bytes,
+        payload: message.slice_ref(rest),
+    })
 }
 
 /// Encodes heads into shared buffers, so that most messages need no allocation of their own.
@@ -120,7 +138,12 @@ impl HeadPool {
     const BUFFER_BYTES: usize = 16 * 1024;
 
     /// Returns the head of a message with this content, and its payload.
-    pub(super) fn encode(&mut self, pid: u32, group: &GroupName, content: CpgContent) -> (Bytes, Bytes) {
+    pub(super) fn encode(
+        &mut self,
+        pid: u32,
+        group: &GroupName,
+        content: CpgContent,
+    ) -> (Bytes, Bytes) {
         if self.buffer.capacity() < HEAD_BYTES_MAX {
             self.buffer.reserve(Self::BUFFER_BYTES);
         }
@@ -128,7 +151,8 @@ impl HeadPool {
         self.buffer.put_u8(Topic::Cpg as u8);
         self.buffer.put_u8(content.kind());
         self.buffer.put_u32(pid);
-        self.buffer.put_u8(u8::try_from(name.len()).expect("a group's name has at most 128 bytes"));
+        self.buffer
+            .put_u8(u8::try_from(name.len()).expect("a group's name has at most 128 bytes"));
         self.buffer.put_slice(name);
         let body = match content {
             CpgContent::Join(client) | CpgContent::Leave(client) | CpgContent::Down(client) => {
@@ -136,7 +160,11 @@ impl HeadPool {
                 Bytes::new()
             }
             CpgContent::Message(payload) => payload,
-            CpgContent::Fragment { message_bytes, payload, .. } => {
+            CpgContent::Fragment {
+                message_bytes,
+                payload,
+                ..
+            } => {
                 self.buffer.put_u32(message_bytes);
                 payload
             }
@@ -152,9 +180,18 @@ impl CpgContent {
             Self::Leave(_) => KIND_LEAVE,
             Self::Down(_) => KIND_DOWN,
             Self::Message(_) => KIND_MESSAGE,
-            Self::Fragment { kind: Fragment::First, .. } => KIND_FIRST,
-            Self::Fragment { kind: Fragment::Continued, .. } => KIND_CONTINUED,
-            Self::Fragment { kind: Fragment::Last, .. } => KIND_LAST,
+            Self::Fragment {
+                kind: Fragment::First,
+                ..
+            } => KIND_FIRST,
+            Self::Fragment {
+                kind: Fragment::Continued,
+                ..
+            } => KIND_CONTINUED,
+            Self::Fragment {
+                kind: Fragment::Last,
+                ..
+            } => KIND_LAST,
         }
     }
 }
@@ -174,8 +211,11 @@ mod tests {
     use super::*;
 
     fn whole(content: CpgContent) -> Bytes {
-        let (head, body) =
-            HeadPool::default().encode(0x0102_0304, &GroupName::new(b"ab\0").expect("short"), content);
+        let (head, body) = HeadPool::default().encode(
+            0x0102_0304,
+            &GroupName::new(b"ab\0").expect("short"),
+            content,
+        );
         [head, body].concat().into()
     }
 
@@ -201,8 +241,11 @@ mod tests {
 
     #[test]
     fn every_content_comes_back_as_it_was() {
-        let fragment =
-            |kind| CpgContent::Fragment { kind, message_bytes: 7, payload: Bytes::from_static(b"p") };
+        let fragment = |kind| CpgContent::Fragment {
+            kind,
+            message_bytes: 7,
+            payload: Bytes::from_static(b"p"),
+        };
         for content in [
             CpgContent::Join(ClientId(1)),
             CpgContent::Leave(ClientId(2)),
@@ -213,7 +256,14 @@ mod tests {
             fragment(Fragment::Last),
         ] {
             let message = whole(content.clone());
-            assert_eq!(decode(&message), Ok(CpgMessage { pid: 0x0102_0304, group: b"ab\0", content }));
+            assert_eq!(
+                decode(&message),
+                Ok(CpgMessage {
+                    pid: 0x0102_0304,
+                    group: b"ab\0",
+                    content
+                })
+            );
         }
     }
 
@@ -229,7 +279,9 @@ mod tests {
 
     #[test]
     fn the_name_has_its_limit() {
-        let message: Bytes = [&b"\x02\x04\0\0\0\x01\x81"[..], &[b'n'; 129]].concat().into();
+        let message: Bytes = [&b"\x02\x04\0\0\0\x01\x81"[..], &[b'n'; 129]]
+            .concat()
+            .into();
         assert_eq!(decode(&message), Err(MessageError::NameTooLong(129)));
     }
 
@@ -247,19 +299,30 @@ mod tests {
                 HeadPool::default().encode(pid, &GroupName::new(group).expect("short"), content);
             [head, body].concat()
         };
-        let fragment =
-            |(kind, text)| CpgContent::Fragment { kind, message_bytes: 70, payload: Bytes::from(text) };
-        let fragments =
-            [(Fragment::First, "first"), (Fragment::Continued, "middle"), (Fragment::Last, "last")];
+        let fragment = |(kind, text)| CpgContent::Fragment {
+            kind,
+            message_bytes: 70,
+            payload: Bytes::from(text),
+        };
+        let fragments = [
+            (Fragment::First, "first"),
+            (Fragment::Continued, "middle"),
+            (Fragment::Last, "last"),
+        ];
         let others = [
             CpgContent::Join(ClientId(1)),
             CpgContent::Leave(ClientId(2)),
             CpgContent::Down(ClientId(3)),
             CpgContent::Message(Bytes::from("whole")),
         ];
-        let examples = others.into_iter().chain(fragments.map(fragment)).map(|it| encode(4, b"group", it));
+        let examples = others
+            .into_iter()
+            .chain(fragments.map(fragment))
+            .map(|it| encode(4, b"group", it));
         samples::check_bytes("wire/cpg", &[1], examples, |bytes| {
-            decode(&Bytes::copy_from_slice(bytes)).ok().map(|it| encode(it.pid, it.group, it.content))
+            decode(&Bytes::copy_from_slice(bytes))
+                .ok()
+                .map(|it| encode(it.pid, it.group, it.content))
         });
     }
 }

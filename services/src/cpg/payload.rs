@@ -20,7 +20,11 @@ pub(super) struct Payload {
 impl Payload {
     pub(super) fn new(first: Bytes, rest: Vec<Bytes>) -> Self {
         let len = first.len() + rest.iter().map(Bytes::len).sum::<usize>();
-        Self { first, rest: (!rest.is_empty()).then(|| rest.into()), len }
+        Self {
+            first,
+            rest: (!rest.is_empty()).then(|| rest.into()),
+            len,
+        }
     }
 
     /// Bytes of all pieces.
@@ -37,7 +41,10 @@ impl Payload {
     pub(super) fn complete(&self, event: Event) -> AnyEvent {
         match &self.rest {
             None => event.into(),
-            Some(rest) => AnyEvent::CpgLong(Box::new(LongEvent { event, rest: Arc::clone(rest) })),
+            Some(rest) => AnyEvent::CpgLong(Box::new(LongEvent {
+                event,
+                rest: Arc::clone(rest),
+            })),
         }
     }
 }

@@ -13,7 +13,11 @@ pub(super) struct ProcessId {
 impl ProcessId {
     /// The form that the lists of an event use.
     pub(super) fn address(self, reason: Reason) -> Address {
-        Address { nodeid: self.node.get(), pid: self.pid, reason }
+        Address {
+            nodeid: self.node.get(),
+            pid: self.pid,
+            reason,
+        }
     }
 }
 
@@ -27,7 +31,10 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn new(id: ProcessId) -> Self {
-        Self { id, fragments: None }
+        Self {
+            id,
+            fragments: None,
+        }
     }
 }
 
@@ -63,18 +70,27 @@ impl FragmentCheck {
         let begun = match kind {
             Fragment::First => {
                 *fragments = None;
-                Self { message_bytes, received: 0 }
+                Self {
+                    message_bytes,
+                    received: 0,
+                }
             }
-            Fragment::Continued | Fragment::Last => fragments.take().ok_or(FragmentError::NotBegun)?,
+            Fragment::Continued | Fragment::Last => {
+                fragments.take().ok_or(FragmentError::NotBegun)?
+            }
         };
         let received = u32::try_from(len)
             .ok()
             .and_then(|len| begun.received.checked_add(len))
-            .filter(|&received| received <= begun.message_bytes && message_bytes == begun.message_bytes)
+            .filter(|&received| {
+                received <= begun.message_bytes && message_bytes == begun.message_bytes
+            })
             .ok_or(FragmentError::WrongSize)?;
         match kind {
             Fragment::First | Fragment::Continued => *fragments = Some(Self { received, ..begun }),
-            Fragment::Last if received < begun.message_bytes => return Err(FragmentError::WrongSize),
+            Fragment::Last if received < begun.message_bytes => {
+                return Err(FragmentError::WrongSize);
+            }
             Fragment::Last => {}
         }
         Ok(())
@@ -93,7 +109,11 @@ mod tests {
         assert_eq!(add(Fragment::First, 4), Ok(()));
         assert_eq!(add(Fragment::Continued, 4), Ok(()));
         assert_eq!(add(Fragment::Last, 2), Ok(()));
-        assert_eq!(add(Fragment::Last, 2), Err(FragmentError::NotBegun), "the message was complete");
+        assert_eq!(
+            add(Fragment::Last, 2),
+            Err(FragmentError::NotBegun),
+            "the message was complete"
+        );
     }
 
     #[test]
@@ -103,15 +123,33 @@ mod tests {
             FragmentCheck::add(&mut fragments, Fragment::First, 10, 11),
             Err(FragmentError::WrongSize)
         );
-        assert_eq!(FragmentCheck::add(&mut fragments, Fragment::First, 10, 9), Ok(()));
+        assert_eq!(
+            FragmentCheck::add(&mut fragments, Fragment::First, 10, 9),
+            Ok(())
+        );
         assert_eq!(
             FragmentCheck::add(&mut fragments, Fragment::Continued, 10, 2),
             Err(FragmentError::WrongSize)
         );
-        assert_eq!(FragmentCheck::add(&mut fragments, Fragment::Last, 10, 1), Err(FragmentError::NotBegun));
-        assert_eq!(FragmentCheck::add(&mut fragments, Fragment::First, 10, 8), Ok(()));
-        assert_eq!(FragmentCheck::add(&mut fragments, Fragment::Last, 10, 1), Err(FragmentError::WrongSize));
-        assert_eq!(FragmentCheck::add(&mut fragments, Fragment::First, 10, 8), Ok(()));
-        assert_eq!(FragmentCheck::add(&mut fragments, Fragment::Last, 11, 3), Err(FragmentError::WrongSize));
+        assert_eq!(
+            FragmentCheck::add(&mut fragments, Fragment::Last, 10, 1),
+            Err(FragmentError::NotBegun)
+        );
+        assert_eq!(
+            FragmentCheck::add(&mut fragments, Fragment::First, 10, 8),
+            Ok(())
+        );
+        assert_eq!(
+            FragmentCheck::add(&mut fragments, Fragment::Last, 10, 1),
+            Err(FragmentError::WrongSize)
+        );
+        assert_eq!(
+            FragmentCheck::add(&mut fragments, Fragment::First, 10, 8),
+            Ok(())
+        );
+        assert_eq!(
+            FragmentCheck::add(&mut fragments, Fragment::Last, 11, 3),
+            Err(FragmentError::WrongSize)
+        );
     }
 }

@@ -42,7 +42,8 @@ impl GroupProgress {
 
     /// The last message was delivered at this time.
     pub(crate) fn date(&mut self, now: Instant) {
-        self.ended.extend(self.undated.take().map(|slot| (slot, now)));
+        self.ended
+            .extend(self.undated.take().map(|slot| (slot, now)));
     }
 
     /// Clients were told that there is quorum in this ring, or none. `is_decisive`: no other nodes can have it.
@@ -63,19 +64,37 @@ impl GroupProgress {
         tally: Option<(u32, Tally<'_>)>,
         is_regular: bool,
     ) -> GroupStatus {
-        let quiet_ms =
-            self.ended.get(&slot(group.as_bytes())).map_or(u64::MAX, |at| milliseconds(now.since(*at)));
-        let status =
-            GroupStatus { ring: self.ring, position: self.position, quiet_ms, ..GroupStatus::default() };
-        let (Some((node, tally)), Some((first, ring, since))) = (tally, self.quorum) else { return status };
+        let quiet_ms = self
+            .ended
+            .get(&slot(group.as_bytes()))
+            .map_or(u64::MAX, |at| milliseconds(now.since(*at)));
+        let status = GroupStatus {
+            ring: self.ring,
+            position: self.position,
+            quiet_ms,
+            ..GroupStatus::default()
+        };
+        let (Some((node, tally)), Some((first, ring, since))) = (tally, self.quorum) else {
+            return status;
+        };
         let sets = tally.sets();
-        let has_all = |set: &VoterSet| set.seats().iter().all(|seat| tally.member(seat.node).is_some());
-        let voters = || sets.iter().flat_map(|set| set.seats()).map(|seat| tally.member(seat.node));
+        let has_all = |set: &VoterSet| {
+            set.seats()
+                .iter()
+                .all(|seat| tally.member(seat.node).is_some())
+        };
+        let voters = || {
+            sets.iter()
+                .flat_map(|set| set.seats())
+                .map(|seat| tally.member(seat.node))
+        };
         if voters().any(|voter| voter.is_none()) && sets.iter().any(|set| set.rules().two_node) {
             return status;
         }
         // While the voters change, or a device can decide alone, no number of votes is sure to block.
-        let set = sets.first().filter(|set| sets.len() == 1 && !set.rules().master_wins);
+        let set = sets
+            .first()
+            .filter(|set| sets.len() == 1 && !set.rules().master_wins);
         GroupStatus {
             quorate_since: Some(first),
             stable_ms: if is_regular && ring == self.ring {
@@ -84,7 +103,9 @@ impl GroupProgress {
                 0
             },
             voter_set: set.map_or(0, |set| set.version.number),
-            votes: set.and_then(|set| set.seat(node)).map_or(0, |seat| seat.votes),
+            votes: set
+                .and_then(|set| set.seat(node))
+                .map_or(0, |seat| seat.votes),
             blocking_votes: set.map_or(u32::MAX, |set| set.expected() / 2 + 1),
             // `last_man_standing` and `allow_downscale` take the votes of nodes that can return.
             is_complete: voters().all(|voter| voter.is_some_and(|voter| has_all(&voter.wish.file))),

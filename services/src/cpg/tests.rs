@@ -14,5 +14,10 @@ const NONE: [&str; 0] = [];
 
 fn fragment(kind: Fragment, message_bytes: u32, text: &'static str) -> Request {
     let fragment = Bytes::from_static(text.as_bytes());
-    Request::PartialMulticast { guarantee: 2, message_bytes, kind: Some(kind), fragment }
+    Request::PartialMulticast {
+        guarantee: 2,
+        message_bytes,
+        kind: Some(kind),
+        fragment,
+    }
 }

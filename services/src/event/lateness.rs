@@ -64,16 +64,26 @@ mod tests {
     fn reported(lateness: &mut Lateness, start: u64, late: u64, every: u64) -> Vec<u32> {
         let ms = Duration::from_millis;
         let times = (start..start + 60_000).step_by(usize::try_from(every).unwrap());
-        times.filter_map(|at| lateness.add(Instant::ZERO + ms(at), ms(late))).collect()
+        times
+            .filter_map(|at| lateness.add(Instant::ZERO + ms(at), ms(late)))
+            .collect()
     }
 
     #[test]
     fn a_machine_that_is_late_again_and_again_is_reported_once() {
         let mut lateness = Lateness::default();
         assert_eq!(reported(&mut lateness, 0, 5, 20), [], "as usual");
-        assert_eq!(reported(&mut lateness, 60_000, 4_000, 30_000), [], "two pauses");
+        assert_eq!(
+            reported(&mut lateness, 60_000, 4_000, 30_000),
+            [],
+            "two pauses"
+        );
         assert_eq!(reported(&mut lateness, 120_000, 100, 200), [50]);
-        assert_eq!(reported(&mut lateness, 180_000, 150, 200), [], "it continues");
+        assert_eq!(
+            reported(&mut lateness, 180_000, 150, 200),
+            [],
+            "it continues"
+        );
         for minute in 4..14 {
             assert_eq!(reported(&mut lateness, minute * 60_000, 0, 100), []);
         }

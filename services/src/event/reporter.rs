@@ -55,13 +55,23 @@ const REJECTED_ALIKE_MAX: usize = REJECTED_MAX / 2;
 
 impl Reporter {
     pub(crate) fn new(this: Member) -> Self {
-        let position = EventPosition { node: this.node.get(), run: this.boot.0, ..EventPosition::default() };
-        Self { position, ..Self::default() }
+        let position = EventPosition {
+            node: this.node.get(),
+            run: this.boot.0,
+            ..EventPosition::default()
+        };
+        Self {
+            position,
+            ..Self::default()
+        }
     }
 
     /// The position of an event that happens now.
     pub(crate) const fn position(&self, now: Instant) -> EventPosition {
-        EventPosition { at: now, ..self.position }
+        EventPosition {
+            at: now,
+            ..self.position
+        }
     }
 
     /// The members of the last ring.
@@ -89,81 +99,155 @@ impl Reporter {
         (self.position.ring, self.position.message) = (Some(ring), 0);
         let before = std::mem::replace(&mut self.members, members.to_vec());
         let is_here = |node: NodeId| members.iter().any(|member| member.node == node);
-        let lost = before.iter().map(|member| member.node).filter(|&node| !is_here(node)).collect();
+        let lost = before
+            .iter()
+            .map(|member| member.node)
+            .filter(|&node| !is_here(node))
+            .collect();
         let is_new = |member: &&Member| !before.is_empty() && !before.contains(member);
         NodeEvent::Ring {
             members: members.iter().map(|member| member.node).collect(),
-            joined: members.iter().filter(is_new).map(|member| member.node).collect(),
+            joined: members
+                .iter()
+                .filter(is_new)
+                .map(|member| member.node)
+                .collect(),
             lost,
             cause,
         }
     }
 
     /// The links have reported a change. `None`: it is of no interest to administrators, or another event covers it.
-    pub(crate) fn on_link(&mut self, now: Instant, event: &LinkEvent, links: &Links) -> Option<NodeEvent> {
+    pub(crate) fn on_link(
+        &mut self,
+        now: Instant,
+        event: &LinkEvent,
+        links: &Links,
+    ) -> Option<NodeEvent> {
         let to = |node: NodeId| links.links().filter(move |status| status.node == node);
         match *event {
             LinkEvent::PeerUp(Member { node, .. }) => {
                 self.peers.insert(node, (now, None));
                 self.refusals.remove(&node);
-                let address = to(node).find(|status| status.is_connected).map(|status| status.address);
+                let address = to(node)
+                    .find(|status| status.is_connected)
+                    .map(|status| status.address);
                 Some(NodeEvent::PeerUp { node, address })
             }
-            LinkEvent::PeerDown { member: Member { node, .. }, cause }
+            LinkEvent::PeerDown {
+                member: Member { node, .. },
+                cause,
+            }
             | LinkEvent::Unanswered { node, cause } => {
-                if self.peers.get(&node).is_some_and(|(_, known)| *known == Some(cause)) {
+                if self
+                    .peers
+                    .get(&node)
+                    .is_some_and(|(_, known)| *known == Some(cause))
+                {
                     return None;
                 }
                 self.peers.insert(node, (now, Some(cause)));
                 // Packets that were refused while the node was reachable came from another machine.
                 self.refusals.remove(&node);
-                let is_sudden =
-                    matches!(cause, DownCause::Crashed | DownCause::Replaced | DownCause::Reconfigured);
+                let is_sudden = matches!(
+                    cause,
+                    DownCause::Crashed | DownCause::Replaced | DownCause::Reconfigured
+                );
                 Some(NodeEvent::PeerDown {
                     node,
                     cause,
-                    waited: if is_sudden { Duration::ZERO } else { links.peer_timeout() },
+                    waited: if is_sudden {
+                        Duration::ZERO
+                    } else {
+                        links.peer_timeout()
+                    },
                 })
             }
-            LinkEvent::Link { node, link, frame_bytes } => {
+            LinkEvent::Link {
+                node,
+                link,
+                frame_bytes,
+            } => {
                 // A peer's first link is covered by the peer-up event, and its last link by the peer-down event.
                 let has_others = to(node).any(|other| other.link != link && other.is_connected);
-                let address = to(node).find(|status| status.link == link).map(|status| status.address);
-                let changed = PeerLink { node, link, address };
+                let address = to(node)
+                    .find(|status| status.link == link)
+                    .map(|status| status.address);
+                let changed = PeerLink {
+                    node,
+                    link,
+                    address,
+                };
                 if frame_bytes.is_some() {
-                    (self.links.insert((node, link)) && has_others).then_some(NodeEvent::LinkUp(changed))
+                    (self.links.insert((node, link)) && has_others)
+                        .then_some(NodeEvent::LinkUp(changed))
                 } else {
-                    (self.links.remove(&(node, link)) && has_others).then_some(NodeEvent::LinkDown(changed))
+                    (self.links.remove(&(node, link)) && has_others)
+                        .then_some(NodeEvent::LinkDown(changed))
                 }
             }
-            LinkEvent::Losses { node, link, percent } => Some(match percent {
-                Some(percent) => NodeEvent::Losses { node, link, percent },
+            LinkEvent::Losses {
+                node,
+                link,
+                percent,
+            } => Some(match percent {
+                Some(percent) => NodeEvent::Losses {
+                    node,
+                    link,
+                    percent,
+                },
                 None => NodeEvent::LossesOver(node, link),
             }),
-            LinkEvent::QualityChanged { node, quality: Quality::Poor } => {
+            LinkEvent::QualityChanged {
+                node,
+                quality: Quality::Poor,
+            } => {
                 let best = to(node).min_by_key(|status| {
-                    (!status.is_connected, status.lost_from_percent + status.lost_to_percent)
+                    (
+                        !status.is_connected,
+                        status.lost_from_percent + status.lost_to_percent,
+                    )
                 });
                 let (percent, rtt) = best.map_or_else(Default::default, |best| {
-                    ([best.lost_from_percent, best.lost_to_percent], best.srtt.unwrap_or_default())
+                    (
+                        [best.lost_from_percent, best.lost_to_percent],
+                        best.srtt.unwrap_or_default(),
+                    )
                 });
-                self.poor.insert(node).then_some(NodeEvent::PeerPoor { node, percent, rtt })
+                self.poor
+                    .insert(node)
+                    .then_some(NodeEvent::PeerPoor { node, percent, rtt })
             }
-            LinkEvent::QualityChanged { node, quality: Quality::Good } => {
-                self.poor.remove(&node).then_some(NodeEvent::PeerGood(node))
-            }
-            LinkEvent::DuplicateNode { incumbent, source, .. } => {
-                Some(NodeEvent::DuplicateNode { node: incumbent.node, source })
-            }
+            LinkEvent::QualityChanged {
+                node,
+                quality: Quality::Good,
+            } => self.poor.remove(&node).then_some(NodeEvent::PeerGood(node)),
+            LinkEvent::DuplicateNode {
+                incumbent, source, ..
+            } => Some(NodeEvent::DuplicateNode {
+                node: incumbent.node,
+                source,
+            }),
             LinkEvent::AddressTaken { node } => Some(NodeEvent::AddressTaken(node)),
-            LinkEvent::PathMtu { node, link, mtu, before } => {
-                Some(NodeEvent::PathMtu { node, link, mtu, before })
-            }
-            LinkEvent::KeyAdopted => {
-                Some(NodeEvent::KeyChanged { fingerprint: links.cluster_key(), is_adopted: true })
-            }
+            LinkEvent::PathMtu {
+                node,
+                link,
+                mtu,
+                before,
+            } => Some(NodeEvent::PathMtu {
+                node,
+                link,
+                mtu,
+                before,
+            }),
+            LinkEvent::KeyAdopted => Some(NodeEvent::KeyChanged {
+                fingerprint: links.cluster_key(),
+                is_adopted: true,
+            }),
             LinkEvent::Cloned => Some(NodeEvent::Cloned),
-            LinkEvent::QualityChanged { .. } | LinkEvent::Path { .. } | LinkEvent::Refused { .. } => None,
+            LinkEvent::QualityChanged { .. }
+            | LinkEvent::Path { .. }
+            | LinkEvent::Refused { .. } => None,
         }
     }
 
@@ -174,11 +258,19 @@ impl Reporter {
             if !matches!(cause, Some(DownCause::OneWay | DownCause::BaseSizeLost)) {
                 continue;
             }
-            let heard = links.links().filter(|link| link.node == node).filter_map(|link| link.heard).max();
+            let heard = links
+                .links()
+                .filter(|link| link.node == node)
+                .filter_map(|link| link.heard)
+                .max();
             let waited = heard.map_or(Duration::ZERO, |heard| now.since(heard));
             if waited > HELLO_MAX.max(2 * links.peer_timeout()) {
                 *cause = Some(DownCause::Silent);
-                events.push(NodeEvent::PeerDown { node, cause: DownCause::Silent, waited });
+                events.push(NodeEvent::PeerDown {
+                    node,
+                    cause: DownCause::Silent,
+                    waited,
+                });
             }
         }
     }
@@ -196,10 +288,15 @@ impl Reporter {
         events: &mut Vec<NodeEvent>,
     ) {
         if !self.damped.is_empty() {
-            self.damped.retain(|&node, _| damped.iter().any(|wait| wait.node == node));
+            self.damped
+                .retain(|&node, _| damped.iter().any(|wait| wait.node == node));
         }
         for &DampedNode { node, by, until } in damped {
-            if self.damped.get(&node).is_none_or(|&reported| until >= reported + token_timeout) {
+            if self
+                .damped
+                .get(&node)
+                .is_none_or(|&reported| until >= reported + token_timeout)
+            {
                 self.damped.insert(node, until);
                 let wait = until.since(now);
                 events.push(if node == me {
@@ -213,11 +310,25 @@ impl Reporter {
 
     /// Completes an event of the services with details that only the links know.
     pub(crate) fn complete(event: NodeEvent, links: &Links) -> NodeEvent {
-        let NodeEvent::SlowToken { rotation, limit, .. } = event else { return event };
-        let answers =
-            links.links().filter(|link| link.is_in_use).filter_map(|link| Some((link.srtt?, link.node)));
-        let slowest = answers.max().filter(|(srtt, _)| *srtt >= rotation / 4).map(|(_, node)| node);
-        NodeEvent::SlowToken { rotation, limit, slowest }
+        let NodeEvent::SlowToken {
+            rotation, limit, ..
+        } = event
+        else {
+            return event;
+        };
+        let answers = links
+            .links()
+            .filter(|link| link.is_in_use)
+            .filter_map(|link| Some((link.srtt?, link.node)));
+        let slowest = answers
+            .max()
+            .filter(|(srtt, _)| *srtt >= rotation / 4)
+            .map(|(_, node)| node);
+        NodeEvent::SlowToken {
+            rotation,
+            limit,
+            slowest,
+        }
     }
 
     /// A datagram was dropped. `sender`: the node of this cluster that has its source address.
@@ -240,30 +351,42 @@ impl Reporter {
             // The others happen on every network, and when nodes restart.
             _ => return None,
         };
-        self.refusals.retain(|_, (at, _)| now.since(*at) < REFUSAL_MAX);
+        self.refusals
+            .retain(|_, (at, _)| now.since(*at) < REFUSAL_MAX);
         if self.refusals.len() < REJECTED_MAX || self.refusals.contains_key(&node) {
             self.refusals.insert(node, (now, refusal(&cause)));
         }
         let kind = discriminant(&cause);
-        self.rejected.retain(|(at, ..)| now.since(*at) < REJECTED_INTERVAL);
+        self.rejected
+            .retain(|(at, ..)| now.since(*at) < REJECTED_INTERVAL);
         let mut alike = self.rejected.iter().filter(|(.., known)| *known == kind);
-        let is_full = self.rejected.len() >= REJECTED_MAX || alike.clone().count() >= REJECTED_ALIKE_MAX;
+        let is_full =
+            self.rejected.len() >= REJECTED_MAX || alike.clone().count() >= REJECTED_ALIKE_MAX;
         if is_full || alike.any(|(_, known, _)| *known == node) {
             return None;
         }
         self.rejected.push((now, node, kind));
-        Some(NodeEvent::Rejected { node, source, cause })
+        Some(NodeEvent::Rejected {
+            node,
+            source,
+            cause,
+        })
     }
 
     /// Why packets of a node are refused at present: a word for programs, and a clause.
     pub(crate) fn refusal(&self, now: Instant, node: NodeId) -> Option<(Cause, &'static str)> {
-        let recent = self.refusals.get(&node).filter(|(at, _)| now.since(*at) < REFUSAL_MAX);
+        let recent = self
+            .refusals
+            .get(&node)
+            .filter(|(at, _)| now.since(*at) < REFUSAL_MAX);
         recent.map(|(_, why)| *why)
     }
 
     /// Records a scheduling delay. Call this with zero if the node was on time.
     pub(crate) fn on_late(&mut self, now: Instant, late: Duration) -> Option<NodeEvent> {
-        self.lateness.add(now, late).map(|percent| NodeEvent::Slow { percent })
+        self.lateness
+            .add(now, late)
+            .map(|percent| NodeEvent::Slow { percent })
     }
 }
 
@@ -285,12 +408,20 @@ mod tests {
                     DatagramError::UnknownSender { node }
                 };
                 let now = Instant::ZERO + Duration::from_secs((*second).into());
-                reporter.on_datagram_error(now, ([10, 0, 0, 2], 5405).into(), Some(node), cause).is_some()
+                reporter
+                    .on_datagram_error(now, ([10, 0, 0, 2], 5405).into(), Some(node), cause)
+                    .is_some()
             };
             (0..600).filter(is_reported).count()
         };
         assert_eq!(events(&|second| (2, second % 2 == 0)), 2);
-        assert_eq!(events(&|second| (second + 1, second % 2 == 0)), REJECTED_MAX);
-        assert_eq!(events(&|second| (second + 1, second == 599)), REJECTED_ALIKE_MAX + 1);
+        assert_eq!(
+            events(&|second| (second + 1, second % 2 == 0)),
+            REJECTED_MAX
+        );
+        assert_eq!(
+            events(&|second| (second + 1, second == 599)),
+            REJECTED_ALIKE_MAX + 1
+        );
     }
 }

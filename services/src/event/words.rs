@@ -26,13 +26,20 @@ pub(super) fn list(nodes: &[NodeId]) -> String {
 pub(super) const fn stop(cause: StopCause) -> (Cause, &'static str) {
     match cause {
         StopCause::Asked => (Cause::Asked, "shutdown requested"),
-        StopCause::Killed => (Cause::Killed, "a client killed this node (corosync-cfgtool -k)"),
+        StopCause::Killed => (
+            Cause::Killed,
+            "a client killed this node (corosync-cfgtool -k)",
+        ),
         StopCause::Restarts => (Cause::Restart, "restart requested (corosyncctl restart)"),
         StopCause::DuplicateNode => (Cause::DuplicateNode, "another live node uses this node id"),
-        StopCause::Cloned => (Cause::Copied, "the machine must rejoin after a snapshot restore or cloning"),
-        StopCause::PortTaken => {
-            (Cause::PortTaken, "its UDP port or IPC sockets are in use; `ss -ulxnp` shows the process")
-        }
+        StopCause::Cloned => (
+            Cause::Copied,
+            "the machine must rejoin after a snapshot restore or cloning",
+        ),
+        StopCause::PortTaken => (
+            Cause::PortTaken,
+            "its UDP port or IPC sockets are in use; `ss -ulxnp` shows the process",
+        ),
         StopCause::Failed => (Cause::Failed, "it failed; see the log for the reason"),
     }
 }
@@ -41,7 +48,10 @@ pub(super) fn obstacle(cause: &SocketObstacle) -> (Cause, String) {
     match cause {
         SocketObstacle::PortTaken { uid } => {
             let user = uid.map(|uid| format!(" of user {uid}")).unwrap_or_default();
-            (Cause::PortTaken, format!("its UDP port is in use by another process{user} (see `ss -ulnp`)"))
+            (
+                Cause::PortTaken,
+                format!("its UDP port is in use by another process{user} (see `ss -ulnp`)"),
+            )
         }
         SocketObstacle::NoAddress => (Cause::NoAddress, "no interface has its address".to_owned()),
         SocketObstacle::Refused(error) => (Cause::Refused, format!("cannot bind: {error}")),
@@ -51,10 +61,14 @@ pub(super) fn obstacle(cause: &SocketObstacle) -> (Cause, String) {
 pub(super) const fn device(cause: DeviceLoss) -> (Cause, &'static str) {
     match cause {
         DeviceLoss::Stopped => (Cause::Stopped, "corosync-qdevice was stopped on this node"),
-        DeviceLoss::Silent => (Cause::Silent, "corosync-qdevice on this node is not responding"),
-        DeviceLoss::NoVote => {
-            (Cause::NoVote, "it votes for other nodes, or corosync-qdevice cannot reach it")
-        }
+        DeviceLoss::Silent => (
+            Cause::Silent,
+            "corosync-qdevice on this node is not responding",
+        ),
+        DeviceLoss::NoVote => (
+            Cause::NoVote,
+            "it votes for other nodes, or corosync-qdevice cannot reach it",
+        ),
     }
 }
 
@@ -63,7 +77,10 @@ pub(super) const fn wait_end(cause: WaitEnd) -> (Cause, &'static str) {
         WaitEnd::Returned => (Cause::Returned, "it is back"),
         WaitEnd::Revoked => (Cause::Revoked, "the announcement was revoked"),
         WaitEnd::TimeOver => (Cause::TimeOver, "the announced time expired"),
-        WaitEnd::Needed => (Cause::Needed, "votes changed, and there is no majority without it"),
+        WaitEnd::Needed => (
+            Cause::Needed,
+            "votes changed, and there is no majority without it",
+        ),
         WaitEnd::RingEnded => (Cause::RingEnded, "the ring broke first"),
     }
 }
@@ -91,19 +108,39 @@ pub(super) fn gather(cause: GatherCause) -> (Cause, String) {
         GatherCause::Started => (Cause::Started, "this node started".to_owned()),
         GatherCause::TokenLost => (Cause::TokenLost, "the token was lost".to_owned()),
         GatherCause::Join(node) => (Cause::Join, format!("node {node} proposed another ring")),
-        GatherCause::Refused(node) => (Cause::Refused, format!("node {node} abandoned the proposed ring")),
-        GatherCause::MergeDetected(node) => (Cause::Merge, format!("merging with the ring of node {node}")),
+        GatherCause::Refused(node) => (
+            Cause::Refused,
+            format!("node {node} abandoned the proposed ring"),
+        ),
+        GatherCause::MergeDetected(node) => (
+            Cause::Merge,
+            format!("merging with the ring of node {node}"),
+        ),
         GatherCause::Left(node) => (Cause::Left, format!("node {node} left")),
-        GatherCause::Unreachable(node) => (Cause::Unreachable, format!("node {node} is unreachable")),
-        GatherCause::Restarted(node) => (Cause::Restarted, format!("node {node} restarted")),
-        GatherCause::CommitTokenLost => (Cause::CommitTokenLost, "the commit token was lost".to_owned()),
-        GatherCause::RecoveryTokenLost => {
-            (Cause::RecoveryTokenLost, "the token was lost during recovery".to_owned())
+        GatherCause::Unreachable(node) => {
+            (Cause::Unreachable, format!("node {node} is unreachable"))
         }
-        GatherCause::Paused => (Cause::Paused, "this node was paused for too long".to_owned()),
-        GatherCause::Stalled => (Cause::Stalled, "a frame did not arrive in any way".to_owned()),
+        GatherCause::Restarted(node) => (Cause::Restarted, format!("node {node} restarted")),
+        GatherCause::CommitTokenLost => (
+            Cause::CommitTokenLost,
+            "the commit token was lost".to_owned(),
+        ),
+        GatherCause::RecoveryTokenLost => (
+            Cause::RecoveryTokenLost,
+            "the token was lost during recovery".to_owned(),
+        ),
+        GatherCause::Paused => (
+            Cause::Paused,
+            "this node was paused for too long".to_owned(),
+        ),
+        GatherCause::Stalled => (
+            Cause::Stalled,
+            "a frame did not arrive in any way".to_owned(),
+        ),
         GatherCause::Asked => (Cause::Asked, "a client requested it".to_owned()),
-        GatherCause::PoorLink(node) => (Cause::PoorLink, format!("the link to node {node} is poor")),
+        GatherCause::PoorLink(node) => {
+            (Cause::PoorLink, format!("the link to node {node} is poor"))
+        }
     }
 }
 
@@ -115,17 +152,21 @@ pub(super) const fn way(way: Way) -> (Cause, &'static str, &'static str) {
             "without UDP segmentation offload",
             "check the network drivers of both nodes; totem.udp_offload = false switches the offload off",
         ),
-        Way::AllLinks => {
-            (Cause::AllLinks, "over all links at once", "check the link that is in use between them")
-        }
+        Way::AllLinks => (
+            Cause::AllLinks,
+            "over all links at once",
+            "check the link that is in use between them",
+        ),
         Way::Small => (
             Cause::SmallPackets,
             "in small packets",
             "check the MTU, and firewalls that filter by size or content, on the path between them",
         ),
-        Way::AllHolders => {
-            (Cause::OtherMembers, "through other members", "check the path between the two nodes")
-        }
+        Way::AllHolders => (
+            Cause::OtherMembers,
+            "through other members",
+            "check the path between the two nodes",
+        ),
     }
 }
 
@@ -145,18 +186,22 @@ pub const fn verdict(reason: Reason) -> Cause {
 
 pub(super) const fn refusal(cause: &DatagramError) -> (Cause, &'static str) {
     match cause {
-        DatagramError::Header(_) => {
-            (Cause::OtherVersion, "unknown packet format; compare the corosync versions")
-        }
-        DatagramError::OtherVersion { .. } => {
-            (Cause::OtherVersion, "the two releases have no protocol version in common")
-        }
-        DatagramError::OtherCluster { .. } => {
-            (Cause::OtherCluster, "the node has a different totem.cluster_name")
-        }
-        DatagramError::OtherSuite { .. } => {
-            (Cause::OtherCipher, "the node has a different totem.crypto_cipher")
-        }
+        DatagramError::Header(_) => (
+            Cause::OtherVersion,
+            "unknown packet format; compare the corosync versions",
+        ),
+        DatagramError::OtherVersion { .. } => (
+            Cause::OtherVersion,
+            "the two releases have no protocol version in common",
+        ),
+        DatagramError::OtherCluster { .. } => (
+            Cause::OtherCluster,
+            "the node has a different totem.cluster_name",
+        ),
+        DatagramError::OtherSuite { .. } => (
+            Cause::OtherCipher,
+            "the node has a different totem.crypto_cipher",
+        ),
         DatagramError::OtherKey { .. } => (
             Cause::OtherKey,
             "the node has a different cluster key; if that lasts, copy the key file of the quorate nodes to the others",
@@ -165,9 +210,10 @@ pub(super) const fn refusal(cause: &DatagramError) -> (Cause, &'static str) {
             Cause::FormerKey,
             "the node still has the previous cluster key; if that lasts, copy this node's key file to it",
         ),
-        DatagramError::UnlistedSource { .. } => {
-            (Cause::OtherAddress, "they come from an address that is not in the node list")
-        }
+        DatagramError::UnlistedSource { .. } => (
+            Cause::OtherAddress,
+            "they come from an address that is not in the node list",
+        ),
         DatagramError::UnknownSender { .. } => (
             Cause::NotListed,
             "it is not in the node list; if it was removed, stop corosync there and run `corosyncctl key rotate` here",

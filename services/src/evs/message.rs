@@ -33,7 +33,10 @@ pub(super) enum MessageError {
 
 impl From<TryGetError> for MessageError {
     fn from(error: TryGetError) -> Self {
-        Self::Truncated { need: error.requested, have: error.available }
+        Self::Truncated {
+            need: error.requested,
+            have: error.available,
+        }
     }
 }
 
@@ -63,7 +66,10 @@ pub(super) fn decode(message: &Bytes) -> Result<(&[[u8; Group::BYTES]], Bytes), 
     }
     let need = usize::from(count) * Group::BYTES;
     let Some((keys, payload)) = rest.split_at_checked(need) else {
-        return Err(MessageError::Truncated { need, have: rest.len() });
+        return Err(MessageError::Truncated {
+            need,
+            have: rest.len(),
+        });
     };
     Ok((keys.as_chunks().0, message.slice_ref(payload)))
 }
@@ -83,7 +89,10 @@ mod tests {
         let expected = [&b"\x05\x01\0\x02"[..], &[7; 32], &[9; 32], b"xyz"].concat();
         let message = whole(&[Group([7; 32]), Group([9; 32])], b"xyz");
         assert_eq!(message, expected);
-        assert_eq!(decode(&message), Ok((&[[7; 32], [9; 32]][..], Bytes::from_static(b"xyz"))));
+        assert_eq!(
+            decode(&message),
+            Ok((&[[7; 32], [9; 32]][..], Bytes::from_static(b"xyz")))
+        );
     }
 
     #[test]
@@ -113,10 +122,21 @@ mod tests {
     #[test]
     fn messages_of_earlier_releases_are_read() {
         let encode = |keys: &[[u8; Group::BYTES]], payload: &[u8]| {
-            [&encode_head(&keys.iter().copied().map(Group).collect::<Vec<_>>()), payload].concat()
+            [
+                &encode_head(&keys.iter().copied().map(Group).collect::<Vec<_>>()),
+                payload,
+            ]
+            .concat()
         };
-        samples::check_bytes("wire/evs", &[1], [encode(&[[1; 32], [2; 32]], b"payload")], |bytes| {
-            decode(&Bytes::copy_from_slice(bytes)).ok().map(|(keys, payload)| encode(keys, &payload))
-        });
+        samples::check_bytes(
+            "wire/evs",
+            &[1],
+            [encode(&[[1; 32], [2; 32]], b"payload")],
+            |bytes| {
+                decode(&Bytes::copy_from_slice(bytes))
+                    .ok()
+                    .map(|(keys, payload)| encode(keys, &payload))
+            },
+        );
     }
 }

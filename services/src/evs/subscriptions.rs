@@ -32,18 +32,30 @@ impl Subscriptions {
 
     /// Adds a client without groups.
     pub(super) fn insert(&mut self, client: ClientId) {
-        let Entry::Vacant(entry) = self.clients.entry(client) else { return };
-        let slot = self.slots.iter().position(Option::is_none).unwrap_or(self.slots.len());
+        let Entry::Vacant(entry) = self.clients.entry(client) else {
+            return;
+        };
+        let slot = self
+            .slots
+            .iter()
+            .position(Option::is_none)
+            .unwrap_or(self.slots.len());
         match self.slots.get_mut(slot) {
             Some(free) => *free = Some(client),
             None => self.slots.push(Some(client)),
         }
-        entry.insert(Joined { slot, times: BTreeMap::new(), entries: 0 });
+        entry.insert(Joined {
+            slot,
+            times: BTreeMap::new(),
+            entries: 0,
+        });
     }
 
     /// Removes a client and its joins.
     pub(super) fn remove(&mut self, client: ClientId) {
-        let Some(joined) = self.clients.remove(&client) else { return };
+        let Some(joined) = self.clients.remove(&client) else {
+            return;
+        };
         for group in joined.times.into_keys() {
             self.unlisten(group, joined.slot);
         }
@@ -63,12 +75,17 @@ impl Subscriptions {
 
     /// The groups that a client has joined, ascending, each of them once.
     pub(super) fn groups(&self, client: ClientId) -> Vec<Group> {
-        self.clients.get(&client).map(|joined| joined.times.keys().copied().collect()).unwrap_or_default()
+        self.clients
+            .get(&client)
+            .map(|joined| joined.times.keys().copied().collect())
+            .unwrap_or_default()
     }
 
     /// Joins all of the groups. If the client would exceed [`Self::ENTRIES_MAX`], it joins none.
     pub(super) fn join(&mut self, client: ClientId, groups: &[Group]) -> CsError {
-        let Some(joined) = self.clients.get_mut(&client) else { return CsError::BadHandle };
+        let Some(joined) = self.clients.get_mut(&client) else {
+            return CsError::BadHandle;
+        };
         if groups.len() > Self::ENTRIES_MAX - joined.entries {
             return CsError::TooManyGroups;
         }
@@ -82,7 +99,9 @@ impl Subscriptions {
 
     /// Leaves the groups in order. Stops at the first group that the client has not joined.
     pub(super) fn leave(&mut self, client: ClientId, groups: &[Group]) -> CsError {
-        let Some(joined) = self.clients.get_mut(&client) else { return CsError::BadHandle };
+        let Some(joined) = self.clients.get_mut(&client) else {
+            return CsError::BadHandle;
+        };
         let mut ended = Vec::new();
         let mut result = CsError::Ok;
         for &group in groups {
@@ -107,7 +126,10 @@ impl Subscriptions {
     /// Calls `tell` once for each client that has joined at least one of the groups, ascending.
     pub(super) fn each_listener(&self, groups: &[[u8; Group::BYTES]], tell: impl FnMut(ClientId)) {
         let mut all = SlotSet::default();
-        for listeners in groups.iter().filter_map(|key| self.listeners.get(&Group(*key))) {
+        for listeners in groups
+            .iter()
+            .filter_map(|key| self.listeners.get(&Group(*key)))
+        {
             all.add(listeners);
         }
         let client = |slot: usize| self.slots.get(slot).copied().flatten();
@@ -160,7 +182,9 @@ impl SlotSet {
     fn iter(&self) -> impl Iterator<Item = usize> {
         let words = self.0.iter().enumerate();
         words.flat_map(|(word, bits)| {
-            (0..64_usize).filter(move |bit| (bits >> bit) & 1 == 1).map(move |bit| word * 64 + bit)
+            (0..64_usize)
+                .filter(move |bit| (bits >> bit) & 1 == 1)
+                .map(move |bit| word * 64 + bit)
         })
     }
 }

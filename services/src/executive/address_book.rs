@@ -40,13 +40,20 @@ struct Move {
 
 impl AddressBook {
     pub(super) fn new(node: NodeId, addresses: BTreeMap<NodeId, Addresses>) -> Self {
-        Self { node, addresses, needed: BTreeMap::new(), next_move: None }
+        Self {
+            node,
+            addresses,
+            needed: BTreeMap::new(),
+            next_move: None,
+        }
     }
 
     /// The node that is configured with this address.
     pub(super) fn node_at(&self, source: LinkAddress) -> Option<NodeId> {
         let mut nodes = self.addresses.iter();
-        nodes.find(|(_, known)| known.on(source.link) == Some(source.address)).map(|(&node, _)| node)
+        nodes
+            .find(|(_, known)| known.on(source.link) == Some(source.address))
+            .map(|(&node, _)| node)
     }
 
     /// The node that a rejected datagram is attributed to. If NAT has changed the port, that is the node that the header
@@ -79,7 +86,10 @@ impl AddressBook {
         let before = self.unlisted();
         self.needed = needed;
         let after = self.unlisted();
-        for peer in before.iter().filter(|peer| !self.needed.contains_key(&peer.node)) {
+        for peer in before
+            .iter()
+            .filter(|peer| !self.needed.contains_key(&peer.node))
+        {
             links.remove_peer(now, peer.node);
         }
         after.iter().for_each(|peer| links.add_peer(now, peer));
@@ -87,20 +97,37 @@ impl AddressBook {
 
     /// The peers that the configuration lacks, with their addresses on this node's links.
     fn unlisted(&self) -> Vec<PeerSettings> {
-        let is_shared =
-            |link: LinkId| self.addresses.get(&self.node).is_some_and(|own| own.on(link).is_some());
+        let is_shared = |link: LinkId| {
+            self.addresses
+                .get(&self.node)
+                .is_some_and(|own| own.on(link).is_some())
+        };
         let is_taken = |link, address| self.node_at(LinkAddress { link, address }).is_some();
-        let unlisted = self.needed.iter().filter(|(node, _)| !self.addresses.contains_key(node));
+        let unlisted = self
+            .needed
+            .iter()
+            .filter(|(node, _)| !self.addresses.contains_key(node));
         let peers = unlisted.map(|(&node, addresses)| {
-            let usable =
-                addresses.iter().filter(|&(link, address)| is_shared(link) && !is_taken(link, address));
-            PeerSettings { node, addresses: usable.collect() }
+            let usable = addresses
+                .iter()
+                .filter(|&(link, address)| is_shared(link) && !is_taken(link, address));
+            PeerSettings {
+                node,
+                addresses: usable.collect(),
+            }
         });
-        peers.filter(|peer| peer.addresses.first().is_some()).collect()
+        peers
+            .filter(|peer| peer.addresses.first().is_some())
+            .collect()
     }
 
     /// Applies new settings to the links. New addresses are applied later if they would disconnect a peer.
-    pub(super) fn reconfigure(&mut self, now: Instant, settings: &ExecutiveSettings, links: &mut Links) {
+    pub(super) fn reconfigure(
+        &mut self,
+        now: Instant,
+        settings: &ExecutiveSettings,
+        links: &mut Links,
+    ) {
         let (mut usable, addresses) = (settings.usable_links(), settings.addresses_by_node());
         let later = now + settings.ring_in_use().token_timeout;
         let at = match &self.next_move {
@@ -118,13 +145,17 @@ impl AddressBook {
         };
         let until_then = with_present_addresses(&usable, links);
         links.reconfigure(now, &until_then);
-        self.next_move = Some(Move { at, peers: usable.peers });
+        self.next_move = Some(Move {
+            at,
+            peers: usable.peers,
+        });
     }
 
     /// Whether each connected peer has a connected link on which both nodes keep their address.
     fn stays_linked(&self, addresses: &BTreeMap<NodeId, Addresses>, links: &Links) -> bool {
         let stays = |node: NodeId, link: LinkId| {
-            let on = |all: &BTreeMap<NodeId, Addresses>| all.get(&node).and_then(|known| known.on(link));
+            let on =
+                |all: &BTreeMap<NodeId, Addresses>| all.get(&node).and_then(|known| known.on(link));
             on(&self.addresses) == on(addresses)
         };
         let (mut connected, mut kept) = (BTreeSet::new(), BTreeSet::new());
@@ -180,7 +211,11 @@ mod tests {
         book.set_needed(now, three.addresses_by_node(), &mut links);
         let first = links.sender_key();
         book.reconfigure(now, &three, &mut links);
-        assert_eq!(links.sender_key(), first + 2, "a node may have been replaced by another machine");
+        assert_eq!(
+            links.sender_key(),
+            first + 2,
+            "a node may have been replaced by another machine"
+        );
         book.reconfigure(now, &two, &mut links);
         assert_eq!((links.peers().count(), links.sender_key()), (2, first + 4));
     }

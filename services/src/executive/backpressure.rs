@@ -91,7 +91,11 @@ impl Backpressure {
 
     /// What this client may send at present.
     pub(crate) fn flow_of(&self, client: ClientId) -> FlowControl {
-        if self.held.contains_key(&client) { FlowControl::MulticastsHeld } else { self.flow }
+        if self.held.contains_key(&client) {
+            FlowControl::MulticastsHeld
+        } else {
+            self.flow
+        }
     }
 
     /// The clients that are throttled individually.
@@ -133,10 +137,16 @@ impl Backpressure {
         }
         if let Some(client) = message.origin {
             if message.len() > self.message_bytes_max {
-                return Err(Overflow { client, cause: DisconnectCause::MessageTooBig });
+                return Err(Overflow {
+                    client,
+                    cause: DisconnectCause::MessageTooBig,
+                });
             }
             if self.waiting_bytes + message.len() > WAITING_BYTES_MAX {
-                return Err(Overflow { client, cause: DisconnectCause::IgnoresFlowControl });
+                return Err(Overflow {
+                    client,
+                    cause: DisconnectCause::IgnoresFlowControl,
+                });
             }
         }
         self.waiting_bytes += message.len();
@@ -147,8 +157,14 @@ impl Backpressure {
     /// Submits waiting messages to the ring, as far as there is room. Returns whether there were any.
     pub(crate) fn flush(&mut self, queue: &mut impl Queue) -> bool {
         let before = self.waiting.len();
-        while self.waiting.front().is_some_and(|message| self.fits(message, queue)) {
-            let Some(message) = self.waiting.pop_front() else { break };
+        while self
+            .waiting
+            .front()
+            .is_some_and(|message| self.fits(message, queue))
+        {
+            let Some(message) = self.waiting.pop_front() else {
+                break;
+            };
             self.waiting_bytes -= message.len();
             queue.push(message);
         }
@@ -163,7 +179,11 @@ impl Backpressure {
             FlowControl::MulticastsHeld => self.open_at,
         };
         let open = synchronised && self.waiting.is_empty() && queue.queued_bytes() <= mark;
-        let flow = if open { FlowControl::Open } else { FlowControl::MulticastsHeld };
+        let flow = if open {
+            FlowControl::Open
+        } else {
+            FlowControl::MulticastsHeld
+        };
         (std::mem::replace(&mut self.flow, flow) != flow).then_some(flow)
     }
 
@@ -193,7 +213,10 @@ impl Backpressure {
     fn follows(&self, message: &OrderedMessage, queue: &impl Queue) -> bool {
         message.process.is_some()
             && (queue.queued_by(message.sender_id()) > 0
-                || self.waiting.iter().any(|earlier| earlier.process == message.process))
+                || self
+                    .waiting
+                    .iter()
+                    .any(|earlier| earlier.process == message.process))
     }
 }
 
@@ -219,7 +242,8 @@ mod tests {
         }
 
         fn queued_by(&self, sender_id: u64) -> usize {
-            let own = |one: &&OrderedMessage| one.class == Class::Client && one.sender_id() == sender_id;
+            let own =
+                |one: &&OrderedMessage| one.class == Class::Client && one.sender_id() == sender_id;
             self.0.iter().filter(own).map(OrderedMessage::len).sum()
         }
 
@@ -264,14 +288,27 @@ mod tests {
     #[test]
     fn clients_are_held_before_the_last_message_has_no_room() {
         let (mut admission, mut queue) = (admission(), Waiting::default());
-        assert_eq!(admission.submit(message(Some(1), 1_000), &mut queue), Ok(()));
-        assert_eq!(admission.submit(message(Some(1), 1_000), &mut queue), Ok(()));
+        assert_eq!(
+            admission.submit(message(Some(1), 1_000), &mut queue),
+            Ok(())
+        );
+        assert_eq!(
+            admission.submit(message(Some(1), 1_000), &mut queue),
+            Ok(())
+        );
         assert_eq!(admission.assess(&queue, true), None, "one more fits");
         assert_eq!(admission.submit(message(Some(1), 1), &mut queue), Ok(()));
-        assert_eq!(admission.assess(&queue, true), Some(FlowControl::MulticastsHeld));
+        assert_eq!(
+            admission.assess(&queue, true),
+            Some(FlowControl::MulticastsHeld)
+        );
 
         queue.0.pop_front();
-        assert_eq!(admission.assess(&queue, true), None, "clients are held until half is free");
+        assert_eq!(
+            admission.assess(&queue, true),
+            None,
+            "clients are held until half is free"
+        );
         queue.0.pop_front();
         assert_eq!(admission.assess(&queue, true), Some(FlowControl::Open));
     }
@@ -281,8 +318,11 @@ mod tests {
         const MIB: usize = 1 << 20;
         let mut admission = admission();
         // As with the daemon's settings.
-        (admission.queue_bytes_max, admission.hold_above, admission.open_at) =
-            (8 * MIB, 7 * MIB, 7 * MIB / 2);
+        (
+            admission.queue_bytes_max,
+            admission.hold_above,
+            admission.open_at,
+        ) = (8 * MIB, 7 * MIB, 7 * MIB / 2);
         admission.message_bytes_max = MIB;
         let mut queue = Waiting::default();
         let mut sent = 0;
@@ -295,20 +335,36 @@ mod tests {
         }
         assert_eq!(sent, 5);
         admission.submit(message(Some(2), 100), &mut queue).unwrap();
-        assert_eq!((admission.assess(&queue, true), admission.assess_client(&queue)), (None, None));
+        assert_eq!(
+            (
+                admission.assess(&queue, true),
+                admission.assess_client(&queue)
+            ),
+            (None, None)
+        );
         assert_eq!(admission.flow_of(ClientId(2)), FlowControl::Open);
 
         queue.0.pop_front();
-        assert_eq!(admission.assess_client(&queue), None, "it waits until about half is free");
+        assert_eq!(
+            admission.assess_client(&queue),
+            None,
+            "it waits until about half is free"
+        );
         queue.0.pop_front();
-        assert_eq!(admission.assess_client(&queue), Some((ClientId(1), FlowControl::Open)));
+        assert_eq!(
+            admission.assess_client(&queue),
+            Some((ClientId(1), FlowControl::Open))
+        );
         assert_eq!(admission.assess_client(&queue), None);
     }
 
     #[test]
     fn clients_are_held_during_a_sync() {
         let (mut admission, queue) = (admission(), Waiting::default());
-        assert_eq!(admission.assess(&queue, false), Some(FlowControl::MulticastsHeld));
+        assert_eq!(
+            admission.assess(&queue, false),
+            Some(FlowControl::MulticastsHeld)
+        );
         assert_eq!(admission.assess(&queue, true), Some(FlowControl::Open));
     }
 
@@ -318,11 +374,21 @@ mod tests {
         for len in [1_000, 1_000, 900, 500, 1] {
             assert_eq!(admission.submit(message(Some(1), len), &mut queue), Ok(()));
         }
-        assert_eq!(queue.queued_bytes(), 2_900, "the last one has room but waits behind another");
-        assert_eq!(admission.assess(&queue, true), Some(FlowControl::MulticastsHeld));
+        assert_eq!(
+            queue.queued_bytes(),
+            2_900,
+            "the last one has room but waits behind another"
+        );
+        assert_eq!(
+            admission.assess(&queue, true),
+            Some(FlowControl::MulticastsHeld)
+        );
         queue.0.clear();
         assert!(admission.flush(&mut queue));
-        assert_eq!(queue.0.iter().map(OrderedMessage::len).collect::<Vec<_>>(), [500, 1]);
+        assert_eq!(
+            queue.0.iter().map(OrderedMessage::len).collect::<Vec<_>>(),
+            [500, 1]
+        );
         assert!(admission.is_empty());
     }
 
@@ -336,7 +402,10 @@ mod tests {
                 Err(overflow) => break overflow,
             }
         };
-        let expected = Overflow { client: ClientId(7), cause: DisconnectCause::IgnoresFlowControl };
+        let expected = Overflow {
+            client: ClientId(7),
+            cause: DisconnectCause::IgnoresFlowControl,
+        };
         assert_eq!(overflow, expected);
         assert!(sent <= WAITING_BYTES_MAX + 3_000);
         assert_eq!(admission.submit(message(None, 100), &mut queue), Ok(()));
@@ -344,7 +413,11 @@ mod tests {
 
     /// A message of process `pid`, or its join or leave. The tests recognise it by `len`.
     fn of_process(pid: u32, class: Class, len: usize) -> OrderedMessage {
-        OrderedMessage { class, process: Some(pid), ..message(None, len) }
+        OrderedMessage {
+            class,
+            process: Some(pid),
+            ..message(None, len)
+        }
     }
 
     #[test]
@@ -357,25 +430,52 @@ mod tests {
         }
         submit(&mut queue, of_process(8, Class::Control, 11));
         submit(&mut queue, of_process(7, Class::Control, 12));
-        let classes = |queue: &Waiting| queue.0.iter().map(|one| (one.class, one.len())).collect::<Vec<_>>();
-        assert_eq!(classes(&queue)[3..], [(Class::Control, 11)], "the leave of process 7 waits");
+        let classes = |queue: &Waiting| {
+            queue
+                .0
+                .iter()
+                .map(|one| (one.class, one.len()))
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(
+            classes(&queue)[3..],
+            [(Class::Control, 11)],
+            "the leave of process 7 waits"
+        );
 
         queue.0.clear();
         assert!(admission.flush(&mut queue));
-        assert_eq!(classes(&queue), [(Class::Client, 500), (Class::Client, 12)], "in their order");
+        assert_eq!(
+            classes(&queue),
+            [(Class::Client, 500), (Class::Client, 12)],
+            "in their order"
+        );
         // A process with the same pid joins while that leave is still waiting.
-        admission.submit(of_process(7, Class::Control, 13), &mut queue).unwrap();
+        admission
+            .submit(of_process(7, Class::Control, 13), &mut queue)
+            .unwrap();
         assert_eq!(classes(&queue)[2..], [(Class::Client, 13)]);
         queue.0.clear();
-        admission.submit(of_process(7, Class::Control, 14), &mut queue).unwrap();
+        admission
+            .submit(of_process(7, Class::Control, 14), &mut queue)
+            .unwrap();
         assert_eq!(classes(&queue), [(Class::Control, 14)]);
     }
 
     #[test]
     fn a_message_above_the_rings_limit_is_refused_at_once() {
         let (mut admission, mut queue) = (admission(), Waiting::default());
-        let overflow = Overflow { client: ClientId(7), cause: DisconnectCause::MessageTooBig };
-        assert_eq!(admission.submit(message(Some(7), 1_001), &mut queue), Err(overflow));
-        assert_eq!(admission.submit(message(Some(7), 1_000), &mut queue), Ok(()));
+        let overflow = Overflow {
+            client: ClientId(7),
+            cause: DisconnectCause::MessageTooBig,
+        };
+        assert_eq!(
+            admission.submit(message(Some(7), 1_001), &mut queue),
+            Err(overflow)
+        );
+        assert_eq!(
+            admission.submit(message(Some(7), 1_000), &mut queue),
+            Ok(())
+        );
     }
 }

@@ -20,7 +20,12 @@ pub(crate) struct ControlLimit {
 impl ControlLimit {
     /// Whether a client may send one more, which then counts. `waiting_bytes`: control messages that wait for the
     /// token.
-    pub(crate) fn admit(&mut self, client: ClientId, visits: Option<Visits>, waiting_bytes: usize) -> bool {
+    pub(crate) fn admit(
+        &mut self,
+        client: ClientId,
+        visits: Option<Visits>,
+        waiting_bytes: usize,
+    ) -> bool {
         if waiting_bytes == 0 || visits != self.visits {
             self.sent.clear();
             self.visits = visits;
@@ -54,7 +59,10 @@ mod tests {
     const OTHER: ClientId = ClientId(2);
 
     fn visit(nanos: u64) -> Option<Visits> {
-        Some(Visits { previous: Instant::ZERO, last: Instant::from_nanos(nanos) })
+        Some(Visits {
+            previous: Instant::ZERO,
+            last: Instant::from_nanos(nanos),
+        })
     }
 
     #[test]

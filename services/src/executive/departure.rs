@@ -47,7 +47,11 @@ impl Departure {
                 return false;
             }
             let alone = ring.visits().is_none();
-            *self = Self::LeavingAt(if alone { now } else { (now + TOGETHER).min(until) });
+            *self = Self::LeavingAt(if alone {
+                now
+            } else {
+                (now + TOGETHER).min(until)
+            });
         }
         let is_due = matches!(*self, Self::LeavingAt(at) if at <= now);
         if is_due {

@@ -41,9 +41,12 @@ impl DropLog {
         reporter: &mut Reporter,
     ) -> Option<NodeEvent> {
         let suppressed = self.datagram_errors.admit(now, discriminant(&error))?;
-        if let Some(event) =
-            reporter.on_datagram_error(now, source.address, addresses.sender_of(source, error), error)
-        {
+        if let Some(event) = reporter.on_datagram_error(
+            now,
+            source.address,
+            addresses.sender_of(source, error),
+            error,
+        ) {
             return Some(event);
         }
         let source = source.address;
@@ -51,12 +54,18 @@ impl DropLog {
             // Networks that duplicate datagrams, and nodes that restart or replace their keys, cause these errors.
             DatagramError::Unproven { .. }
             | DatagramError::Stale { .. }
-            | DatagramError::Open { cause: OpenError::Replay(_) | OpenError::UnknownKey, .. } => {
+            | DatagramError::Open {
+                cause: OpenError::Replay(_) | OpenError::UnknownKey,
+                ..
+            } => {
                 debug!(%source, cause = %error, suppressed, "datagram dropped");
             }
             // A node of another release retries indefinitely, and one of the next release may send unknown frames.
             DatagramError::OtherVersion { .. } => {}
-            DatagramError::LinkFrame { cause: LinkFrameError::Kind { .. }, .. } => {
+            DatagramError::LinkFrame {
+                cause: LinkFrameError::Kind { .. },
+                ..
+            } => {
                 debug!(%source, cause = %error, suppressed, "datagram dropped");
             }
             _ => warn!(%source, cause = %error, suppressed, "datagram dropped"),

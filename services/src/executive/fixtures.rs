@@ -18,7 +18,10 @@ use crate::{
 
 /// The address of a node.
 pub fn address(node: u32) -> SocketAddr {
-    SocketAddr::from(([10, 0, 0, u8::try_from(node).expect("a small node id")], 5405))
+    SocketAddr::from((
+        [10, 0, 0, u8::try_from(node).expect("a small node id")],
+        5405,
+    ))
 }
 
 /// The settings of one of `nodes` nodes, without encryption and quorum.
@@ -26,7 +29,10 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
     let id = |node| NodeId::new(node).expect("a small node id");
     let peers: Vec<_> = (1..=nodes)
         .filter(|&other| other != node)
-        .map(|other| PeerSettings { node: id(other), addresses: address(other).into() })
+        .map(|other| PeerSettings {
+            node: id(other),
+            addresses: address(other).into(),
+        })
         .collect();
     let links = LinkSettings::new(id(node), Protection::Cleartext, "test".to_owned(), peers);
     let ring = RingSettings {
@@ -48,13 +54,26 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
         peers: links.peers.len(),
     };
     let (addresses, accounts) = (address(node).into(), Accounts::default());
-    ExecutiveSettings { ring, links, quorum: None, arbiters: Default::default(), addresses, accounts }
+    ExecutiveSettings {
+        ring,
+        links,
+        quorum: None,
+        arbiters: Default::default(),
+        addresses,
+        accounts,
+    }
 }
 
 /// Settings with a quorum provider and this token timeout.
 pub fn voting(node: u32, nodes: u32, token_timeout: Duration) -> ExecutiveSettings {
-    let voters = (1..=nodes).map(|node| votes::Voter { node, votes: 1 }).collect();
-    let options = votes::Options { node, nodes: voters, ..votes::Options::default() };
+    let voters = (1..=nodes)
+        .map(|node| votes::Voter { node, votes: 1 })
+        .collect();
+    let options = votes::Options {
+        node,
+        nodes: voters,
+        ..votes::Options::default()
+    };
     let mut settings = settings(node, nodes);
     settings.quorum = Some(options.check().expect("options that fit").0);
     settings.links.peer_timeout = token_timeout;
@@ -67,13 +86,21 @@ pub fn voting(node: u32, nodes: u32, token_timeout: Duration) -> ExecutiveSettin
 
 /// A request to join a group.
 pub fn join() -> cpg::Request {
-    cpg::Request::Join { group: cpg::GroupName::new(b"g"), pid: 10, flags: 0 }
+    cpg::Request::Join {
+        group: cpg::GroupName::new(b"g"),
+        pid: 10,
+        flags: 0,
+    }
 }
 
 /// The replies among these effects.
 pub fn replies(effects: &[Effect]) -> Vec<&Reply> {
     fn reply(effect: &Effect) -> Option<&Reply> {
-        if let Effect::Reply { reply, .. } = effect { Some(reply) } else { None }
+        if let Effect::Reply { reply, .. } = effect {
+            Some(reply)
+        } else {
+            None
+        }
     }
     effects.iter().filter_map(reply).collect()
 }
@@ -96,6 +123,11 @@ pub fn completed(executive: &Executive, event: NodeEvent) -> NodeEvent {
 }
 
 /// Whether this request would refresh the statistics in cmap.
-pub fn refreshes_stats(executive: &Executive, now: Instant, client: ClientId, request: &Request) -> bool {
+pub fn refreshes_stats(
+    executive: &Executive,
+    now: Instant,
+    client: ClientId,
+    request: &Request,
+) -> bool {
     executive.services.wants_stats(now, client, request)
 }

@@ -32,7 +32,12 @@ pub(super) enum DelayKind {
 
 impl PauseDetector {
     pub(super) fn new(now: Instant, token_timeout: Duration) -> Self {
-        Self { latest: now, token_timeout, visit: now, stats: ExecutiveStats::default() }
+        Self {
+            latest: now,
+            token_timeout,
+            visit: now,
+            stats: ExecutiveStats::default(),
+        }
     }
 
     pub(super) fn set_token_timeout(&mut self, token_timeout: Duration) {
@@ -59,7 +64,11 @@ impl PauseDetector {
             self.stats.last_pause = Some((now, late));
             self.stats.longest_delay = self.stats.longest_delay.max(late);
         }
-        if late > self.token_timeout { DelayKind::LongPause } else { DelayKind::ShortPause }
+        if late > self.token_timeout {
+            DelayKind::LongPause
+        } else {
+            DelayKind::ShortPause
+        }
     }
 
     /// Counts the last rotation of the token. It includes every pause of a member and every delay of the network that the

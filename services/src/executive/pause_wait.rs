@@ -20,7 +20,8 @@ pub(super) struct PauseWait {
 impl PauseWait {
     /// Whether a pause of this node was announced.
     pub(super) fn is_for(&self, node: NodeId) -> bool {
-        self.awaited.is_some_and(|(pause, _)| pause.member.node == node)
+        self.awaited
+            .is_some_and(|(pause, _)| pause.member.node == node)
     }
 
     /// Whether a pause of any member was announced.
@@ -41,7 +42,10 @@ impl PauseWait {
             ring.expect_pause(now, pause.ring, pause.member, pause.lasts);
             if !pause.lasts.is_zero() {
                 self.awaited = Some((pause, now + pause.lasts));
-            } else if self.awaited.is_some_and(|(awaited, _)| awaited.member == pause.member) {
+            } else if self
+                .awaited
+                .is_some_and(|(awaited, _)| awaited.member == pause.member)
+            {
                 self.end(WaitEnd::Revoked, services, out);
             }
         }
@@ -54,8 +58,16 @@ impl PauseWait {
     }
 
     /// Detects that the ring no longer waits for a member.
-    pub(super) fn watch(&mut self, now: Instant, ring: &Ring, services: &mut Services, out: &mut Outbox) {
-        let Some((_, until)) = self.awaited.filter(|_| ring.awaited().is_none()) else { return };
+    pub(super) fn watch(
+        &mut self,
+        now: Instant,
+        ring: &Ring,
+        services: &mut Services,
+        out: &mut Outbox,
+    ) {
+        let Some((_, until)) = self.awaited.filter(|_| ring.awaited().is_none()) else {
+            return;
+        };
         let cause = if !ring.is_operational() {
             WaitEnd::RingEnded
         } else if until <= now {
@@ -69,7 +81,10 @@ impl PauseWait {
     fn end(&mut self, cause: WaitEnd, services: &mut Services, out: &mut Outbox) {
         if let Some((pause, _)) = self.awaited.take() {
             services.end_pause();
-            out.events.push(NodeEvent::PauseOver { node: pause.member.node, cause });
+            out.events.push(NodeEvent::PauseOver {
+                node: pause.member.node,
+                cause,
+            });
         }
     }
 }

@@ -66,7 +66,13 @@ impl SendQueue {
     }
 
     /// Whether the ring can take the messages of a request.
-    pub(super) fn admits(&mut self, client: ClientId, need: RingNeed, ring: &Ring, node: SendState) -> bool {
+    pub(super) fn admits(
+        &mut self,
+        client: ClientId,
+        need: RingNeed,
+        ring: &Ring,
+        node: SendState,
+    ) -> bool {
         let ready = match need {
             RingNeed::Nothing => return true,
             RingNeed::Multicast => {
@@ -94,8 +100,11 @@ impl SendQueue {
         while let Some(message) = out.messages.pop_front() {
             moved = true;
             services.count_sent(&message.head);
-            let caller = message.origin.and_then(|client| services.callers().get(&client));
-            if let Some(caller) = caller.filter(|caller| caller.priority == Priority::Unprivileged) {
+            let caller = message
+                .origin
+                .and_then(|client| services.callers().get(&client));
+            if let Some(caller) = caller.filter(|caller| caller.priority == Priority::Unprivileged)
+            {
                 self.windows.add(caller.process.uid, &message);
             }
             let result = match message.class {
@@ -146,14 +155,21 @@ impl SendQueue {
         // This runs after every input, and usually no client is held. Inserting costs nothing then, unlike `collect`.
         let mut held = BTreeSet::new();
         held.extend(self.backpressure.held());
-        self.windows.full().for_each(|uid| held.extend(of_user(uid)));
+        self.windows
+            .full()
+            .for_each(|uid| held.extend(of_user(uid)));
         held.extend(services.held_for_readers());
         if held.is_empty() && self.held.is_empty() {
             return;
         }
         for &client in held.symmetric_difference(&self.held) {
-            let flow = if held.contains(&client) { FlowControl::MulticastsHeld } else { FlowControl::Open };
-            out.effects.push_back(Effect::ClientFlowControl { client, flow });
+            let flow = if held.contains(&client) {
+                FlowControl::MulticastsHeld
+            } else {
+                FlowControl::Open
+            };
+            out.effects
+                .push_back(Effect::ClientFlowControl { client, flow });
         }
         self.held = held;
     }
@@ -184,8 +200,16 @@ impl Queue for RingQueue<'_> {
 
     fn push(&mut self, message: OrderedMessage) {
         let sender_id = message.sender_id();
-        let OrderedMessage { class, guarantee, head, body, .. } = message;
-        let result = self.ring.multicast(self.now, class, sender_id, guarantee, head, body);
+        let OrderedMessage {
+            class,
+            guarantee,
+            head,
+            body,
+            ..
+        } = message;
+        let result = self
+            .ring
+            .multicast(self.now, class, sender_id, guarantee, head, body);
         result.expect(
             "the ring always takes sync and control messages, and clients' messages were checked to fit",
         );

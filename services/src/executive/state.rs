@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ipc::admin::{self, Cause, Counters, Damping, Link, Node, NodeState, Pause, Rejection, Traffic, Wait};
+use ipc::admin::{
+    self, Cause, Counters, Damping, Link, Node, NodeState, Pause, Rejection, Traffic, Wait,
+};
 use protocol::{
     Instant, NodeId,
     links::{self, LinkStatus, PeerStatus, Quality},
@@ -13,31 +15,57 @@ use super::Executive;
 use crate::event::{self, REFUSAL_MAX, Reporter, client_ring, milliseconds};
 
 /// `outside`: what the node needs before it looks for a ring.
-pub(super) fn of(now: Instant, node: &Executive, reporter: &Reporter, outside: Option<&str>) -> NodeState {
+pub(super) fn of(
+    now: Instant,
+    node: &Executive,
+    reporter: &Reporter,
+    outside: Option<&str>,
+) -> NodeState {
     let (ring, links, position) = (node.ring(), node.links(), reporter.position(now));
-    let members: Vec<u32> = reporter.members().iter().map(|member| member.node.get()).collect();
-    let mut nodes: BTreeMap<u32, Node> =
-        links.peers().map(|status| (status.node.get(), peer(now, &status, links, reporter))).collect();
-    nodes.insert(position.node, Node { run: Some(position.run), ..Node::default() });
+    let members: Vec<u32> = reporter
+        .members()
+        .iter()
+        .map(|member| member.node.get())
+        .collect();
+    let mut nodes: BTreeMap<u32, Node> = links
+        .peers()
+        .map(|status| (status.node.get(), peer(now, &status, links, reporter)))
+        .collect();
+    nodes.insert(
+        position.node,
+        Node {
+            run: Some(position.run),
+            ..Node::default()
+        },
+    );
     for status in links.links() {
-        nodes.entry(status.node.get()).or_default().links.push(link(now, &status));
+        nodes
+            .entry(status.node.get())
+            .or_default()
+            .links
+            .push(link(now, &status));
     }
     for &member in &members {
         nodes.entry(member).or_default();
     }
     for wait in ring.damped(now) {
-        let damping = Damping { wait_ms: milliseconds(wait.until.since(now)), by: wait.by.get() };
+        let damping = Damping {
+            wait_ms: milliseconds(wait.until.since(now)),
+            by: wait.by.get(),
+        };
         nodes.entry(wait.node.get()).or_default().damped = Some(damping);
     }
     if let Some((awaited, until)) = ring.awaited() {
         nodes.entry(awaited.get()).or_default().awaited_ms = Some(milliseconds(until.since(now)));
     }
     let waits_for = match outside {
-        Some(what) => Some(Wait::Start { what: what.to_owned() }),
+        Some(what) => Some(Wait::Start {
+            what: what.to_owned(),
+        }),
         None if !ring.is_operational() => Some(Wait::Ring),
-        None => {
-            ring.silent(now).map(|nodes| Wait::Token { nodes: nodes.into_iter().map(NodeId::get).collect() })
-        }
+        None => ring.silent(now).map(|nodes| Wait::Token {
+            nodes: nodes.into_iter().map(NodeId::get).collect(),
+        }),
     };
     let (free_frames, queued_frames) = ring.queue_frames();
     NodeState {
@@ -70,17 +98,26 @@ pub(super) fn of(now: Instant, node: &Executive, reporter: &Reporter, outside: O
 
 fn peer(now: Instant, status: &PeerStatus, links: &links::Links, reporter: &Reporter) -> Node {
     let change = reporter.last_change(status.node);
-    let rejected = match status.refused.filter(|(_, at)| now.since(*at) < REFUSAL_MAX) {
+    let rejected = match status
+        .refused
+        .filter(|(_, at)| now.since(*at) < REFUSAL_MAX)
+    {
         Some((theirs, _)) => {
             let ours = links.versions();
             let text = format!(
                 "it speaks {theirs} of the protocol between nodes, and this node {ours}; upgrade the older of the two"
             );
-            Some(Rejection { cause: Cause::OtherVersion, text })
+            Some(Rejection {
+                cause: Cause::OtherVersion,
+                text,
+            })
         }
-        None => {
-            reporter.refusal(now, status.node).map(|(cause, text)| Rejection { cause, text: text.to_owned() })
-        }
+        None => reporter
+            .refusal(now, status.node)
+            .map(|(cause, text)| Rejection {
+                cause,
+                text: text.to_owned(),
+            }),
     };
     Node {
         run: status.session.map(|boot| boot.0),
@@ -130,8 +167,10 @@ fn link(now: Instant, status: &LinkStatus) -> Link {
 
 fn counters(now: Instant, node: &Executive) -> Counters {
     let (own, ring, links) = (node.stats(), node.ring().stats(), node.links().stats());
-    let pause =
-        |(at, late)| Pause { lasted_ms: milliseconds(late), ended_ms_ago: milliseconds(now.since(at)) };
+    let pause = |(at, late)| Pause {
+        lasted_ms: milliseconds(late),
+        ended_ms_ago: milliseconds(now.since(at)),
+    };
     Counters {
         pauses: own.pauses,
         last_pause: own.last_pause.map(pause),
@@ -174,7 +213,10 @@ fn frames(counts: &FrameCounts) -> BTreeMap<String, u64> {
 }
 
 fn named(counts: &[(&str, u64)]) -> BTreeMap<String, u64> {
-    counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect()
+    counts
+        .iter()
+        .map(|(name, count)| ((*name).to_owned(), *count))
+        .collect()
 }
 
 fn microseconds(time: Duration) -> u64 {

@@ -28,7 +28,11 @@ impl StatusLine {
             (Some(what), _) => format!("waiting for {what}"),
             (None, None) => format!("0 of {total} nodes, no ring yet"),
             (None, Some((ring, members))) => {
-                let state = if services.synchronised() { "synchronised" } else { "synchronising" };
+                let state = if services.synchronised() {
+                    "synchronised"
+                } else {
+                    "synchronising"
+                };
                 format!("{members} of {total} nodes, ring {ring}, {state}")
             }
         };

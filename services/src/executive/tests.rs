@@ -21,10 +21,19 @@ struct Single {
 impl Single {
     fn new(settings: ExecutiveSettings) -> Self {
         let (boot, now) = (
-            Boot { id: BootId(1 << 32), seed: 1, entropy: Default::default, ring_seq: RingSeq(0) },
+            Boot {
+                id: BootId(1 << 32),
+                seed: 1,
+                entropy: Default::default,
+                ring_seq: RingSeq(0),
+            },
             Instant::ZERO,
         );
-        let mut single = Self { executive: Executive::new(settings, boot, now), now, effects: Vec::new() };
+        let mut single = Self {
+            executive: Executive::new(settings, boot, now),
+            now,
+            effects: Vec::new(),
+        };
         single.with(|_, _| {});
         single
     }
@@ -33,9 +42,12 @@ impl Single {
         act(&mut self.executive, self.now);
         while let Some(effect) = self.executive.poll_effect() {
             match effect {
-                Effect::StoreRingSeq(seq) => self.executive.handle_done(self.now, Done::RingSeqStored(seq)),
+                Effect::StoreRingSeq(seq) => self
+                    .executive
+                    .handle_done(self.now, Done::RingSeqStored(seq)),
                 Effect::StoreVotes { record, .. } => {
-                    self.executive.handle_done(self.now, Done::VotesStored(record));
+                    self.executive
+                        .handle_done(self.now, Done::VotesStored(record));
                 }
                 Effect::Transmit | Effect::Event(..) => {}
                 other => self.effects.push(other),

@@ -30,7 +30,13 @@ struct Unsent {
 impl UserWindows {
     /// Counts a message of this user.
     pub(super) fn add(&mut self, uid: u32, message: &OrderedMessage) {
-        let unsent = self.0.entry(uid).or_default().senders.entry(message.sender_id()).or_default();
+        let unsent = self
+            .0
+            .entry(uid)
+            .or_default()
+            .senders
+            .entry(message.sender_id())
+            .or_default();
         unsent.lengths.push_back(message.len());
         unsent.bytes += message.len();
     }
@@ -50,14 +56,22 @@ impl UserWindows {
                 cost += queued + unsent.lengths.len() * EVENT_OVERHEAD_BYTES;
                 queued > 0
             });
-            window.is_full = cost > if window.is_full { WINDOW_BYTES / 2 } else { WINDOW_BYTES };
+            window.is_full = cost
+                > if window.is_full {
+                    WINDOW_BYTES / 2
+                } else {
+                    WINDOW_BYTES
+                };
             !window.senders.is_empty()
         });
     }
 
     /// The users whose clients must hold their multicasts.
     pub(super) fn full(&self) -> impl Iterator<Item = u32> {
-        self.0.iter().filter(|(_, window)| window.is_full).map(|(uid, _)| *uid)
+        self.0
+            .iter()
+            .filter(|(_, window)| window.is_full)
+            .map(|(uid, _)| *uid)
     }
 }
 

@@ -87,7 +87,8 @@ impl Proposal {
     pub(crate) fn is_forced(&self) -> bool {
         matches!(
             self,
-            Self::Key(KeyProposal { force: true, .. }) | Self::File(FileProposal { force: true, .. })
+            Self::Key(KeyProposal { force: true, .. })
+                | Self::File(FileProposal { force: true, .. })
         )
     }
 }

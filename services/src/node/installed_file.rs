@@ -41,22 +41,34 @@ impl InstalledFile {
     pub fn new(text: Bytes, version: u64, nodes: Vec<NodeId>) -> Self {
         let mut hasher = FnvHasher::default();
         hasher.write(&text);
-        Self { text, digest: hasher.finish(), version, nodes, agreement: None }
+        Self {
+            text,
+            digest: hasher.finish(),
+            version,
+            nodes,
+            agreement: None,
+        }
     }
 
     /// Whether an agreed file of this rank replaces this one. With equal versions, only a file that a command has
     /// distributed is replaced: any other may be an administrator's edit that has not reached all nodes yet.
     pub fn yields_to(&self, version: u64, agreement: Agreement) -> bool {
-        if let Some(own) =
-            self.agreement.filter(|own| own.forced != agreement.forced && agreement.max(*own).round > 0)
+        if let Some(own) = self
+            .agreement
+            .filter(|own| own.forced != agreement.forced && agreement.max(*own).round > 0)
         {
             // A command after force counts, whatever the nodes that were off have.
             return own < agreement;
         }
-        let is_superseded = self
-            .distribution()
-            .is_some_and(|own| if mutant!(EarlierRingWins) { own > agreement } else { own < agreement });
-        version > self.version || version == self.version && is_superseded && !mutant!(EqualVersionsStay)
+        let is_superseded = self.distribution().is_some_and(|own| {
+            if mutant!(EarlierRingWins) {
+                own > agreement
+            } else {
+                own < agreement
+            }
+        });
+        version > self.version
+            || version == self.version && is_superseded && !mutant!(EqualVersionsStay)
     }
 
     /// The agreement, if a command has distributed the file.
@@ -67,7 +79,12 @@ impl InstalledFile {
 
 impl Agreement {
     pub(crate) fn new(forced: u32, ring: RingId, round: u32) -> Self {
-        Self { forced, seq: ring.seq.0, rep: ring.rep.get(), round }
+        Self {
+            forced,
+            seq: ring.seq.0,
+            rep: ring.rep.get(),
+            round,
+        }
     }
 
     /// Writes 20 bytes: the fields in their order, big-endian.
@@ -96,7 +113,12 @@ mod tests {
     fn a_command_after_force_outranks_higher_versions_of_the_nodes_that_were_off() {
         let file = |version, forced, round| InstalledFile {
             version,
-            agreement: Some(Agreement { forced, seq: 4, rep: 1, round }),
+            agreement: Some(Agreement {
+                forced,
+                seq: 4,
+                rep: 1,
+                round,
+            }),
             ..InstalledFile::default()
         };
         let yields = |own: &InstalledFile, to: &InstalledFile| {

@@ -192,7 +192,10 @@ impl Outbox {
             Requester::Cfg(client) => {
                 self.reply(
                     client,
-                    Reply::Cfg(cfg::Reply::Command(cfg::Command::ReloadConfig, cs_error(&outcome))),
+                    Reply::Cfg(cfg::Reply::Command(
+                        cfg::Command::ReloadConfig,
+                        cs_error(&outcome),
+                    )),
                 );
             }
         }
@@ -200,7 +203,10 @@ impl Outbox {
 
     /// Sends a client an event.
     pub(crate) fn notify(&mut self, client: ClientId, event: impl Into<ipc::message::Event>) {
-        self.effects.push_back(Effect::Notify { client, event: event.into() });
+        self.effects.push_back(Effect::Notify {
+            client,
+            event: event.into(),
+        });
     }
 
     /// Disconnects a client.

@@ -61,13 +61,21 @@ pub struct Access {
 
 impl Access {
     /// The highest right that the user or group of a process has. `None`: it may not connect. `own_uid` runs the daemon.
-    pub fn right_of(&self, ClientProcess { uid, gid, .. }: ClientProcess, own_uid: u32) -> Option<Right> {
+    pub fn right_of(
+        &self,
+        ClientProcess { uid, gid, .. }: ClientProcess,
+        own_uid: u32,
+    ) -> Option<Right> {
         if uid == 0 || uid == own_uid {
             return Some(Right::Own);
         }
         // corosync admits the group root, and pacemakerd relies on it where cmap cannot be written.
         let root = (gid == 0).then_some(&Right::Use);
-        [self.uids.get(&uid), self.gids.get(&gid), root].into_iter().flatten().max().copied()
+        [self.uids.get(&uid), self.gids.get(&gid), root]
+            .into_iter()
+            .flatten()
+            .max()
+            .copied()
     }
 }
 
@@ -95,7 +103,11 @@ pub struct ClientProcess {
 
 impl ClientProcess {
     /// A client of root whose process id is not known.
-    pub const ROOT: Self = Self { pid: 0, uid: 0, gid: 0 };
+    pub const ROOT: Self = Self {
+        pid: 0,
+        uid: 0,
+        gid: 0,
+    };
 }
 
 /// A request was refused, because the client's user lacks the right.
@@ -159,14 +171,20 @@ pub(crate) enum Permission {
 
 impl Admission {
     pub(crate) fn new(accounts: Accounts) -> Self {
-        Self { accounts, ..Self::default() }
+        Self {
+            accounts,
+            ..Self::default()
+        }
     }
 
     /// Applies the users and groups of a new configuration. A known pacemaker group is kept: a name service that does not
     /// answer during a reload must not cost the node its resources.
     pub(crate) fn reconfigure(&mut self, accounts: Accounts) {
         let pacemaker_gid = self.accounts.pacemaker_gid.or(accounts.pacemaker_gid);
-        self.accounts = Accounts { pacemaker_gid, ..accounts };
+        self.accounts = Accounts {
+            pacemaker_gid,
+            ..accounts
+        };
     }
 
     /// Applies new rights to all clients, also to connected ones. Returns the rules for the server if they have
@@ -182,7 +200,9 @@ impl Admission {
         let mut callers = std::mem::take(&mut self.callers);
         for (&client, caller) in &mut callers {
             match self.right_of(caller.process) {
-                Some(right) if right >= caller.right => *caller = self.caller(caller.process, right),
+                Some(right) if right >= caller.right => {
+                    *caller = self.caller(caller.process, right)
+                }
                 _ => self.reduced.push(client),
             }
         }
@@ -221,15 +241,32 @@ impl Admission {
     }
 
     /// Decides whether a client may send a request.
-    pub(crate) fn check(&mut self, now: Instant, client: ClientId, request: &Request) -> Permission {
-        let Some(&Caller { process, right: has, .. }) = self.callers.get(&client) else {
+    pub(crate) fn check(
+        &mut self,
+        now: Instant,
+        client: ClientId,
+        request: &Request,
+    ) -> Permission {
+        let Some(&Caller {
+            process,
+            right: has,
+            ..
+        }) = self.callers.get(&client)
+        else {
             return Permission::Gone;
         };
         let (needs, call) = rule(request);
         if has >= needs {
             return Permission::Granted;
         }
-        let denial = |suppressed| Denial { client: Some(client), process, call, has, needs, suppressed };
+        let denial = |suppressed| Denial {
+            client: Some(client),
+            process,
+            call,
+            has,
+            needs,
+            suppressed,
+        };
         Permission::Denied(self.denials.admit(now, call).map(denial))
     }
 
@@ -262,8 +299,18 @@ impl Admission {
                 "this user may not do that: set may = \"manage\" in its uidgid section, or run the command as root"
             }
         };
-        let denial = |suppressed| Denial { client: None, process, call, has, needs, suppressed };
-        Err((Error::new(ErrorKind::Forbidden, message), self.denials.admit(now, call).map(denial)))
+        let denial = |suppressed| Denial {
+            client: None,
+            process,
+            call,
+            has,
+            needs,
+            suppressed,
+        };
+        Err((
+            Error::new(ErrorKind::Forbidden, message),
+            self.denials.admit(now, call).map(denial),
+        ))
     }
 
     fn caller(&self, process: ClientProcess, right: Right) -> Caller {
@@ -272,12 +319,19 @@ impl Admission {
             _ if self.accounts.pacemaker_gid == Some(process.gid) => Priority::Pacemaker,
             _ => Priority::Unprivileged,
         };
-        Caller { process, right, priority }
+        Caller {
+            process,
+            right,
+            priority,
+        }
     }
 
     /// The highest right that the client's user or group has. `None`: it may not connect.
     fn right_of(&self, process: ClientProcess) -> Option<Right> {
-        self.access.as_ref().unwrap_or(&Access::default()).right_of(process, self.accounts.own_uid)
+        self.access
+            .as_ref()
+            .unwrap_or(&Access::default())
+            .right_of(process, self.accounts.own_uid)
     }
 }
 
@@ -348,7 +402,9 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
             quorum::Request::GetQuorate => (Read, "quorum_getquorate"),
             quorum::Request::TrackStart { .. } => (Read, "quorum_trackstart"),
             quorum::Request::TrackStop => (Read, "quorum_trackstop"),
-            quorum::Request::GetType | quorum::Request::ModelGetType { .. } => (Read, "quorum_initialize"),
+            quorum::Request::GetType | quorum::Request::ModelGetType { .. } => {
+                (Read, "quorum_initialize")
+            }
         },
         Request::Votequorum(request) => match request {
             votequorum::Request::GetInfo { .. } => (Read, "votequorum_getinfo"),
@@ -357,10 +413,14 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
             votequorum::Request::SetExpected { .. } => (Manage, "votequorum_setexpected"),
             votequorum::Request::SetVotes { .. } => (Manage, "votequorum_setvotes"),
             votequorum::Request::QdeviceRegister { .. } => (Manage, "votequorum_qdevice_register"),
-            votequorum::Request::QdeviceUnregister { .. } => (Manage, "votequorum_qdevice_unregister"),
+            votequorum::Request::QdeviceUnregister { .. } => {
+                (Manage, "votequorum_qdevice_unregister")
+            }
             votequorum::Request::QdeviceUpdate { .. } => (Manage, "votequorum_qdevice_update"),
             votequorum::Request::QdevicePoll { .. } => (Manage, "votequorum_qdevice_poll"),
-            votequorum::Request::QdeviceMasterWins { .. } => (Manage, "votequorum_qdevice_master_wins"),
+            votequorum::Request::QdeviceMasterWins { .. } => {
+                (Manage, "votequorum_qdevice_master_wins")
+            }
         },
         // It is answered with an error.
         Request::Unknown => (Read, "an unknown request"),

@@ -56,8 +56,17 @@ impl ExecutiveSettings {
     pub fn cluster_id(&self) -> votes::ClusterId {
         let name = cluster_wide::hash(std::iter::once(self.links.cluster_name.as_bytes()));
         let lasting = |key: &ClusterKey| {
-            let part = ClusterKey(key.0.iter().copied().take(KEY_LASTING_BYTES).collect::<Vec<_>>().into());
-            ClusterSecret::new(&Protection::Aes256Gcm(part), &self.links.cluster_name).fingerprint().0
+            let part = ClusterKey(
+                key.0
+                    .iter()
+                    .copied()
+                    .take(KEY_LASTING_BYTES)
+                    .collect::<Vec<_>>()
+                    .into(),
+            );
+            ClusterSecret::new(&Protection::Aes256Gcm(part), &self.links.cluster_name)
+                .fingerprint()
+                .0
         };
         votes::ClusterId {
             name,
@@ -80,20 +89,30 @@ impl ExecutiveSettings {
 
     /// The addresses of each node, this one included.
     pub(crate) fn nodes(&self) -> BTreeMap<NodeId, &Addresses> {
-        let peers = self.links.peers.iter().map(|peer| (peer.node, &peer.addresses));
+        let peers = self
+            .links
+            .peers
+            .iter()
+            .map(|peer| (peer.node, &peer.addresses));
         peers.chain([(self.links.node, &self.addresses)]).collect()
     }
 
     /// The same, for a part of the node that keeps them.
     pub(crate) fn addresses_by_node(&self) -> BTreeMap<NodeId, Addresses> {
-        self.nodes().into_iter().map(|(node, addresses)| (node, addresses.clone())).collect()
+        self.nodes()
+            .into_iter()
+            .map(|(node, addresses)| (node, addresses.clone()))
+            .collect()
     }
 
     /// The settings of the links, with only those addresses of the peers that are on links of this node.
     pub(crate) fn usable_links(&self) -> LinkSettings {
         let mut links = self.links.clone();
         for peer in &mut links.peers {
-            let usable = peer.addresses.iter().filter(|(link, _)| self.addresses.on(*link).is_some());
+            let usable = peer
+                .addresses
+                .iter()
+                .filter(|(link, _)| self.addresses.on(*link).is_some());
             peer.addresses = usable.collect();
         }
         links

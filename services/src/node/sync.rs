@@ -166,7 +166,9 @@ impl Barrier {
 
     /// Ends the round, after all members have contributed. Returns the new state, which the services activate now.
     pub(crate) fn finish(&mut self) -> Option<Completion> {
-        let SyncPhase::Deciding(completion) = &self.phase else { return None };
+        let SyncPhase::Deciding(completion) = &self.phase else {
+            return None;
+        };
         let completion = completion.clone();
         self.survivors.clone_from(&completion.members);
         self.phase = SyncPhase::Complete;
@@ -210,7 +212,11 @@ impl Barrier {
         services.dedup();
         self.configuration = Some((ring, members.len()));
         let progress = members.into_iter().map(Contribution::new).collect();
-        self.phase = SyncPhase::Running(SyncRound { ring, services, progress });
+        self.phase = SyncPhase::Running(SyncRound {
+            ring,
+            services,
+            progress,
+        });
     }
 
     /// Limits the phase that has just begun. What the members owe in it is overdue from `start` on.
@@ -233,19 +239,29 @@ impl Barrier {
         out: &mut VecDeque<OrderedMessage>,
     ) {
         let (ring, kind, awaited): (_, _, Vec<_>) = match &self.phase {
-            SyncPhase::Running(round) => (round.ring, KIND_PARTS_REMINDER, round.awaited().collect()),
+            SyncPhase::Running(round) => {
+                (round.ring, KIND_PARTS_REMINDER, round.awaited().collect())
+            }
             SyncPhase::Deciding(completion) => (
                 completion.ring,
                 KIND_VOTES_REMINDER,
-                devices.iter().map(|&node| (node, Service::Votequorum)).collect(),
+                devices
+                    .iter()
+                    .map(|&node| (node, Service::Votequorum))
+                    .collect(),
             ),
             SyncPhase::Waiting | SyncPhase::Complete | SyncPhase::Ending => return,
         };
-        let Some(number) = self.deadline.handle_timeout(now, !awaited.is_empty()) else { return };
+        let Some(number) = self.deadline.handle_timeout(now, !awaited.is_empty()) else {
+            return;
+        };
         for (node, service) in awaited {
             warn!(%node, %service, "client messages are on hold: the node has not finished synchronisation; see its log");
         }
-        out.push_back(ordered(encode_head(&ring, kind, number).freeze(), Bytes::new()));
+        out.push_back(ordered(
+            encode_head(&ring, kind, number).freeze(),
+            Bytes::new(),
+        ));
     }
 
     /// A message of the barrier was delivered.
@@ -259,12 +275,19 @@ impl Barrier {
         };
         // A message that names another ring belongs to an aborted round: its sender had queued it before the
         // configuration changed.
-        if let (SyncPhase::Deciding(completion), SyncMessage::VotesReminder { count }) = (&self.phase, &frame)
+        if let (SyncPhase::Deciding(completion), SyncMessage::VotesReminder { count }) =
+            (&self.phase, &frame)
         {
             let is_over = completion.ring == ring && self.deadline.handle_reminder(*count);
-            return if is_over { SyncOutput::VotesOverdue } else { SyncOutput::Nothing };
+            return if is_over {
+                SyncOutput::VotesOverdue
+            } else {
+                SyncOutput::Nothing
+            };
         }
-        let SyncPhase::Running(round) = &mut self.phase else { return SyncOutput::Nothing };
+        let SyncPhase::Running(round) = &mut self.phase else {
+            return SyncOutput::Nothing;
+        };
         if round.ring != ring && !mutant!(AbortedRoundCounts) {
             return SyncOutput::Nothing;
         }
@@ -280,8 +303,8 @@ impl Barrier {
         }
         let step = round.handle_frame(sender, frame);
         let done = |progress: &Contribution| progress.done;
-        let all =
-            round.progress.iter().all(done) || mutant!(BarrierEndsEarly) && round.progress.iter().any(done);
+        let all = round.progress.iter().all(done)
+            || mutant!(BarrierEndsEarly) && round.progress.iter().any(done);
         if !all {
             return step;
         }
@@ -293,11 +316,19 @@ impl Barrier {
 
 impl SyncRound {
     fn handle_frame(&mut self, sender: NodeId, frame: SyncMessage) -> SyncOutput {
-        let Some(progress) = self.progress.iter_mut().find(|p| p.member.node == sender && !p.done) else {
+        let Some(progress) = self
+            .progress
+            .iter_mut()
+            .find(|p| p.member.node == sender && !p.done)
+        else {
             return SyncOutput::Nothing;
         };
         match frame {
-            SyncMessage::Part { count, service, data } => {
+            SyncMessage::Part {
+                count,
+                service,
+                data,
+            } => {
                 progress.void |= count != progress.parts;
                 progress.parts = progress.parts.saturating_add(1);
                 progress.last = service.or(progress.last);
@@ -311,20 +342,29 @@ impl SyncRound {
                 progress.done = true;
                 SyncOutput::Nothing
             }
-            SyncMessage::PartsReminder { .. } | SyncMessage::VotesReminder { .. } => SyncOutput::Nothing,
+            SyncMessage::PartsReminder { .. } | SyncMessage::VotesReminder { .. } => {
+                SyncOutput::Nothing
+            }
         }
     }
 
     /// The members that have not finished, each with the service that it has got to. cpg is the last one, and may have
     /// any number of parts.
     fn awaited(&self) -> impl Iterator<Item = (NodeId, Service)> {
-        self.progress.iter().filter(|progress| !progress.done).map(|progress| {
-            let next = match progress.last {
-                None => self.services.first(),
-                Some(last) => self.services.iter().skip_while(|service| **service != last).nth(1),
-            };
-            (progress.member.node, next.copied().unwrap_or(Service::Cpg))
-        })
+        self.progress
+            .iter()
+            .filter(|progress| !progress.done)
+            .map(|progress| {
+                let next = match progress.last {
+                    None => self.services.first(),
+                    Some(last) => self
+                        .services
+                        .iter()
+                        .skip_while(|service| **service != last)
+                        .nth(1),
+                };
+                (progress.member.node, next.copied().unwrap_or(Service::Cpg))
+            })
     }
 
     /// Ends the contributions that are not finished. They are void.
@@ -344,18 +384,38 @@ impl SyncRound {
 
     fn complete(&self, survivors: &[Member]) -> Completion {
         let members: Vec<Member> = self.progress.iter().map(|p| p.member).collect();
-        let void: Vec<NodeId> = self.progress.iter().filter(|p| p.void).map(|p| p.member.node).collect();
+        let void: Vec<NodeId> = self
+            .progress
+            .iter()
+            .filter(|p| p.void)
+            .map(|p| p.member.node)
+            .collect();
         for node in &void {
             warn!(%node, "incomplete sync data from the node: treated as empty");
         }
-        let survivors = survivors.iter().copied().filter(|m| members.contains(m)).collect();
-        Completion { ring: self.ring, members, survivors, void }
+        let survivors = survivors
+            .iter()
+            .copied()
+            .filter(|m| members.contains(m))
+            .collect();
+        Completion {
+            ring: self.ring,
+            members,
+            survivors,
+            void,
+        }
     }
 }
 
 impl Contribution {
     fn new(member: Member) -> Self {
-        Self { member, parts: 0, last: None, void: false, done: false }
+        Self {
+            member,
+            parts: 0,
+            last: None,
+            void: false,
+            done: false,
+        }
     }
 }
 
@@ -386,7 +446,15 @@ enum SyncMessage {
 
 /// `service` is `None` for DONE.
 fn encode(ring: &RingId, count: u32, service: Option<Service>) -> Bytes {
-    let mut head = encode_head(ring, if service.is_some() { KIND_PART } else { KIND_DONE }, count);
+    let mut head = encode_head(
+        ring,
+        if service.is_some() {
+            KIND_PART
+        } else {
+            KIND_DONE
+        },
+        count,
+    );
     if let Some(service) = service {
         head.put_u8(service as u8);
     }

@@ -9,16 +9,35 @@ use crate::node::effect::Effect;
 const CLIENT: ClientId = ClientId(1);
 
 fn member(node: u32, boot: u64) -> Member {
-    Member { node: NodeId::new(node).expect("not zero"), boot: BootId(boot) }
+    Member {
+        node: NodeId::new(node).expect("not zero"),
+        boot: BootId(boot),
+    }
 }
 
 fn completion(members: &[Member], survivors: &[Member]) -> Completion {
-    let ring = RingId { seq: RingSeq(0xd), rep: members[0].node, nonce: 7 };
-    Completion { ring, members: members.into(), survivors: survivors.into(), void: Vec::new() }
+    let ring = RingId {
+        seq: RingSeq(0xd),
+        rep: members[0].node,
+        nonce: 7,
+    };
+    Completion {
+        ring,
+        members: members.into(),
+        survivors: survivors.into(),
+        void: Vec::new(),
+    }
 }
 
 fn announcement(quorate: bool) -> Announcement {
-    Announcement { quorate, ring: ClientRingId { nodeid: 1, seq: 0xd }, members: [1, 2].into() }
+    Announcement {
+        quorate,
+        ring: ClientRingId {
+            nodeid: 1,
+            seq: 0xd,
+        },
+        members: [1, 2].into(),
+    }
 }
 
 /// A service with one client that tracks in this model and with these flags. Also returns the events and the reply that
@@ -27,15 +46,26 @@ fn listening(provided: bool, model: u32, flags: u32) -> (Quorum, Vec<Event>, CsE
     let mut quorum = Quorum::new(provided);
     quorum.connect(CLIENT);
     ask(&mut quorum, Request::ModelGetType { model });
-    let (events, reply) = ask(&mut quorum, Request::TrackStart { flags: TrackFlags(flags) });
-    let Reply::TrackStart(error) = reply else { panic!("another answer: {reply:?}") };
+    let (events, reply) = ask(
+        &mut quorum,
+        Request::TrackStart {
+            flags: TrackFlags(flags),
+        },
+    );
+    let Reply::TrackStart(error) = reply else {
+        panic!("another answer: {reply:?}")
+    };
     (quorum, events, error)
 }
 
 fn ask(quorum: &mut Quorum, request: Request) -> (Vec<Event>, Reply) {
     let mut out = Outbox::default();
     quorum.handle_request(CLIENT, request, &announcement(true), &mut out);
-    let Some(Effect::Reply { reply: AnyReply::Quorum(reply), .. }) = out.effects.pop_back() else {
+    let Some(Effect::Reply {
+        reply: AnyReply::Quorum(reply),
+        ..
+    }) = out.effects.pop_back()
+    else {
         panic!("no answer");
     };
     (events(out), reply)
@@ -43,7 +73,10 @@ fn ask(quorum: &mut Quorum, request: Request) -> (Vec<Event>, Reply) {
 
 fn events(out: Outbox) -> Vec<Event> {
     let event = |effect| match effect {
-        Effect::Notify { client: CLIENT, event: AnyEvent::Quorum(event) } => event,
+        Effect::Notify {
+            client: CLIENT,
+            event: AnyEvent::Quorum(event),
+        } => event,
         other => panic!("{other:?}"),
     };
     out.effects.into_iter().map(event).collect()
@@ -71,15 +104,24 @@ fn a_client_hears_at_once_how_things_are_if_it_asks_for_that() {
         (1, 4, &[]),
     ] {
         let (_, events, error) = listening(true, model, flags);
-        assert_eq!((ids(&events).as_slice(), error), (expected, CsError::Ok), "model {model}, flags {flags}");
+        assert_eq!(
+            (ids(&events).as_slice(), error),
+            (expected, CsError::Ok),
+            "model {model}, flags {flags}"
+        );
     }
 }
 
 #[test]
 fn a_change_is_told_to_clients_that_track_changes_and_in_their_model() {
-    for (model, flags, expected) in
-        [(0, 1, &[][..]), (0, 2, &[3]), (0, 4, &[3]), (1, 1, &[]), (1, 2, &[7, 6]), (1, 4, &[7, 6])]
-    {
+    for (model, flags, expected) in [
+        (0, 1, &[][..]),
+        (0, 2, &[3]),
+        (0, 4, &[3]),
+        (1, 1, &[]),
+        (1, 2, &[7, 6]),
+        (1, 4, &[7, 6]),
+    ] {
         let (mut quorum, ..) = listening(true, model, flags);
         let mut out = Outbox::default();
         quorum.activate(&completion(&[member(1, 1), member(2, 1)], &[]), &mut out);
@@ -97,7 +139,10 @@ fn joined_and_left_go_by_lives() {
     let again = member(2, 2);
     quorum.activate(&completion(&[one, again], &[one]), &mut out);
     let expected = Event::NodeListNotification {
-        ring: ClientRingId { nodeid: 1, seq: 0xd },
+        ring: ClientRingId {
+            nodeid: 1,
+            seq: 0xd,
+        },
         members: [1, 2].into(),
         joined: [2].into(),
         left: [2, 3].into(),
@@ -108,11 +153,19 @@ fn joined_and_left_go_by_lives() {
 #[test]
 fn listening_twice_is_told_and_stopping_always_works() {
     let (mut quorum, ..) = listening(true, 0, 2);
-    let request = Request::TrackStart { flags: TrackFlags(1) };
+    let request = Request::TrackStart {
+        flags: TrackFlags(1),
+    };
     let (events, reply) = ask(&mut quorum, request);
-    assert_eq!((ids(&events).as_slice(), reply), (&[3][..], Reply::TrackStart(CsError::Exist)));
+    assert_eq!(
+        (ids(&events).as_slice(), reply),
+        (&[3][..], Reply::TrackStart(CsError::Exist))
+    );
     for _ in 0..2 {
-        assert_eq!(ask(&mut quorum, Request::TrackStop).1, Reply::TrackStop(CsError::Ok));
+        assert_eq!(
+            ask(&mut quorum, Request::TrackStop).1,
+            Reply::TrackStop(CsError::Ok)
+        );
     }
     let mut out = Outbox::default();
     quorum.announce(&announcement(true), &mut out);
@@ -122,20 +175,45 @@ fn listening_twice_is_told_and_stopping_always_works() {
 #[test]
 fn the_type_is_asked_for_in_two_ways_and_a_model_that_there_is_not_is_refused() {
     let (mut quorum, ..) = listening(true, 0, 0);
-    assert_eq!(ask(&mut quorum, Request::GetType).1, Reply::GetType(QuorumType::Set));
+    assert_eq!(
+        ask(&mut quorum, Request::GetType).1,
+        Reply::GetType(QuorumType::Set)
+    );
     let reply = ask(&mut quorum, Request::ModelGetType { model: 2 }).1;
     assert_eq!(reply, Reply::ModelGetType(Err(CsError::InvalidParam)));
-    assert_eq!(ask(&mut quorum, Request::GetQuorate).1, Reply::GetQuorate { quorate: true });
+    assert_eq!(
+        ask(&mut quorum, Request::GetQuorate).1,
+        Reply::GetQuorate { quorate: true }
+    );
 }
 
 #[test]
 fn without_a_provider_every_partition_is_quorate_and_is_told_its_members() {
     let (mut quorum, ..) = listening(false, 1, 4);
-    assert_eq!(ask(&mut quorum, Request::GetType).1, Reply::GetType(QuorumType::Free));
-    assert!(!quorum.free().quorate && quorum.free().members.is_empty(), "it is in no part yet");
+    assert_eq!(
+        ask(&mut quorum, Request::GetType).1,
+        Reply::GetType(QuorumType::Free)
+    );
+    assert!(
+        !quorum.free().quorate && quorum.free().members.is_empty(),
+        "it is in no part yet"
+    );
     let mut out = Outbox::default();
     quorum.activate(&completion(&[member(1, 1)], &[]), &mut out);
     assert_eq!(ids(&events(out)), [7, 6]);
-    let (ring, members) = (ClientRingId { nodeid: 1, seq: 0xd }, [1].into());
-    assert_eq!(quorum.free(), Announcement { quorate: true, ring, members });
+    let (ring, members) = (
+        ClientRingId {
+            nodeid: 1,
+            seq: 0xd,
+        },
+        [1].into(),
+    );
+    assert_eq!(
+        quorum.free(),
+        Announcement {
+            quorate: true,
+            ring,
+            members
+        }
+    );
 }

@@ -64,21 +64,27 @@ const SPLIT_VOTE: Duration = Duration::from_secs(1);
 
 impl Arbiters {
     /// `before`: the arbiters that these replace. Those that stay keep their grants.
-    pub(super) fn new(id: u64, this: Member, listed: &[ArbiterSettings], before: Option<Self>) -> Self {
+    pub(super) fn new(
+        id: u64,
+        this: Member,
+        listed: &[ArbiterSettings],
+        before: Option<Self>,
+    ) -> Self {
         let mut known = before.map_or_else(Vec::new, |before| before.contacts);
-        let contact = |settings: &ArbiterSettings| match known.iter().position(|it| it.settings == *settings)
-        {
-            Some(index) => known.swap_remove(index),
-            None => Contact {
-                settings: settings.clone(),
-                claimant: Claimant::new(this),
-                unanswered: Duration::ZERO,
-                round_trip: Duration::ZERO,
-                twin_at: None,
-                duplicate_until: Instant::ZERO,
-                reported: ArbiterStatus::Unknown,
-            },
-        };
+        let contact =
+            |settings: &ArbiterSettings| match known.iter().position(|it| it.settings == *settings)
+            {
+                Some(index) => known.swap_remove(index),
+                None => Contact {
+                    settings: settings.clone(),
+                    claimant: Claimant::new(this),
+                    unanswered: Duration::ZERO,
+                    round_trip: Duration::ZERO,
+                    twin_at: None,
+                    duplicate_until: Instant::ZERO,
+                    reported: ArbiterStatus::Unknown,
+                },
+            };
         Self {
             id,
             this,
@@ -99,12 +105,19 @@ impl Arbiters {
 
     /// Whether these are the arbiters, with these keys.
     pub(super) fn are(&self, listed: &[ArbiterSettings]) -> bool {
-        listed.iter().all(|settings| self.contacts.iter().any(|contact| contact.settings == *settings))
+        listed.iter().all(|settings| {
+            self.contacts
+                .iter()
+                .any(|contact| contact.settings == *settings)
+        })
     }
 
     /// Whether most arbiters vote for another partition, which proves that it runs.
     pub(super) fn have_rival(&self, now: Instant) -> bool {
-        self.contacts.iter().filter(|contact| contact.status(now) == ArbiterStatus::Taken).count()
+        self.contacts
+            .iter()
+            .filter(|contact| contact.status(now) == ArbiterStatus::Taken)
+            .count()
             >= self.majority()
     }
 
@@ -123,16 +136,26 @@ impl Arbiters {
 
     /// Sends the claims that are due, and reports what has changed. Returns whether the claimed side has.
     pub(super) fn advance(&mut self, now: Instant, out: &mut Outbox) -> bool {
-        let holding = self.contacts.iter().filter(|contact| contact.claimant.holds(now)).count();
+        let holding = self
+            .contacts
+            .iter()
+            .filter(|contact| contact.claimant.holds(now))
+            .count();
         let is_split = self.is_contested && (1..self.majority()).contains(&holding);
         self.split_since = is_split.then(|| self.split_since.unwrap_or(now));
-        let next = if self.split_since.take_if(|since| now.since(*since) >= SPLIT_VOTE).is_some() {
+        let next = if self
+            .split_since
+            .take_if(|since| now.since(*since) >= SPLIT_VOTE)
+            .is_some()
+        {
             // As in Raft's elections, a random wait lets one of the sides collect the grants.
             let wait = random::next(&mut self.seed) % (2 * milliseconds(SPLIT_VOTE));
             self.claim_at = Some(now + RETRY + Duration::from_millis(wait));
             Some(Side::new())
         } else {
-            self.claim_at.take_if(|at| *at <= now).map(|_| self.wanted.clone())
+            self.claim_at
+                .take_if(|at| *at <= now)
+                .map(|_| self.wanted.clone())
         };
         let is_new = next.is_some();
         if let Some(side) = next {
@@ -141,7 +164,11 @@ impl Arbiters {
         if self.send_at <= now {
             self.send(now, out);
         }
-        out.events.extend(self.contacts.iter_mut().filter_map(|contact| contact.news(now)));
+        out.events.extend(
+            self.contacts
+                .iter_mut()
+                .filter_map(|contact| contact.news(now)),
+        );
         is_new
     }
 
@@ -149,12 +176,22 @@ impl Arbiters {
         let (side, since) = &self.claimed;
         let is_settled = |contact: &&Contact| {
             let is_done = |answer: &Answer| {
-                matches!(answer.ruling, Ruling::Granted | Ruling::Renewed | Ruling::Released)
+                matches!(
+                    answer.ruling,
+                    Ruling::Granted | Ruling::Renewed | Ruling::Released
+                )
             };
-            contact.claimant.latest().is_some_and(|answer| answer.sent_at >= *since && is_done(answer))
+            contact
+                .claimant
+                .latest()
+                .is_some_and(|answer| answer.sent_at >= *since && is_done(answer))
         };
         let is_settled = self.contacts.iter().filter(is_settled).count() >= self.majority();
-        let interval = if is_settled || now.since(*since) > SILENCE { RENEW } else { RETRY };
+        let interval = if is_settled || now.since(*since) > SILENCE {
+            RENEW
+        } else {
+            RETRY
+        };
         for contact in &mut self.contacts {
             contact.send(now, side, out);
             contact.unanswered += interval;
@@ -165,8 +202,8 @@ impl Arbiters {
     /// Handles a datagram that may be an answer.
     pub(super) fn handle_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
         for contact in &mut self.contacts {
-            let answer =
-                Answer::open(&contact.settings.key, datagram).filter(|answer| answer.to == self.this);
+            let answer = Answer::open(&contact.settings.key, datagram)
+                .filter(|answer| answer.to == self.this);
             let Some(answer) = answer else { continue };
             let is_twin = |other: &Answer| {
                 other.sent_at == answer.sent_at && other.cookie.instance != answer.cookie.instance
@@ -180,7 +217,8 @@ impl Arbiters {
                 contact.duplicate_until = now + 2 * LEASE;
             }
             if contact.claimant.handle_answer(now, &answer) {
-                (contact.unanswered, contact.round_trip) = (Duration::ZERO, now.since(answer.sent_at));
+                (contact.unanswered, contact.round_trip) =
+                    (Duration::ZERO, now.since(answer.sent_at));
                 // With two machines, each refuses the other's cookie.
                 if answer.ruling == Ruling::Stale && now >= contact.duplicate_until {
                     contact.send(now, &self.claimed.0, out);
@@ -194,21 +232,36 @@ impl Arbiters {
     pub(super) fn backing(&self, now: Instant, promised: impl Fn(NodeId) -> Instant) -> Instant {
         let end = |grant: &Grant| {
             let others = grant.side.iter().filter(|node| **node != self.this.node);
-            others.map(|node| promised(*node)).fold(grant.until, Instant::min)
+            others
+                .map(|node| promised(*node))
+                .fold(grant.until, Instant::min)
         };
-        let ends = self.contacts.iter().filter_map(|contact| contact.grant(now)).map(end);
-        let is_shared =
-            |until: &Instant| ends.clone().filter(|other| other >= until).count() >= self.majority();
-        ends.clone().filter(is_shared).max().unwrap_or(Instant::ZERO)
+        let ends = self
+            .contacts
+            .iter()
+            .filter_map(|contact| contact.grant(now))
+            .map(end);
+        let is_shared = |until: &Instant| {
+            ends.clone().filter(|other| other >= until).count() >= self.majority()
+        };
+        ends.clone()
+            .filter(is_shared)
+            .max()
+            .unwrap_or(Instant::ZERO)
     }
 
     /// Whether most arbiters answer.
     pub(super) fn is_alive(&self, now: Instant) -> bool {
-        self.contacts.iter().filter(|contact| answers(contact.status(now))).count() >= self.majority()
+        self.contacts
+            .iter()
+            .filter(|contact| answers(contact.status(now)))
+            .count()
+            >= self.majority()
     }
 
     pub(super) fn poll_timeout(&self) -> Instant {
-        self.claim_at.map_or(self.send_at, |at| at.min(self.send_at))
+        self.claim_at
+            .map_or(self.send_at, |at| at.min(self.send_at))
     }
 
     pub(super) fn describe(&self, now: Instant) -> Vec<admin::Arbiter> {
@@ -228,13 +281,17 @@ impl Arbiters {
 impl Contact {
     fn send(&mut self, now: Instant, side: &Side, out: &mut Outbox) {
         let datagram = self.claimant.claim(now, side).seal(&self.settings.key);
-        let claims =
-            self.settings.addresses.iter().map(|&to| Effect::Claim { to, datagram: datagram.clone() });
+        let claims = self.settings.addresses.iter().map(|&to| Effect::Claim {
+            to,
+            datagram: datagram.clone(),
+        });
         out.effects.extend(claims);
     }
 
     fn grant(&self, now: Instant) -> Option<&Grant> {
-        self.claimant.grant(now).filter(|_| now >= self.duplicate_until)
+        self.claimant
+            .grant(now)
+            .filter(|_| now >= self.duplicate_until)
     }
 
     fn status(&self, now: Instant) -> ArbiterStatus {
@@ -260,5 +317,8 @@ impl Contact {
 }
 
 fn answers(status: ArbiterStatus) -> bool {
-    !matches!(status, ArbiterStatus::Silent | ArbiterStatus::Duplicate | ArbiterStatus::Unknown)
+    !matches!(
+        status,
+        ArbiterStatus::Silent | ArbiterStatus::Duplicate | ArbiterStatus::Unknown
+    )
 }

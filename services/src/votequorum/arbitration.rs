@@ -52,7 +52,14 @@ const TIE_DELAY: Duration = Duration::from_millis(250);
 impl Arbitration {
     pub(super) fn new(this: Member) -> Self {
         let (listed, promises) = (ArbiterList::default(), BTreeMap::new());
-        Self { this, listed, arbiters: None, promises, present: None, is_winning: false }
+        Self {
+            this,
+            listed,
+            arbiters: None,
+            promises,
+            present: None,
+            is_winning: false,
+        }
     }
 
     pub(super) fn arbiters(&self) -> Option<&Arbiters> {
@@ -60,7 +67,9 @@ impl Arbitration {
     }
 
     pub(super) fn handle_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
-        self.arbiters.iter_mut().for_each(|arbiters| arbiters.handle_datagram(now, datagram, out));
+        self.arbiters
+            .iter_mut()
+            .for_each(|arbiters| arbiters.handle_datagram(now, datagram, out));
     }
 
     /// The configuration file has these arbiters. [`Self::select`] must follow.
@@ -73,13 +82,22 @@ impl Arbitration {
     pub(super) fn select(&mut self, node: &NodeVotes) -> u64 {
         self.present = None;
         let known = &node.own().known;
-        let mut rules = known.decided.iter().chain(&known.pending).map(|set| set.rules());
+        let mut rules = known
+            .decided
+            .iter()
+            .chain(&known.pending)
+            .map(|set| set.rules());
         let of_file = node.settings().device.map_or(0, |device| device.arbiters);
-        let in_force = rules.find(|rules| rules.device_votes > 0).map_or(of_file, |rules| rules.arbiters);
+        let in_force = rules
+            .find(|rules| rules.device_votes > 0)
+            .map_or(of_file, |rules| rules.arbiters);
         let used = self.arbiters.as_ref().map_or(0, Arbiters::id);
         // The keys change with a new key file. The administrator should see that now, and not after a restart.
-        let has_new_keys =
-            used == of_file && self.arbiters.as_ref().is_some_and(|it| !it.are(&self.listed.arbiters));
+        let has_new_keys = used == of_file
+            && self
+                .arbiters
+                .as_ref()
+                .is_some_and(|it| !it.are(&self.listed.arbiters));
         if in_force == 0 || has_new_keys || used != in_force && used != of_file {
             let before = self.arbiters.take();
             self.arbiters = (in_force != 0 && of_file != 0)
@@ -96,14 +114,23 @@ impl Arbitration {
 
     /// The view of the installed ring is announced now. From here on, its lease rests on its own members only.
     pub(super) fn begin_view(&mut self, now: Instant, state: &VoteState, lease: &mut QuorumLease) {
-        self.promises.retain(|node, _| state.member(node.get()).is_some());
+        self.promises
+            .retain(|node, _| state.member(node.get()).is_some());
         lease.set_backing(self.vote_until(now, |node| state.member(node.get()).is_some()));
     }
 
     /// Until when the arbiters vote for the nodes that are in a side.
     pub(super) fn vote_until(&self, now: Instant, is_in_side: impl Fn(NodeId) -> bool) -> Instant {
-        let end = |node| if is_in_side(node) { Instant::NEVER } else { Instant::ZERO };
-        self.arbiters.as_ref().map_or(Instant::ZERO, |arbiters| arbiters.backing(now, end))
+        let end = |node| {
+            if is_in_side(node) {
+                Instant::NEVER
+            } else {
+                Instant::ZERO
+            }
+        };
+        self.arbiters
+            .as_ref()
+            .map_or(Instant::ZERO, |arbiters| arbiters.backing(now, end))
     }
 
     /// Chooses the side, sends claims, and tells the lease how long the grants protect it.
@@ -114,22 +141,41 @@ impl Arbitration {
         lease: &mut QuorumLease,
         out: &mut Outbox,
     ) {
-        let Some(arbiters) = &mut self.arbiters else { return lease.set_backing(Instant::ZERO) };
+        let Some(arbiters) = &mut self.arbiters else {
+            return lease.set_backing(Instant::ZERO);
+        };
         let (id, state) = (arbiters.id(), ring.node.vote_state());
         let wins = |side: &Side| state.is_some_and(|state| of_side(state, side).wins_with(id));
-        let promised = |node: NodeId| self.promises.get(&node).map_or(Instant::ZERO, |(since, _)| *since);
+        let promised = |node: NodeId| {
+            self.promises
+                .get(&node)
+                .map_or(Instant::ZERO, |(since, _)| *since)
+        };
         let mut is_changed = self.present.is_none();
         if let Some(state) = state.filter(|_| ring.is_current || lease.is_backed()) {
             // By then, members that can be reached have answered the roll call with a promise.
             let is_silent =
                 |node| lease.is_backed() && now.since(promised(node)) > ring.absence_max * 11 / 20;
-            let members = state.members().iter().filter_map(|member| NodeId::new(member.node));
-            let present = members.clone().filter(|node| *node == self.this.node || !is_silent(*node));
-            if !self.present.as_ref().is_some_and(|known| known.iter().copied().eq(present.clone())) {
+            let members = state
+                .members()
+                .iter()
+                .filter_map(|member| NodeId::new(member.node));
+            let present = members
+                .clone()
+                .filter(|node| *node == self.this.node || !is_silent(*node));
+            if !self
+                .present
+                .as_ref()
+                .is_some_and(|known| known.iter().copied().eq(present.clone()))
+            {
                 let present: Side = present.collect();
                 // A side that cannot win would only keep the vote from another one.
-                let side = [present.clone(), members.collect()].into_iter().find(wins).unwrap_or_default();
-                let is_wider = !arbiters.claimed().is_empty() && side.is_superset(arbiters.claimed());
+                let side = [present.clone(), members.collect()]
+                    .into_iter()
+                    .find(wins)
+                    .unwrap_or_default();
+                let is_wider =
+                    !arbiters.claimed().is_empty() && side.is_superset(arbiters.claimed());
                 let is_contested = !side.is_empty() && !of_side(state, &side).is_decisive();
                 let delay = if is_wider || !is_contested {
                     Duration::ZERO
@@ -155,22 +201,39 @@ impl Arbitration {
         }
         let length = lease.length();
         let end = |node| {
-            self.promises.get(&node).map_or(Instant::ZERO, |(since, known)| *since + length.min(*known))
+            self.promises
+                .get(&node)
+                .map_or(Instant::ZERO, |(since, known)| *since + length.min(*known))
         };
-        lease.set_backing(if self.is_winning { arbiters.backing(now, end) } else { Instant::ZERO });
+        lease.set_backing(if self.is_winning {
+            arbiters.backing(now, end)
+        } else {
+            Instant::ZERO
+        });
     }
 }
 
 fn of_side<'a>(state: &'a VoteState, side: &Side) -> Tally<'a> {
-    state.tally().only(|member| side.iter().any(|node| node.get() == member.node))
+    state
+        .tally()
+        .only(|member| side.iter().any(|node| node.get() == member.node))
 }
 
 /// Whether the side has most votes of the last view, or half of them and the preferred node, by default the lowest.
 fn is_preferred(ring: &Situation<'_>, side: &Side, preferred: Option<NodeId>) -> bool {
-    let votes = |node: u32| ring.node.voter_set().seat(node).map_or(0, |seat| seat.votes);
-    let (own, all): (u32, u32) =
-        (side.iter().map(|node| votes(node.get())).sum(), ring.view.iter().copied().map(votes).sum());
+    let votes = |node: u32| {
+        ring.node
+            .voter_set()
+            .seat(node)
+            .map_or(0, |seat| seat.votes)
+    };
+    let (own, all): (u32, u32) = (
+        side.iter().map(|node| votes(node.get())).sum(),
+        ring.view.iter().copied().map(votes).sum(),
+    );
     let lowest = || ring.view.first().copied().and_then(NodeId::new);
-    let preferred = preferred.filter(|node| ring.view.contains(&node.get())).or_else(lowest);
+    let preferred = preferred
+        .filter(|node| ring.view.contains(&node.get()))
+        .or_else(lowest);
     2 * own > all || 2 * own == all && preferred.is_some_and(|node| side.contains(&node))
 }

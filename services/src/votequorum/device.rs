@@ -59,7 +59,11 @@ impl LocalDevice {
 
     /// Starts a registration and returns the name to multicast. `Err` is the reply if there is nothing to send; it may
     /// be [`CsError::Ok`].
-    pub(super) fn register(&mut self, name: DeviceName, client: ClientId) -> Result<DeviceName, CsError> {
+    pub(super) fn register(
+        &mut self,
+        name: DeviceName,
+        client: ClientId,
+    ) -> Result<DeviceName, CsError> {
         match (&self.name, &self.registering) {
             (Some(known), _) if *known == name => Err(CsError::Ok),
             (Some(_), _) => Err(CsError::Exist),
@@ -83,7 +87,9 @@ impl LocalDevice {
             self.name = Some(name.clone());
             self.state.registered = true;
         }
-        self.registering.take_if(|(waiting, _)| waiting == name).and_then(|(_, client)| client)
+        self.registering
+            .take_if(|(waiting, _)| waiting == name)
+            .and_then(|(_, client)| client)
     }
 
     /// A client has disconnected and needs no reply. Its registration stays.
@@ -106,7 +112,10 @@ impl LocalDevice {
         self.name = None;
         self.deadline = None;
         // The next device starts with the settings, as the first one did.
-        self.state = Device { master_wins: self.master_wins, ..Device::default() };
+        self.state = Device {
+            master_wins: self.master_wins,
+            ..Device::default()
+        };
     }
 
     /// The device consists of these arbiters from now on, or of none with 0. Returns whether that is new.
@@ -119,7 +128,11 @@ impl LocalDevice {
         if arbiters != 0 {
             // pcs and crmsh recognise the device in the output of corosync-quorumtool by this name.
             self.name = DeviceName::new(b"Qdevice");
-            self.state = Device { registered: true, arbiters, ..Device::default() };
+            self.state = Device {
+                registered: true,
+                arbiters,
+                ..Device::default()
+            };
         }
         true
     }
@@ -129,7 +142,12 @@ impl LocalDevice {
     pub(super) fn report_arbiters(&mut self, is_alive: bool, casts: bool, is_final: bool) -> bool {
         self.deadline = None;
         let polled = self.state.polled || casts || is_final;
-        let next = Device { alive: is_alive || casts, polled, casts, ..self.state };
+        let next = Device {
+            alive: is_alive || casts,
+            polled,
+            casts,
+            ..self.state
+        };
         std::mem::replace(&mut self.state, next) != next
     }
 
@@ -140,7 +158,12 @@ impl LocalDevice {
     /// The device has polled. Returns whether its state has changed.
     pub(super) fn poll(&mut self, now: Instant, casts: bool, timeout: Duration) -> bool {
         self.deadline = Some(now + timeout);
-        let next = Device { alive: true, polled: true, casts, ..self.state };
+        let next = Device {
+            alive: true,
+            polled: true,
+            casts,
+            ..self.state
+        };
         std::mem::replace(&mut self.state, next) != next
     }
 
@@ -159,7 +182,9 @@ impl LocalDevice {
 
     /// The state that was sent is delivered. Returns whether the device's state has changed since.
     pub(super) fn announced(&mut self) -> bool {
-        self.announced.take().is_some_and(|announced| announced != self.state)
+        self.announced
+            .take()
+            .is_some_and(|announced| announced != self.state)
     }
 
     /// A new configuration starts. The device's last vote, and the state that was in transit, belong to the old one.
@@ -179,7 +204,13 @@ impl LocalDevice {
     /// Whether the device votes for this node, if that has changed since the last call. In a new configuration, it has not
     /// changed before the device has polled or is dead.
     pub(super) fn news(&mut self) -> Option<NodeEvent> {
-        let Device { registered, alive, polled, casts, .. } = self.state;
+        let Device {
+            registered,
+            alive,
+            polled,
+            casts,
+            ..
+        } = self.state;
         let votes = alive && casts;
         // Each arbiter has events of its own.
         if self.state.arbiters != 0
@@ -214,8 +245,15 @@ mod tests {
     #[test]
     fn a_reload_switches_master_wins_on_and_off_and_otherwise_the_device_decides() {
         let options = |master_wins| {
-            let (votes, timeout, sync_timeout) = (1, DeviceSettings::TIMEOUT, DeviceSettings::SYNC_TIMEOUT);
-            DeviceSettings { votes, timeout, sync_timeout, master_wins, arbiters: 0 }
+            let (votes, timeout, sync_timeout) =
+                (1, DeviceSettings::TIMEOUT, DeviceSettings::SYNC_TIMEOUT);
+            DeviceSettings {
+                votes,
+                timeout,
+                sync_timeout,
+                master_wins,
+                arbiters: 0,
+            }
         };
         let mut device = LocalDevice::new(Some(&options(false)));
         assert!(device.configure(Some(&options(true))) && device.state().master_wins);
@@ -244,14 +282,23 @@ mod tests {
         device.poll(now, true, timeout);
         assert_eq!(device.news(), None);
         device.poll(now, false, timeout);
-        assert_eq!(device.news(), Some(NodeEvent::DeviceLost(DeviceLoss::NoVote)));
+        assert_eq!(
+            device.news(),
+            Some(NodeEvent::DeviceLost(DeviceLoss::NoVote))
+        );
         device.poll(now, true, timeout);
         assert_eq!(device.news(), Some(NodeEvent::DeviceVotes));
         assert!(device.handle_timeout(now + timeout));
-        assert_eq!(device.news(), Some(NodeEvent::DeviceLost(DeviceLoss::Silent)));
+        assert_eq!(
+            device.news(),
+            Some(NodeEvent::DeviceLost(DeviceLoss::Silent))
+        );
         device.poll(now, true, timeout);
         device.news();
         device.unregister();
-        assert_eq!(device.news(), Some(NodeEvent::DeviceLost(DeviceLoss::Stopped)));
+        assert_eq!(
+            device.news(),
+            Some(NodeEvent::DeviceLost(DeviceLoss::Stopped))
+        );
     }
 }

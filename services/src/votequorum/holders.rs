@@ -38,7 +38,15 @@ impl LeaseHolders {
     /// After a restart this node does not know the members of its previous incarnation's last ring. So any of these nodes
     /// may still hold a lease until then.
     pub(super) fn assume(&mut self, nodes: impl Iterator<Item = NodeId>, until: Instant) {
-        self.former.extend(nodes.map(|node| (Member { node, boot: ASSUMED }, until)));
+        self.former.extend(nodes.map(|node| {
+            (
+                Member {
+                    node,
+                    boot: ASSUMED,
+                },
+                until,
+            )
+        }));
     }
 
     /// The configuration is replaced by one of `members`. Returns all possible lease holders with their remaining lease
@@ -65,9 +73,15 @@ impl LeaseHolders {
                 *until = (*until).max(now + rest);
             }
         }
-        self.lost.extend(self.former.keys().filter(|member| member.boot != ASSUMED));
         self.lost
-            .retain(|lost| own.is_some() && self.members.iter().all(|(member, _)| member.node != lost.node));
+            .extend(self.former.keys().filter(|member| member.boot != ASSUMED));
+        self.lost.retain(|lost| {
+            own.is_some()
+                && self
+                    .members
+                    .iter()
+                    .all(|(member, _)| member.node != lost.node)
+        });
         self.former.retain(|_, until| *until > now);
         // Listed without time, they keep the assumptions of restarted members in force.
         let lapsed = self
@@ -90,7 +104,11 @@ impl LeaseHolders {
 
     /// A member has sent the length of its lease.
     pub(super) fn set_length(&mut self, node: NodeId, length: Duration) {
-        if let Some((_, known)) = self.members.iter_mut().find(|(member, _)| member.node == node) {
+        if let Some((_, known)) = self
+            .members
+            .iter_mut()
+            .find(|(member, _)| member.node == node)
+        {
             *known = length.max(self.expected);
         }
     }
@@ -98,7 +116,10 @@ impl LeaseHolders {
     /// The longest lease that another node may hold from now on, without the margin for clock drift.
     pub(super) fn longest(&self, now: Instant) -> Duration {
         let members = self.members.iter().map(|(_, length)| *length);
-        let former = self.former.values().map(|until| without_margin(until.since(now)));
+        let former = self
+            .former
+            .values()
+            .map(|until| without_margin(until.since(now)));
         members.chain(former).max().unwrap_or_default()
     }
 
@@ -118,7 +139,8 @@ impl LeaseHolders {
     /// A member has announced its departure.
     pub(super) fn depart(&mut self, node: NodeId) {
         let member = self.members.iter().find(|(member, _)| member.node == node);
-        self.ended.extend(member.map(|(member, _)| (member.node, member.boot)));
+        self.ended
+            .extend(member.map(|(member, _)| (member.node, member.boot)));
     }
 
     /// The daemon of this incarnation has ended.
@@ -143,7 +165,9 @@ impl LeaseHolders {
         parts: &BTreeMap<NodeId, (SyncPart, Instant)>,
     ) {
         let sent = parts.values().flat_map(|(part, came)| {
-            part.lease_holders.iter().map(|(member, rest)| (*member, *came + *rest))
+            part.lease_holders
+                .iter()
+                .map(|(member, rest)| (*member, *came + *rest))
         });
         for (member, until) in sent {
             let known = self.former.entry(member).or_insert(until);
@@ -151,12 +175,18 @@ impl LeaseHolders {
         }
         // A member that comes straight from a quorate configuration knows all lease holders. Then the assumptions of
         // nodes that have just started do not count.
-        let informed: Vec<&SyncPart> =
-            parts.values().map(|(part, _)| part).filter(|part| part.is_informed()).collect();
+        let informed: Vec<&SyncPart> = parts
+            .values()
+            .map(|(part, _)| part)
+            .filter(|part| part.is_informed())
+            .collect();
         let is_known = is_known_by_majority(parts);
         self.former.retain(|member, _| {
-            let is_listed =
-                |part: &&SyncPart| part.lease_holders.iter().any(|(listed, _)| listed.node == member.node);
+            let is_listed = |part: &&SyncPart| {
+                part.lease_holders
+                    .iter()
+                    .any(|(listed, _)| listed.node == member.node)
+            };
             member.boot != ASSUMED || !is_known && informed.iter().all(is_listed)
         });
         let ended = &self.ended;
@@ -169,12 +199,20 @@ impl LeaseHolders {
 
     /// The nodes outside the configuration whose leases may be valid.
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.former.keys().map(|member| member.node).collect::<BTreeSet<_>>().into_iter()
+        self.former
+            .keys()
+            .map(|member| member.node)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
     }
 
     /// When the last lease of a node outside the configuration expires; `None` if all have.
     pub(super) fn expire_at(&self, now: Instant) -> Option<Instant> {
-        self.former.values().copied().max().filter(|until| now < *until)
+        self.former
+            .values()
+            .copied()
+            .max()
+            .filter(|until| now < *until)
     }
 }
 
@@ -182,6 +220,11 @@ impl LeaseHolders {
 /// holders together: any other configuration with quorum contained one of them. This does not hold if a quorum device
 /// decides alone.
 fn is_known_by_majority(parts: &BTreeMap<NodeId, (SyncPart, Instant)>) -> bool {
-    let vote_reports: Vec<_> = parts.values().map(|(part, _)| part.vote_report.clone()).collect();
-    votes::Tally::of(&vote_reports).only(|member| member.quorate).is_majority()
+    let vote_reports: Vec<_> = parts
+        .values()
+        .map(|(part, _)| part.vote_report.clone())
+        .collect();
+    votes::Tally::of(&vote_reports)
+        .only(|member| member.quorate)
+        .is_majority()
 }

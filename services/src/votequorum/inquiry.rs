@@ -17,7 +17,13 @@ pub(crate) const KIND: u8 = 0x81;
 
 /// The question, and the start of its answer.
 pub(super) fn question(ring: &RingId) -> Bytes {
-    [&[KIND][..], &ring.seq.0.to_be_bytes(), &ring.nonce.to_be_bytes()].concat().into()
+    [
+        &[KIND][..],
+        &ring.seq.0.to_be_bytes(),
+        &ring.nonce.to_be_bytes(),
+    ]
+    .concat()
+    .into()
 }
 
 /// The answer of a node in a ring of these members.
@@ -30,5 +36,14 @@ pub(super) fn answer(question: &[u8], members: &[u32]) -> Bytes {
 /// The question in a frame, and the members if it is an answer. `None` if it is too short.
 pub(super) fn decode(frame: &[u8]) -> Option<(&[u8], Vec<u32>)> {
     let (question, members) = frame.split_at_checked(13)?;
-    Some((question, members.as_chunks().0.iter().copied().map(u32::from_be_bytes).collect()))
+    Some((
+        question,
+        members
+            .as_chunks()
+            .0
+            .iter()
+            .copied()
+            .map(u32::from_be_bytes)
+            .collect(),
+    ))
 }

@@ -91,7 +91,10 @@ const ARBITER_VOTE: Duration = Duration::from_millis(500);
 /// leave a majority without the device, and a longer lease would only delay the new view.
 pub(crate) fn length_for(absence_max: Duration, settings: &Settings) -> Duration {
     let usual = without_margin(absence_max);
-    match settings.device.filter(|device| device.votes > 0 && settings.lease) {
+    match settings
+        .device
+        .filter(|device| device.votes > 0 && settings.lease)
+    {
         Some(device) if device.arbiters != 0 => usual + ARBITER_VOTE,
         Some(device) if settings.voter_set.seats().len() == 2 => {
             (usual + DEVICE_VOTE).max(device.timeout * 3 / 2)
@@ -155,8 +158,15 @@ impl QuorumLease {
 
     /// How much longer the lease of another member may be valid, if it has this length: counted from the last visit of the
     /// token here, or from when this node has `answered` its roll call, with a margin for clock drift.
-    pub(crate) fn remaining(&self, now: Instant, length: Duration, answered: Option<Instant>) -> Duration {
-        let Some(last) = self.last_visit.max(answered) else { return Duration::ZERO };
+    pub(crate) fn remaining(
+        &self,
+        now: Instant,
+        length: Duration,
+        answered: Option<Instant>,
+    ) -> Duration {
+        let Some(last) = self.last_visit.max(answered) else {
+            return Duration::ZERO;
+        };
         with_margin(length).saturating_sub(now.since(last))
     }
 
@@ -172,11 +182,15 @@ impl QuorumLease {
             self.up = true;
             return self.renew(
                 now,
-                ring.visits.map(|visits| confirmed.map_or(visits.previous, |at| at.max(visits.previous))),
+                ring.visits
+                    .map(|visits| confirmed.map_or(visits.previous, |at| at.max(visits.previous))),
             );
         }
         // A ring of one ends only by this node's own decision: its lease was valid until now.
-        self.end(ring.visits.unwrap_or(Visits { previous: now, last: now }));
+        self.end(ring.visits.unwrap_or(Visits {
+            previous: now,
+            last: now,
+        }));
         if self.announced && self.is_backed {
             self.expires = self.expires.max(confirmed.map(|at| at + self.length));
         }
@@ -187,8 +201,13 @@ impl QuorumLease {
     /// granted again when the token or the answers are back.
     fn renew(&mut self, now: Instant, since: Option<Instant>) -> Option<Notification> {
         // The members know only the length in this ring. A lease from an earlier one may be longer.
-        self.expires = self.expires.map(|at| since.map_or(at, |since| at.min(since + self.length)));
-        if matches!(self.decision, LeaseDecision::Quorate | LeaseDecision::Delayed) {
+        self.expires = self
+            .expires
+            .map(|at| since.map_or(at, |since| at.min(since + self.length)));
+        if matches!(
+            self.decision,
+            LeaseDecision::Quorate | LeaseDecision::Delayed
+        ) {
             let expires = if self.needs_arbiters {
                 self.expires.or(Some(Instant::ZERO))
             } else {
@@ -208,7 +227,10 @@ impl QuorumLease {
     /// The configuration is ending. If the ring has gone through several states within one loop iteration, its visits are
     /// not known: then it counts as installed until now.
     pub(crate) fn interrupt(&mut self, now: Instant) {
-        self.end(Visits { previous: now, last: now });
+        self.end(Visits {
+            previous: now,
+            last: now,
+        });
     }
 
     /// The configuration has ended, if there was one; the token's visits were these.
@@ -217,7 +239,8 @@ impl QuorumLease {
         (self.up, self.entered) = (false, false);
         if was_there {
             self.last_visit = Some(visits.last);
-            let was_open = std::mem::replace(&mut self.decision, LeaseDecision::Open) == LeaseDecision::Open;
+            let was_open =
+                std::mem::replace(&mut self.decision, LeaseDecision::Open) == LeaseDecision::Open;
             if self.announced && !((was_open || self.needs_arbiters) && self.expires.is_some()) {
                 self.expires = self.expires.max(Some(visits.previous + self.length));
             }
@@ -231,7 +254,12 @@ impl QuorumLease {
 
     /// There is a verdict on the configuration. Quorum in a configuration that has ended is void. `is_delayed`: the new view
     /// must not be announced yet; the old one stays meanwhile. Returns the notification for clients, if there is one.
-    pub(crate) fn decide(&mut self, now: Instant, quorate: bool, is_delayed: bool) -> Option<Notification> {
+    pub(crate) fn decide(
+        &mut self,
+        now: Instant,
+        quorate: bool,
+        is_delayed: bool,
+    ) -> Option<Notification> {
         if quorate && !self.entered {
             return None;
         }
@@ -255,7 +283,9 @@ impl QuorumLease {
 
     /// Handles the timers that have expired.
     pub(crate) fn handle_timeout(&mut self, now: Instant) -> Option<Notification> {
-        self.end_at().filter(|at| *at <= now).and_then(|_| self.revoke())
+        self.end_at()
+            .filter(|at| *at <= now)
+            .and_then(|_| self.revoke())
     }
 
     /// Ends the lease.
@@ -269,10 +299,16 @@ impl QuorumLease {
     }
 
     fn tell(&mut self, now: Instant, quorate: bool) -> Notification {
-        self.decision = if quorate { LeaseDecision::Quorate } else { LeaseDecision::Inquorate };
+        self.decision = if quorate {
+            LeaseDecision::Quorate
+        } else {
+            LeaseDecision::Inquorate
+        };
         self.announced = quorate && (!self.needs_arbiters || now < self.backing);
         self.expires = (self.announced && self.needs_arbiters).then_some(Instant::ZERO);
-        Notification { quorate: self.announced }
+        Notification {
+            quorate: self.announced,
+        }
     }
 
     /// Whether there is quorum in a new view that is not announced yet.
@@ -297,11 +333,20 @@ mod tests {
     }
 
     fn up(previous: u64, last: u64) -> RingWatch {
-        RingWatch { operational: true, visits: Some(Visits { previous: at(previous), last: at(last) }) }
+        RingWatch {
+            operational: true,
+            visits: Some(Visits {
+                previous: at(previous),
+                last: at(last),
+            }),
+        }
     }
 
     fn down(previous: u64, last: u64) -> RingWatch {
-        RingWatch { operational: false, ..up(previous, last) }
+        RingWatch {
+            operational: false,
+            ..up(previous, last)
+        }
     }
 
     fn begun() -> QuorumLease {
@@ -314,7 +359,10 @@ mod tests {
     fn quorate() -> QuorumLease {
         let mut lease = begun();
         assert_eq!(lease.watch(at(0), up(0, 0), None), None);
-        assert_eq!(lease.decide(at(0), true, false), Some(Notification { quorate: true }));
+        assert_eq!(
+            lease.decide(at(0), true, false),
+            Some(Notification { quorate: true })
+        );
         assert_eq!(lease.watch(at(200), up(100, 200), None), None);
         lease
     }
@@ -327,10 +375,17 @@ mod tests {
         assert_eq!(lease.watch(at(1_100), up(200, 1_100), None), None);
         assert_eq!(lease.poll_timeout(), Some(at(2_200)));
         assert!(lease.is_valid(at(2_199)) && !lease.is_valid(at(2_200)));
-        assert_eq!(lease.watch(at(2_200), up(200, 1_100), None), Some(Notification { quorate: false }));
+        assert_eq!(
+            lease.watch(at(2_200), up(200, 1_100), None),
+            Some(Notification { quorate: false })
+        );
         assert_eq!(lease.watch(at(2_300), up(200, 1_100), None), None, "once");
         let back = lease.watch(at(2_400), up(1_100, 2_390), None);
-        assert_eq!(back, Some(Notification { quorate: true }), "it was only slow");
+        assert_eq!(
+            back,
+            Some(Notification { quorate: true }),
+            "it was only slow"
+        );
         assert_eq!(lease.watch(at(2_500), up(2_390, 2_500), None), None);
     }
 
@@ -357,8 +412,14 @@ mod tests {
         assert_eq!(lease.poll_timeout(), Some(at(15_100)));
         assert!(lease.is_valid(at(15_099)));
         let mut other = lease.clone();
-        assert_eq!(other.decide(at(9_000), false, false), Some(Notification { quorate: false }));
-        assert_eq!(lease.handle_timeout(at(15_100)), Some(Notification { quorate: false }));
+        assert_eq!(
+            other.decide(at(9_000), false, false),
+            Some(Notification { quorate: false })
+        );
+        assert_eq!(
+            lease.handle_timeout(at(15_100)),
+            Some(Notification { quorate: false })
+        );
     }
 
     #[test]
@@ -367,7 +428,10 @@ mod tests {
         assert_eq!(lease.watch(at(300), down(100, 200), None), None);
         assert!(lease.is_valid(at(2_099)));
         assert_eq!(lease.poll_timeout(), Some(at(2_100)));
-        assert_eq!(lease.handle_timeout(at(2_100)), Some(Notification { quorate: false }));
+        assert_eq!(
+            lease.handle_timeout(at(2_100)),
+            Some(Notification { quorate: false })
+        );
         assert_eq!(lease.poll_timeout(), None);
     }
 
@@ -385,7 +449,10 @@ mod tests {
         assert_eq!(lease.decide(at(400), true, true), None);
         for now in (500..2_200).step_by(100) {
             assert_eq!(lease.watch(at(now), up(now - 100, now), None), None);
-            assert!(lease.is_valid(at(now)), "the lease for the old view is renewed by the new ring");
+            assert!(
+                lease.is_valid(at(now)),
+                "the lease for the old view is renewed by the new ring"
+            );
         }
         assert_eq!(
             lease.decide(at(2_232), true, false),
@@ -406,7 +473,10 @@ mod tests {
         assert_eq!(lease.watch(at(600), up(500, 600), None), None);
         assert_eq!(lease.watch(at(700), down(500, 600), None), None);
         assert_eq!(lease.handle_timeout(at(2_499)), None);
-        assert_eq!(lease.handle_timeout(at(2_500)), Some(Notification { quorate: false }));
+        assert_eq!(
+            lease.handle_timeout(at(2_500)),
+            Some(Notification { quorate: false })
+        );
     }
 
     #[test]
@@ -416,7 +486,10 @@ mod tests {
         assert_eq!(lease.decide(at(400), true, true), None);
         assert_eq!(lease.watch(at(1_000), up(900, 1_000), None), None);
         assert!(!lease.is_valid(at(1_000)));
-        assert_eq!(lease.decide(at(2_000), true, false), Some(Notification { quorate: true }));
+        assert_eq!(
+            lease.decide(at(2_000), true, false),
+            Some(Notification { quorate: true })
+        );
     }
 
     #[test]
@@ -424,7 +497,10 @@ mod tests {
         let mut lease = quorate();
         // The node was paused for a minute, and its ring has not detected that yet.
         assert!(!lease.is_valid(at(60_000)));
-        assert_eq!(lease.watch(at(60_000), down(100, 200), None), Some(Notification { quorate: false }));
+        assert_eq!(
+            lease.watch(at(60_000), down(100, 200), None),
+            Some(Notification { quorate: false })
+        );
     }
 
     #[test]
@@ -432,7 +508,10 @@ mod tests {
         let mut lease = quorate();
         assert_eq!(lease.watch(at(1_000), up(100, 200), Some(at(900))), None);
         assert_eq!(lease.poll_timeout(), Some(at(2_900)));
-        assert_eq!(lease.watch(at(2_000), down(100, 200), Some(at(1_900))), None);
+        assert_eq!(
+            lease.watch(at(2_000), down(100, 200), Some(at(1_900))),
+            None
+        );
         assert_eq!(lease.poll_timeout(), Some(at(3_900)));
         assert_eq!(
             lease.remaining(at(2_000), TOKEN, Some(at(2_000))),
@@ -441,16 +520,29 @@ mod tests {
         );
         lease.begin();
         lease.watch(at(2_100), up(2_050, 2_100), None);
-        assert_eq!(lease.watch(at(3_000), down(2_050, 2_100), Some(at(2_900))), None);
-        assert_eq!(lease.poll_timeout(), Some(at(3_900)), "that ring had no verdict");
+        assert_eq!(
+            lease.watch(at(3_000), down(2_050, 2_100), Some(at(2_900))),
+            None
+        );
+        assert_eq!(
+            lease.poll_timeout(),
+            Some(at(3_900)),
+            "that ring had no verdict"
+        );
     }
 
     #[test]
     fn a_ring_of_one_needs_no_token() {
         let mut lease = begun();
-        let alone = RingWatch { operational: true, visits: None };
+        let alone = RingWatch {
+            operational: true,
+            visits: None,
+        };
         assert_eq!(lease.watch(at(0), alone, None), None);
-        assert_eq!(lease.decide(at(0), true, false), Some(Notification { quorate: true }));
+        assert_eq!(
+            lease.decide(at(0), true, false),
+            Some(Notification { quorate: true })
+        );
         assert!(lease.is_valid(at(1_000_000)));
     }
 
@@ -461,8 +553,14 @@ mod tests {
         lease.begin();
         assert_eq!(lease.watch(at(400), up(400, 400), None), None);
         assert_eq!(lease.leave_open(at(400)), None);
-        assert_eq!(lease.handle_timeout(at(2_100)), Some(Notification { quorate: false }));
-        assert_eq!(lease.decide(at(2_300), true, false), Some(Notification { quorate: true }));
+        assert_eq!(
+            lease.handle_timeout(at(2_100)),
+            Some(Notification { quorate: false })
+        );
+        assert_eq!(
+            lease.decide(at(2_300), true, false),
+            Some(Notification { quorate: true })
+        );
     }
 
     #[test]
@@ -473,12 +571,19 @@ mod tests {
         let mut lease = begun();
         assert_eq!(lease.watch(at(200), up(100, 200), None), None);
         assert_eq!(lease.watch(at(300), down(100, 200), None), None);
-        assert_eq!(lease.decide(at(400), true, false), None, "as if the old ring were still there");
+        assert_eq!(
+            lease.decide(at(400), true, false),
+            None,
+            "as if the old ring were still there"
+        );
         lease.interrupt(at(400));
         lease.begin();
         assert_eq!(lease.watch(at(400), up(400, 400), None), None);
         assert!(!lease.is_valid(at(400)), "the new one has not been judged");
-        assert_eq!(lease.decide(at(450), true, false), Some(Notification { quorate: true }));
+        assert_eq!(
+            lease.decide(at(450), true, false),
+            Some(Notification { quorate: true })
+        );
         assert!(lease.is_valid(at(450)));
     }
 
@@ -503,7 +608,10 @@ mod tests {
         for ms in [1, 999, 2_000, 2_250, 8_000, 71_999] {
             let lease = Duration::from_millis(ms);
             let again = without_margin(with_margin(lease));
-            assert!(again <= lease && lease - again <= Duration::from_millis(1), "{lease:?} {again:?}");
+            assert!(
+                again <= lease && lease - again <= Duration::from_millis(1),
+                "{lease:?} {again:?}"
+            );
         }
     }
 
@@ -511,7 +619,10 @@ mod tests {
     fn losing_quorum_is_told_at_once() {
         let mut lease = quorate();
         assert_eq!(lease.watch(at(300), down(100, 200), None), None);
-        assert_eq!(lease.decide(at(400), false, false), Some(Notification { quorate: false }));
+        assert_eq!(
+            lease.decide(at(400), false, false),
+            Some(Notification { quorate: false })
+        );
         assert_eq!(lease.poll_timeout(), None);
     }
 }

@@ -22,10 +22,18 @@ pub(super) enum LeaseWait {
 
 impl LeaseWait {
     /// The wait of a configuration whose members have sent these parts in the sync.
-    pub(super) fn after_sync<'a>(members: &[u32], parts: impl Iterator<Item = &'a SyncPart>) -> Self {
+    pub(super) fn after_sync<'a>(
+        members: &[u32],
+        parts: impl Iterator<Item = &'a SyncPart>,
+    ) -> Self {
         let mut holders = parts.flat_map(|part| &part.lease_holders);
-        let is_open = holders.any(|(holder, rest)| !rest.is_zero() && !members.contains(&holder.node.get()));
-        if is_open { Self::Open(None) } else { Self::Over }
+        let is_open =
+            holders.any(|(holder, rest)| !rest.is_zero() && !members.contains(&holder.node.get()));
+        if is_open {
+            Self::Open(None)
+        } else {
+            Self::Over
+        }
     }
 
     /// Asks the holders whether they still have their leases. Returns `true` once, when this node must tell the members that the
@@ -44,7 +52,8 @@ impl LeaseWait {
         *self = match holders.and_then(|holders| Some((holders, holders.expire_at(now)?))) {
             _ if !is_delayed => Self::Open(None),
             Some((holders, until)) => {
-                out.frames.extend(holders.nodes().map(|node| (node, inquiry::question(ring))));
+                out.frames
+                    .extend(holders.nodes().map(|node| (node, inquiry::question(ring))));
                 Self::Open(Some(until.min(now + INQUIRY_INTERVAL)))
             }
             None => Self::Told,

@@ -129,7 +129,10 @@ impl SyncPart {
         let mut out = BytesMut::new();
         put_vote_report(&mut out, &self.vote_report);
         out.put_u32(milliseconds(self.lease));
-        let lease_holders = self.lease_holders.get(..LEASE_HOLDERS_MAX).unwrap_or(&self.lease_holders);
+        let lease_holders = self
+            .lease_holders
+            .get(..LEASE_HOLDERS_MAX)
+            .unwrap_or(&self.lease_holders);
         out.put_u16(count(lease_holders.len()));
         for (member, longer) in lease_holders {
             out.put_u32(member.node.get());
@@ -143,7 +146,9 @@ impl SyncPart {
     /// Whether the sender lists itself as a lease holder: its own lease is valid. Then it knows all lease holders, and
     /// a node that it does not list cannot hold a lease.
     pub(crate) fn is_informed(&self) -> bool {
-        self.lease_holders.iter().any(|(member, _)| member.node.get() == self.vote_report.node)
+        self.lease_holders
+            .iter()
+            .any(|(member, _)| member.node.get() == self.vote_report.node)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
@@ -151,9 +156,16 @@ impl SyncPart {
         let vote_report = get_vote_report(&mut rest)?;
         let lease = Duration::from_millis(rest.try_get_u32()?.into());
         let count = rest.try_get_u16()?;
-        let lease_holders = (0..count).map(|_| get_lease_holder(&mut rest)).collect::<Result<_, _>>()?;
+        let lease_holders = (0..count)
+            .map(|_| get_lease_holder(&mut rest))
+            .collect::<Result<_, _>>()?;
         let device = get_name(&mut rest)?;
-        Ok(Self { vote_report, lease, lease_holders, device })
+        Ok(Self {
+            vote_report,
+            lease,
+            lease_holders,
+            device,
+        })
     }
 }
 
@@ -179,7 +191,9 @@ impl VoteMessage {
                 out.put_u32(*votes);
             }
             Self::Change(Change::Stored(voter_set)) => put_voter_set(&mut out, voter_set),
-            Self::Change(Change::CancelWaitForAll | Change::Leaving | Change::Shrink | Change::Force) => {}
+            Self::Change(
+                Change::CancelWaitForAll | Change::Leaving | Change::Shrink | Change::Force,
+            ) => {}
             Self::LeasesOver => {}
             Self::LeaseLength(length) => out.put_u32(milliseconds(*length)),
             Self::Register(name) => put_name(&mut out, Some(name)),
@@ -211,26 +225,39 @@ impl VoteMessage {
         let mut rest = message;
         rest.try_get_u8()?; // The topic, which the caller has checked.
         let kind = rest.try_get_u8()?;
-        let (seq, rep, nonce) = (RingSeq(rest.try_get_u64()?), get_node(&mut rest)?, rest.try_get_u32()?);
+        let (seq, rep, nonce) = (
+            RingSeq(rest.try_get_u64()?),
+            get_node(&mut rest)?,
+            rest.try_get_u32()?,
+        );
         let message = match kind {
             kind::DEVICE => Self::Change(Change::Device(get_flags(&mut rest)?.1)),
             kind::WISH => Self::Change(Change::Wish(get_wish(&mut rest)?)),
             kind::SHRINK => Self::Change(Change::Shrink),
             kind::FORCE => Self::Change(Change::Force),
             kind::EXPECTED => Self::Change(Change::Expected(rest.try_get_u32()?)),
-            kind::VOTES => {
-                Self::Change(Change::Votes { node: rest.try_get_u32()?, votes: rest.try_get_u32()? })
-            }
+            kind::VOTES => Self::Change(Change::Votes {
+                node: rest.try_get_u32()?,
+                votes: rest.try_get_u32()?,
+            }),
             kind::CANCEL_WAIT_FOR_ALL => Self::Change(Change::CancelWaitForAll),
             kind::LEAVING => Self::Change(Change::Leaving),
             kind::STORED => Self::Change(Change::Stored(get_voter_set(&mut rest)?)),
             kind::LEASES_OVER => Self::LeasesOver,
-            kind::LEASE_LENGTH => Self::LeaseLength(Duration::from_millis(rest.try_get_u32()?.into())),
-            kind::REGISTER => Self::Register(
-                get_name(&mut rest)?.ok_or(MessageError::Value { field: "device name", value: 0 })?,
-            ),
+            kind::LEASE_LENGTH => {
+                Self::LeaseLength(Duration::from_millis(rest.try_get_u32()?.into()))
+            }
+            kind::REGISTER => Self::Register(get_name(&mut rest)?.ok_or(MessageError::Value {
+                field: "device name",
+                value: 0,
+            })?),
             kind::ADDRESSES => Self::Addresses(get_addresses(&mut rest)?),
-            kind => return Err(MessageError::Value { field: "kind of change", value: kind.into() }),
+            kind => {
+                return Err(MessageError::Value {
+                    field: "kind of change",
+                    value: kind.into(),
+                });
+            }
         };
         Ok((RingId { seq, rep, nonce }, message))
     }
@@ -257,19 +284,30 @@ fn put_vote_report(out: &mut BytesMut, vote_report: &VoteReport) {
     put_flags(out, flags(&own), vote_report.device);
     put_wish(out, &vote_report.wish);
     out.put_u8(u8::try_from(pending.len()).unwrap_or(u8::MAX));
-    decided.iter().chain(pending).for_each(|voter_set| put_voter_set(out, voter_set));
+    decided
+        .iter()
+        .chain(pending)
+        .for_each(|voter_set| put_voter_set(out, voter_set));
 }
 
 fn get_vote_report(rest: &mut &[u8]) -> Result<VoteReport, MessageError> {
-    let (node, disk, (flags, device)) =
-        (get_node(rest)?.get(), DiskId(rest.try_get_u64()?), get_flags(rest)?);
+    let (node, disk, (flags, device)) = (
+        get_node(rest)?.get(),
+        DiskId(rest.try_get_u64()?),
+        get_flags(rest)?,
+    );
     let is = |bit| flags & bit != 0;
     let (wish, count) = (get_wish(rest)?, rest.try_get_u8()?);
     if usize::from(count) > KnownSets::PENDING_MAX {
-        return Err(MessageError::Value { field: "number of voter sets", value: count.into() });
+        return Err(MessageError::Value {
+            field: "number of voter sets",
+            value: count.into(),
+        });
     }
     let decided = is(bit::DECIDED).then(|| get_voter_set(rest)).transpose()?;
-    let pending = (0..count).map(|_| get_voter_set(rest)).collect::<Result<_, _>>()?;
+    let pending = (0..count)
+        .map(|_| get_voter_set(rest))
+        .collect::<Result<_, _>>()?;
     Ok(VoteReport {
         node,
         disk,
@@ -297,11 +335,18 @@ fn get_wish(rest: &mut &[u8]) -> Result<Wish, MessageError> {
     if file.version != votes::Version::default() {
         return Err(VotesError::Malformed.into());
     }
-    Ok(Wish { wait_for_all, downscale_floor: Some(floor).filter(|floor| *floor > 0), file })
+    Ok(Wish {
+        wait_for_all,
+        downscale_floor: Some(floor).filter(|floor| *floor > 0),
+        file,
+    })
 }
 
 fn flags(flags: &[(bool, u16)]) -> u16 {
-    flags.iter().filter(|(on, _)| *on).fold(0, |sum, (_, bit)| sum | bit)
+    flags
+        .iter()
+        .filter(|(on, _)| *on)
+        .fold(0, |sum, (_, bit)| sum | bit)
 }
 
 /// Writes the flags of a device together with `others`.
@@ -329,7 +374,11 @@ fn get_flags(rest: &mut &[u8]) -> Result<(u16, Device), MessageError> {
         polled: is(bit::POLLED),
         casts: is(bit::CASTS),
         master_wins: is(bit::MASTER_WINS),
-        arbiters: if is(bit::ARBITERS) { rest.try_get_u64()? } else { 0 },
+        arbiters: if is(bit::ARBITERS) {
+            rest.try_get_u64()?
+        } else {
+            0
+        },
     };
     Ok((flags, device))
 }
@@ -343,8 +392,14 @@ fn put_voter_set(out: &mut BytesMut, voter_set: &VoterSet) {
 
 fn get_voter_set(rest: &mut &[u8]) -> Result<Arc<VoterSet>, MessageError> {
     let len = rest.try_get_u16()?;
-    let text = rest.split_off(..usize::from(len)).ok_or(MessageError::Truncated)?;
-    Ok(Arc::new(std::str::from_utf8(text).map_err(|_| VotesError::Malformed)?.parse()?))
+    let text = rest
+        .split_off(..usize::from(len))
+        .ok_or(MessageError::Truncated)?;
+    Ok(Arc::new(
+        std::str::from_utf8(text)
+            .map_err(|_| VotesError::Malformed)?
+            .parse()?,
+    ))
 }
 
 fn put_name(out: &mut BytesMut, name: Option<&DeviceName>) {
@@ -355,13 +410,18 @@ fn put_name(out: &mut BytesMut, name: Option<&DeviceName>) {
 
 fn get_name(rest: &mut &[u8]) -> Result<Option<DeviceName>, MessageError> {
     let len = rest.try_get_u8()?;
-    let (name, behind) = rest.split_at_checked(len.into()).ok_or(MessageError::Truncated)?;
+    let (name, behind) = rest
+        .split_at_checked(len.into())
+        .ok_or(MessageError::Truncated)?;
     *rest = behind;
     if len == 0 {
         return Ok(None);
     }
     let name = DeviceName::new(name);
-    name.map(Some).ok_or(MessageError::Value { field: "device name", value: len.into() })
+    name.map(Some).ok_or(MessageError::Value {
+        field: "device name",
+        value: len.into(),
+    })
 }
 
 fn put_addresses(out: &mut BytesMut, addresses: &VoterAddresses) {
@@ -380,7 +440,10 @@ fn put_addresses(out: &mut BytesMut, addresses: &VoterAddresses) {
 fn get_addresses(rest: &mut &[u8]) -> Result<VoterAddresses, MessageError> {
     let entries = (0..rest.try_get_u16()?).map(|_| {
         let (node, link) = (get_node(rest)?.get(), rest.try_get_u8()?);
-        LinkId::new(link).ok_or(MessageError::Value { field: "link", value: link.into() })?;
+        LinkId::new(link).ok_or(MessageError::Value {
+            field: "link",
+            value: link.into(),
+        })?;
         let ip = Ipv6Addr::from(rest.try_get_u128()?).to_canonical();
         Ok(((node, link), SocketAddr::new(ip, rest.try_get_u16()?)))
     });
@@ -389,11 +452,17 @@ fn get_addresses(rest: &mut &[u8]) -> Result<VoterAddresses, MessageError> {
 
 fn get_node(rest: &mut &[u8]) -> Result<NodeId, MessageError> {
     let value = rest.try_get_u32()?;
-    NodeId::new(value).ok_or(MessageError::Value { field: "node", value })
+    NodeId::new(value).ok_or(MessageError::Value {
+        field: "node",
+        value,
+    })
 }
 
 fn get_lease_holder(rest: &mut &[u8]) -> Result<(Member, Duration), MessageError> {
-    let member = Member { node: get_node(rest)?, boot: BootId(rest.try_get_u64()?) };
+    let member = Member {
+        node: get_node(rest)?,
+        boot: BootId(rest.try_get_u64()?),
+    };
     Ok((member, Duration::from_millis(rest.try_get_u32()?.into())))
 }
 
@@ -402,7 +471,9 @@ mod tests {
     use super::{super::inquiry, *};
 
     fn device(flags: u16) -> Device {
-        get_flags(&mut &[&flags.to_be_bytes()[..], &[7; 8]].concat()[..]).unwrap().1
+        get_flags(&mut &[&flags.to_be_bytes()[..], &[7; 8]].concat()[..])
+            .unwrap()
+            .1
     }
 
     fn voter_set(number: u64) -> Arc<VoterSet> {
@@ -414,7 +485,11 @@ mod tests {
     }
 
     fn wish() -> Wish {
-        Wish { file: voter_set(0), wait_for_all: true, downscale_floor: Some(4) }
+        Wish {
+            file: voter_set(0),
+            wait_for_all: true,
+            downscale_floor: Some(4),
+        }
     }
 
     fn part() -> SyncPart {
@@ -424,7 +499,10 @@ mod tests {
                 disk: DiskId(3),
                 may_found: true,
                 is_joining: false,
-                known: KnownSets { decided: Some(voter_set(5)), pending: vec![voter_set(6)] },
+                known: KnownSets {
+                    decided: Some(voter_set(5)),
+                    pending: vec![voter_set(6)],
+                },
                 wish: wish(),
                 is_overridden: false,
                 quorate: true,
@@ -434,7 +512,10 @@ mod tests {
             },
             lease: Duration::from_millis(1_500),
             lease_holders: vec![(
-                Member { node: NodeId::new(3).expect("not zero"), boot: BootId(77) },
+                Member {
+                    node: NodeId::new(3).expect("not zero"),
+                    boot: BootId(77),
+                },
                 Duration::from_millis(1_250),
             )],
             device: DeviceName::new(b"Qdevice"),
@@ -442,7 +523,11 @@ mod tests {
     }
 
     fn ring() -> RingId {
-        RingId { seq: RingSeq(12), rep: NodeId::new(1).expect("not zero"), nonce: 0x0a0b_0c0d }
+        RingId {
+            seq: RingSeq(12),
+            rep: NodeId::new(1).expect("not zero"),
+            nonce: 0x0a0b_0c0d,
+        }
     }
 
     fn all() -> Vec<VoteMessage> {
@@ -467,7 +552,9 @@ mod tests {
                 VoteMessage::LeasesOver,
                 VoteMessage::LeaseLength(Duration::from_secs(7)),
                 VoteMessage::Addresses(
-                    addresses.map(|(key, text)| (key, text.parse().expect("an address"))).into(),
+                    addresses
+                        .map(|(key, text)| (key, text.parse().expect("an address")))
+                        .into(),
                 ),
             ])
             .collect()
@@ -477,31 +564,47 @@ mod tests {
     fn what_is_encoded_is_decoded_to_the_same() {
         assert_eq!(SyncPart::decode(&part().encode()), Ok(part()));
         for message in all() {
-            assert_eq!(VoteMessage::decode(&message.encode(&ring())), Ok((ring(), message)));
+            assert_eq!(
+                VoteMessage::decode(&message.encode(&ring())),
+                Ok((ring(), message))
+            );
         }
     }
 
     #[test]
     fn bytes_are_where_the_tables_say() {
         let bytes = VoteMessage::Change(Change::Votes { node: 1, votes: 2 }).encode(&ring());
-        let hand =
-            [3, 5, 0, 0, 0, 0, 0, 0, 0, 12, 0, 0, 0, 1, 0x0a, 0x0b, 0x0c, 0x0d, 0, 0, 0, 1, 0, 0, 0, 2];
+        let hand = [
+            3, 5, 0, 0, 0, 0, 0, 0, 0, 12, 0, 0, 0, 1, 0x0a, 0x0b, 0x0c, 0x0d, 0, 0, 0, 1, 0, 0, 0,
+            2,
+        ];
         assert_eq!(bytes[..], hand);
         let part = part().encode();
-        assert_eq!(part[..19], [0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 3, 0x02, 0x65, 1, 0, 0, 0, 4]);
-        assert!(
-            part[21..]
-                .starts_with(b"version=0.0 expected=7 tie_breaker=3,1 1:1:00000000000000ab 2:2 3:3\x01")
+        assert_eq!(
+            part[..19],
+            [
+                0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 3, 0x02, 0x65, 1, 0, 0, 0, 4
+            ]
         );
+        assert!(part[21..].starts_with(
+            b"version=0.0 expected=7 tie_breaker=3,1 1:1:00000000000000ab 2:2 3:3\x01"
+        ));
     }
 
     #[test]
     fn what_ends_too_early_is_refused_and_fields_of_a_later_version_are_ignored() {
         let whole = part().encode();
         for len in 0..whole.len() {
-            assert_eq!(SyncPart::decode(&whole[..len]), Err(MessageError::Truncated), "{len}");
+            assert_eq!(
+                SyncPart::decode(&whole[..len]),
+                Err(MessageError::Truncated),
+                "{len}"
+            );
         }
-        assert_eq!(SyncPart::decode(&[&whole[..], b"more"].concat()), Ok(part()));
+        assert_eq!(
+            SyncPart::decode(&[&whole[..], b"more"].concat()),
+            Ok(part())
+        );
         for message in all() {
             let whole = message.encode(&ring());
             for len in 0..whole.len() {
@@ -511,19 +614,33 @@ mod tests {
                     "{message:?} {len}"
                 );
             }
-            assert_eq!(VoteMessage::decode(&[&whole[..], b"more"].concat()), Ok((ring(), message)));
+            assert_eq!(
+                VoteMessage::decode(&[&whole[..], b"more"].concat()),
+                Ok((ring(), message))
+            );
         }
     }
 
     #[test]
     fn numbers_that_stand_for_nothing_are_refused() {
-        let mut bytes = VoteMessage::Change(Change::Leaving).encode(&ring()).to_vec();
+        let mut bytes = VoteMessage::Change(Change::Leaving)
+            .encode(&ring())
+            .to_vec();
         bytes[1] = 99;
-        let error = MessageError::Value { field: "kind of change", value: 99 };
+        let error = MessageError::Value {
+            field: "kind of change",
+            value: 99,
+        };
         assert_eq!(VoteMessage::decode(&bytes), Err(error));
         let mut bytes = part().encode().to_vec();
         bytes[3] = 0;
-        assert_eq!(SyncPart::decode(&bytes), Err(MessageError::Value { field: "node", value: 0 }));
+        assert_eq!(
+            SyncPart::decode(&bytes),
+            Err(MessageError::Value {
+                field: "node",
+                value: 0
+            })
+        );
     }
 
     #[test]
@@ -532,7 +649,11 @@ mod tests {
             "wire/votes",
             &[1],
             all().iter().map(|message| message.encode(&ring())),
-            |bytes| VoteMessage::decode(bytes).ok().map(|(ring, message)| message.encode(&ring).into()),
+            |bytes| {
+                VoteMessage::decode(bytes)
+                    .ok()
+                    .map(|(ring, message)| message.encode(&ring).into())
+            },
         );
         let with_flag = |flag: u16| {
             let mut part = part();
@@ -543,16 +664,20 @@ mod tests {
             (report.is_overridden, report.is_joining) = (is(bit::OVERRIDDEN), is(bit::JOINING));
             part.encode()
         };
-        samples::check_bytes("wire/votes-sync", &[], (0..13).map(|bit| with_flag(1 << bit)), |bytes| {
-            Some(SyncPart::decode(bytes).ok()?.encode().into())
-        });
+        samples::check_bytes(
+            "wire/votes-sync",
+            &[],
+            (0..13).map(|bit| with_flag(1 << bit)),
+            |bytes| Some(SyncPart::decode(bytes).ok()?.encode().into()),
+        );
         let question = inquiry::question(&ring());
         samples::check_bytes(
             "wire/lease-inquiry",
             &[],
             [inquiry::answer(&question, &[1, 2]), question],
             |bytes| {
-                inquiry::decode(bytes).map(|(question, members)| inquiry::answer(question, &members).into())
+                inquiry::decode(bytes)
+                    .map(|(question, members)| inquiry::answer(question, &members).into())
             },
         );
     }

@@ -7,7 +7,9 @@ use ipc::{
 use protocol::{Instant, NodeId};
 use votes::{NodeVotes, Verdict, VoteState};
 
-use super::{arbiters::Arbiters, device::LocalDevice, holders::LeaseHolders, wait_report::WaitReport};
+use super::{
+    arbiters::Arbiters, device::LocalDevice, holders::LeaseHolders, wait_report::WaitReport,
+};
 use crate::{
     cmap::{Map, well_known::QUORUM_PENDING},
     event::{self, milliseconds},
@@ -37,13 +39,21 @@ impl QuorumKeys<'_> {
             return Some(Wait::Device);
         }
         let holders = self.delayed_by?;
-        let wait_ms = holders.expire_at(now).map_or(0, |until| milliseconds(until.since(now)));
-        Some(Wait::Leases { nodes: holders.nodes().map(NodeId::get).collect(), wait_ms })
+        let wait_ms = holders
+            .expire_at(now)
+            .map_or(0, |until| milliseconds(until.since(now)));
+        Some(Wait::Leases {
+            nodes: holders.nodes().map(NodeId::get).collect(),
+            wait_ms,
+        })
     }
 
     pub(super) fn describe(&self, now: Instant, state: &mut NodeState) {
-        let (settings, voter_set, vote_state) =
-            (self.node.settings(), self.node.voter_set(), self.node.vote_state());
+        let (settings, voter_set, vote_state) = (
+            self.node.settings(),
+            self.node.voter_set(),
+            self.node.vote_state(),
+        );
         // The later one counts.
         for seat in settings.voter_set.seats().iter().chain(voter_set.seats()) {
             state.nodes.entry(seat.node).or_default().votes = seat.votes;
@@ -54,38 +64,78 @@ impl QuorumKeys<'_> {
         }
         state.ring.waits_for = state.ring.waits_for.take().or_else(|| self.pending(now));
 
-        let (tally, verdict) = (vote_state.map(VoteState::tally), vote_state.map(VoteState::verdict));
+        let (tally, verdict) = (
+            vote_state.map(VoteState::tally),
+            vote_state.map(VoteState::verdict),
+        );
         // Before its first ring, a node counts no vote as present.
-        let Verdict { total, expected, quorum: needed, .. } = verdict.unwrap_or_else(|| Verdict {
+        let Verdict {
+            total,
+            expected,
+            quorum: needed,
+            ..
+        } = verdict.unwrap_or_else(|| Verdict {
             total: 0,
             ..votes::evaluate(std::slice::from_ref(self.node.own()))
         });
         let is_decisive = |node: &u32| {
-            let tally = tally.as_ref().filter(|_| verdict.is_some_and(|verdict| verdict.is_quorate()));
-            tally.is_some_and(|tally| !tally.only(|member| member.node != *node).verdict().is_quorate())
+            let tally = tally
+                .as_ref()
+                .filter(|_| verdict.is_some_and(|verdict| verdict.is_quorate()));
+            tally.is_some_and(|tally| {
+                !tally
+                    .only(|member| member.node != *node)
+                    .verdict()
+                    .is_quorate()
+            })
         };
         let options = [
             (QuorumOption::TwoNode, voter_set.rules().two_node),
             (QuorumOption::WaitForAll, settings.wait_for_all),
-            (QuorumOption::LastManStanding, settings.last_man_standing.is_some()),
-            (QuorumOption::AutoTieBreaker, voter_set.rules().tie_breaker.is_some()),
-            (QuorumOption::AllowDownscale, settings.downscale_floor.is_some()),
+            (
+                QuorumOption::LastManStanding,
+                settings.last_man_standing.is_some(),
+            ),
+            (
+                QuorumOption::AutoTieBreaker,
+                voter_set.rules().tie_breaker.is_some(),
+            ),
+            (
+                QuorumOption::AllowDownscale,
+                settings.downscale_floor.is_some(),
+            ),
         ];
         let device = self.device.state();
-        let listed_votes = settings.device.map(|device| device.votes).filter(|votes| *votes > 0);
+        let listed_votes = settings
+            .device
+            .map(|device| device.votes)
+            .filter(|votes| *votes > 0);
         state.quorum = Some(Quorum {
             total,
             expected,
             needed,
             cause: verdict.map(|verdict| event::verdict(verdict.reason)),
             reason: verdict.map(|verdict| verdict.reason.to_string()),
-            decisive: state.ring.members.iter().copied().filter(is_decisive).collect(),
-            voter_sets: tally.iter().flat_map(votes::Tally::sets).map(ToString::to_string).collect(),
+            decisive: state
+                .ring
+                .members
+                .iter()
+                .copied()
+                .filter(is_decisive)
+                .collect(),
+            voter_sets: tally
+                .iter()
+                .flat_map(votes::Tally::sets)
+                .map(ToString::to_string)
+                .collect(),
             forced: voter_set.version.forced,
             without_vote: tally.iter().flat_map(votes::Tally::without_vote).collect(),
             is_changing: self.wait.poll_timeout().is_some(),
             obstacle: self.wait.reported().map(ToString::to_string),
-            options: options.into_iter().filter_map(|(option, is_set)| is_set.then_some(option)).collect(),
+            options: options
+                .into_iter()
+                .filter_map(|(option, is_set)| is_set.then_some(option))
+                .collect(),
             device: (settings.device.is_some() || device.registered).then(|| Device {
                 model: settings.device.map(|_| String::new()),
                 name: self.device.name().map(ToString::to_string),
@@ -93,7 +143,9 @@ impl QuorumKeys<'_> {
                 is_alive: device.alive,
                 casts_vote: device.alive && device.casts,
                 master_wins: device.master_wins,
-                arbiters: self.arbiters.map_or_else(Vec::new, |arbiters| arbiters.describe(now)),
+                arbiters: self
+                    .arbiters
+                    .map_or_else(Vec::new, |arbiters| arbiters.describe(now)),
             }),
         });
     }
@@ -123,7 +175,12 @@ impl QuorumKeys<'_> {
         if settings.expected_votes_tracking {
             map.set(TRACKED, self.node.expected_max());
         }
-        map.set(FLOOR, settings.downscale_floor.unwrap_or(settings.voter_set.expected()));
+        map.set(
+            FLOOR,
+            settings
+                .downscale_floor
+                .unwrap_or(settings.voter_set.expected()),
+        );
         if let (Some(lowest), Some(highest)) = (self.members.first(), self.members.last()) {
             map.set(LOWEST, *lowest);
             map.set(HIGHEST, *highest);
@@ -146,11 +203,27 @@ impl QuorumKeys<'_> {
             let tally = vote_state.tally();
             map.set(
                 WITHOUT_VOTE,
-                tally.without_vote().iter().map(u32::to_string).collect::<Vec<_>>().join(" "),
+                tally
+                    .without_vote()
+                    .iter()
+                    .map(u32::to_string)
+                    .collect::<Vec<_>>()
+                    .join(" "),
             );
         }
-        map.set(OBSTACLE, self.wait.reported().map(ToString::to_string).unwrap_or_default());
+        map.set(
+            OBSTACLE,
+            self.wait
+                .reported()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+        );
         map.set(CHANGING, u8::from(self.wait.poll_timeout().is_some()));
-        map.set(QUORUM_PENDING, self.pending(Instant::ZERO).map(|wait| wait.to_string()).unwrap_or_default());
+        map.set(
+            QUORUM_PENDING,
+            self.pending(Instant::ZERO)
+                .map(|wait| wait.to_string())
+                .unwrap_or_default(),
+        );
     }
 }

@@ -19,7 +19,11 @@ pub(super) struct Roster {
 
 impl Roster {
     pub(super) fn new(this: NodeId) -> Self {
-        Self { this, seen: BTreeMap::new(), names: BTreeMap::new() }
+        Self {
+            this,
+            seen: BTreeMap::new(),
+            names: BTreeMap::new(),
+        }
     }
 
     /// Records the state of each member; it is still reported when the member is gone.
@@ -27,10 +31,17 @@ impl Roster {
         for (state, _) in self.seen.values_mut() {
             *state = NodeState::Dead;
         }
-        let members = node.vote_state().map_or(&[][..], |vote_state| vote_state.members());
+        let members = node
+            .vote_state()
+            .map_or(&[][..], |vote_state| vote_state.members());
         for vote_report in members {
-            let state = if vote_report.leaving { NodeState::Leaving } else { NodeState::Member };
-            self.seen.insert(vote_report.node, (state, vote_report.clone()));
+            let state = if vote_report.leaving {
+                NodeState::Leaving
+            } else {
+                NodeState::Member
+            };
+            self.seen
+                .insert(vote_report.node, (state, vote_report.clone()));
         }
     }
 
@@ -41,7 +52,10 @@ impl Roster {
 
     /// Registers the device of `sender`. `false`: another node has registered a different one.
     pub(super) fn register_device(&mut self, sender: NodeId, name: &DeviceName) -> bool {
-        let taken = self.names.iter().any(|(node, known)| *node != sender && known != name);
+        let taken = self
+            .names
+            .iter()
+            .any(|(node, known)| *node != sender && known != name);
         if !taken {
             self.names.insert(sender, name.clone());
         }
@@ -59,7 +73,11 @@ impl Roster {
             state: *state,
         };
         let alive = device.state().alive;
-        let state = if alive { NodeState::Member } else { NodeState::Dead };
+        let state = if alive {
+            NodeState::Member
+        } else {
+            NodeState::Dead
+        };
         let device = device.name().map(|_| NodeEntry { nodeid: 0, state });
         self.seen.iter().map(node).chain(device).collect()
     }
@@ -81,7 +99,10 @@ impl Roster {
         };
         let verdict = match node.vote_state() {
             Some(vote_state) => vote_state.verdict(),
-            None => Verdict { total: 0, ..votes::evaluate(std::slice::from_ref(node.own())) },
+            None => Verdict {
+                total: 0,
+                ..votes::evaluate(std::slice::from_ref(node.own()))
+            },
         };
         let device = match state {
             NodeState::Dead => Device::default(),
@@ -94,9 +115,18 @@ impl Roster {
             .with(InfoFlags::TWO_NODE, voter_set.rules().two_node)
             .with(InfoFlags::QUORATE, is_quorate)
             .with(InfoFlags::WAIT_FOR_ALL, settings.wait_for_all)
-            .with(InfoFlags::LAST_MAN_STANDING, settings.last_man_standing.is_some())
-            .with(InfoFlags::AUTO_TIE_BREAKER, voter_set.rules().tie_breaker.is_some())
-            .with(InfoFlags::ALLOW_DOWNSCALE, settings.downscale_floor.is_some())
+            .with(
+                InfoFlags::LAST_MAN_STANDING,
+                settings.last_man_standing.is_some(),
+            )
+            .with(
+                InfoFlags::AUTO_TIE_BREAKER,
+                voter_set.rules().tie_breaker.is_some(),
+            )
+            .with(
+                InfoFlags::ALLOW_DOWNSCALE,
+                settings.downscale_floor.is_some(),
+            )
             .with(InfoFlags::QDEVICE_REGISTERED, device.registered)
             .with(InfoFlags::QDEVICE_ALIVE, device.alive)
             .with(InfoFlags::QDEVICE_CAST_VOTE, device.casts)
@@ -104,8 +134,13 @@ impl Roster {
         // With ffsplit, corosync-qdevice exits unless each listed node and the device have one vote. So a node or device whose
         // votes do not count at the moment is reported with those of the file.
         let seat = voter_set.seat(nodeid).or(settings.voter_set.seat(nodeid));
-        let votes = seat.or(vote_report.wish.file.seat(nodeid)).map_or(0, |seat| seat.votes);
-        let listed_device_votes = settings.device.map(|device| device.votes).filter(|votes| *votes > 0);
+        let votes = seat
+            .or(vote_report.wish.file.seat(nodeid))
+            .map_or(0, |seat| seat.votes);
+        let listed_device_votes = settings
+            .device
+            .map(|device| device.votes)
+            .filter(|votes| *votes > 0);
         let name = if nodeid == self.this.get() {
             local_device.name()
         } else {

@@ -19,7 +19,11 @@ impl RotationMonitor {
     /// Checks the ring's last rotation; `visits` is `None` if no ring is up. After [`SLOW_MAX`] slow rotations in a row
     /// it returns the time of the last one, once for each ring. Fewer prove nothing, because nodes pause and tokens are
     /// lost.
-    pub(crate) fn watch(&mut self, visits: Option<Visits>, token_timeout: Duration) -> Option<Duration> {
+    pub(crate) fn watch(
+        &mut self,
+        visits: Option<Visits>,
+        token_timeout: Duration,
+    ) -> Option<Duration> {
         let Some(Visits { previous, last }) = visits else {
             *self = Self::default();
             return None;
@@ -28,7 +32,11 @@ impl RotationMonitor {
             return None;
         }
         let rotation = last.since(previous);
-        self.slow = if rotation * 2 < token_timeout { 0 } else { self.slow + 1 };
+        self.slow = if rotation * 2 < token_timeout {
+            0
+        } else {
+            self.slow + 1
+        };
         (self.slow == SLOW_MAX).then_some(rotation)
     }
 }
@@ -45,10 +53,15 @@ mod tests {
     /// Number of warnings for `rotations` rotations that take `rotation_ms` each.
     fn said(pace: &mut RotationMonitor, rotation_ms: u64, rotations: u64) -> usize {
         let at = |count| Instant::ZERO + Duration::from_millis(rotation_ms * count);
-        let visits = (1..=rotations).map(|count| Visits { previous: at(count - 1), last: at(count) });
+        let visits = (1..=rotations).map(|count| Visits {
+            previous: at(count - 1),
+            last: at(count),
+        });
         // Each visit is checked twice.
         let looks = visits.flat_map(|visits| [visits; 2]);
-        looks.filter_map(|visits| pace.watch(Some(visits), TOKEN)).count()
+        looks
+            .filter_map(|visits| pace.watch(Some(visits), TOKEN))
+            .count()
     }
 
     #[test]

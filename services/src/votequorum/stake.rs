@@ -8,7 +8,11 @@ use votes::NodeVotes;
 pub(super) fn of(node: &NodeVotes) -> Stake {
     // Nodes that know a proposal to be decided no longer reach the voters that it removes. The others must follow them.
     let own = node.own();
-    let voter_set = own.known.pending.last().map_or(node.voter_set(), |latest| latest);
+    let voter_set = own
+        .known
+        .pending
+        .last()
+        .map_or(node.voter_set(), |latest| latest);
     let expected = u64::from(voter_set.expected());
     // A stake has room for 32,767 votes. More of them are scaled down, and rounded so that no ring seems to have quorum
     // that has none.
@@ -16,10 +20,19 @@ pub(super) fn of(node: &NodeVotes) -> Stake {
     let fit = |halves: u64| u16::try_from(halves).unwrap_or(u16::MAX);
     let halves = |votes: u32| fit(2 * u64::from(votes) / scale);
     let decides = voter_set.tie_breaker_node() == Some(own.node);
-    let device = if own.device.registered && own.device.alive { voter_set.rules().device_votes } else { 0 };
-    let needed = if own.is_waiting { 2 * expected } else { expected + 1 };
+    let device = if own.device.registered && own.device.alive {
+        voter_set.rules().device_votes
+    } else {
+        0
+    };
+    let needed = if own.is_waiting {
+        2 * expected
+    } else {
+        expected + 1
+    };
     Stake {
-        votes: halves(voter_set.seat(own.node).map_or(0, |seat| seat.votes)).saturating_add(decides.into()),
+        votes: halves(voter_set.seat(own.node).map_or(0, |seat| seat.votes))
+            .saturating_add(decides.into()),
         device: halves(device),
         needed: fit(needed.div_ceil(scale)),
     }

@@ -49,7 +49,10 @@ struct Cluster {
     clients: u64,
 }
 
-#[expect(clippy::struct_excessive_bools, reason = "independent conditions of a test")]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent conditions of a test"
+)]
 struct Host {
     services: Services,
     member: Member,
@@ -109,8 +112,14 @@ impl Cluster {
     /// All nodes of these options, in no ring yet.
     fn apart(options: Options) -> Self {
         let nodes: Vec<u32> = options.nodes.iter().map(|voter| voter.node).collect();
-        let mut cluster =
-            Self { options, nodes: BTreeMap::new(), now: Instant::ZERO, ring_seq: 0, boots: 0, clients: 0 };
+        let mut cluster = Self {
+            options,
+            nodes: BTreeMap::new(),
+            now: Instant::ZERO,
+            ring_seq: 0,
+            boots: 0,
+            clients: 0,
+        };
         nodes.into_iter().for_each(|node| cluster.start(node));
         cluster
     }
@@ -118,18 +127,32 @@ impl Cluster {
     fn start(&mut self, node: u32) {
         self.boots += 1;
         let id = NodeId::new(node).expect("not zero");
-        let (settings, _) = Options { node, ..self.options.clone() }.check().expect("options that fit");
+        let (settings, _) = Options {
+            node,
+            ..self.options.clone()
+        }
+        .check()
+        .expect("options that fit");
         let (host, links) = (crate::bus::local_host(), crate::bus::alone(id));
-        let cfg = (Admin::new(&host, &links, Digest::default()), Cfg::new(&host, &links));
+        let cfg = (
+            Admin::new(&host, &links, Digest::default()),
+            Cfg::new(&host, &links),
+        );
         let votes = Votequorum::new(
             settings,
-            Member { node: id, boot: BootId(self.boots) },
+            Member {
+                node: id,
+                boot: BootId(self.boots),
+            },
             ClusterId::default(),
             patience(1),
         );
         let host = Host {
             services: Services::new(id, self.boots, cfg, Cmap::default(), Some(votes)),
-            member: Member { node: id, boot: BootId(self.boots) },
+            member: Member {
+                node: id,
+                boot: BootId(self.boots),
+            },
             ring: None,
             up: false,
             alone: false,
@@ -160,19 +183,37 @@ impl Cluster {
         self.lose(nodes);
         self.ring_seq += 4;
         let rep = self.nodes[&nodes[0]].member.node;
-        let ring = RingId { seq: RingSeq(self.ring_seq), rep, nonce: 7 };
+        let ring = RingId {
+            seq: RingSeq(self.ring_seq),
+            rep,
+            nonce: 7,
+        };
         let members: Vec<Member> = nodes.iter().map(|node| self.nodes[node].member).collect();
-        let old: BTreeMap<u32, Option<RingId>> = nodes.iter().map(|n| (*n, self.nodes[n].ring)).collect();
+        let old: BTreeMap<u32, Option<RingId>> =
+            nodes.iter().map(|n| (*n, self.nodes[n].ring)).collect();
         for number in nodes {
             let now = self.now;
             let host = self.host(*number);
             if let Some(old_ring) = old[number] {
-                let along = members.iter().filter(|m| old[&m.node.get()] == old[number]).copied().collect();
-                let end = RingConfiguration::Transitional { old: old_ring, new: ring, members: along };
-                host.services.handle_configuration(now, end, &BTreeMap::new(), &mut host.out);
+                let along = members
+                    .iter()
+                    .filter(|m| old[&m.node.get()] == old[number])
+                    .copied()
+                    .collect();
+                let end = RingConfiguration::Transitional {
+                    old: old_ring,
+                    new: ring,
+                    members: along,
+                };
+                host.services
+                    .handle_configuration(now, end, &BTreeMap::new(), &mut host.out);
             }
-            let begin = RingConfiguration::Regular { ring, members: members.clone() };
-            host.services.handle_configuration(now, begin, &BTreeMap::new(), &mut host.out);
+            let begin = RingConfiguration::Regular {
+                ring,
+                members: members.clone(),
+            };
+            host.services
+                .handle_configuration(now, begin, &BTreeMap::new(), &mut host.out);
             host.ring = Some(ring);
             host.up = true;
             host.alone = members.len() == 1;
@@ -183,16 +224,26 @@ impl Cluster {
     /// Orders messages and writes votes until no node has any left.
     fn settle(&mut self) {
         let numbers: Vec<u32> = self.nodes.keys().copied().collect();
-        while numbers.iter().filter(|&&node| self.write(node) | self.order(node)).count() > 0 {}
+        while numbers
+            .iter()
+            .filter(|&&node| self.write(node) | self.order(node))
+            .count()
+            > 0
+        {}
     }
 
     /// The disk has written the votes. Returns `false` if there was nothing to write, or if the disk is full.
     fn write(&mut self, node: u32) -> bool {
-        let Some(host) = self.nodes.get_mut(&node).filter(|host| !host.disk.full) else { return false };
-        let Some((record, votes)) = host.disk.writing.take() else { return false };
+        let Some(host) = self.nodes.get_mut(&node).filter(|host| !host.disk.full) else {
+            return false;
+        };
+        let Some((record, votes)) = host.disk.writing.take() else {
+            return false;
+        };
         host.disk.stored = Some(votes);
         host.disk.damaged = false;
-        host.services.handle_votes_stored(self.now, record, &mut host.out);
+        host.services
+            .handle_votes_stored(self.now, record, &mut host.out);
         host.collect();
         true
     }
@@ -217,12 +268,18 @@ impl Cluster {
 
     fn order(&mut self, node: u32) -> bool {
         let now = self.now;
-        let Some(message) = self.nodes.get_mut(&node).and_then(Host::next) else { return false };
+        let Some(message) = self.nodes.get_mut(&node).and_then(Host::next) else {
+            return false;
+        };
         let (ring, sender) = (self.nodes[&node].ring, self.nodes[&node].member.node);
         let message: Bytes = [&message.head[..], &message.body[..]].concat().into();
         for host in self.nodes.values_mut().filter(|host| host.ring == ring) {
-            let delivery =
-                Delivery { sender, guarantee: Guarantee::Agreed, message: message.clone(), rest: Vec::new() };
+            let delivery = Delivery {
+                sender,
+                guarantee: Guarantee::Agreed,
+                message: message.clone(),
+                rest: Vec::new(),
+            };
             host.services.handle_delivery(now, delivery, &mut host.out);
             host.turn(now);
         }
@@ -233,7 +290,11 @@ impl Cluster {
     fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         loop {
-            let next = self.nodes.values().filter_map(|host| host.services.poll_timeout()).min();
+            let next = self
+                .nodes
+                .values()
+                .filter_map(|host| host.services.poll_timeout())
+                .min();
             self.now = next.map_or(end, |at| at.max(self.now)).min(end);
             let now = self.now;
             for host in self.nodes.values_mut() {
@@ -271,8 +332,14 @@ impl Cluster {
         let flags = TrackFlags::CHANGES_ONLY;
         self.ask(votes, Request::TrackStart { context: 9, flags });
         let quorum = self.connect(node, Service::Quorum);
-        self.ask_any(quorum, AnyRequest::Quorum(quorum::Request::ModelGetType { model: 1 }));
-        self.ask_any(quorum, AnyRequest::Quorum(quorum::Request::TrackStart { flags }));
+        self.ask_any(
+            quorum,
+            AnyRequest::Quorum(quorum::Request::ModelGetType { model: 1 }),
+        );
+        self.ask_any(
+            quorum,
+            AnyRequest::Quorum(quorum::Request::TrackStart { flags }),
+        );
         (votes, quorum)
     }
 
@@ -280,8 +347,10 @@ impl Cluster {
         let now = self.now;
         let host = self.host(client.0);
         let ring = host.watch(now);
-        host.services.watch(now, ring, std::iter::empty(), &mut host.out);
-        host.services.handle_request(now, client.1, request, &mut host.out);
+        host.services
+            .watch(now, ring, std::iter::empty(), &mut host.out);
+        host.services
+            .handle_request(now, client.1, request, &mut host.out);
         host.collect();
         std::mem::take(&mut host.program(client).answers)
     }
@@ -298,7 +367,10 @@ impl Cluster {
     }
 
     fn info(&mut self, client: Client, nodeid: u32) -> Result<Info, CsError> {
-        match self.ask_any(client, AnyRequest::Votequorum(Request::GetInfo { nodeid })).remove(0) {
+        match self
+            .ask_any(client, AnyRequest::Votequorum(Request::GetInfo { nodeid }))
+            .remove(0)
+        {
             AnyReply::Votequorum(Reply::GetInfo(info)) => info,
             other => panic!("{other:?}"),
         }
@@ -307,7 +379,10 @@ impl Cluster {
     /// Whether a client that asks now is told that the node is quorate.
     fn quorate(&mut self, node: u32) -> bool {
         let client = self.connect(node, Service::Quorum);
-        match self.ask_any(client, AnyRequest::Quorum(quorum::Request::GetQuorate)).remove(0) {
+        match self
+            .ask_any(client, AnyRequest::Quorum(quorum::Request::GetQuorate))
+            .remove(0)
+        {
             AnyReply::Quorum(quorum::Reply::GetQuorate { quorate }) => quorate,
             other => panic!("{other:?}"),
         }
@@ -334,19 +409,30 @@ impl Host {
         if let Some(message) = self.sync.pop_front() {
             return Some(message);
         }
-        if self.services.synchronised() { self.client.pop_front() } else { None }
+        if self.services.synchronised() {
+            self.client.pop_front()
+        } else {
+            None
+        }
     }
 
     /// The state of the ring. The token visits the node all the time.
     fn watch(&self, now: Instant) -> RingWatch {
         let visit = now - self.token_age;
-        let visits = (!self.alone).then_some(Visits { previous: visit, last: visit });
-        RingWatch { operational: self.up, visits }
+        let visits = (!self.alone).then_some(Visits {
+            previous: visit,
+            last: visit,
+        });
+        RingWatch {
+            operational: self.up,
+            visits,
+        }
     }
 
     fn turn(&mut self, now: Instant) {
         let ring = self.watch(now);
-        self.services.watch(now, ring, std::iter::empty(), &mut self.out);
+        self.services
+            .watch(now, ring, std::iter::empty(), &mut self.out);
         self.collect();
     }
 
@@ -364,10 +450,18 @@ impl Host {
         for effect in self.out.effects.drain(..) {
             match effect {
                 Effect::Reply { client, reply } => {
-                    self.programs.get_mut(&client).expect("it asked").answers.push(reply);
+                    self.programs
+                        .get_mut(&client)
+                        .expect("it asked")
+                        .answers
+                        .push(reply);
                 }
                 Effect::Notify { client, event } => {
-                    self.programs.get_mut(&client).expect("it listens").told.push(describe(&event));
+                    self.programs
+                        .get_mut(&client)
+                        .expect("it listens")
+                        .told
+                        .push(describe(&event));
                 }
                 Effect::Disconnect { .. } => {}
                 Effect::Killed { .. } => self.is_killed = true,
@@ -381,24 +475,52 @@ impl Host {
 /// An event in one line, beginning with its id.
 fn describe(event: &AnyEvent) -> String {
     match event {
-        AnyEvent::Votequorum(Event::Quorum { quorate, context, nodes }) => {
+        AnyEvent::Votequorum(Event::Quorum {
+            quorate,
+            context,
+            nodes,
+        }) => {
             let nodes: Vec<String> = nodes
                 .iter()
                 .map(|node| format!("{}{}", node.nodeid, &format!("{:?}", node.state)[..1]))
                 .collect();
             format!("3 {} {} {context}", u8::from(*quorate), nodes.join(" "))
         }
-        AnyEvent::Votequorum(Event::ExpectedVotes { expected_votes, context }) => {
+        AnyEvent::Votequorum(Event::ExpectedVotes {
+            expected_votes,
+            context,
+        }) => {
             format!("4 {expected_votes} {context}")
         }
-        AnyEvent::Votequorum(Event::NodeList { ring, members, context }) => {
+        AnyEvent::Votequorum(Event::NodeList {
+            ring,
+            members,
+            context,
+        }) => {
             format!("5 {}.{:x} {members:?} {context}", ring.nodeid, ring.seq)
         }
-        AnyEvent::Quorum(quorum::Event::QuorumNotification { quorate, ring, members }) => {
-            format!("6 {} {}.{:x} {members:?}", u8::from(*quorate), ring.nodeid, ring.seq)
+        AnyEvent::Quorum(quorum::Event::QuorumNotification {
+            quorate,
+            ring,
+            members,
+        }) => {
+            format!(
+                "6 {} {}.{:x} {members:?}",
+                u8::from(*quorate),
+                ring.nodeid,
+                ring.seq
+            )
         }
-        AnyEvent::Quorum(quorum::Event::NodeListNotification { ring, members, joined, left }) => {
-            format!("7 {}.{:x} {members:?} {joined:?} {left:?}", ring.nodeid, ring.seq)
+        AnyEvent::Quorum(quorum::Event::NodeListNotification {
+            ring,
+            members,
+            joined,
+            left,
+        }) => {
+            format!(
+                "7 {}.{:x} {members:?} {joined:?} {left:?}",
+                ring.nodeid, ring.seq
+            )
         }
         other => panic!("{other:?}"),
     }

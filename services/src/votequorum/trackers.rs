@@ -37,7 +37,10 @@ impl Trackers {
 
     /// `votequorum_trackstop`.
     pub(super) fn untrack(&mut self, client: ClientId) -> CsError {
-        self.0.get_mut(&client).and_then(Option::take).map_or(CsError::NotExist, |_| CsError::Ok)
+        self.0
+            .get_mut(&client)
+            .and_then(Option::take)
+            .map_or(CsError::NotExist, |_| CsError::Ok)
     }
 
     /// Sends each tracking client the event for its context.

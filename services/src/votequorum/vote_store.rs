@@ -60,7 +60,11 @@ pub(super) struct VoteStore {
 impl VoteStore {
     /// Nothing is stored. `lease`: the length of a lease by the configuration file.
     pub(super) fn new(cluster: ClusterId, lease: Duration) -> Self {
-        Self { cluster, lease, ..Self::default() }
+        Self {
+            cluster,
+            lease,
+            ..Self::default()
+        }
     }
 
     /// Takes what earlier incarnations of this node have stored, and returns what of it counts in this cluster.
@@ -94,7 +98,10 @@ impl VoteStore {
     /// The configuration has these addresses.
     pub(super) fn set_addresses(&mut self, nodes: &BTreeMap<NodeId, Addresses>) {
         let links = |(node, addresses): (&NodeId, &Addresses)| {
-            addresses.iter().map(|(link, address)| ((node.get(), link.get()), address)).collect::<Vec<_>>()
+            addresses
+                .iter()
+                .map(|(link, address)| ((node.get(), link.get()), address))
+                .collect::<Vec<_>>()
         };
         self.list(nodes.iter().flat_map(links).collect());
     }
@@ -102,7 +109,8 @@ impl VoteStore {
     /// An address that is listed no longer belongs to the node that had it.
     fn list(&mut self, listed: VoterAddresses) {
         let (nodes, taken) = owners(&listed);
-        self.addresses.retain(|(node, _), address| !nodes.contains(node) && !taken.contains(address));
+        self.addresses
+            .retain(|(node, _), address| !nodes.contains(node) && !taken.contains(address));
         self.addresses.extend(listed);
         self.listed = nodes;
     }
@@ -110,7 +118,11 @@ impl VoteStore {
     /// The addresses of the voters that the file of another member lacks.
     pub(super) fn addresses_for_members(&self, node: &NodeVotes) -> VoterAddresses {
         let members = node.vote_state().map_or(&[][..], VoteState::members);
-        let others = || members.iter().filter(|member| member.node != node.own().node);
+        let others = || {
+            members
+                .iter()
+                .filter(|member| member.node != node.own().node)
+        };
         let is_wanted = |voter| {
             is_voter(&node.own().known, voter)
                 && others().any(|member| member.wish.file.seat(voter).is_none())
@@ -126,7 +138,9 @@ impl VoteStore {
     pub(super) fn learn_addresses(&mut self, node: &NodeVotes, mut offered: VoterAddresses) {
         let (nodes, taken) = owners(&self.addresses);
         offered.retain(|(voter, _), address| {
-            is_voter(&node.own().known, *voter) && !nodes.contains(voter) && !taken.contains(address)
+            is_voter(&node.own().known, *voter)
+                && !nodes.contains(voter)
+                && !taken.contains(address)
         });
         self.addresses.extend(offered);
     }
@@ -140,7 +154,10 @@ impl VoteStore {
 
     /// The nodes in the last record.
     pub(super) fn nodes(&self) -> impl Iterator<Item = u32> {
-        self.latest.iter().flat_map(|latest| latest.addresses.keys()).map(|(node, _)| *node)
+        self.latest
+            .iter()
+            .flat_map(|latest| latest.addresses.keys())
+            .map(|(node, _)| *node)
     }
 
     /// The lease length that the next incarnation of this node would expect.
@@ -166,10 +183,16 @@ impl VoteStore {
             let is_member = node
                 .vote_state()
                 .is_some_and(|state| state.verdict().is_quorate() && state.member(other).is_some());
-            let was_recorded =
-                || self.latest.as_ref().is_some_and(|latest| latest.addresses.contains_key(&(other, link)));
-            let is_kept = is_voter || was_recorded() && (node.vote_state().is_none() || holds(other));
-            votes.addresses.extend(is_kept.then_some(((other, link), address)));
+            let was_recorded = || {
+                self.latest
+                    .as_ref()
+                    .is_some_and(|latest| latest.addresses.contains_key(&(other, link)))
+            };
+            let is_kept =
+                is_voter || was_recorded() && (node.vote_state().is_none() || holds(other));
+            votes
+                .addresses
+                .extend(is_kept.then_some(((other, link), address)));
             if let (Some(other), Some(link), true) =
                 (NodeId::new(other), LinkId::new(link), is_voter || is_member)
             {
@@ -181,14 +204,18 @@ impl VoteStore {
         self.addresses.retain(|key @ (other, _), _| {
             self.listed.contains(other)
                 || votes.addresses.contains_key(key)
-                || node.vote_state().is_none_or(|state| state.member(*other).is_some())
+                || node
+                    .vote_state()
+                    .is_none_or(|state| state.member(*other).is_some())
         });
         out.needed_peers = Some(needed).filter(|_| !mutant!(UnlistedVotersDropped));
         if !self.spares_record && self.latest.as_ref() != Some(&votes) {
             self.latest = Some(votes.clone());
             self.number += 1;
-            out.effects
-                .push_back(Effect::StoreVotes { record: RecordId(self.number), votes: Box::new(votes) });
+            out.effects.push_back(Effect::StoreVotes {
+                record: RecordId(self.number),
+                votes: Box::new(votes),
+            });
         }
     }
 
@@ -212,10 +239,17 @@ impl VoteStore {
 }
 
 fn is_voter(known: &KnownSets, node: u32) -> bool {
-    known.decided.iter().chain(&known.pending).any(|set| set.seat(node).is_some())
+    known
+        .decided
+        .iter()
+        .chain(&known.pending)
+        .any(|set| set.seat(node).is_some())
 }
 
 /// The nodes that have an address, and the addresses that have a node.
 fn owners(addresses: &VoterAddresses) -> (BTreeSet<u32>, BTreeSet<SocketAddr>) {
-    addresses.iter().map(|((node, _), address)| (*node, *address)).unzip()
+    addresses
+        .iter()
+        .map(|((node, _), address)| (*node, *address))
+        .unzip()
 }

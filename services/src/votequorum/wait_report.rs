@@ -18,8 +18,13 @@ impl WaitReport {
     pub(super) fn update(&mut self, now: Instant, obstacle: Option<Obstacle>) -> Option<NodeEvent> {
         if obstacle != self.obstacle {
             // Every change passes through differing files and unfinished writes.
-            let may_pass = matches!(obstacle, Some(Obstacle::NotStored(_) | Obstacle::FilesDiffer(_)));
-            self.due = obstacle.as_ref().map(|_| if may_pass { now + INSTALL_MAX } else { now });
+            let may_pass = matches!(
+                obstacle,
+                Some(Obstacle::NotStored(_) | Obstacle::FilesDiffer(_))
+            );
+            self.due = obstacle
+                .as_ref()
+                .map(|_| if may_pass { now + INSTALL_MAX } else { now });
             self.obstacle = obstacle;
         }
         self.handle_timeout(now)
@@ -27,7 +32,10 @@ impl WaitReport {
 
     /// Returns the event for an obstacle that has lasted.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> Option<NodeEvent> {
-        self.due.take_if(|due| *due <= now).and(self.obstacle.clone()).map(NodeEvent::VotesWait)
+        self.due
+            .take_if(|due| *due <= now)
+            .and(self.obstacle.clone())
+            .map(NodeEvent::VotesWait)
     }
 
     /// When to call [`Self::handle_timeout`]. `Some` while a change is on its way.

@@ -82,21 +82,37 @@ pub(crate) struct Output {
 /// Returns whether all figures are within their limits.
 pub(crate) fn run(trial: &Trial) -> bool {
     match *trial {
-        Trial::Kill { nodes, trials, output } => {
+        Trial::Kill {
+            nodes,
+            trials,
+            output,
+        } => {
             let mut cluster = Trials::new(nodes);
-            let kills: Vec<_> = victims(nodes).take(trials).map(|victim| cluster.kill(victim)).collect();
+            let kills: Vec<_> = victims(nodes)
+                .take(trials)
+                .map(|victim| cluster.kill(victim))
+                .collect();
             let known: Vec<_> = kills.iter().filter_map(|kill| kill.known).collect();
             let replaced: Vec<_> = kills.iter().map(|kill| kill.replaced).collect();
             let is_known = known.is_empty() || report(output, "detect", nodes, &known, DETECT_MAX);
             report(output, "kill", nodes, &replaced, KILL_MAX) && is_known
         }
-        Trial::Cut { nodes, trials, output } => {
+        Trial::Cut {
+            nodes,
+            trials,
+            output,
+        } => {
             // Start new daemons for each round: a ring damps peers that are lost repeatedly.
             let victims: Vec<_> = victims(nodes).take(trials).collect();
-            let rounds = victims.chunks(usize::from(nodes)).map(|round| (Trials::new(nodes), round));
+            let rounds = victims
+                .chunks(usize::from(nodes))
+                .map(|round| (Trials::new(nodes), round));
             let cuts: Vec<_> = rounds
                 .flat_map(|(mut cluster, round)| {
-                    round.iter().map(|&victim| cluster.cut(victim)).collect::<Vec<_>>()
+                    round
+                        .iter()
+                        .map(|&victim| cluster.cut(victim))
+                        .collect::<Vec<_>>()
                 })
                 .collect();
             let replaced: Vec<_> = cuts.iter().map(|cut| cut.replaced).collect();
@@ -104,26 +120,45 @@ pub(crate) fn run(trial: &Trial) -> bool {
             let in_time = report(output, "cut", nodes, &replaced, CUT_MAX);
             report(output, "heal", nodes, &healed, HEAL_MAX) && in_time
         }
-        Trial::Quiet { nodes, minutes, output } => {
+        Trial::Quiet {
+            nodes,
+            minutes,
+            output,
+        } => {
             let duration = Duration::from_secs_f64(minutes * 60.0);
             let nuisances = [("loss", Nuisance::Loss), ("pauses", Nuisance::Pauses)];
-            let quiet = nuisances.map(|(name, nuisance)| quiet(output, name, nuisance, nodes, duration));
+            let quiet =
+                nuisances.map(|(name, nuisance)| quiet(output, name, nuisance, nodes, duration));
             quiet == [true, true]
         }
-        Trial::Announced { nodes, seconds, output } => {
+        Trial::Announced {
+            nodes,
+            seconds,
+            output,
+        } => {
             let lasts = Duration::from_secs(seconds);
             let changes = Trials::new(nodes).stand_still(nodes, lasts);
             let is_calm = report_changes(output, "announced", nodes, lasts, &changes);
             let told = Trials::new(nodes).kill_during_pause(1, nodes, lasts);
-            report(output, "kill during an announced pause", nodes, &[told], CUT_MAX) && is_calm
+            report(
+                output,
+                "kill during an announced pause",
+                nodes,
+                &[told],
+                CUT_MAX,
+            ) && is_calm
         }
         Trial::Faulty { seconds, output } => {
-            let debian = Path::new("/usr/sbin/corosync").exists().then_some(Flavour::Debian);
+            let debian = Path::new("/usr/sbin/corosync")
+                .exists()
+                .then_some(Flavour::Debian);
             let mut good = true;
             for degradation in Degradation::ALL {
                 for flavour in [Some(Flavour::Ours), debian].into_iter().flatten() {
-                    let told = degraded_node::endure(flavour, degradation, Duration::from_secs(seconds));
-                    good &= report_faulty(output, flavour, degradation, told) || flavour == Flavour::Debian;
+                    let told =
+                        degraded_node::endure(flavour, degradation, Duration::from_secs(seconds));
+                    good &= report_faulty(output, flavour, degradation, told)
+                        || flavour == Flavour::Debian;
                 }
             }
             good
@@ -135,7 +170,13 @@ fn victims(nodes: NodeNumber) -> impl Iterator<Item = NodeNumber> {
     (1..=nodes).cycle()
 }
 
-fn report(output: Output, trial: &str, nodes: NodeNumber, samples: &[Duration], bound: Duration) -> bool {
+fn report(
+    output: Output,
+    trial: &str,
+    nodes: NodeNumber,
+    samples: &[Duration],
+    bound: Duration,
+) -> bool {
     let summary = Summary::new(samples);
     let bound_ms = bound.as_secs_f64() * 1e3;
     let within = summary.p99_ms <= bound_ms;
@@ -151,7 +192,13 @@ fn report(output: Output, trial: &str, nodes: NodeNumber, samples: &[Duration], 
     within
 }
 
-fn quiet(output: Output, name: &str, nuisance: Nuisance, nodes: NodeNumber, duration: Duration) -> bool {
+fn quiet(
+    output: Output,
+    name: &str,
+    nuisance: Nuisance,
+    nodes: NodeNumber,
+    duration: Duration,
+) -> bool {
     let changes = Trials::new(nodes).endure(nuisance, duration);
     report_changes(output, name, nodes, duration, &changes)
 }
@@ -172,15 +219,26 @@ fn report_changes(
             json!({ "trial": name, "nodes": nodes, "seconds": seconds, "changes": changes.len(), "ok": ok })
         );
     } else {
-        println!("{name}, {nodes} nodes, {seconds} s: {} changes notified to clients", changes.len());
-        changes.iter().take(CHANGES_SHOWN).for_each(|change| println!("  {change:?}"));
+        println!(
+            "{name}, {nodes} nodes, {seconds} s: {} changes notified to clients",
+            changes.len()
+        );
+        changes
+            .iter()
+            .take(CHANGES_SHOWN)
+            .for_each(|change| println!("  {change:?}"));
     }
     changes.is_empty()
 }
 
 /// Returns whether the healthy nodes had the required quorum.
 fn report_faulty(output: Output, flavour: Flavour, degradation: Degradation, told: Told) -> bool {
-    let Told { asked, denied, rings, .. } = told;
+    let Told {
+        asked,
+        denied,
+        rings,
+        ..
+    } = told;
     let (percent, gap) = (asked.percent(), asked.gap_max);
     let ok = percent >= QUORATE_MIN && gap <= GAP_MAX;
     if output.json {

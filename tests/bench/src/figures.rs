@@ -68,20 +68,32 @@ struct SavedFigures {
 /// Returns whether the pages have all figures.
 pub(crate) fn run(options: &FigureOptions) -> bool {
     let pages = Pages::open();
-    let build =
-        if options.quick { format!("{}; quick check only", options.build) } else { options.build.clone() };
-    let mut saved = SavedFigures { provenance: Provenance::new(&build), sections: BTreeMap::new() };
+    let build = if options.quick {
+        format!("{}; quick check only", options.build)
+    } else {
+        options.build.clone()
+    };
+    let mut saved = SavedFigures {
+        provenance: Provenance::new(&build),
+        sections: BTreeMap::new(),
+    };
     if !options.only.is_empty() {
-        let last =
-            fs::read(saved_path()).ok().and_then(|json| serde_json::from_slice::<SavedFigures>(&json).ok());
+        let last = fs::read(saved_path())
+            .ok()
+            .and_then(|json| serde_json::from_slice::<SavedFigures>(&json).ok());
         let Some(last) = last.filter(|last| last.provenance == saved.provenance) else {
-            eprintln!("bench: --only needs an earlier run of today with the same commit, build and machine");
+            eprintln!(
+                "bench: --only needs an earlier run of today with the same commit, build and machine"
+            );
             return false;
         };
         saved = last;
     }
     let all = FigurePart::value_variants();
-    for &part in all.iter().filter(|part| options.only.is_empty() || options.only.contains(part)) {
+    for &part in all
+        .iter()
+        .filter(|part| options.only.is_empty() || options.only.contains(part))
+    {
         eprintln!("measuring {} ...", part.name());
         let start = Instant::now();
         // The panic has printed its reason.
@@ -96,14 +108,27 @@ pub(crate) fn run(options: &FigureOptions) -> bool {
             }
         }
         eprintln!("{} took {} s", part.name(), start.elapsed().as_secs());
-        fs::write(saved_path(), serde_json::to_vec(&saved).expect("plain data")).expect("save the results");
-        let sections: Vec<_> = all.iter().map(|part| (part.heading(), saved.sections.get(part))).collect();
+        fs::write(
+            saved_path(),
+            serde_json::to_vec(&saved).expect("plain data"),
+        )
+        .expect("save the results");
+        let sections: Vec<_> = all
+            .iter()
+            .map(|part| (part.heading(), saved.sections.get(part)))
+            .collect();
         pages.write(&saved.provenance.to_string(), &sections);
     }
-    let missing: Vec<_> =
-        all.iter().filter(|part| !saved.sections.contains_key(part)).map(|part| part.name()).collect();
+    let missing: Vec<_> = all
+        .iter()
+        .filter(|part| !saved.sections.contains_key(part))
+        .map(|part| part.name())
+        .collect();
     if !missing.is_empty() {
-        eprintln!("bench: some figures are missing; repeat the command with --only {}", missing.join(","));
+        eprintln!(
+            "bench: some figures are missing; repeat the command with --only {}",
+            missing.join(",")
+        );
     }
     missing.is_empty()
 }

@@ -34,16 +34,26 @@ impl HalfLoad {
             verify: false,
             ..ClientOptions::default()
         };
-        let mut senders: Vec<Client> = nodes.iter().map(|node| cluster.client(*node, &options)).collect();
+        let mut senders: Vec<Client> = nodes
+            .iter()
+            .map(|node| cluster.client(*node, &options))
+            .collect();
         let members: Vec<u32> = nodes.iter().copied().map(u32::from).collect();
-        senders.iter_mut().for_each(|sender| sender.wait_members(0, &members));
+        senders
+            .iter_mut()
+            .for_each(|sender| sender.wait_members(0, &members));
         let start = Instant::now();
-        senders.iter_mut().for_each(|sender| sender.command(&format!("send {probe}")));
+        senders
+            .iter_mut()
+            .for_each(|sender| sender.command(&format!("send {probe}")));
         for sender in &mut senders {
             sender.drain();
         }
         let full = f64::from(probe) * senders.len() as f64 / start.elapsed().as_secs_f64();
-        Self { senders, messages_per_s: full / 2.0 }
+        Self {
+            senders,
+            messages_per_s: full / 2.0,
+        }
     }
 
     /// Messages per second of all clients together.
@@ -63,7 +73,9 @@ impl HalfLoad {
             scope.spawn(move || {
                 let mut next = Instant::now();
                 loop {
-                    senders.iter_mut().for_each(|sender| sender.command(&format!("send {each:.0}")));
+                    senders
+                        .iter_mut()
+                        .for_each(|sender| sender.command(&format!("send {each:.0}")));
                     // The load is a rate, so it follows the clock.
                     next += period;
                     let wait = next.saturating_duration_since(Instant::now());

@@ -46,7 +46,9 @@ pub(crate) fn run(arguments: &Libraries) {
     let cluster = Cluster::start(Spec::default());
     let source = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/c/cpg_roundtrip.c"));
     let libcpg = compile_file(source, &["-lcpg"]);
-    println!("| load | client | median | p90 | p99 | ratio to libcpg | lower quartile | upper quartile |");
+    println!(
+        "| load | client | median | p90 | p99 | ratio to libcpg | lower quartile | upper quartile |"
+    );
     println!("|---|---|---:|---:|---:|---:|---:|---:|");
     for load in &arguments.loads {
         let act = |name| take_turns(&cluster, &libcpg, arguments, name);
@@ -58,7 +60,10 @@ pub(crate) fn run(arguments: &Libraries) {
             Load::Half => ("half", HalfLoad::of_others(&cluster)),
             Load::Large => ("large", HalfLoad::of_a_neighbour(&cluster)),
         };
-        eprintln!("{name}: half of the throughput is {:.0} messages per second", half.messages_per_s());
+        eprintln!(
+            "{name}: half of the throughput is {:.0} messages per second",
+            half.messages_per_s()
+        );
         half.during(|| act(name));
     }
 }
@@ -89,7 +94,12 @@ fn take_turns(cluster: &Cluster, libcpg: &Path, arguments: &Libraries, load: &st
         let us = |percent| format!("{:.0} µs", at(times, percent) as f64 / 1000.0);
         let ratio = |percent| format!("{:.2}", at(ratios, percent));
         let (median, low, high) = (ratio(50), ratio(25), ratio(75));
-        println!("| {load} | {kind} | {} | {} | {} | {median} | {low} | {high} |", us(50), us(90), us(99));
+        println!(
+            "| {load} | {kind} | {} | {} | {} | {median} | {low} | {high} |",
+            us(50),
+            us(90),
+            us(99)
+        );
     }
 }
 
@@ -107,8 +117,16 @@ fn turn_of(kind: &str, cluster: &Cluster, libcpg: &Path, count: u32) -> Vec<u64>
 fn round_trips(cluster: &Cluster, client: &Path, arguments: &[&str]) -> Vec<u64> {
     let output = cluster.run_on(1, client, arguments);
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{}: {}: {errors}", client.display(), output.status);
-    String::from_utf8_lossy(&output.stdout).lines().map(|line| line.parse().expect("nanoseconds")).collect()
+    assert!(
+        output.status.success(),
+        "{}: {}: {errors}",
+        client.display(),
+        output.status
+    );
+    String::from_utf8_lossy(&output.stdout)
+        .lines()
+        .map(|line| line.parse().expect("nanoseconds"))
+        .collect()
 }
 
 /// The value at this percentile.
@@ -123,18 +141,27 @@ pub(crate) fn run_client(kind: &str, count: u32) -> Result<(), Error> {
         "thread" => {
             let client = Client::connect(None)?;
             client.join(group)?;
-            (1..=2 * count).map(|number| thread_roundtrip(&client, number)).collect::<Result<Vec<_>, _>>()?
+            (1..=2 * count)
+                .map(|number| thread_roundtrip(&client, number))
+                .collect::<Result<Vec<_>, _>>()?
         }
         _ => {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
             runtime.block_on(async {
                 let (client, mut events) = AsyncClient::connect(None).await?;
                 client.join(group).await?;
                 let mut times = Vec::new();
                 for number in 1..=2 * count {
                     let start = Instant::now();
-                    client.multicast(Guarantee::Agreed, message(number).to_vec()).await?;
-                    while !is(events.next().await.unwrap_or(Err(Error::Disconnected))?, number) {}
+                    client
+                        .multicast(Guarantee::Agreed, message(number).to_vec())
+                        .await?;
+                    while !is(
+                        events.next().await.unwrap_or(Err(Error::Disconnected))?,
+                        number,
+                    ) {}
                     times.push(start.elapsed());
                 }
                 Ok::<_, Error>(times)
@@ -142,7 +169,9 @@ pub(crate) fn run_client(kind: &str, count: u32) -> Result<(), Error> {
         }
     };
     let half = times.len() / 2;
-    times[half..].iter().for_each(|time| println!("{}", time.as_nanos()));
+    times[half..]
+        .iter()
+        .for_each(|time| println!("{}", time.as_nanos()));
     Ok(())
 }
 

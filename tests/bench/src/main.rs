@@ -61,7 +61,11 @@ fn main() -> ExitCode {
     let benchmark = Benchmark::parse();
     // That client is started on a node, so it is in the sandbox already.
     let is_client = matches!(benchmark, Benchmark::LibraryClient { .. });
-    match if is_client { Place::Inside } else { sandbox::enter() } {
+    match if is_client {
+        Place::Inside
+    } else {
+        sandbox::enter()
+    } {
         Place::Inside if run(&benchmark) => ExitCode::SUCCESS,
         Place::Inside => ExitCode::FAILURE,
         Place::Done(code) => code,
@@ -90,9 +94,9 @@ fn run(benchmark: &Benchmark) -> bool {
         Benchmark::Resilience(options) => resilience::run(options),
         Benchmark::Quorum(trial) => quorum::run(*trial),
         Benchmark::Security(options) => security::run(options),
-        Benchmark::LibraryClient { kind, count } => {
-            libraries::run_client(kind, *count).inspect_err(|error| eprintln!("{kind}: {error}")).is_ok()
-        }
+        Benchmark::LibraryClient { kind, count } => libraries::run_client(kind, *count)
+            .inspect_err(|error| eprintln!("{kind}: {error}"))
+            .is_ok(),
     }
 }
 

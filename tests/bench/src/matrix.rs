@@ -95,11 +95,21 @@ impl Matrix {
     /// The points to measure; those with the same topology follow each other.
     pub(crate) fn chosen(&self) -> Vec<Point> {
         let matrix = MATRIX.map(|line| line.parse::<Points>().expect("a test parses the matrix"));
-        let lines = if self.points.is_empty() { &matrix[..] } else { &self.points };
+        let lines = if self.points.is_empty() {
+            &matrix[..]
+        } else {
+            &self.points
+        };
         let mut points: Vec<Point> = lines.iter().flat_map(|line| line.all.clone()).collect();
-        points.retain(|point| self.only.is_empty() || self.only.iter().any(|only| only.selects(point)));
+        points.retain(|point| {
+            self.only.is_empty() || self.only.iter().any(|only| only.selects(point))
+        });
         let order = points.clone();
-        points.sort_by_key(|point| order.iter().position(|first| first.network == point.network));
+        points.sort_by_key(|point| {
+            order
+                .iter()
+                .position(|first| first.network == point.network)
+        });
         points
     }
 
@@ -108,13 +118,20 @@ impl Matrix {
         println!("| point | daemon | msg/s | median | p99 | CPU per message | notes |");
         println!("|---|---|---:|---:|---:|---:|---|");
         let mut rows = Vec::new();
-        for points in self.chosen().chunk_by(|one, next| one.network == next.network) {
+        for points in self
+            .chosen()
+            .chunk_by(|one, next| one.network == next.network)
+        {
             let mut contenders = self.contenders();
             for point in points {
                 // A client that gets no CPU for a moment falls behind at full speed, and its daemon disconnects it. The panic
                 // has printed its reason.
-                let attempt =
-                    |_| catch_unwind(AssertUnwindSafe(|| self.measure_point(point, &mut contenders))).ok();
+                let attempt = |_| {
+                    catch_unwind(AssertUnwindSafe(|| {
+                        self.measure_point(point, &mut contenders)
+                    }))
+                    .ok()
+                };
                 match (0..ATTEMPTS).find_map(attempt) {
                     Some(row) => rows.push(row),
                     None => println!("| {point} | FAILED | | | | | |"),
@@ -126,16 +143,33 @@ impl Matrix {
 
     fn contenders(&self) -> Vec<Contender> {
         let contender = |name: String, flavour, build| {
-            let spec = Spec { flavour, build, token_ms: None, ..Spec::default() };
-            Contender { name, spec, testbed: None }
+            let spec = Spec {
+                flavour,
+                build,
+                token_ms: None,
+                ..Spec::default()
+            };
+            Contender {
+                name,
+                spec,
+                testbed: None,
+            }
         };
         let mut all = vec![contender(Flavour::Ours.to_string(), Flavour::Ours, None)];
         for build in &self.against {
-            let name = build.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            let name = build
+                .file_name()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned();
             all.push(contender(name, Flavour::Ours, Some(build.clone())));
         }
         if !self.no_corosync {
-            all.push(contender(Flavour::Debian.to_string(), Flavour::Debian, None));
+            all.push(contender(
+                Flavour::Debian.to_string(),
+                Flavour::Debian,
+                None,
+            ));
         }
         all
     }
@@ -152,16 +186,27 @@ impl Matrix {
                 (outcome, contenders[index].testbed) = testbed.measure(point, self.duration(point));
                 rounds[index].push(outcome);
                 if self.rounds > 1 {
-                    eprintln!("round {}: {}", round + 1, line(point, &contenders[index].name, &outcome));
+                    eprintln!(
+                        "round {}: {}",
+                        round + 1,
+                        line(point, &contenders[index].name, &outcome)
+                    );
                 }
             }
         }
-        let outcomes: Vec<_> = rounds.iter().map(|rounds| Outcome::of_rounds(rounds)).collect();
+        let outcomes: Vec<_> = rounds
+            .iter()
+            .map(|rounds| Outcome::of_rounds(rounds))
+            .collect();
         for (contender, outcome) in contenders.iter().zip(&outcomes) {
             println!("{}", line(point, &contender.name, outcome));
         }
         let corosync = outcomes.last().copied().filter(|_| !self.no_corosync);
-        Row { point: *point, ours: outcomes[0], corosync }
+        Row {
+            point: *point,
+            ours: outcomes[0],
+            corosync,
+        }
     }
 
     fn duration(&self, point: &Point) -> Duration {
@@ -181,11 +226,18 @@ impl Matrix {
 fn start_missing(contenders: &mut [Contender], topology: &Topology) {
     let is_new = contenders[0].testbed.is_none();
     thread::scope(|scope| {
-        for contender in contenders.iter_mut().filter(|contender| contender.testbed.is_none()) {
+        for contender in contenders
+            .iter_mut()
+            .filter(|contender| contender.testbed.is_none())
+        {
             scope.spawn(|| contender.testbed = Some(Testbed::start(&contender.spec, topology)));
         }
     });
-    if let Some(testbed) = contenders[0].testbed.as_ref().filter(|_| is_new && topology.rtt_ms > 0.0) {
+    if let Some(testbed) = contenders[0]
+        .testbed
+        .as_ref()
+        .filter(|_| is_new && topology.rtt_ms > 0.0)
+    {
         eprintln!(
             "rtt={}: a bare UDP packet takes {:.0} µs one way",
             topology.rtt_ms,
@@ -195,17 +247,27 @@ fn start_missing(contenders: &mut [Contender], topology: &Topology) {
 }
 
 fn line(point: &Point, daemon: &str, outcome: &Outcome) -> String {
-    let Outcome { messages_per_s, median_us, p99_us, cpu_us, .. } = *outcome;
+    let Outcome {
+        messages_per_s,
+        median_us,
+        p99_us,
+        cpu_us,
+        ..
+    } = *outcome;
     let [median, p99, cpu] = [median_us, p99_us, cpu_us].map(time);
     let notes = notes(point, outcome);
-    format!("| {point} | {daemon} | {} | {median} | {p99} | {cpu} | {notes} |", readable(messages_per_s))
+    format!(
+        "| {point} | {daemon} | {} | {median} | {p99} | {cpu} | {notes} |",
+        readable(messages_per_s)
+    )
 }
 
 /// The figures that only some points have.
 fn notes(point: &Point, outcome: &Outcome) -> String {
     let notes = [
         port_share(point, outcome).map(|share| format!("{:.0} % of the port", share * 100.0)),
-        (point.stream != Sending::NEVER).then(|| format!("stream {} msg/s", readable(outcome.stream_per_s))),
+        (point.stream != Sending::NEVER)
+            .then(|| format!("stream {} msg/s", readable(outcome.stream_per_s))),
         (outcome.evictions > 0).then(|| format!("evictions: {}", outcome.evictions)),
     ];
     notes.into_iter().flatten().collect::<Vec<_>>().join(", ")
@@ -263,8 +325,13 @@ mod tests {
         for (index, point) in points.iter().enumerate().skip(1) {
             let earlier = &points[..index];
             assert!(!earlier.contains(point), "{point}");
-            let is_new = earlier.iter().all(|earlier| earlier.network != point.network);
-            assert!(is_new || points[index - 1].network == point.network, "{point}");
+            let is_new = earlier
+                .iter()
+                .all(|earlier| earlier.network != point.network);
+            assert!(
+                is_new || points[index - 1].network == point.network,
+                "{point}"
+            );
         }
     }
 }

@@ -42,7 +42,11 @@ pub(crate) fn run(trial: QuorumTrial) -> bool {
             let pauses: Vec<_> = rounds
                 .flat_map(|(mut cluster, round)| {
                     let pause = |&victim: &u8| {
-                        if in_reach { cluster.pause_in_reach(victim) } else { cluster.pause(victim) }
+                        if in_reach {
+                            cluster.pause_in_reach(victim)
+                        } else {
+                            cluster.pause(victim)
+                        }
                     };
                     round.iter().map(pause).collect::<Vec<_>>()
                 })
@@ -52,7 +56,10 @@ pub(crate) fn run(trial: QuorumTrial) -> bool {
         QuorumTrial::Crowd { clients, trials } => {
             let mut crowd = Crowd::new(clients);
             let spreads: Vec<_> = (0..trials).flat_map(|_| crowd.change()).collect();
-            println!("resident memory of the daemon: {} MiB", crowd.resident() >> 20);
+            println!(
+                "resident memory of the daemon: {} MiB",
+                crowd.resident() >> 20
+            );
             report_spreads(clients, &spreads)
         }
     }
@@ -60,15 +67,26 @@ pub(crate) fn run(trial: QuorumTrial) -> bool {
 
 fn report_pauses(pauses: &[Pause]) -> bool {
     let stale = pauses.iter().filter(|pause| pause.stale > 0).count();
-    let times = |time: fn(&Pause) -> Duration| Summary::new(&pauses.iter().map(time).collect::<Vec<_>>());
-    println!("{} pauses, {stale} with a first answer \"quorate\"", pauses.len());
-    println!("from SIGCONT to the answers, {}", times(|pause| pause.answered));
-    println!("from SIGCONT to the whole cluster, {}", times(|pause| pause.whole));
+    let times =
+        |time: fn(&Pause) -> Duration| Summary::new(&pauses.iter().map(time).collect::<Vec<_>>());
+    println!(
+        "{} pauses, {stale} with a first answer \"quorate\"",
+        pauses.len()
+    );
+    println!(
+        "from SIGCONT to the answers, {}",
+        times(|pause| pause.answered)
+    );
+    println!(
+        "from SIGCONT to the whole cluster, {}",
+        times(|pause| pause.whole)
+    );
     stale == 0
 }
 
 fn report_spreads(clients: u32, spreads: &[Spread]) -> bool {
-    let times = |time: fn(&Spread) -> Duration| Summary::new(&spreads.iter().map(time).collect::<Vec<_>>());
+    let times =
+        |time: fn(&Spread) -> Duration| Summary::new(&spreads.iter().map(time).collect::<Vec<_>>());
     println!("{clients} clients, from the first to the last:");
     println!("  ring (libquorum), {}", times(|spread| spread.nodes));
     println!("  quorum (libquorum), {}", times(|spread| spread.quorum));

@@ -54,8 +54,17 @@ pub(crate) fn run(options: &Replicated) -> bool {
         eprintln!("bench: etcd is not on PATH; Debian has it in etcd-server");
         return false;
     };
-    println!("{}", String::from_utf8_lossy(&version.stdout).lines().next().unwrap_or_default());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    println!(
+        "{}",
+        String::from_utf8_lossy(&version.stdout)
+            .lines()
+            .next()
+            .unwrap_or_default()
+    );
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime");
     let cases: Vec<_> = [Load::Writes, Load::Handovers]
         .iter()
         .flat_map(|load| options.clients.iter().map(|clients| (*load, *clients)))
@@ -72,8 +81,12 @@ pub(crate) fn run(options: &Replicated) -> bool {
     };
 
     let mut cluster = Cluster::start(Spec::with_quorum());
-    let open =
-        || Store::Ours(Map::open("bench").expect("a valid name"), Lock::open("bench").expect("a valid name"));
+    let open = || {
+        Store::Ours(
+            Map::open("bench").expect("a valid name"),
+            Lock::open("bench").expect("a valid name"),
+        )
+    };
     let ours = all(NODES.map(|node| cluster.network().node(node).enter(open)));
     for node in NODES {
         cluster.node_mut(node).kill();
@@ -81,16 +94,31 @@ pub(crate) fn run(options: &Replicated) -> bool {
 
     let data = sandbox::root().join("etcd");
     fs::create_dir_all(&data).expect("make a directory");
-    sandbox::run(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(&data));
+    sandbox::run(
+        Command::new("mount")
+            .args(["-t", "tmpfs", "tmpfs"])
+            .arg(&data),
+    );
     let _members = NODES.map(|node| start_etcd(&cluster, node, &data));
     let theirs = all(NODES.map(|node| connect(&cluster, node, &runtime)));
 
-    println!("\n| per second | clients | this project | etcd | factor |\n|---|---:|---:|---:|---:|");
+    println!(
+        "\n| per second | clients | this project | etcd | factor |\n|---|---:|---:|---:|---:|"
+    );
     for (((load, clients), ours), theirs) in cases.iter().zip(&ours).zip(&theirs) {
-        let name = if matches!(load, Load::Writes) { "map writes" } else { "lock handovers" };
-        println!("| {name} | {clients} | {ours:.0} | {theirs:.0} | {:.1} |", ours / theirs);
+        let name = if matches!(load, Load::Writes) {
+            "map writes"
+        } else {
+            "lock handovers"
+        };
+        println!(
+            "| {name} | {clients} | {ours:.0} | {theirs:.0} | {:.1} |",
+            ours / theirs
+        );
     }
-    ours.iter().zip(theirs).all(|(ours, theirs)| *ours >= FACTOR * theirs)
+    ours.iter()
+        .zip(theirs)
+        .all(|(ours, theirs)| *ours >= FACTOR * theirs)
 }
 
 /// Calls a second, after each client has made one.
@@ -118,27 +146,40 @@ impl Store {
     async fn prepare(&self, client: usize) {
         if let Self::Etcd(sender) = self {
             // It fails if an earlier measurement has made the lease.
-            grpc(sender, "etcdserverpb.Lease/LeaseGrant", [number(1, 3600), number(2, client + 1)].concat())
-                .await;
+            grpc(
+                sender,
+                "etcdserverpb.Lease/LeaseGrant",
+                [number(1, 3600), number(2, client + 1)].concat(),
+            )
+            .await;
         }
     }
 
     async fn call(&self, load: Load, client: usize, count: u32) {
-        let (key, value) = (format!("{client}/{}", count % 1000), [count.to_le_bytes()[0]; 256]);
+        let (key, value) = (
+            format!("{client}/{}", count % 1000),
+            [count.to_le_bytes()[0]; 256],
+        );
         match (self, load) {
             (Self::Ours(map, _), Load::Writes) => map.put(key, value).await.expect("a write"),
             (Self::Ours(_, lock), Load::Handovers) => drop(lock.lock().await.expect("the lock")),
             (Self::Etcd(sender), Load::Writes) => {
                 let put = [text(1, key.as_bytes()), text(2, &value)].concat();
-                grpc(sender, "etcdserverpb.KV/Put", put).await.expect("a write");
+                grpc(sender, "etcdserverpb.KV/Put", put)
+                    .await
+                    .expect("a write");
             }
             (Self::Etcd(sender), Load::Handovers) => {
                 let lock = [text(1, b"bench"), number(2, client + 1)].concat();
-                let reply = grpc(sender, "v3lockpb.Lock/Lock", lock).await.expect("the lock");
+                let reply = grpc(sender, "v3lockpb.Lock/Lock", lock)
+                    .await
+                    .expect("the lock");
                 // The reply ends with the key.
                 let key = format!("bench/{:x}", client + 1);
                 assert!(reply.ends_with(key.as_bytes()), "{reply:?}");
-                grpc(sender, "v3lockpb.Lock/Unlock", text(1, key.as_bytes())).await.expect("an unlock");
+                grpc(sender, "v3lockpb.Lock/Unlock", text(1, key.as_bytes()))
+                    .await
+                    .expect("an unlock");
             }
         }
     }
@@ -146,21 +187,50 @@ impl Store {
 
 fn start_etcd(cluster: &Cluster, node: NodeNumber, data: &Path) -> Process {
     let url = |node, port| format!("http://{}:{port}", Network::address(node));
-    let members = NODES.map(|node| format!("n{node}={}", url(node, 2380))).join(",");
+    let members = NODES
+        .map(|node| format!("n{node}={}", url(node, 2380)))
+        .join(",");
     let mut command = cluster.command(node, "etcd");
     command
-        .args(["--name", &format!("n{node}"), "--initial-cluster", &members, "--data-dir"])
+        .args([
+            "--name",
+            &format!("n{node}"),
+            "--initial-cluster",
+            &members,
+            "--data-dir",
+        ])
         .arg(data.join(format!("n{node}")));
-    command.args(["--listen-peer-urls", &url(node, 2380), "--initial-advertise-peer-urls", &url(node, 2380)]);
-    command.args(["--listen-client-urls", &url(node, 2379), "--advertise-client-urls", &url(node, 2379)]);
+    command.args([
+        "--listen-peer-urls",
+        &url(node, 2380),
+        "--initial-advertise-peer-urls",
+        &url(node, 2380),
+    ]);
+    command.args([
+        "--listen-client-urls",
+        &url(node, 2379),
+        "--advertise-client-urls",
+        &url(node, 2379),
+    ]);
     Process::start(&mut command, &data.join(format!("n{node}.log")))
 }
 
 /// etcd answers only when it has a leader.
 fn connect(cluster: &Cluster, node: NodeNumber, runtime: &Runtime) -> Store {
-    let connect = || eventually(HANG, || TcpStream::connect((Network::address(node), 2379)).ok());
-    let stream = cluster.network().node(node).enter(connect).expect("etcd listens");
-    stream.set_nodelay(true).and(stream.set_nonblocking(true)).expect("set socket options");
+    let connect = || {
+        eventually(HANG, || {
+            TcpStream::connect((Network::address(node), 2379)).ok()
+        })
+    };
+    let stream = cluster
+        .network()
+        .node(node)
+        .enter(connect)
+        .expect("etcd listens");
+    stream
+        .set_nodelay(true)
+        .and(stream.set_nonblocking(true))
+        .expect("set socket options");
     runtime.block_on(async {
         let stream = tokio::net::TcpStream::from_std(stream).expect("a socket");
         let (sender, connection) = h2::client::handshake(stream).await.expect("HTTP/2");
@@ -171,12 +241,20 @@ fn connect(cluster: &Cluster, node: NodeNumber, runtime: &Runtime) -> Store {
 
 /// One call. `None`: it has failed, so there is no message in the response.
 async fn grpc(sender: &SendRequest<Bytes>, method: &str, message: Vec<u8>) -> Option<Vec<u8>> {
-    let request =
-        http::Request::post(format!("http://etcd/{method}")).header("content-type", "application/grpc");
+    let request = http::Request::post(format!("http://etcd/{method}"))
+        .header("content-type", "application/grpc");
     let request = request.header("te", "trailers").body(()).ok()?;
-    let (response, mut stream) = sender.clone().ready().await.ok()?.send_request(request, false).ok()?;
+    let (response, mut stream) = sender
+        .clone()
+        .ready()
+        .await
+        .ok()?
+        .send_request(request, false)
+        .ok()?;
     let length = u32::try_from(message.len()).ok()?.to_be_bytes();
-    stream.send_data([&[0][..], &length, &message].concat().into(), true).ok()?;
+    stream
+        .send_data([&[0][..], &length, &message].concat().into(), true)
+        .ok()?;
     let (mut body, mut reply) = (response.await.ok()?.into_body(), Vec::new());
     while let Some(data) = body.data().await {
         let data = data.ok()?;

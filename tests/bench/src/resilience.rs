@@ -99,7 +99,10 @@ pub(crate) fn run(options: &Resilience) -> bool {
         };
         for &nodes in sizes {
             let theirs = options.with_corosync && nodes <= DEBIAN_NODES_MAX;
-            for flavour in [Some(Flavour::Ours), theirs.then_some(Flavour::Debian)].into_iter().flatten() {
+            for flavour in [Some(Flavour::Ours), theirs.then_some(Flavour::Debian)]
+                .into_iter()
+                .flatten()
+            {
                 for row in part.try_rows(options, flavour, nodes) {
                     if options.json {
                         println!("{}", row.json());
@@ -144,7 +147,9 @@ impl Part {
 /// Repeats a trial as often as the options say, but not for longer.
 fn repeat(options: &Resilience, mut trial: impl FnMut(usize)) {
     let start = Instant::now();
-    (0..options.trials).take_while(|_| start.elapsed() < options.limit()).for_each(&mut trial);
+    (0..options.trials)
+        .take_while(|_| start.elapsed() < options.limit())
+        .for_each(&mut trial);
 }
 
 fn links(options: &Resilience, flavour: Flavour, nodes: NodeNumber, fault: LinkFault) -> [Row; 2] {
@@ -165,13 +170,21 @@ fn links(options: &Resilience, flavour: Flavour, nodes: NodeNumber, fault: LinkF
     let measured = Measured::new(flavour, nodes, &load);
     [
         measured.row(format!("delivery gap while {fault}"), "ms", gaps, GAP_MAX),
-        measured.row(format!("membership changes while {fault}"), "", changes, 0.0),
+        measured.row(
+            format!("membership changes while {fault}"),
+            "",
+            changes,
+            0.0,
+        ),
     ]
 }
 
 /// The number of changes. They are shown, too, because the reason may be the machine.
 fn count(flavour: Flavour, changes: &[Event]) -> f64 {
-    changes.iter().take(CHANGES_SHOWN).for_each(|change| eprintln!("{flavour}: {change:?}"));
+    changes
+        .iter()
+        .take(CHANGES_SHOWN)
+        .for_each(|change| eprintln!("{flavour}: {change:?}"));
     changes.len() as f64
 }
 
@@ -180,14 +193,23 @@ fn quiet(options: &Resilience, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> 
     // Two clusters at the same time, because neither needs much of the CPUs.
     let endured = thread::scope(|scope| {
         let start = |nuisance| {
-            let spec = Spec { flavour, nodes, ..Spec::default() };
+            let spec = Spec {
+                flavour,
+                nodes,
+                ..Spec::default()
+            };
             scope.spawn(move || Trials::of(spec).endure(nuisance, duration))
         };
         let trials = [Nuisance::Loss, Nuisance::Pauses].map(start);
         trials.map(|trial| trial.join().unwrap_or_else(|panic| resume_unwind(panic)))
     });
-    let (measured, minutes) = (Measured::new(flavour, nodes, &load), duration.as_secs_f64() / 60.0);
-    let rows = ["10 % loss on all links", "pauses of 600 ms"].into_iter().zip(&endured);
+    let (measured, minutes) = (
+        Measured::new(flavour, nodes, &load),
+        duration.as_secs_f64() / 60.0,
+    );
+    let rows = ["10 % loss on all links", "pauses of 600 ms"]
+        .into_iter()
+        .zip(&endured);
     let rows = rows.map(|(nuisance, changes)| {
         let what = format!("membership changes in {minutes} min with {nuisance}");
         measured.row(what, "", vec![count(flavour, changes)], 0.0)
@@ -196,7 +218,12 @@ fn quiet(options: &Resilience, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> 
 }
 
 fn idle(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
-    let mut cluster = Cluster::start(Spec { flavour, nodes, token_ms: None, ..Spec::default() });
+    let mut cluster = Cluster::start(Spec {
+        flavour,
+        nodes,
+        token_ms: None,
+        ..Spec::default()
+    });
     let all: Vec<u32> = (1..=u32::from(nodes)).collect();
     let mut client = cluster.client(1, &ClientOptions::default());
     client.wait_ring(0, &all);
@@ -206,7 +233,10 @@ fn idle(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
     let mut look = || -> Vec<(f64, f64)> {
         let look = |node| {
             let run = cluster.node_mut(node).daemon().run_time();
-            (run.as_secs_f64(), cluster.network().sent(node).datagrams as f64)
+            (
+                run.as_secs_f64(),
+                cluster.network().sent(node).datagrams as f64,
+            )
         };
         (1..=nodes).map(look).collect()
     };
@@ -215,8 +245,12 @@ fn idle(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
     let seconds = start.elapsed().as_secs_f64();
     let (measured, after) = (Measured::new(flavour, nodes, &load), look());
     let pairs = || after.iter().zip(&before);
-    let run = pairs().map(|(after, before)| 100.0 * (after.0 - before.0) / seconds).collect();
-    let sent = pairs().map(|(after, before)| (after.1 - before.1) / seconds).collect();
+    let run = pairs()
+        .map(|(after, before)| 100.0 * (after.0 - before.0) / seconds)
+        .collect();
+    let sent = pairs()
+        .map(|(after, before)| (after.1 - before.1) / seconds)
+        .collect();
     vec![
         measured.row("CPU usage of an idle daemon", "%", run, IDLE_PERCENT_MAX),
         measured.row("packets of an idle node", "/s", sent, IDLE_PACKETS_MAX),
@@ -224,13 +258,22 @@ fn idle(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
 }
 
 fn kill(options: &Resilience, flavour: Flavour, nodes: NodeNumber) -> Row {
-    let mut trials = Trials::of(Spec { flavour, nodes, ..Spec::default() });
+    let mut trials = Trials::of(Spec {
+        flavour,
+        nodes,
+        ..Spec::default()
+    });
     let (load, mut samples) = (CpuLoad::now(), Vec::new());
     repeat(options, |trial| {
         let victim = 1 + (trial % usize::from(nodes)) as NodeNumber;
         samples.push(trials.kill(victim).replaced.as_secs_f64() * 1e3);
     });
-    Measured::new(flavour, nodes, &load).row("new membership after kill -9", "ms", samples, KILL_MAX)
+    Measured::new(flavour, nodes, &load).row(
+        "new membership after kill -9",
+        "ms",
+        samples,
+        KILL_MAX,
+    )
 }
 
 fn cut(options: &Resilience, flavour: Flavour, nodes: NodeNumber) -> Row {
@@ -242,24 +285,44 @@ fn cut(options: &Resilience, flavour: Flavour, nodes: NodeNumber) -> Row {
             // The former daemons must have ended before others use the CPUs.
             trials = None;
         }
-        let trials = trials.get_or_insert_with(|| Trials::of(Spec { flavour, nodes, ..Spec::default() }));
+        let trials = trials.get_or_insert_with(|| {
+            Trials::of(Spec {
+                flavour,
+                nodes,
+                ..Spec::default()
+            })
+        });
         samples.push(trials.cut(victim).replaced.as_secs_f64() * 1e3);
     });
-    Measured::new(flavour, nodes, &load).row("new membership after a node is cut off", "ms", samples, CUT_MAX)
+    Measured::new(flavour, nodes, &load).row(
+        "new membership after a node is cut off",
+        "ms",
+        samples,
+        CUT_MAX,
+    )
 }
 
 fn rack(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
     if nodes < RACKS {
         return Vec::new();
     }
-    let (load, spec) = (CpuLoad::now(), Spec { flavour, nodes, token_ms: None, ..Spec::default() });
+    let (load, spec) = (
+        CpuLoad::now(),
+        Spec {
+            flavour,
+            nodes,
+            token_ms: None,
+            ..Spec::default()
+        },
+    );
     let started = Candidate::start(spec.clone()).start_to_ring();
     let start = Measured::new(flavour, nodes, &load);
     let (load, mut trials) = (CpuLoad::now(), Trials::of(spec));
     // Each node dies once, so the ring damps none of them.
     let deaths: Vec<Cut> = (0..RACKS)
         .map(|rack| {
-            let victims: Vec<NodeNumber> = (1..=nodes).filter(|node| node % RACKS == rack).collect();
+            let victims: Vec<NodeNumber> =
+                (1..=nodes).filter(|node| node % RACKS == rack).collect();
             trials.kill_all(&victims)
         })
         .collect();
@@ -269,44 +332,106 @@ fn rack(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
     let back = deaths.iter().map(|death| ms(death.healed)).collect();
     vec![
         start.row("cluster start", "ms", vec![ms(started)], f64::INFINITY),
-        measured.row("new membership after a quarter is killed", "ms", lost, f64::INFINITY),
+        measured.row(
+            "new membership after a quarter is killed",
+            "ms",
+            lost,
+            f64::INFINITY,
+        ),
         measured.row("that quarter rejoins", "ms", back, f64::INFINITY),
     ]
 }
 
 fn bytes(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
-    let cluster = Cluster::start(Spec { flavour, nodes, token_ms: None, ..Spec::default() });
+    let cluster = Cluster::start(Spec {
+        flavour,
+        nodes,
+        token_ms: None,
+        ..Spec::default()
+    });
     cluster.network().split_batches();
-    let options = ClientOptions { size: Some(LARGE_BYTES), verify: false, ..ClientOptions::default() };
+    let options = ClientOptions {
+        size: Some(LARGE_BYTES),
+        verify: false,
+        ..ClientOptions::default()
+    };
     let mut clients = cluster.clients(&options);
-    let look = || -> Vec<u64> { (1..=nodes).map(|node| cluster.network().sent(node).bytes).collect() };
+    let look = || -> Vec<u64> {
+        (1..=nodes)
+            .map(|node| cluster.network().sent(node).bytes)
+            .collect()
+    };
     let (load, before) = (CpuLoad::now(), look());
-    clients.iter_mut().for_each(|client| client.command(&format!("expect {LARGE_MESSAGES}")));
+    clients
+        .iter_mut()
+        .for_each(|client| client.command(&format!("expect {LARGE_MESSAGES}")));
     clients[0].command(&format!("send {LARGE_MESSAGES}"));
-    let reports: Vec<_> = clients.iter_mut().map(|client| client.wait_reached(0)).collect();
+    let reports: Vec<_> = clients
+        .iter_mut()
+        .map(|client| client.wait_reached(0))
+        .collect();
     let (measured, after) = (Measured::new(flavour, nodes, &load), look());
     clients.into_iter().map(Client::quit).for_each(drop);
     let payload = (LARGE_MESSAGES * LARGE_BYTES) as f64;
-    let mut sent = after.iter().zip(&before).map(|(after, before)| (after - before) as f64 / payload);
+    let mut sent = after
+        .iter()
+        .zip(&before)
+        .map(|(after, before)| (after - before) as f64 / payload);
     let sender = sent.next().into_iter().collect();
-    let end = reports.iter().map(|report| report.last_delivery_ns).max().unwrap_or_default();
+    let end = reports
+        .iter()
+        .map(|report| report.last_delivery_ns)
+        .max()
+        .unwrap_or_default();
     let seconds = (end - reports[0].first_send_ns) as f64 / 1e9;
     vec![
         measured.row("bytes sent per payload byte, sender", "", sender, BYTES_MAX),
-        measured.row("bytes sent per payload byte, other nodes", "", sent.collect(), f64::INFINITY),
-        measured.row("payload", "MB/s", vec![payload / seconds / 1e6], f64::INFINITY),
+        measured.row(
+            "bytes sent per payload byte, other nodes",
+            "",
+            sent.collect(),
+            f64::INFINITY,
+        ),
+        measured.row(
+            "payload",
+            "MB/s",
+            vec![payload / seconds / 1e6],
+            f64::INFINITY,
+        ),
     ]
 }
 
 impl Measured {
     /// `load`: that at the start of the measurement, which ends now.
     fn new(flavour: Flavour, nodes: NodeNumber, load: &CpuLoad) -> Self {
-        Self { flavour, nodes, busy_percent: load.busy_percent() }
+        Self {
+            flavour,
+            nodes,
+            busy_percent: load.busy_percent(),
+        }
     }
 
-    fn row(&self, what: impl Into<String>, unit: &'static str, samples: Vec<f64>, bound: f64) -> Row {
-        let Self { flavour, nodes, busy_percent } = *self;
-        Row { what: what.into(), unit, flavour, nodes, samples, bound, busy_percent }
+    fn row(
+        &self,
+        what: impl Into<String>,
+        unit: &'static str,
+        samples: Vec<f64>,
+        bound: f64,
+    ) -> Row {
+        let Self {
+            flavour,
+            nodes,
+            busy_percent,
+        } = *self;
+        Row {
+            what: what.into(),
+            unit,
+            flavour,
+            nodes,
+            samples,
+            bound,
+            busy_percent,
+        }
     }
 }
 
@@ -323,8 +448,19 @@ impl Row {
     }
 
     fn json(&self) -> Value {
-        let Self { what, unit, flavour, nodes, samples, bound, busy_percent } = self;
-        let [median, p99, max] = self.summary().map(|figures| figures.map(Some)).unwrap_or_default();
+        let Self {
+            what,
+            unit,
+            flavour,
+            nodes,
+            samples,
+            bound,
+            busy_percent,
+        } = self;
+        let [median, p99, max] = self
+            .summary()
+            .map(|figures| figures.map(Some))
+            .unwrap_or_default();
         let bound = bound.is_finite().then_some(bound);
         json!({ "figure": what, "unit": unit, "daemon": flavour.to_string(), "nodes": nodes, "trials": samples.len(),
             "median": median, "p99": p99, "max": max, "bound": bound, "ok": self.is_within(),
@@ -333,11 +469,26 @@ impl Row {
 
     /// The row of the table.
     fn line(&self) -> String {
-        let Self { what, unit, flavour, nodes, samples, bound, busy_percent } = self;
+        let Self {
+            what,
+            unit,
+            flavour,
+            nodes,
+            samples,
+            bound,
+            busy_percent,
+        } = self;
         let show = |value: f64| format!("{} {unit}", rounded(value)).trim_end().to_owned();
-        let [median, p99, max] = self.summary().map(|figures| figures.map(show)).unwrap_or_default();
+        let [median, p99, max] = self
+            .summary()
+            .map(|figures| figures.map(show))
+            .unwrap_or_default();
         let verdict = if self.is_within() { "" } else { ", OVER" };
-        let bound = if bound.is_finite() { show(*bound) + verdict } else { String::new() };
+        let bound = if bound.is_finite() {
+            show(*bound) + verdict
+        } else {
+            String::new()
+        };
         let trials = samples.len();
         format!(
             "| {what} | {flavour} | {nodes} | {trials} | {median} | {p99} | {max} | {bound} | {busy_percent:.0} % |"
@@ -378,9 +529,17 @@ mod tests {
 
     #[test]
     fn a_row_has_its_bound_and_says_if_it_is_exceeded_or_nothing_was_measured() {
-        let measured = Measured { flavour: Flavour::Ours, nodes: 3, busy_percent: 6.4 };
+        let measured = Measured {
+            flavour: Flavour::Ours,
+            nodes: 3,
+            busy_percent: 6.4,
+        };
         let row = |samples: &[f64], bound| measured.row("idle", "ms", samples.to_vec(), bound);
-        let rows = [row(&[3.0, 200.0, 1.5], 250.0), row(&[251.0], 250.0), row(&[], f64::INFINITY)];
+        let rows = [
+            row(&[3.0, 200.0, 1.5], 250.0),
+            row(&[251.0], 250.0),
+            row(&[], f64::INFINITY),
+        ];
         assert_eq!(
             rows.each_ref().map(Row::line),
             [

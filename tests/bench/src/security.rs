@@ -54,8 +54,15 @@ impl SecurityPart {
 
 /// Returns whether all figures are within their bounds.
 pub(crate) fn run(options: &Security) -> bool {
-    let &Security { only: ref parts, trials, json } = options;
-    let mut table = Table { json, is_within: true };
+    let &Security {
+        only: ref parts,
+        trials,
+        json,
+    } = options;
+    let mut table = Table {
+        json,
+        is_within: true,
+    };
     if !json {
         println!("| figure | measured | bound |\n|---|---|---|");
     }
@@ -84,8 +91,18 @@ fn measure_joins(trials: usize, table: &mut Table) {
     let usual = median(&usual);
     table.add("time to join, median", usual, "ms", f64::INFINITY);
     let least = rates.into_iter().fold(f64::INFINITY, f64::min);
-    table.add("forged handshake packets, lowest rate", least.round(), "/s", f64::INFINITY);
-    table.add("time to join during the flood, median", median(&flooded), "ms", 2.0 * usual);
+    table.add(
+        "forged handshake packets, lowest rate",
+        least.round(),
+        "/s",
+        f64::INFINITY,
+    );
+    table.add(
+        "time to join during the flood, median",
+        median(&flooded),
+        "ms",
+        2.0 * usual,
+    );
 }
 
 /// Prints each figure as soon as it is measured.
@@ -109,11 +126,19 @@ impl Table {
             return;
         }
         let show = |value: f64| {
-            let number = if value.fract() == 0.0 { format!("{value:.0}") } else { rounded(value) };
+            let number = if value.fract() == 0.0 {
+                format!("{value:.0}")
+            } else {
+                rounded(value)
+            };
             format!("{number} {unit}").trim_end().to_owned()
         };
         let verdict = if ok { "" } else { ", OVER" };
-        let bound = if bound.is_finite() { show(bound) + verdict } else { String::new() };
+        let bound = if bound.is_finite() {
+            show(bound) + verdict
+        } else {
+            String::new()
+        };
         println!("| {figure} | {} | {bound} |", show(value));
     }
 }

@@ -25,15 +25,21 @@ pub(crate) struct Syscalls {
 
 pub(crate) fn run(options: &Syscalls) {
     let nodes = options.nodes;
-    let mut ring =
-        Candidate::start(Spec { flavour: Flavour::Ours, nodes, token_ms: None, ..Spec::default() });
+    let mut ring = Candidate::start(Spec {
+        flavour: Flavour::Ours,
+        nodes,
+        token_ms: None,
+        ..Spec::default()
+    });
     let senders = options.senders.unwrap_or(nodes).clamp(1, nodes);
     println!("| bytes | system calls per token visit | by name |\n|---|---|---|");
     for &size in &options.sizes {
         let calls = ring.calls(size, senders, Duration::from_secs_f64(options.seconds));
         let all: f64 = calls.iter().map(|(_, count)| count).sum();
         let frequent = calls.iter().filter(|(_, count)| *count >= 0.01);
-        let names: Vec<_> = frequent.map(|(name, count)| format!("{name} {count:.2}")).collect();
+        let names: Vec<_> = frequent
+            .map(|(name, count)| format!("{name} {count:.2}"))
+            .collect();
         println!("| {size} | {all:.1} | {} |", names.join(", "));
     }
 }

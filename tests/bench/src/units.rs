@@ -18,7 +18,11 @@ pub(crate) fn readable(value: f64) -> String {
 
 /// With two decimals.
 pub(crate) fn ratio(value: f64) -> String {
-    if value.is_infinite() { "∞".to_owned() } else { format!("{value:.2}") }
+    if value.is_infinite() {
+        "∞".to_owned()
+    } else {
+        format!("{value:.2}")
+    }
 }
 
 /// A time in µs, ms or s, whichever fits.
@@ -38,11 +42,25 @@ mod tests {
     #[test]
     fn numbers_have_commas_between_thousands() {
         let numbers = [0.256, 7.4, 74.04, 740.4, 7_404.4, 58_528.2, 1_047_552.0].map(readable);
-        assert_eq!(numbers, ["0.26", "7.40", "74.0", "740", "7,404", "58,528", "1,047,552"]);
+        assert_eq!(
+            numbers,
+            [
+                "0.26",
+                "7.40",
+                "74.0",
+                "740",
+                "7,404",
+                "58,528",
+                "1,047,552"
+            ]
+        );
     }
 
     #[test]
     fn a_time_has_the_unit_that_fits() {
-        assert_eq!([63.14, 7_000.0, 8_036_000.0].map(time), ["63.1 µs", "7.00 ms", "8.04 s"]);
+        assert_eq!(
+            [63.14, 7_000.0, 8_036_000.0].map(time),
+            ["63.1 µs", "7.00 ms", "8.04 s"]
+        );
     }
 }

@@ -16,8 +16,13 @@ pub fn run(bytes: &[u8]) {
     if let Ok(invitation) = Invitation::from_text(&String::from_utf8_lossy(bytes)) {
         assert_eq!(Invitation::from_text(&invitation.to_text()), Ok(invitation));
     }
-    let clusters = [1, 2].map(|byte| Invitation::new("shop", ArbiterKey::new(Zeroizing::new([byte; 32]))));
-    let (mut input, mut now, from) = (Input(bytes), Instant::from_nanos(0), ([192, 0, 2, 1], 1).into());
+    let clusters =
+        [1, 2].map(|byte| Invitation::new("shop", ArbiterKey::new(Zeroizing::new([byte; 32]))));
+    let (mut input, mut now, from) = (
+        Input(bytes),
+        Instant::from_nanos(0),
+        ([192, 0, 2, 1], 1).into(),
+    );
     let (mut shared, mut private) = (Arbiter::default(), Arbiter::default());
     shared.serve(now, 1, &clusters);
     private.serve(now, 1, &clusters[..1]);
@@ -45,7 +50,9 @@ pub fn run(bytes: &[u8]) {
         }
         if let Some(answer) = answer {
             assert!(answer.len() <= datagram.len());
-            cookies[which] = Answer::open(key, &answer).expect("sealed with the same key").cookie;
+            cookies[which] = Answer::open(key, &answer)
+                .expect("sealed with the same key")
+                .cookie;
             assert_eq!(
                 shared.handle_datagram(now, from, &answer),
                 None,
@@ -62,10 +69,18 @@ fn claim(input: &mut Input<'_>, mut cookie: Cookie) -> Claim {
         cookie.issued_at = Instant::from_nanos(input.number());
     }
     Claim {
-        from: Member { node: node(input.u8()), boot: BootId(input.number()) },
+        from: Member {
+            node: node(input.u8()),
+            boot: BootId(input.number()),
+        },
         sent_at: Instant::from_nanos(input.number()),
         cookie,
-        side: input.take(usize::from(flags >> 5)).iter().copied().map(node).collect(),
+        side: input
+            .take(usize::from(flags >> 5))
+            .iter()
+            .copied()
+            .map(node)
+            .collect(),
         is_renewal: flags & 1 != 0,
     }
 }

@@ -8,8 +8,8 @@ use protocol::{
     groups::{Assembled, Assembler, Packer},
     ring::{Boot, Class, Guarantee, Ring, RingSettings},
     wire::{
-        Entries, Fragment, Frame, HoldCancel, Join, Marks, Part, REGULAR_HEAD_BYTES, ReachTable, RegularHead,
-        Seq,
+        Entries, Fragment, Frame, HoldCancel, Join, Marks, Part, REGULAR_HEAD_BYTES, ReachTable,
+        RegularHead, Seq,
     },
 };
 
@@ -29,8 +29,13 @@ const MESSAGE_BYTES_MAX: usize = 1 << 16;
 const QUEUE_BYTES_MAX: usize = 1 << 18;
 
 /// Where the order of messages holds: the sync, the node itself, and three programs.
-const SENDERS: [(Class, u64); 5] =
-    [(Class::Sync, 0), (Class::Control, 0), (Class::Client, 0), (Class::Client, 1), (Class::Client, 2)];
+const SENDERS: [(Class, u64); 5] = [
+    (Class::Sync, 0),
+    (Class::Control, 0),
+    (Class::Client, 0),
+    (Class::Client, 1),
+    (Class::Client, 2),
+];
 
 /// An honest sender packs messages, and a receiver reassembles them. For each of [`SENDERS`], the same messages must
 /// arrive in the same order, for all sizes. The frames pass the same checks as those from the network. A message's first
@@ -54,12 +59,18 @@ fn messages_come_back(input: &mut Input<'_>) {
                 let head = [vec![fill % 5], vec![fill; usize::from(what / 4)]].concat();
                 let body = vec![!fill; usize::from(input.u16()) >> (what / 8 % 8)];
                 let whole = [&head[..], &body].concat();
-                if packer.push(class, program, Guarantee::Agreed, head.into(), body.into()).is_ok() {
+                if packer
+                    .push(class, program, Guarantee::Agreed, head.into(), body.into())
+                    .is_ok()
+                {
                     sent[sender].push_back(whole);
                 } else {
-                    let full =
-                        class == Class::Client && packer.queued_bytes() + whole.len() > QUEUE_BYTES_MAX;
-                    assert!(full || whole.len() > MESSAGE_BYTES_MAX, "a message within the limits is taken");
+                    let full = class == Class::Client
+                        && packer.queued_bytes() + whole.len() > QUEUE_BYTES_MAX;
+                    assert!(
+                        full || whole.len() > MESSAGE_BYTES_MAX,
+                        "a message within the limits is taken"
+                    );
                 }
             }
             1 if fill == 0 => {
@@ -86,26 +97,46 @@ fn messages_come_back(input: &mut Input<'_>) {
             check(&mut sent, message);
         }
     }
-    assert!(sent.iter().all(VecDeque::is_empty) && packer.queued_bytes() == 0, "all messages have arrived");
+    assert!(
+        sent.iter().all(VecDeque::is_empty) && packer.queued_bytes() == 0,
+        "all messages have arrived"
+    );
 }
 
 /// Transfers one frame from the sender to the receiver.
 fn frame(packer: &mut Packer, room: usize, place: u64, assembler: &mut Assembler) -> Vec<Bytes> {
-    let ring = RingId { seq: RingSeq(4), rep: node(1), nonce: 1 };
+    let ring = RingId {
+        seq: RingSeq(4),
+        rep: node(1),
+        nonce: 1,
+    };
     let mut entries = BytesMut::new();
-    let Some(packed) = packer.fill(&mut entries, room) else { return Vec::new() };
+    let Some(packed) = packer.fill(&mut entries, room) else {
+        return Vec::new();
+    };
     assert!(entries.len() <= room);
     let (guarantee, count) = (packed.guarantee, packed.count);
-    let head = RegularHead { guarantee, count, sender: node(1), ring, seq: Seq(place) };
+    let head = RegularHead {
+        guarantee,
+        count,
+        sender: node(1),
+        ring,
+        seq: Seq(place),
+    };
     let mut bytes = BytesMut::new();
     head.encode(&mut bytes);
     assert_eq!(bytes.len(), REGULAR_HEAD_BYTES);
     bytes.extend_from_slice(&entries);
     let bytes = bytes.freeze();
-    assert!(matches!(Frame::decode(&bytes), Ok(Frame::Regular(_))), "what is sent is understood");
+    assert!(
+        matches!(Frame::decode(&bytes), Ok(Frame::Regular(_))),
+        "what is sent is understood"
+    );
     let taken = Entries::new(&head, &bytes).filter_map(|entry| match entry.fragment {
         None => Some(Bytes::copy_from_slice(entry.bytes)),
-        Some(fragment) => assembler.push(node(1), fragment, &bytes, entry.bytes).map(Assembled::joined),
+        Some(fragment) => assembler
+            .push(node(1), fragment, &bytes, entry.bytes)
+            .map(Assembled::joined),
     });
     taken.collect()
 }
@@ -123,32 +154,66 @@ fn pieces_of_any_sender(input: &mut Input<'_>) {
         if bytes.is_empty() || end > u64::from(total) {
             continue;
         }
-        let piece = Fragment { message: u32::from(what % 4), offset, total };
+        let piece = Fragment {
+            message: u32::from(what % 4),
+            offset,
+            total,
+        };
         if let Some(whole) = assembler.push(node(u32::from(from % 4) + 1), piece, &bytes, &bytes) {
             let whole = whole.joined();
             assert!(whole.len() == total as usize && whole.len() <= MESSAGE_BYTES_MAX);
         }
         let held = memory::live().saturating_sub(before);
-        assert!(held <= 9 * (MESSAGE_BYTES_MAX + 4096), "{held} bytes are held for four senders");
+        assert!(
+            held <= 9 * (MESSAGE_BYTES_MAX + 4096),
+            "{held} bytes are held for four senders"
+        );
     }
 }
 
 /// Parts of frames from arbitrary peers, sent to a node that only listens.
 fn parts_of_any_peer(input: &mut Input<'_>) {
-    let boot = Boot { id: BootId(1), seed: 1, entropy: Default::default, ring_seq: RingSeq(0) };
+    let boot = Boot {
+        id: BootId(1),
+        seed: 1,
+        entropy: Default::default,
+        ring_seq: RingSeq(0),
+    };
     let mut ring = Ring::new(settings(), boot, Instant::ZERO);
-    let ring_id = RingId { seq: RingSeq(8), rep: node(2), nonce: 5 };
+    let ring_id = RingId {
+        seq: RingSeq(8),
+        rep: node(2),
+        nonce: 5,
+    };
     let mut whole = BytesMut::new();
     match input.u8() % 3 {
-        0 => HoldCancel { ring: ring_id, token_seq: 1 }.encode(&mut whole),
+        0 => HoldCancel {
+            ring: ring_id,
+            token_seq: 1,
+        }
+        .encode(&mut whole),
         1 => {
             let members = (0..input.u8() % 129)
-                .map(|number| Member { node: node(u32::from(number) + 1), boot: BootId(7) })
+                .map(|number| Member {
+                    node: node(u32::from(number) + 1),
+                    boot: BootId(7),
+                })
                 .collect();
-            let reach = ReachTable { members, rows: Vec::new() };
+            let reach = ReachTable {
+                members,
+                rows: Vec::new(),
+            };
             let none = Marks::default();
             let ring_seq = RingSeq(input.number());
-            Join { ring_seq, serial: 1, reach, fail: none, heard: none, chosen: none }.encode(&mut whole);
+            Join {
+                ring_seq,
+                serial: 1,
+                reach,
+                fail: none,
+                heard: none,
+                chosen: none,
+            }
+            .encode(&mut whole);
         }
         _ => whole.extend_from_slice(input.chunk()),
     }
@@ -159,8 +224,17 @@ fn parts_of_any_peer(input: &mut Input<'_>) {
         let size = whole.len().div_ceil(usize::from(count)).max(1);
         let bytes = whole.chunks(size).nth(usize::from(index)).unwrap_or(b"x");
         let mut frame = BytesMut::new();
-        Part { id, index, count, bytes }.encode(&mut frame);
-        let member = Member { node: node(u32::from(from % 4) + 2), boot: BootId(u64::from(from / 4)) };
+        Part {
+            id,
+            index,
+            count,
+            bytes,
+        }
+        .encode(&mut frame);
+        let member = Member {
+            node: node(u32::from(from % 4) + 2),
+            boot: BootId(u64::from(from / 4)),
+        };
         let _ = ring.handle_frame(Instant::ZERO, member, &frame);
         ring.handle_drained(Instant::ZERO);
         while ring.poll_output().is_some() {}
@@ -175,7 +249,10 @@ fn settings() -> RingSettings {
             config::fuzzing::parse(crate::config_text::NODES).expect("they are right").executive.ring;
     }
     let listen = Duration::from_secs(1);
-    SETTINGS.with(|settings| RingSettings { listen, ..settings.clone() })
+    SETTINGS.with(|settings| RingSettings {
+        listen,
+        ..settings.clone()
+    })
 }
 
 fn node(id: u32) -> NodeId {

@@ -7,7 +7,11 @@ use crate::text;
 
 /// Parses arbitrary text.
 pub fn run(bytes: &[u8]) {
-    let syntax = text::Syntax { file: "corosync.conf", nodes: NODES, parse: fuzzing::parse_conf };
+    let syntax = text::Syntax {
+        file: "corosync.conf",
+        nodes: NODES,
+        parse: fuzzing::parse_conf,
+    };
     text::run(bytes, syntax, survives);
 }
 
@@ -15,13 +19,24 @@ fn survives(text: &str) {
     let converted = convert::convert(text, "corosync.conf");
     match fuzzing::parse_conf(text) {
         Ok(config) => {
-            assert_eq!(config.executive.links.check(), Ok(()), "settings that cannot be");
+            assert_eq!(
+                config.executive.links.check(),
+                Ok(()),
+                "settings that cannot be"
+            );
             let converted = converted.expect("what is good can be converted");
             let again = fuzzing::parse(&converted.text).expect("it is as good as before");
-            assert_eq!(settings(&config), settings(&again), "a conversion changes a setting");
+            assert_eq!(
+                settings(&config),
+                settings(&again),
+                "a conversion changes a setting"
+            );
         }
         Err(problems) => {
-            assert!(problems.iter().next().is_some(), "refused without a message");
+            assert!(
+                problems.iter().next().is_some(),
+                "refused without a message"
+            );
             assert!(!problems.to_string().is_empty());
         }
     }
@@ -29,7 +44,15 @@ fn survives(text: &str) {
 
 /// All settings that a node uses.
 fn settings(config: &Config) -> String {
-    let Config { executive, cluster, quorum, ipc, logging, system, .. } = config;
+    let Config {
+        executive,
+        cluster,
+        quorum,
+        ipc,
+        logging,
+        system,
+        ..
+    } = config;
     format!("{executive:?} {cluster:?} {quorum:?} {ipc:?} {logging:?} {system:?}")
 }
 

@@ -4,7 +4,11 @@ use crate::text;
 
 /// Parses arbitrary text.
 pub fn run(bytes: &[u8]) {
-    let syntax = text::Syntax { file: "corosync.toml", nodes: NODES, parse: config::fuzzing::parse };
+    let syntax = text::Syntax {
+        file: "corosync.toml",
+        nodes: NODES,
+        parse: config::fuzzing::parse,
+    };
     text::run(bytes, syntax, survives);
 }
 
@@ -16,7 +20,10 @@ fn survives(text: &str) {
             assert_eq!(executive.ring.node, executive.links.node);
         }
         Err(problems) => {
-            assert!(problems.iter().next().is_some(), "refused without a message");
+            assert!(
+                problems.iter().next().is_some(),
+                "refused without a message"
+            );
             assert!(!problems.to_string().is_empty());
         }
     }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use protocol::{
     BootId, Member, NodeId,
     crypto::{
-        Class, ClusterKey, ClusterSecret, Header, Opener, Protection, Salt, SealBuffer, Sealed, Sealer,
-        SenderKeys,
+        Class, ClusterKey, ClusterSecret, Header, Opener, Protection, Salt, SealBuffer, Sealed,
+        Sealer, SenderKeys,
         noise::Key,
         replay::{ReplayError, ReplayWindow},
     },
@@ -53,13 +53,20 @@ fn openings(input: &mut Input<'_>) {
     let mut sealer = Sealer::new(secret, SENDER, keys());
     let mut opener = Opener::after(SENDER, 0, Some(keys()));
     // Each datagram with its payload and its destination.
-    let (mut datagrams, mut opened) = (Vec::<(Vec<u8>, &[u8], Option<NodeId>)>::new(), BTreeSet::new());
+    let (mut datagrams, mut opened) = (
+        Vec::<(Vec<u8>, &[u8], Option<NodeId>)>::new(),
+        BTreeSet::new(),
+    );
     // The packet number 0 counts as already seen.
     seal(&mut sealer, secret, Class::Link, None, b"");
     while !input.is_empty() && datagrams.len() < 8 {
         let (flags, which) = (input.u8(), usize::from(input.u8()));
         if flags & 1 == 0 || datagrams.is_empty() {
-            let class = if flags & 2 == 0 { Class::Frame } else { Class::Link };
+            let class = if flags & 2 == 0 {
+                Class::Frame
+            } else {
+                Class::Link
+            };
             let to = [None, Some(ME), Some(SENDER.node)][usize::from(flags >> 2 & 3) % 3];
             let text = input.chunk();
             datagrams.push((seal(&mut sealer, secret, class, to, text), text, to));
@@ -77,16 +84,23 @@ fn openings(input: &mut Input<'_>) {
             _ => {}
         }
         let same = arrived == *genuine;
-        let Ok(sealed) = Sealed::parse(&mut arrived) else { continue };
+        let Ok(sealed) = Sealed::parse(&mut arrived) else {
+            continue;
+        };
         let authentic = secret.suite() != Protection::Cleartext.suite();
         let number = sealed.header.number;
         let result = match sealed.header.class {
             Class::Frame => opener.open(sealed, ME),
-            Class::Link => sealed.open_link(secret, ME).and_then(|text| opener.accept(number).map(|()| text)),
+            Class::Link => sealed
+                .open_link(secret, ME)
+                .and_then(|text| opener.accept(number).map(|()| text)),
         };
         match result {
             Ok(text) if authentic => {
-                assert!(same && to.is_none_or(|to| to == ME), "only what was sealed for this node opens");
+                assert!(
+                    same && to.is_none_or(|to| to == ME),
+                    "only what was sealed for this node opens"
+                );
                 assert_eq!(&*text, *sent);
                 assert!(opened.insert(which), "and only once");
             }
@@ -122,26 +136,44 @@ fn windows(input: &mut Input<'_>) {
         let remembered = number > start && highest.saturating_sub(number) < ReplayWindow::WINDOW;
         match window.check(number) {
             Ok(()) => {
-                assert!(remembered && !seen.contains(&number), "{number} is taken twice");
+                assert!(
+                    remembered && !seen.contains(&number),
+                    "{number} is taken twice"
+                );
                 assert!(number.saturating_sub(highest) <= ReplayWindow::AHEAD_MAX);
                 window.mark(number);
                 seen.insert(number);
-                assert!(window.check(number).is_err(), "{number} could be taken again");
+                assert!(
+                    window.check(number).is_err(),
+                    "{number} could be taken again"
+                );
             }
             Err(ReplayError::Seen { .. }) => assert!(seen.contains(&number), "{number} is new"),
             Err(ReplayError::TooOld { .. }) => assert!(!remembered, "{number} is not old"),
-            Err(ReplayError::FarAhead { .. }) => assert!(number - highest > ReplayWindow::AHEAD_MAX),
+            Err(ReplayError::FarAhead { .. }) => {
+                assert!(number - highest > ReplayWindow::AHEAD_MAX)
+            }
         }
-        assert_eq!(window.highest(), highest.max(seen.last().copied().unwrap_or(highest)));
+        assert_eq!(
+            window.highest(),
+            highest.max(seen.last().copied().unwrap_or(highest))
+        );
     }
 }
 
 const ME: NodeId = NodeId::new(1).expect("not zero");
-const SENDER: Member = Member { node: NodeId::new(2).expect("not zero"), boot: BootId(7) };
+const SENDER: Member = Member {
+    node: NodeId::new(2).expect("not zero"),
+    boot: BootId(7),
+};
 
 /// One secret for each cipher suite.
 static SECRETS: LazyLock<[ClusterSecret; 3]> = LazyLock::new(|| {
     let key = || ClusterKey(Bytes::from_static(&[3; 32]).to_vec().into());
-    [Protection::Aes256Gcm(key()), Protection::HmacSha256(key()), Protection::Cleartext]
-        .map(|protection| ClusterSecret::new(&protection, "fuzz"))
+    [
+        Protection::Aes256Gcm(key()),
+        Protection::HmacSha256(key()),
+        Protection::Cleartext,
+    ]
+    .map(|protection| ClusterSecret::new(&protection, "fuzz"))
 });

@@ -7,7 +7,9 @@ use std::{collections::VecDeque, net::SocketAddr, time::Duration};
 
 use protocol::{
     BootId, Instant, Member, NodeId,
-    crypto::{Class, ClusterKey, ClusterSecret, Protection, Salt, SealBuffer, Sealed, Sealer, SenderKeys},
+    crypto::{
+        Class, ClusterKey, ClusterSecret, Protection, Salt, SealBuffer, Sealed, Sealer, SenderKeys,
+    },
     links::{Destination, LinkSettings, Links, PeerSettings, Routing},
 };
 
@@ -46,12 +48,16 @@ pub fn run(bytes: &[u8]) {
             6 => flying.extend(flying.front().cloned()),
             7 => _ = flying.pop_front(),
             kind => {
-                let Some((from, mut datagram)) = flying.pop_front() else { continue };
+                let Some((from, mut datagram)) = flying.pop_front() else {
+                    continue;
+                };
                 if kind < 11 {
                     rewrite(&mut datagram, node(1 - from), &mut input);
                 }
                 let to = &mut nodes[1 - from];
-                if let Ok(Some(opened)) = to.handle_datagram(now, address(from).into(), &mut datagram) {
+                if let Ok(Some(opened)) =
+                    to.handle_datagram(now, address(from).into(), &mut datagram)
+                {
                     assert_eq!(opened.frame, FRAME, "the attacker has no sender key");
                 }
             }
@@ -65,15 +71,28 @@ fn rewrite(datagram: &mut Vec<u8>, to: NodeId, input: &mut Input<'_>) {
     let sealed = Sealed::parse(&mut copy).expect("a node has sealed it");
     let header = sealed.header;
     let secrets = [0, 1].map(|key| ClusterSecret::new(&protection(key), "fuzz"));
-    let Some(secret) = secrets.iter().find(|secret| secret.id() == header.key) else { return };
-    let Ok(text) = sealed.open_link(secret, to) else { return };
+    let Some(secret) = secrets.iter().find(|secret| secret.id() == header.key) else {
+        return;
+    };
+    let Ok(text) = sealed.open_link(secret, to) else {
+        return;
+    };
     let (mut text, at, bytes) = (text.to_vec(), usize::from(input.u8()), input.chunk());
     if bytes.is_empty() {
         text.truncate(at);
     }
-    text.iter_mut().skip(at).zip(bytes).for_each(|(old, new)| *old = *new);
-    let mut sealer =
-        Sealer::new(secret, Member { node: header.sender, boot: header.session }, SenderKeys::cleartext());
+    text.iter_mut()
+        .skip(at)
+        .zip(bytes)
+        .for_each(|(old, new)| *old = *new);
+    let mut sealer = Sealer::new(
+        secret,
+        Member {
+            node: header.sender,
+            boot: header.session,
+        },
+        SenderKeys::cleartext(),
+    );
     sealer.skip_to(header.number);
     let mut batch = SealBuffer::default();
     batch.lay_out(Class::Link, Some(to), &text);
@@ -84,18 +103,30 @@ fn rewrite(datagram: &mut Vec<u8>, to: NodeId, input: &mut Input<'_>) {
 fn take(links: &mut Links) -> Vec<Vec<u8>> {
     links.seal(Salt(0));
     let batch = links.transmits();
-    let datagrams = batch.transmits().iter().map(|sent| batch.bytes()[sent.start..][..sent.len].to_vec());
+    let datagrams = batch
+        .transmits()
+        .iter()
+        .map(|sent| batch.bytes()[sent.start..][..sent.len].to_vec());
     let datagrams = datagrams.collect();
     batch.clear();
     datagrams
 }
 
 fn start(index: usize, life: u64, now: Instant) -> Links {
-    Links::new(settings(index, 0), BootId(life << 1 | index as u64), life, Default::default, now)
+    Links::new(
+        settings(index, 0),
+        BootId(life << 1 | index as u64),
+        life,
+        Default::default,
+        now,
+    )
 }
 
 fn settings(index: usize, key: u8) -> LinkSettings {
-    let peer = PeerSettings { node: node(1 - index), addresses: address(1 - index).into() };
+    let peer = PeerSettings {
+        node: node(1 - index),
+        addresses: address(1 - index).into(),
+    };
     LinkSettings::new(node(index), protection(key), "fuzz".to_owned(), vec![peer])
 }
 

@@ -83,7 +83,9 @@ fn step(cluster: &mut Cluster, input: &mut Input<'_>) {
                 cluster.delay(datagram);
             }
         }
-        23 => cluster.pass_time(Duration::from_micros(u64::from(input.u8()) * u64::from(input.u8()) * 40)),
+        23 => cluster.pass_time(Duration::from_micros(
+            u64::from(input.u8()) * u64::from(input.u8()) * 40,
+        )),
         24 => cluster.toggle_silence(liar),
         25 => cluster.restart(liar),
         26 | 27 => multicast(cluster, usize::from(what >> 5) % 3, input),
@@ -101,7 +103,10 @@ fn step(cluster: &mut Cluster, input: &mut Input<'_>) {
 fn multicast(cluster: &mut Cluster, node: usize, input: &mut Input<'_>) {
     let (what, len) = (input.u8(), usize::from(input.u8()));
     let message = vec![what; len << (what >> 5)].into();
-    let request = cpg::Request::Multicast { guarantee: u32::from(what % 4), message };
+    let request = cpg::Request::Multicast {
+        guarantee: u32::from(what % 4),
+        message,
+    };
     cluster.request(node, Request::Cpg(request));
 }
 

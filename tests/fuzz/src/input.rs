@@ -40,7 +40,9 @@ impl<'a> Input<'a> {
         match kind % 6 {
             0 | 1 => small,
             2 => u64::MAX - small,
-            3 => (1_u64 << (kind / 6 % 64)).wrapping_add(small).wrapping_sub(128),
+            3 => (1_u64 << (kind / 6 % 64))
+                .wrapping_add(small)
+                .wrapping_sub(128),
             4 => u64::from(u32::MAX).wrapping_sub(small),
             _ => self.u64(),
         }

@@ -20,7 +20,11 @@ pub fn run(bytes: &[u8]) {
         (_, _, 0) => Service::Cfg,
         (_, _, _) => Service::Votequorum,
     };
-    let message = sized(input.0, if what % 4 == 0 { 16 } else { 24 }, what & 0x40 == 0);
+    let message = sized(
+        input.0,
+        if what % 4 == 0 { 16 } else { 24 },
+        what & 0x40 == 0,
+    );
     match (what % 4, service) {
         (0, _) => request(service, message),
         (1, _) => {
@@ -43,19 +47,29 @@ pub fn run(bytes: &[u8]) {
             }
         }
         (_, Service::Evs) => {
-            let asked = [evs::Request::MembershipGet, evs::Request::Join { groups: Vec::new() }];
+            let asked = [
+                evs::Request::MembershipGet,
+                evs::Request::Join { groups: Vec::new() },
+            ];
             if let Ok(reply) = Reply::decode_evs(&asked[usize::from(to) % 2], message) {
                 let _ = encoded(&reply);
             }
         }
         (_, Service::Quorum) => {
-            let asked = [quorum::Request::GetQuorate, quorum::Request::GetType, quorum::Request::TrackStop];
+            let asked = [
+                quorum::Request::GetQuorate,
+                quorum::Request::GetType,
+                quorum::Request::TrackStop,
+            ];
             if let Ok(reply) = Reply::decode_quorum(&asked[usize::from(to) % 3], message) {
                 let _ = encoded(&reply);
             }
         }
         (_, Service::Votequorum) => {
-            let asked = [votequorum::Request::GetInfo { nodeid: 1 }, votequorum::Request::TrackStop];
+            let asked = [
+                votequorum::Request::GetInfo { nodeid: 1 },
+                votequorum::Request::TrackStop,
+            ];
             if let Ok(reply) = Reply::decode_votequorum(&asked[usize::from(to) % 2], message) {
                 let _ = encoded(&reply);
             }
@@ -84,7 +98,9 @@ pub fn sized(bytes: &[u8], header_bytes: usize, right: bool) -> Bytes {
 
 fn request(service: Service, message: Bytes) {
     let again = match Incoming::decode(service, message) {
-        Ok(Incoming::Request(Request::Cpg(request))) if has_every_field(&request) => encoded(&request),
+        Ok(Incoming::Request(Request::Cpg(request))) if has_every_field(&request) => {
+            encoded(&request)
+        }
         Ok(Incoming::Request(Request::Cfg(request))) => {
             let again = encoded(&request);
             assert_eq!(
@@ -98,17 +114,29 @@ fn request(service: Service, message: Bytes) {
         Ok(Incoming::Request(Request::Cmap(cmap::Request::Set { value: Err(_), .. }))) => return,
         Ok(Incoming::Request(Request::Cmap(request))) => {
             let again = Incoming::decode(service, encoded(&request));
-            assert_eq!(again, Ok(Incoming::Request(Request::Cmap(request))), "the same value");
+            assert_eq!(
+                again,
+                Ok(Incoming::Request(Request::Cmap(request))),
+                "the same value"
+            );
             return;
         }
         Ok(Incoming::Request(Request::Evs(request))) => {
             let again = Incoming::decode(service, encoded(&request));
-            assert_eq!(again, Ok(Incoming::Request(Request::Evs(request))), "the same value");
+            assert_eq!(
+                again,
+                Ok(Incoming::Request(Request::Evs(request))),
+                "the same value"
+            );
             return;
         }
         Ok(Incoming::Request(Request::Quorum(request))) => {
             let again = Incoming::decode(service, encoded(&request));
-            assert_eq!(again, Ok(Incoming::Request(Request::Quorum(request))), "the same value");
+            assert_eq!(
+                again,
+                Ok(Incoming::Request(Request::Quorum(request))),
+                "the same value"
+            );
             return;
         }
         // An invalid name has no encoding of its own, so the results may differ.
@@ -120,17 +148,25 @@ fn request(service: Service, message: Bytes) {
         Ok(Incoming::ZeroCopy(cpg::ZeroCopy::Allocate { path, .. })) if path.len() == 128 => return,
         Ok(Incoming::ZeroCopy(zero_copy)) => {
             let again = encoded(&zero_copy);
-            assert_eq!(Incoming::decode(service, again), Ok(Incoming::ZeroCopy(zero_copy)));
+            assert_eq!(
+                Incoming::decode(service, again),
+                Ok(Incoming::ZeroCopy(zero_copy))
+            );
             return;
         }
         Ok(_) | Err(_) => return,
     };
-    assert!(matches!(Incoming::decode(service, again), Ok(Incoming::Request(Request::Cpg(_)))));
+    assert!(matches!(
+        Incoming::decode(service, again),
+        Ok(Incoming::Request(Request::Cpg(_)))
+    ));
 }
 
 /// Whether all fields of the request have an encoding. Invalid names and kinds have none.
 fn has_every_field(request: &cpg::Request) -> bool {
-    use cpg::Request::{GroupStatus, IterationInitialize, Join, Leave, MembershipGet, PartialMulticast};
+    use cpg::Request::{
+        GroupStatus, IterationInitialize, Join, Leave, MembershipGet, PartialMulticast,
+    };
     !matches!(
         request,
         Join { group: None, .. }
@@ -154,17 +190,30 @@ fn encoded(value: &impl Encode) -> Bytes {
 fn cpg_requests() -> [cpg::Request; 13] {
     let group = cpg::GroupName::new(b"g");
     [
-        cpg::Request::Join { group, pid: 1, flags: 0 },
+        cpg::Request::Join {
+            group,
+            pid: 1,
+            flags: 0,
+        },
         cpg::Request::Leave { group, pid: 1 },
-        cpg::Request::Multicast { guarantee: 2, message: Bytes::new() },
+        cpg::Request::Multicast {
+            guarantee: 2,
+            message: Bytes::new(),
+        },
         cpg::Request::MembershipGet { group },
         cpg::Request::LocalGet,
-        cpg::Request::IterationInitialize { group, kind: Some(cpg::IterationKind::All) },
+        cpg::Request::IterationInitialize {
+            group,
+            kind: Some(cpg::IterationKind::All),
+        },
         cpg::Request::IterationNext { handle: 1 },
         cpg::Request::IterationFinalize { handle: 1 },
         cpg::Request::Finalize,
         cpg::Request::GroupStatus { group: None },
-        cpg::Request::ZeroCopyExecute { guarantee: 2, message: Bytes::new() },
+        cpg::Request::ZeroCopyExecute {
+            guarantee: 2,
+            message: Bytes::new(),
+        },
         cpg::Request::PartialMulticast {
             guarantee: 2,
             message_bytes: 1,
@@ -178,14 +227,30 @@ fn cpg_requests() -> [cpg::Request; 13] {
 fn cmap_requests() -> [cmap::Request; 10] {
     let key = || cmap::Name::from("totem.token");
     [
-        cmap::Request::Set { key: key(), value: Ok(cmap::Value::U8(1)) },
+        cmap::Request::Set {
+            key: key(),
+            value: Ok(cmap::Value::U8(1)),
+        },
         cmap::Request::Delete { key: key() },
-        cmap::Request::Get { key: key(), room: 0 },
-        cmap::Request::Get { key: key(), room: 4 },
-        cmap::Request::AdjustInt { key: key(), step: 1 },
+        cmap::Request::Get {
+            key: key(),
+            room: 0,
+        },
+        cmap::Request::Get {
+            key: key(),
+            room: 4,
+        },
+        cmap::Request::AdjustInt {
+            key: key(),
+            step: 1,
+        },
         cmap::Request::IterInit { prefix: key() },
         cmap::Request::IterNext { handle: 1 },
-        cmap::Request::TrackAdd { name: key(), track_type: 2, instance: 1 },
+        cmap::Request::TrackAdd {
+            name: key(),
+            track_type: 2,
+            instance: 1,
+        },
         cmap::Request::TrackDelete { handle: 1 },
         cmap::Request::SetCurrentMap { map: 1 },
     ]
@@ -195,14 +260,20 @@ fn cfg_requests() -> [cfg::Request; 12] {
     [
         cfg::Request::RingStatusGet,
         cfg::Request::RingReenable,
-        cfg::Request::KillNode { nodeid: 1, reason: "why".to_owned() },
+        cfg::Request::KillNode {
+            nodeid: 1,
+            reason: "why".to_owned(),
+        },
         cfg::Request::TryShutdown { flags: 1 },
         cfg::Request::ReplyToShutdown { agrees: true },
         cfg::Request::GetNodeAddrs { nodeid: 1 },
         cfg::Request::LocalGet,
         cfg::Request::ReloadConfig,
         cfg::Request::ReopenLogFiles,
-        cfg::Request::NodeStatusGet { nodeid: 1, version: 1 },
+        cfg::Request::NodeStatusGet {
+            nodeid: 1,
+            version: 1,
+        },
         cfg::Request::TrackStart { flags: 0 },
         cfg::Request::TrackStop,
     ]

@@ -1,7 +1,10 @@
 //! Both sides of `corosync join`: against a stranger who changes its bytes, and against a peer that has the invitation.
 
 // The daemon is a program, not a library, so its source file is included here.
-#[expect(dead_code, reason = "the limit on the size is for the code that reads the socket")]
+#[expect(
+    dead_code,
+    reason = "the limit on the size is for the code that reads the socket"
+)]
 #[path = "../../../daemon/src/join/wire.rs"]
 mod wire;
 
@@ -32,12 +35,19 @@ fn stranger(mut input: Input<'_>) {
     let join = || {
         let credential = Credential::new(&[1; 16]);
         let (greeting, hello) = credential.hello(&Key::new([2; 32]));
-        let (mut node, reply) =
-            credential.reply(&array(&carry(0, hello)), &Key::new([3; 32])).map_err(|_| 0)?;
-        let (machine, request) = greeting.request(&array(&carry(1, reply)), &[]).map_err(|_| 1)?;
-        node.read_request(&array(&carry(2, request))).map_err(|_| 2)?;
+        let (mut node, reply) = credential
+            .reply(&array(&carry(0, hello)), &Key::new([3; 32]))
+            .map_err(|_| 0)?;
+        let (machine, request) = greeting
+            .request(&array(&carry(1, reply)), &[])
+            .map_err(|_| 1)?;
+        node.read_request(&array(&carry(2, request)))
+            .map_err(|_| 2)?;
         let answer = wire::decode_answer(input.0).unwrap_or_else(|| Err(String::new()));
-        machine.read_answer(&carry(3, node.answer(&answer))).map(drop).map_err(|_| 3)
+        machine
+            .read_answer(&carry(3, node.answer(&answer)))
+            .map(drop)
+            .map_err(|_| 3)
     };
     assert_eq!(join(), Err(which));
 }
@@ -45,26 +55,54 @@ fn stranger(mut input: Input<'_>) {
 /// An authentic request with any content.
 fn hostile_machine(input: Input<'_>) {
     let credential = Credential::new(&[1; 16]);
-    let mut machine = Handshake::new(Role::Initiator, &credential.psk, PROLOGUE, &Key::new([2; 32]));
+    let mut machine = Handshake::new(
+        Role::Initiator,
+        &credential.psk,
+        PROLOGUE,
+        &Key::new([2; 32]),
+    );
     let hello = [&credential.id[..], &machine.write(&[]).unwrap()].concat();
-    let (mut node, reply) = credential.reply(&array(&hello), &Key::new([3; 32])).unwrap();
+    let (mut node, reply) = credential
+        .reply(&array(&hello), &Key::new([3; 32]))
+        .unwrap();
     machine.read(&reply).unwrap();
-    let request = machine.into_transport().unwrap().write(&array::<{ REQUEST_BYTES - 16 }>(input.0)).unwrap();
+    let request = machine
+        .into_transport()
+        .unwrap()
+        .write(&array::<{ REQUEST_BYTES - 16 }>(input.0))
+        .unwrap();
     let addresses = node.read_request(&array(&request)).unwrap();
-    assert!(addresses.iter().all(|(link, address)| *link < 8 && !address.is_unspecified()));
+    assert!(
+        addresses
+            .iter()
+            .all(|(link, address)| *link < 8 && !address.is_unspecified())
+    );
 }
 
 /// An authentic answer with any content.
 fn hostile_node(input: Input<'_>) {
     let credential = Credential::new(&[1; 16]);
     let (greeting, hello) = credential.hello(&Key::new([2; 32]));
-    let mut node = Handshake::new(Role::Responder, &credential.psk, PROLOGUE, &Key::new([3; 32]));
+    let mut node = Handshake::new(
+        Role::Responder,
+        &credential.psk,
+        PROLOGUE,
+        &Key::new([3; 32]),
+    );
     node.read(&hello[credential.id.len()..]).unwrap();
-    let (machine, _) = greeting.request(&array(&node.write(&[]).unwrap()), &[]).unwrap();
+    let (machine, _) = greeting
+        .request(&array(&node.write(&[]).unwrap()), &[])
+        .unwrap();
     let mut node = node.into_transport().unwrap();
-    let answer: Vec<u8> =
-        input.0.chunks(MESSAGE_BYTES_MAX - 16).flat_map(|part| node.write(part).unwrap()).collect();
-    assert_eq!(machine.read_answer(&answer).is_ok(), wire::decode_answer(input.0).is_some());
+    let answer: Vec<u8> = input
+        .0
+        .chunks(MESSAGE_BYTES_MAX - 16)
+        .flat_map(|part| node.write(part).unwrap())
+        .collect();
+    assert_eq!(
+        machine.read_answer(&answer).is_ok(),
+        wire::decode_answer(input.0).is_some()
+    );
 }
 
 /// The first bytes, followed by zeros.

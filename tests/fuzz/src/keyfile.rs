@@ -1,6 +1,8 @@
 //! The key file, with arbitrary content and permissions.
 
-use std::{fs::Permissions, io::Write, os::fd::AsRawFd, os::unix::fs::PermissionsExt, path::PathBuf};
+use std::{
+    fs::Permissions, io::Write, os::fd::AsRawFd, os::unix::fs::PermissionsExt, path::PathBuf,
+};
 
 use config::keyfile::{KEY_BYTES_MAX, KEY_BYTES_MIN, KeyFileError, read};
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -14,8 +16,12 @@ pub fn run(data: &[u8]) {
     let content = input.0.repeat(times);
     let mut file = std::fs::File::from(memfd_create("key", MemfdFlags::CLOEXEC).expect("memory"));
     file.write_all(&content).expect("memory");
-    file.set_permissions(Permissions::from_mode(mode)).expect("it is ours");
-    match read(&PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))) {
+    file.set_permissions(Permissions::from_mode(mode))
+        .expect("it is ours");
+    match read(&PathBuf::from(format!(
+        "/proc/self/fd/{}",
+        file.as_raw_fd()
+    ))) {
         Ok(key) => {
             assert_eq!(*key.key.0, content);
             assert!((KEY_BYTES_MIN..=KEY_BYTES_MAX).contains(&content.len()) && mode & 0o007 == 0);
@@ -25,7 +31,9 @@ pub fn run(data: &[u8]) {
             assert_eq!(usize::try_from(bytes), Ok(content.len()));
             assert!(!(KEY_BYTES_MIN..=KEY_BYTES_MAX).contains(&content.len()));
         }
-        Err(KeyFileError::Exposed { mode: exposed }) => assert!(exposed == mode && mode & 0o007 != 0),
+        Err(KeyFileError::Exposed { mode: exposed }) => {
+            assert!(exposed == mode && mode & 0o007 != 0)
+        }
         // The owner has no read permission. For root, the file is readable nevertheless.
         Err(KeyFileError::Io(_)) => assert_eq!(mode & 0o400, 0),
         Err(error) => panic!("{error}"),

@@ -18,7 +18,10 @@ impl Mutator {
     pub fn new(mut kept: Vec<Vec<u8>>, seed: u64) -> Self {
         // An empty input always exists.
         kept.push(Vec::new());
-        Self { kept, random: Random(seed) }
+        Self {
+            kept,
+            random: Random(seed),
+        }
     }
 
     /// Replaces `input` by the next one.
@@ -56,7 +59,11 @@ impl Mutator {
                 let other = &self.kept[self.random.below(self.kept.len())];
                 let from = self.random.below(other.len() + 1);
                 let part = &other[from..(from + len).min(other.len())];
-                let replaced = if self.random.below(2) == 0 { part.len() } else { 0 };
+                let replaced = if self.random.below(2) == 0 {
+                    part.len()
+                } else {
+                    0
+                };
                 let end = (at + replaced).min(input.len());
                 drop(input.splice(at..end, part.iter().copied()));
             }

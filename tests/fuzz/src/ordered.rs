@@ -29,7 +29,10 @@ pub fn run(bytes: &[u8]) {
         let from = input.u8() % 3;
         staging.add(node(from), input.chunk());
     }
-    assert!(staging.processes() <= bytes.len(), "each takes at least four bytes, twice at most");
+    assert!(
+        staging.processes() <= bytes.len(),
+        "each takes at least four bytes, twice at most"
+    );
 }
 
 fn node(number: u8) -> NodeId {

@@ -48,11 +48,22 @@ struct Node {
 pub fn run(bytes: &[u8]) {
     let settings = crate::hostile_member::settings(1, 1);
     let memory = memory::live();
-    let boot = Boot { id: BootId(1), seed: 1, entropy: Default::default, ring_seq: RingSeq(0) };
+    let boot = Boot {
+        id: BootId(1),
+        seed: 1,
+        entropy: Default::default,
+        ring_seq: RingSeq(0),
+    };
     let now = Instant::from_nanos(1);
     let executive = Executive::new(settings, boot, now);
-    let mut node =
-        Node { executive, now, clients: [None; CLIENTS as usize], owed: BTreeMap::new(), next: 1, memory };
+    let mut node = Node {
+        executive,
+        now,
+        clients: [None; CLIENTS as usize],
+        owed: BTreeMap::new(),
+        next: 1,
+        memory,
+    };
     node.drain();
     let mut input = Input(bytes);
     while !input.is_empty() {
@@ -67,7 +78,8 @@ impl Node {
         match (what % 8, self.clients[place]) {
             (0, Some((_, client))) => {
                 self.clients[place] = None;
-                self.executive.handle_client(self.now, client, ClientChange::Gone);
+                self.executive
+                    .handle_client(self.now, client, ClientChange::Gone);
                 self.drain();
             }
             (7, _) => {
@@ -109,7 +121,10 @@ impl Node {
         }
         match Incoming::decode(service, sized(&bytes, 16, true)) {
             Ok(Incoming::Request(request)) => {
-                let silent = matches!(request, Request::Cpg(ipc::message::cpg::Request::Multicast { .. }));
+                let silent = matches!(
+                    request,
+                    Request::Cpg(ipc::message::cpg::Request::Multicast { .. })
+                );
                 // They wait for an ordered message, or for something that the daemon does.
                 let later = matches!(
                     request,
@@ -119,9 +134,12 @@ impl Node {
                             ..
                         })
                         | Request::Evs(
-                            evs::Request::MulticastJoined { .. } | evs::Request::MulticastGroups { .. }
+                            evs::Request::MulticastJoined { .. }
+                                | evs::Request::MulticastGroups { .. }
                         )
-                        | Request::Cfg(cfg::Request::TryShutdown { .. } | cfg::Request::ReloadConfig)
+                        | Request::Cfg(
+                            cfg::Request::TryShutdown { .. } | cfg::Request::ReloadConfig
+                        )
                 );
                 let before = self.owed.get(&client).copied().unwrap_or(0);
                 self.owed.insert(client, before + usize::from(!silent));
@@ -129,13 +147,17 @@ impl Node {
                 self.drain();
                 let after = self.owed.get(&client).copied().unwrap_or(0);
                 let connected = self.clients[place].is_some();
-                assert!(after <= before || later || !connected, "{after} answers are owed, {before} were");
+                assert!(
+                    after <= before || later || !connected,
+                    "{after} answers are owed, {before} were"
+                );
             }
             // The IPC server handles these requests itself.
             Ok(Incoming::ZeroCopy(_)) => {}
             Err(_) => {
                 self.clients[place] = None;
-                self.executive.handle_client(self.now, client, ClientChange::Gone);
+                self.executive
+                    .handle_client(self.now, client, ClientChange::Gone);
                 self.drain();
             }
         }
@@ -149,9 +171,12 @@ impl Node {
             assert!(effects <= EFFECTS_MAX, "one step has no end");
             match effect {
                 Effect::Transmit => self.executive.transmits(Salt::default()).clear(),
-                Effect::StoreRingSeq(seq) => self.executive.handle_done(self.now, Done::RingSeqStored(seq)),
+                Effect::StoreRingSeq(seq) => self
+                    .executive
+                    .handle_done(self.now, Done::RingSeqStored(seq)),
                 Effect::StoreVotes { record, .. } => {
-                    self.executive.handle_done(self.now, Done::VotesStored(record));
+                    self.executive
+                        .handle_done(self.now, Done::VotesStored(record));
                 }
                 Effect::Reply { client, reply } => {
                     self.check_reply(client, &reply);
@@ -172,14 +197,24 @@ impl Node {
     }
 
     fn check_reply(&self, client: ClientId, reply: &Reply) {
-        assert!(self.clients.iter().flatten().any(|&(_, connected)| connected == client), "it is gone");
+        assert!(
+            self.clients
+                .iter()
+                .flatten()
+                .any(|&(_, connected)| connected == client),
+            "it is gone"
+        );
         let mut bytes = Vec::new();
         reply.encode(&mut bytes);
         assert_eq!(bytes.len(), reply.encoded_bytes());
     }
 
     fn check_event(&self, client: ClientId, event: &Event) {
-        let to = self.clients.iter().flatten().find(|&&(_, connected)| connected == client);
+        let to = self
+            .clients
+            .iter()
+            .flatten()
+            .find(|&&(_, connected)| connected == client);
         let &(service, _) = to.expect("it is gone");
         let mut bytes = Vec::new();
         event.encode(&mut bytes);
@@ -188,12 +223,21 @@ impl Node {
         if let Event::CpgLong(long) = event {
             let mut joined = long.event.clone();
             if let cpg::Event::Deliver { message: first, .. }
-            | cpg::Event::PartialDeliver { fragment: first, .. } = &mut joined
+            | cpg::Event::PartialDeliver {
+                fragment: first, ..
+            } = &mut joined
             {
-                *first = [std::slice::from_ref(&*first), &long.rest].concat().concat().into();
+                *first = [std::slice::from_ref(&*first), &long.rest]
+                    .concat()
+                    .concat()
+                    .into();
             }
             whole = Event::Cpg(joined);
         }
-        assert_eq!(Event::decode(service, bytes.into()), Ok(whole), "as the client reads it");
+        assert_eq!(
+            Event::decode(service, bytes.into()),
+            Ok(whole),
+            "as the client reads it"
+        );
     }
 }

@@ -26,11 +26,16 @@ fn steps(ring: &mut Ring, input: &mut Input<'_>) {
         match input.u8() % 8 {
             0..=2 => {
                 let byte = input.u8();
-                let message =
-                    vec![byte; usize::from(byte) << [0, 0, 0, 0, 1, 2, 4, 12][usize::from(input.u8() % 8)]];
+                let message = vec![
+                    byte;
+                    usize::from(byte)
+                        << [0, 0, 0, 0, 1, 2, 4, 12][usize::from(input.u8() % 8)]
+                ];
                 match (ring.write(&message), &mut honest) {
                     (Ok(true), Some(queue)) => queue.push_back(message),
-                    (Ok(false), Some(queue)) => assert!(!queue.is_empty(), "an empty ring has room"),
+                    (Ok(false), Some(queue)) => {
+                        assert!(!queue.is_empty(), "an empty ring has room")
+                    }
                     (Err(error), Some(_)) => panic!("{error}"),
                     (Ok(_), None) => {}
                     // A broken ring is no longer used.
@@ -38,7 +43,9 @@ fn steps(ring: &mut Ring, input: &mut Input<'_>) {
                 }
             }
             3..=5 => match (ring.read(), &mut honest) {
-                (Ok(chunk), Some(queue)) => assert_eq!(chunk.as_deref(), queue.pop_front().as_deref()),
+                (Ok(chunk), Some(queue)) => {
+                    assert_eq!(chunk.as_deref(), queue.pop_front().as_deref())
+                }
                 (Err(error), Some(_)) => panic!("{error}"),
                 (Ok(_), None) => {}
                 (Err(_), None) => return,
@@ -50,7 +57,11 @@ fn steps(ring: &mut Ring, input: &mut Input<'_>) {
             _ => {
                 honest = None;
                 let (word, magic) = (input.number() as u32, input.u8());
-                let value = if magic == 0 { 0xA1A1_A1A1 } else { input.number() as u32 };
+                let value = if magic == 0 {
+                    0xA1A1_A1A1
+                } else {
+                    input.number() as u32
+                };
                 ring.spoil_data(word, value);
             }
         }

@@ -22,7 +22,9 @@ pub struct Syntax {
 
 /// Passes on the text alone, and again after a valid list of nodes. Both also arrive from another node.
 pub fn run(bytes: &[u8], syntax: Syntax, survives: impl Fn(&str)) {
-    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    let Ok(text) = std::str::from_utf8(bytes) else {
+        return;
+    };
     let start = cpu_time();
     for text in [text, &[syntax.nodes, text].concat()] {
         survives(text);
@@ -33,13 +35,30 @@ pub fn run(bytes: &[u8], syntax: Syntax, survives: impl Fn(&str)) {
 
 /// What the daemon does with a text from another node. No setting that only root may change comes from that text.
 fn receive(text: &str, Syntax { file, nodes, parse }: Syntax) {
-    let Ok(mut text) = ConfigText::new(text, Path::new(file)) else { return };
+    let Ok(mut text) = ConfigText::new(text, Path::new(file)) else {
+        return;
+    };
     let own = ConfigText::new(nodes, Path::new(file)).expect("a valid file");
     let is_kept = text.keep_local(Some(&own)).is_ok();
     std::hint::black_box((text.version(), text.nodes(), text.shared_settings()));
-    let Some(config) = parse(text.as_str()).ok().filter(|_| is_kept) else { return };
-    let local = |Config { key_file, system, logging, ipc, .. }| {
-        (key_file, system.state_dir, logging.logfile, ipc.instance, ipc.uids, ipc.gids)
+    let Some(config) = parse(text.as_str()).ok().filter(|_| is_kept) else {
+        return;
+    };
+    let local = |Config {
+                     key_file,
+                     system,
+                     logging,
+                     ipc,
+                     ..
+                 }| {
+        (
+            key_file,
+            system.state_dir,
+            logging.logfile,
+            ipc.instance,
+            ipc.uids,
+            ipc.gids,
+        )
     };
     assert_eq!(
         local(config),
@@ -50,5 +69,7 @@ fn receive(text: &str, Syntax { file, nodes, parse }: Syntax) {
 
 /// The CPU time that this thread has used.
 fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().expect("not negative")
+    clock_gettime(ClockId::ThreadCPUTime)
+        .try_into()
+        .expect("not negative")
 }

@@ -5,12 +5,22 @@ use protocol::wire::{Entries, Frame};
 
 /// Decodes a frame, encodes it and decodes it again.
 pub fn run(bytes: &[u8]) {
-    let Ok(frame) = Frame::decode(bytes) else { return };
+    let Ok(frame) = Frame::decode(bytes) else {
+        return;
+    };
     let again = encode(&frame);
-    assert_eq!(again.as_deref().map(Frame::decode), Some(Ok(frame.clone())), "the same value");
+    assert_eq!(
+        again.as_deref().map(Frame::decode),
+        Some(Ok(frame.clone())),
+        "the same value"
+    );
     if let Frame::Regular(regular) = &frame {
         let entries = Entries::new(&regular.head, bytes).count();
-        assert_eq!(entries, usize::from(regular.head.count), "as many entries as the head says");
+        assert_eq!(
+            entries,
+            usize::from(regular.head.count),
+            "as many entries as the head says"
+        );
     }
 }
 

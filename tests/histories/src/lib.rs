@@ -59,7 +59,13 @@ pub struct Tenure {
 /// The calls on the first key that fails. The checker keeps no cache, so a key should have a few dozen at most.
 pub fn check_map(operations: &[Operation]) -> Result<(), String> {
     let mut keys: BTreeMap<u64, Vec<Timed<Register>>> = BTreeMap::new();
-    for Operation { key, call, start, end } in operations.iter().copied() {
+    for Operation {
+        key,
+        call,
+        start,
+        end,
+    } in operations.iter().copied()
+    {
         if end.is_some() || call != KeyCall::Get {
             keys.entry(key).or_default().push((start, call, end));
         }
@@ -67,13 +73,26 @@ pub fn check_map(operations: &[Operation]) -> Result<(), String> {
     keys.into_iter().try_for_each(|(key, mut calls)| {
         calls.sort_by_key(|(start, ..)| *start);
         let steps = Rc::new(Cell::new(0));
-        if is_linearizable(Register { value: None, steps: Rc::clone(&steps) }, &calls) {
+        if is_linearizable(
+            Register {
+                value: None,
+                steps: Rc::clone(&steps),
+            },
+            &calls,
+        ) {
             return Ok(());
         }
-        let verdict = if steps.get() > STEPS_MAX { "the checker has given up" } else { "not linearizable" };
+        let verdict = if steps.get() > STEPS_MAX {
+            "the checker has given up"
+        } else {
+            "not linearizable"
+        };
         Err(format!(
             "key {key}: {verdict}: {}",
-            calls.iter().map(|call| format!("\n{call:?}")).collect::<String>()
+            calls
+                .iter()
+                .map(|call| format!("\n{call:?}"))
+                .collect::<String>()
         ))
     })
 }
@@ -96,11 +115,19 @@ pub fn check_lock(tenures: &[Tenure]) -> Result<(), String> {
             ]
         });
         let is_legal = is_linearizable(FencedLock::default(), &calls.collect::<Vec<_>>());
-        if is_legal { Ok(()) } else { Err(format!("the lock is not linearizable: {pair:?}")) }
+        if is_legal {
+            Ok(())
+        } else {
+            Err(format!("the lock is not linearizable: {pair:?}"))
+        }
     })
 }
 
-type Timed<S> = (u64, <S as SequentialSpec>::Op, Option<(u64, <S as SequentialSpec>::Ret)>);
+type Timed<S> = (
+    u64,
+    <S as SequentialSpec>::Op,
+    Option<(u64, <S as SequentialSpec>::Ret)>,
+);
 
 fn is_linearizable<S>(spec: S, calls: &[Timed<S>]) -> bool
 where
@@ -118,13 +145,20 @@ where
     for (_, is_return, index) in moments {
         let (_, call, end) = calls[index];
         let wanted = is_return.then_some(index);
-        let thread = threads.iter().position(|open| *open == wanted).unwrap_or(threads.len());
+        let thread = threads
+            .iter()
+            .position(|open| *open == wanted)
+            .unwrap_or(threads.len());
         let recorded = match end {
             None => tester.on_invoke(calls.len() + index, call),
             Some((_, result)) => {
                 threads.resize(threads.len().max(thread + 1), None);
                 threads[thread] = (!is_return).then_some(index);
-                if is_return { tester.on_return(thread, result) } else { tester.on_invoke(thread, call) }
+                if is_return {
+                    tester.on_return(thread, result)
+                } else {
+                    tester.on_invoke(thread, call)
+                }
             }
         };
         recorded.expect("each thread has one call at a time");
@@ -187,7 +221,8 @@ impl SequentialSpec for FencedLock {
     fn invoke(&mut self, call: &LockCall) -> bool {
         match *call {
             LockCall::Acquire(token) => {
-                !std::mem::replace(&mut self.is_held, true) && self.token.replace(token) < Some(token)
+                !std::mem::replace(&mut self.is_held, true)
+                    && self.token.replace(token) < Some(token)
             }
             LockCall::Release => std::mem::take(&mut self.is_held),
         }
@@ -200,7 +235,12 @@ mod tests {
 
     #[test]
     fn a_stale_read_is_caught_and_an_unknown_write_may_happen_late_or_never() {
-        let put = |end| Operation { key: 1, call: KeyCall::Put(7), start: 1, end };
+        let put = |end| Operation {
+            key: 1,
+            call: KeyCall::Put(7),
+            start: 1,
+            end,
+        };
         let get = |start, value| Operation {
             key: 1,
             call: KeyCall::Get,

@@ -10,8 +10,8 @@ use std::{
 };
 
 use crate::{
-    Cluster, Flavour, HANG, Namespace, Network, NodeNumber, Process, Spec, Watch, Watched, eventually, host,
-    now_ns,
+    Cluster, Flavour, HANG, Namespace, Network, NodeNumber, Process, Spec, Watch, Watched,
+    eventually, host, now_ns,
     qdevice::{Qdevice, Qnetd},
     sandbox::{program, run},
 };
@@ -28,13 +28,23 @@ impl Arbiter {
     /// Starts an arbiter that serves no cluster yet, on this port of [`Network::outsider`].
     #[must_use]
     pub fn start(cluster: &Cluster, port: u16) -> Self {
-        Self::start_in(cluster, cluster.network().outside(), (Network::outsider(), port).into())
+        Self::start_in(
+            cluster,
+            cluster.network().outside(),
+            (Network::outsider(), port).into(),
+        )
     }
 
     fn start_in(cluster: &Cluster, network: &Namespace, address: SocketAddr) -> Self {
-        let directory =
-            cluster.node(1).directory().join(format!("arbiter-{address}").replace(['.', ':'], "-"));
-        let mut arbiter = Self { address, directory, process: None };
+        let directory = cluster
+            .node(1)
+            .directory()
+            .join(format!("arbiter-{address}").replace(['.', ':'], "-"));
+        let mut arbiter = Self {
+            address,
+            directory,
+            process: None,
+        };
         arbiter.restart(network);
         arbiter
     }
@@ -50,10 +60,22 @@ impl Arbiter {
     /// # Panics
     /// If either fails.
     pub fn add_to(&self, cluster: &Cluster, options: &[&str]) {
-        let invitation = ctl(cluster, 1, &[&["arbiter", "add", &self.address()], options].concat());
-        let mut join =
-            self.command("join").stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("run it");
-        join.stdin.take().expect("it is piped").write_all(invitation.as_bytes()).expect("write to a pipe");
+        let invitation = ctl(
+            cluster,
+            1,
+            &[&["arbiter", "add", &self.address()], options].concat(),
+        );
+        let mut join = self
+            .command("join")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .spawn()
+            .expect("run it");
+        join.stdin
+            .take()
+            .expect("it is piped")
+            .write_all(invitation.as_bytes())
+            .expect("write to a pipe");
         assert!(join.wait().expect("wait for a child").success());
     }
 
@@ -74,11 +96,17 @@ impl Arbiter {
     pub fn restart(&mut self, network: &Namespace) {
         self.kill();
         let mut command = host::enter(network, None);
-        command.arg(program("corosync-arbiter")).args(["serve", "--state-dir"]).arg(&self.directory);
+        command
+            .arg(program("corosync-arbiter"))
+            .args(["serve", "--state-dir"])
+            .arg(&self.directory);
         if self.address.port() != PORT {
             command.arg(format!("--listen=0.0.0.0:{}", self.address.port()));
         }
-        self.process = Some(Process::start(&mut command, &self.directory.with_extension("log")));
+        self.process = Some(Process::start(
+            &mut command,
+            &self.directory.with_extension("log"),
+        ));
     }
 
     /// The log of all its runs.
@@ -93,7 +121,10 @@ pub const PORT: u16 = 5404;
 
 /// Runs `corosyncctl` on a node. It must succeed. Returns its output.
 pub fn ctl(cluster: &Cluster, number: NodeNumber, arguments: &[&str]) -> String {
-    run(cluster.command(number, program("corosyncctl")).args(arguments).stdout(Stdio::piped()))
+    run(cluster
+        .command(number, program("corosyncctl"))
+        .args(arguments)
+        .stdout(Stdio::piped()))
 }
 
 /// A kind of failure.
@@ -143,13 +174,24 @@ impl Pair {
     #[must_use]
     pub fn start(flavour: Flavour, quorum: &str) -> Self {
         let totem = format!("[quorum]\nprovider = \"corosync_votequorum\"\n{quorum}");
-        let spec = Spec { flavour, token_ms: None, totem, quorum: quorum.to_owned(), ..Spec::default() };
+        let spec = Spec {
+            flavour,
+            token_ms: None,
+            totem,
+            quorum: quorum.to_owned(),
+            ..Spec::default()
+        };
         let mut cluster = Cluster::new(spec);
         for number in [1, 2] {
-            cluster.node(number).edit_config(|text| match text.split_once("  node {\n    nodeid: 3") {
-                // corosync's real-time priority can starve its qdevice on a small machine.
-                Some((pair, _)) => pair.replace("system {", "system {\n  sched_rr: no") + "}\n",
-                None => text.split("\n[[nodelist.node]]\nnodeid = 3").take(1).collect(),
+            cluster.node(number).edit_config(|text| {
+                match text.split_once("  node {\n    nodeid: 3") {
+                    // corosync's real-time priority can starve its qdevice on a small machine.
+                    Some((pair, _)) => pair.replace("system {", "system {\n  sched_rr: no") + "}\n",
+                    None => text
+                        .split("\n[[nodelist.node]]\nnodeid = 3")
+                        .take(1)
+                        .collect(),
+                }
             });
             cluster.start_node(number);
         }
@@ -157,7 +199,12 @@ impl Pair {
         for watch in &mut watches {
             watch.wait_quorum(0, true, &[1, 2]);
         }
-        Self { arbiter: None, qdevice: None, watches, cluster }
+        Self {
+            arbiter: None,
+            qdevice: None,
+            watches,
+            cluster,
+        }
     }
 
     /// Starts the nodes, and waits until the device votes for both.
@@ -182,7 +229,10 @@ impl Pair {
         };
         let (cluster, network) = (&pair.cluster, pair.cluster.network());
         if let Tiebreaker::Qdevice(_) = tiebreaker {
-            let devices = (Qnetd::start(cluster), [1, 2].map(|number| Qdevice::start(cluster, number)));
+            let devices = (
+                Qnetd::start(cluster),
+                [1, 2].map(|number| Qdevice::start(cluster, number)),
+            );
             devices.0.wait_clients(cluster, 2);
             pair.qdevice = Some(devices);
         } else {
@@ -190,7 +240,8 @@ impl Pair {
                 network.delay(3, Duration::from_millis(200));
                 network.lose_of(3, 10);
             }
-            let arbiter = Arbiter::start_in(cluster, network.node(3), (Network::address(3), PORT).into());
+            let arbiter =
+                Arbiter::start_in(cluster, network.node(3), (Network::address(3), PORT).into());
             arbiter.add_to(cluster, &[]);
             pair.arbiter = Some(arbiter);
         }
@@ -207,9 +258,16 @@ impl Pair {
         let mut last = Vec::new();
         let counted = eventually(HANG, || {
             last = self.watches.iter_mut().map(Watch::info).collect();
-            let mut all =
-                last.iter().map(|it| (it.quorate, it.total, it.expected, it.flags & DEVICE_CASTS_VOTE != 0));
-            all.all(|votes| votes == (true, total, 3, total == 3)).then_some(())
+            let mut all = last.iter().map(|it| {
+                (
+                    it.quorate,
+                    it.total,
+                    it.expected,
+                    it.flags & DEVICE_CASTS_VOTE != 0,
+                )
+            });
+            all.all(|votes| votes == (true, total, 3, total == 3))
+                .then_some(())
         });
         assert!(counted.is_some(), "no {total} votes: {last:#?}");
     }
@@ -223,7 +281,9 @@ impl Pair {
     pub fn has_gap(&mut self, number: NodeNumber, mark: usize) -> bool {
         let watch = self.watch(number);
         let end = watch.mark();
-        watch.history()[mark..end].iter().any(|event| matches!(event, Watched::Quorum { quorate: false, .. }))
+        watch.history()[mark..end]
+            .iter()
+            .any(|event| matches!(event, Watched::Quorum { quorate: false, .. }))
     }
 
     /// Lets the other node fail, and waits until `survivor` is quorate alone. After a cut, the other one must lose quorum.
@@ -241,13 +301,19 @@ impl Pair {
             }
             Fault::Kill => self.cluster.node_mut(victim).kill(),
         };
-        let told_at = self.watch(survivor).wait_quorum(mark, true, &[survivor.into()]);
+        let told_at = self
+            .watch(survivor)
+            .wait_quorum(mark, true, &[survivor.into()]);
         if fault == Fault::Cut {
-            self.watch(victim).wait_quorum(victims_mark, false, &[victim.into()]);
+            self.watch(victim)
+                .wait_quorum(victims_mark, false, &[victim.into()]);
             assert!(!self.watch(victim).info().quorate && self.watch(survivor).info().quorate);
         }
         let time = Duration::from_nanos(told_at.saturating_sub(failed_at));
-        Failover { time, has_gap: self.has_gap(survivor, mark) }
+        Failover {
+            time,
+            has_gap: self.has_gap(survivor, mark),
+        }
     }
 
     /// Ends all faults of the network, starts the daemons that do not run, and waits until all votes count.

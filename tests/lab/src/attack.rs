@@ -31,10 +31,15 @@ impl Sniffer {
     pub fn new(network: &Network) -> Self {
         let socket = network.outside().enter(|| {
             let every_protocol = Protocol::from(i32::from(0x0003_u16.to_be()));
-            Socket::new(Domain::PACKET, Type::RAW, Some(every_protocol)).expect("open a packet socket")
+            Socket::new(Domain::PACKET, Type::RAW, Some(every_protocol))
+                .expect("open a packet socket")
         });
-        socket.set_recv_buffer_size(RECORD_BYTES).expect("set a buffer size");
-        socket.set_read_timeout(Some(Duration::from_millis(1))).expect("set a timeout");
+        socket
+            .set_recv_buffer_size(RECORD_BYTES)
+            .expect("set a buffer size");
+        socket
+            .set_read_timeout(Some(Duration::from_millis(1)))
+            .expect("set a timeout");
         Self(socket)
     }
 
@@ -47,7 +52,11 @@ impl Sniffer {
         while datagrams.len() < limit {
             match self.0.read(&mut frame) {
                 Ok(len) => datagrams.extend(udp_of_frame(&frame[..len])),
-                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => break,
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) =>
+                {
+                    break;
+                }
                 Err(error) => panic!("packet socket: {error}"),
             }
         }
@@ -70,7 +79,11 @@ pub fn record(cluster: &Cluster, clients: &mut [Client]) -> Vec<Datagram> {
     settle(clients);
     let mut recorded = sniffer.take(RECORDED_MAX);
     recorded.retain(|datagram| datagram.target.port() == PORT);
-    assert!(recorded.len() > 100, "only {} datagrams recorded", recorded.len());
+    assert!(
+        recorded.len() > 100,
+        "only {} datagrams recorded",
+        recorded.len()
+    );
     recorded
 }
 
@@ -83,9 +96,11 @@ impl Injector {
     #[must_use]
     pub fn new(network: &Network) -> Self {
         network.outside().enter(|| {
-            let socket =
-                Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::UDP)).expect("open a raw socket");
-            socket.set_header_included_v4(true).expect("write headers ourselves");
+            let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::UDP))
+                .expect("open a raw socket");
+            socket
+                .set_header_included_v4(true)
+                .expect("write headers ourselves");
             Self(socket)
         })
     }
@@ -103,7 +118,9 @@ impl Injector {
         packet.extend_from_slice(&udp_len.to_be_bytes());
         packet.extend_from_slice(&[0, 0]); // no checksum, which UDP over IPv4 allows
         packet.extend_from_slice(&datagram.payload);
-        self.0.send_to(&packet, &SocketAddr::V4(datagram.target).into()).expect("send a raw packet");
+        self.0
+            .send_to(&packet, &SocketAddr::V4(datagram.target).into())
+            .expect("send a raw packet");
     }
 }
 
@@ -113,11 +130,16 @@ fn udp_of_frame(frame: &[u8]) -> Option<Datagram> {
     let is_ipv4 = frame[12..14] == [0x08, 0x00] && *packet.first()? >> 4 == 4;
     let header_len = usize::from(packet.first()? & 15) * 4;
     let total_len = usize::from(u16_at(packet, 2)?);
-    if !is_ipv4 || packet.get(9) != Some(&17) || total_len > MTU || u16_at(packet, 6)? & 0x3fff != 0 {
+    if !is_ipv4 || packet.get(9) != Some(&17) || total_len > MTU || u16_at(packet, 6)? & 0x3fff != 0
+    {
         return None;
     }
     let udp = packet.get(header_len..total_len)?;
-    let address = |at: usize| Some(Ipv4Addr::from(<[u8; 4]>::try_from(packet.get(at..at + 4)?).ok()?));
+    let address = |at: usize| {
+        Some(Ipv4Addr::from(
+            <[u8; 4]>::try_from(packet.get(at..at + 4)?).ok()?,
+        ))
+    };
     Some(Datagram {
         source: SocketAddrV4::new(address(12)?, u16_at(udp, 0)?),
         target: SocketAddrV4::new(address(16)?, u16_at(udp, 2)?),

@@ -54,9 +54,21 @@ pub enum Event {
     /// The client has connected, and the daemon has accepted its join.
     Connected { t_ns: u64, node: u32, pid: u32 },
     /// The group has changed, after `delivered` messages with this hash.
-    Confchg { t_ns: u64, delivered: u64, hash: String, members: Members, left: Members, joined: Members },
+    Confchg {
+        t_ns: u64,
+        delivered: u64,
+        hash: String,
+        members: Members,
+        left: Members,
+        joined: Members,
+    },
     /// The ring has changed.
-    Ring { t_ns: u64, rep: u32, seq: u64, members: BTreeSet<u32> },
+    Ring {
+        t_ns: u64,
+        rep: u32,
+        seq: u64,
+        members: BTreeSet<u32>,
+    },
     /// Answer to `report`.
     Report(Report),
     /// The number of messages that `expect` named was delivered.
@@ -68,11 +80,27 @@ pub enum Event {
     /// Answer to `leave`.
     Left { t_ns: u64, error: i32 },
     /// Answer to `groups`: (group, node, pid).
-    Groups { t_ns: u64, entries: Vec<(String, u32, u32)> },
+    Groups {
+        t_ns: u64,
+        entries: Vec<(String, u32, u32)>,
+    },
     /// A delivered message is wrong. The client exits.
-    Fault { what: String, node: u32, pid: u32, counter: u64, have: u64, want: u64, delivered: u64 },
+    Fault {
+        what: String,
+        node: u32,
+        pid: u32,
+        counter: u64,
+        have: u64,
+        want: u64,
+        delivered: u64,
+    },
     /// A call failed permanently, for example because the daemon has died. The client exits.
-    Lost { t_ns: u64, call: String, error: i32, delivered: u64 },
+    Lost {
+        t_ns: u64,
+        call: String,
+        error: i32,
+        delivered: u64,
+    },
 }
 
 /// How and where in the order a process left a group.
@@ -101,7 +129,12 @@ pub struct ClientOptions {
 
 impl Default for ClientOptions {
     fn default() -> Self {
-        Self { group: "order".into(), seed: 1, size: None, verify: true }
+        Self {
+            group: "order".into(),
+            seed: 1,
+            size: None,
+            verify: true,
+        }
     }
 }
 
@@ -115,7 +148,11 @@ impl Client {
     #[must_use]
     pub fn start(on_node: impl FnOnce(&Path) -> Command, options: &ClientOptions) -> Self {
         let mut command = on_node(client_program());
-        command.arg("--group").arg(&options.group).arg("--seed").arg(options.seed.to_string());
+        command
+            .arg("--group")
+            .arg(&options.group)
+            .arg("--seed")
+            .arg(options.seed.to_string());
         if let Some(size) = options.size {
             command.arg("--size").arg(size.to_string());
         }
@@ -169,7 +206,11 @@ impl Client {
     ) -> T {
         match self.try_wait_after(mark, HANG, &mut choose) {
             Some(found) => found,
-            None => panic!("client {}: no {what}; last events: {:#?}", self.pid(), self.last_events()),
+            None => panic!(
+                "client {}: no {what}; last events: {:#?}",
+                self.pid(),
+                self.last_events()
+            ),
         }
     }
 
@@ -183,33 +224,48 @@ impl Client {
         let pid = self.pid();
         self.0.try_wait_after(mark, limit, |event| {
             let found = choose(event);
-            assert!(found.is_some() || !matches!(event, Event::Fault { .. }), "client {pid}: {event:?}");
+            assert!(
+                found.is_some() || !matches!(event, Event::Fault { .. }),
+                "client {pid}: {event:?}"
+            );
             found
         })
     }
 
     /// Waits until the group has exactly one process on each of these nodes and no others.
     pub fn wait_members(&mut self, mark: usize, nodes: &[u32]) {
-        self.wait_after(mark, &format!("group on nodes {nodes:?}"), |event| match event {
-            Event::Confchg { members, .. } => {
-                members.iter().map(|member| member.0).eq(nodes.iter().copied()).then_some(())
-            }
-            _ => None,
-        });
+        self.wait_after(
+            mark,
+            &format!("group on nodes {nodes:?}"),
+            |event| match event {
+                Event::Confchg { members, .. } => members
+                    .iter()
+                    .map(|member| member.0)
+                    .eq(nodes.iter().copied())
+                    .then_some(()),
+                _ => None,
+            },
+        );
     }
 
     /// Waits until the ring has exactly these nodes. Returns the time of the client's notification.
     pub fn wait_ring(&mut self, mark: usize, nodes: &[u32]) -> u64 {
-        self.wait_after(mark, &format!("ring of nodes {nodes:?}"), |event| match event {
-            Event::Ring { members, t_ns, .. } => members.iter().eq(nodes).then_some(*t_ns),
-            _ => None,
-        })
+        self.wait_after(
+            mark,
+            &format!("ring of nodes {nodes:?}"),
+            |event| match event {
+                Event::Ring { members, t_ns, .. } => members.iter().eq(nodes).then_some(*t_ns),
+                _ => None,
+            },
+        )
     }
 
     /// Waits until the last ring that the client was notified of has exactly these nodes.
     pub fn wait_for_last_ring(&mut self, nodes: &[u32]) {
         let mark = self.mark();
-        let newest = self.history()[..mark].iter().rposition(|event| matches!(event, Event::Ring { .. }));
+        let newest = self.history()[..mark]
+            .iter()
+            .rposition(|event| matches!(event, Event::Ring { .. }));
         self.wait_ring(newest.unwrap_or(0), nodes);
     }
 
@@ -232,7 +288,12 @@ impl Client {
     }
 
     /// Like [`wait_after`](Self::wait_after), but continues to wait as long as messages are still delivered.
-    fn wait_progress<T>(&mut self, mark: usize, what: &str, choose: impl Fn(&Event) -> Option<T>) -> T {
+    fn wait_progress<T>(
+        &mut self,
+        mark: usize,
+        what: &str,
+        choose: impl Fn(&Event) -> Option<T>,
+    ) -> T {
         let mut delivered_before = None;
         loop {
             if let Some(found) = self.try_wait_after(mark, HANG, &choose) {
@@ -252,13 +313,27 @@ impl Client {
 
     /// Waits for the group change with which a process left.
     pub fn wait_departure(&mut self, mark: usize, node: u32) -> Departure {
-        self.wait_after(mark, &format!("departure of node {node}"), |event| match event {
-            Event::Confchg { t_ns, delivered, hash, left, .. } => {
-                let process = left.iter().find(|process| process.0 == node)?;
-                Some(Departure { t_ns: *t_ns, reason: process.2, place: (*delivered, hash.clone()) })
-            }
-            _ => None,
-        })
+        self.wait_after(
+            mark,
+            &format!("departure of node {node}"),
+            |event| match event {
+                Event::Confchg {
+                    t_ns,
+                    delivered,
+                    hash,
+                    left,
+                    ..
+                } => {
+                    let process = left.iter().find(|process| process.0 == node)?;
+                    Some(Departure {
+                        t_ns: *t_ns,
+                        reason: process.2,
+                        place: (*delivered, hash.clone()),
+                    })
+                }
+                _ => None,
+            },
+        )
     }
 
     /// Requests the counters.

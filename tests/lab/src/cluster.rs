@@ -18,8 +18,8 @@ use std::{
 use rustix::process::Signal;
 
 use crate::{
-    Client, ClientOptions, Ended, EvsClient, Flavour, HANG, Host, Namespace, Network, Process, Spec, Watch,
-    eventually, host, log,
+    Client, ClientOptions, Ended, EvsClient, Flavour, HANG, Host, Namespace, Network, Process,
+    Spec, Watch, eventually, host, log,
     notify::NotifySocket,
     now_ns,
     sandbox::{self, program, run},
@@ -47,10 +47,21 @@ impl Cluster {
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let directory = sandbox::root().join(format!("c{count}"));
         let network = Network::with_links(spec.nodes, spec.links);
-        let nodes = (1..=spec.nodes).map(|number| Node::new(&spec, &directory, number)).collect();
+        let nodes = (1..=spec.nodes)
+            .map(|number| Node::new(&spec, &directory, number))
+            .collect();
         let own_files = spec.has_own_files();
-        let hosts = (1..=spec.nodes).filter(|_| own_files).map(Host::new).collect();
-        Self { spec, network, nodes, hosts, directory }
+        let hosts = (1..=spec.nodes)
+            .filter(|_| own_files)
+            .map(Host::new)
+            .collect();
+        Self {
+            spec,
+            network,
+            nodes,
+            hosts,
+            directory,
+        }
     }
 
     /// Creates a cluster and waits until all its daemons are ready. Those of this workspace are one ring then, which
@@ -80,11 +91,17 @@ impl Cluster {
     pub fn wait_ring(&mut self, numbers: &[NodeNumber]) {
         let mut rings = Vec::new();
         let are_together = eventually(HANG, || {
-            rings = numbers.iter().map(|&number| self.node_mut(number).ring_of(numbers.len())).collect();
+            rings = numbers
+                .iter()
+                .map(|&number| self.node_mut(number).ring_of(numbers.len()))
+                .collect();
             let is_one = rings[0].is_some() && rings.iter().all(|ring| *ring == rings[0]);
             (is_one && numbers.iter().all(|&number| self.has_decided(number))).then_some(())
         });
-        assert!(are_together.is_some(), "nodes {numbers:?} are not one ring that has decided: {rings:?}");
+        assert!(
+            are_together.is_some(),
+            "nodes {numbers:?} are not one ring that has decided: {rings:?}"
+        );
     }
 
     /// Waits until none of our daemons on these nodes lacks quorum. Without a quorum provider, none does.
@@ -93,9 +110,14 @@ impl Cluster {
     /// If that takes longer than [`HANG`].
     pub fn wait_quorum(&self, numbers: &[NodeNumber]) {
         for &number in numbers {
-            let has_it =
-                eventually(HANG, || (!self.metrics(number).contains("\ncorosync_quorate 0")).then_some(()));
-            assert!(has_it.is_some(), "node {number} has no quorum:\n{}", self.node(number).log());
+            let has_it = eventually(HANG, || {
+                (!self.metrics(number).contains("\ncorosync_quorate 0")).then_some(())
+            });
+            assert!(
+                has_it.is_some(),
+                "node {number} has no quorum:\n{}",
+                self.node(number).log()
+            );
         }
     }
 
@@ -106,17 +128,28 @@ impl Cluster {
         if !self.metrics(number).contains("\ncorosync_quorate ") {
             return true;
         }
-        let keys = self.run_on(number, program("corosync-cmapctl"), ["runtime.quorum."]).stdout;
+        let keys = self
+            .run_on(number, program("corosync-cmapctl"), ["runtime.quorum."])
+            .stdout;
         let keys = String::from_utf8_lossy(&keys);
-        let decided = ["runtime.quorum.pending (str) =", "runtime.quorum.changing (u8) = 0"];
-        decided.iter().all(|wanted| keys.lines().any(|line| line.trim_end() == *wanted))
+        let decided = [
+            "runtime.quorum.pending (str) =",
+            "runtime.quorum.changing (u8) = 0",
+        ];
+        decided
+            .iter()
+            .all(|wanted| keys.lines().any(|line| line.trim_end() == *wanted))
     }
 
     /// The longest time for which a daemon did not run although it had to. The daemons log only what is longer than
     /// half of their token timeout.
     #[must_use]
     pub fn longest_pause(&self) -> Duration {
-        self.nodes.iter().map(Node::longest_pause).max().unwrap_or_default()
+        self.nodes
+            .iter()
+            .map(Node::longest_pause)
+            .max()
+            .unwrap_or_default()
     }
 
     /// The specification of the cluster.
@@ -171,7 +204,9 @@ impl Cluster {
     #[must_use]
     pub fn clients(&self, options: &ClientOptions) -> Vec<Client> {
         let all: Vec<u32> = (1..=u32::from(self.spec.nodes)).collect();
-        let mut clients: Vec<_> = (1..=self.spec.nodes).map(|number| self.client(number, options)).collect();
+        let mut clients: Vec<_> = (1..=self.spec.nodes)
+            .map(|number| self.client(number, options))
+            .collect();
         for client in &mut clients {
             client.wait_ring(0, &all);
             client.wait_members(0, &all);
@@ -185,7 +220,9 @@ impl Cluster {
     /// If the nodes share their files.
     #[must_use]
     pub fn host(&self, number: NodeNumber) -> &Host {
-        self.hosts.get(usize::from(number) - 1).expect("nodes have files of their own")
+        self.hosts
+            .get(usize::from(number) - 1)
+            .expect("nodes have files of their own")
     }
 
     /// The metrics of a node, as a program there gets them. Empty without a daemon of this workspace.
@@ -196,7 +233,9 @@ impl Cluster {
     pub fn metrics(&self, number: NodeNumber) -> String {
         self.network.node(number).enter(|| {
             let address = SocketAddr::from_abstract_name("corosync-admin").expect("a short name");
-            let Ok(mut stream) = UnixStream::connect_addr(&address) else { return String::new() };
+            let Ok(mut stream) = UnixStream::connect_addr(&address) else {
+                return String::new();
+            };
             let mut text = String::new();
             // The daemon may end at any moment.
             drop(stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n"));
@@ -208,7 +247,10 @@ impl Cluster {
     /// A command that runs on a node. By default, its input is empty and its output is discarded.
     #[must_use]
     pub fn command(&self, number: NodeNumber, program: impl AsRef<OsStr>) -> Command {
-        let mut command = host::enter(self.network.node(number), self.hosts.get(usize::from(number) - 1));
+        let mut command = host::enter(
+            self.network.node(number),
+            self.hosts.get(usize::from(number) - 1),
+        );
         command.arg(program);
         command
     }
@@ -348,7 +390,13 @@ impl Node {
             let (_, rest) = line.split_once("was not scheduled for ")?;
             rest.split(' ').next()?.parse::<u64>().ok()
         };
-        Duration::from_millis(self.log().lines().filter_map(pause).max().unwrap_or_default())
+        Duration::from_millis(
+            self.log()
+                .lines()
+                .filter_map(pause)
+                .max()
+                .unwrap_or_default(),
+        )
     }
 
     /// Waits until the daemon has logged `text`.
@@ -357,19 +405,32 @@ impl Node {
     /// If that takes longer than [`HANG`].
     pub fn wait_log(&self, text: &str) {
         let logged = log::wait_for(&self.log_path(), text, HANG);
-        assert!(logged, "node {} never logs {text:?}:\n{}", self.number, self.log());
+        assert!(
+            logged,
+            "node {} never logs {text:?}:\n{}",
+            self.number,
+            self.log()
+        );
     }
 
     /// Waits until the daemon reports readiness.
     pub fn wait_ready(&mut self) {
         let ready = self.notify.wait_for("READY=1", HANG);
-        assert!(ready, "node {} does not become ready; it logged:\n{}", self.number, self.log());
+        assert!(
+            ready,
+            "node {} does not become ready; it logged:\n{}",
+            self.number,
+            self.log()
+        );
     }
 
     /// The ring that the daemon reports, if it is synchronised and has this number of members.
     fn ring_of(&mut self, members: usize) -> Option<String> {
         // For example `3 of 3 nodes, ring 1.5, synchronised`.
-        let status = self.notify.status()?.strip_prefix(&format!("{members} of "))?;
+        let status = self
+            .notify
+            .status()?
+            .strip_prefix(&format!("{members} of "))?;
         let (ring, state) = status.split_once(", ring ")?.1.split_once(", ")?;
         state.starts_with("synchronised").then(|| ring.to_owned())
     }
@@ -400,7 +461,9 @@ impl Node {
 
     /// Mounts a small file system on the state directory. Call this before the daemon's start.
     pub fn put_state_on_tmpfs(&mut self) {
-        run(Command::new("mount").args(["-t", "tmpfs", "-o", "size=256k", "tmpfs"]).arg(self.state()));
+        run(Command::new("mount")
+            .args(["-t", "tmpfs", "-o", "size=256k", "tmpfs"])
+            .arg(self.state()));
         self.state_is_mounted = true;
     }
 
@@ -415,10 +478,18 @@ impl Node {
             StateFault::Hanging => {
                 // A FUSE file system whose server reads no request.
                 let mut server = Command::new("sh");
-                server.args(["-c", HANG_STATE, "sh"]).arg(self.state()).stdout(Stdio::piped());
+                server
+                    .args(["-c", HANG_STATE, "sh"])
+                    .arg(self.state())
+                    .stdout(Stdio::piped());
                 let mut server = server.spawn().expect("run a shell");
                 let mut said = [0; 8];
-                server.stdout.take().expect("it is piped").read_exact(&mut said).expect("it is mounted");
+                server
+                    .stdout
+                    .take()
+                    .expect("it is piped")
+                    .read_exact(&mut said)
+                    .expect("it is mounted");
                 self.state_hangs = Some(server);
             }
         }
@@ -428,7 +499,9 @@ impl Node {
     pub fn fix_state(&mut self, fault: StateFault) {
         match fault {
             StateFault::ReadOnly => self.remount_state("remount,rw"),
-            StateFault::Full => fs::remove_file(self.state().join("ballast")).expect("remove a file"),
+            StateFault::Full => {
+                fs::remove_file(self.state().join("ballast")).expect("remove a file")
+            }
             StateFault::Hanging => self.end_hang(),
         }
     }
@@ -442,8 +515,13 @@ impl Node {
     /// Waits until the daemon has exited.
     pub fn wait_end(&mut self) -> Ended {
         let ended = self.daemon().wait(HANG);
-        let ended =
-            ended.unwrap_or_else(|| panic!("node {} does not end; it logged:\n{}", self.number, self.log()));
+        let ended = ended.unwrap_or_else(|| {
+            panic!(
+                "node {} does not end; it logged:\n{}",
+                self.number,
+                self.log()
+            )
+        });
         self.daemon = None;
         ended
     }
@@ -456,14 +534,19 @@ impl Node {
             Flavour::Ours => self.build.clone().unwrap_or_else(|| program("corosync")),
             Flavour::Debian => "/usr/sbin/corosync".into(),
         });
-        command.args(["-f", "-c"]).arg(&self.config).env("NOTIFY_SOCKET", self.notify.path());
+        command
+            .args(["-f", "-c"])
+            .arg(&self.config)
+            .env("NOTIFY_SOCKET", self.notify.path());
         let log = self.log_path();
         self.daemon = Some(Process::start(&mut command, &log));
     }
 
     /// Ends the FUSE server. Pending accesses to the state directory then return an error.
     fn end_hang(&mut self) {
-        let Some(mut server) = self.state_hangs.take() else { return };
+        let Some(mut server) = self.state_hangs.take() else {
+            return;
+        };
         drop(server.kill());
         drop(server.wait());
         // Processes with a pending access may not have returned from it yet, so the mount may still be busy.
@@ -471,7 +554,9 @@ impl Node {
     }
 
     fn remount_state(&self, options: &str) {
-        run(Command::new("mount").args(["-o", options]).arg(self.state()));
+        run(Command::new("mount")
+            .args(["-o", options])
+            .arg(self.state()));
     }
 
     fn state(&self) -> PathBuf {
@@ -513,7 +598,11 @@ fn keep_logs(nodes: &[Node]) {
             ));
         }
         let lines: Vec<_> = log.lines().collect();
-        eprintln!("-- node {}: the last lines of {}", node.number, kept.display());
+        eprintln!(
+            "-- node {}: the last lines of {}",
+            node.number,
+            kept.display()
+        );
         for line in &lines[lines.len().saturating_sub(LINES_SHOWN)..] {
             eprintln!("   {line}");
         }

@@ -27,21 +27,35 @@ pub fn run_both(program: impl AsRef<Path>, commands: &[&[&str]]) -> Vec<Pair> {
     pairs
         .map(|(arguments, (ours, theirs))| {
             let command = format!("{} {}", program.display(), arguments.join(" "));
-            Pair { command, ours, theirs }
+            Pair {
+                command,
+                ours,
+                theirs,
+            }
         })
         .collect()
 }
 
 /// Each command's exit status, output and errors, as one text.
 fn run_all(flavour: Flavour, program: &Path, commands: &[&[&str]]) -> Vec<String> {
-    let cluster = Cluster::start(Spec { flavour, hosts: true, ..Spec::default() });
-    let groups: &[&str] =
-        if program.ends_with("corosync-cpgtool") { &["one", "group\u{1}two"] } else { &["one"] };
+    let cluster = Cluster::start(Spec {
+        flavour,
+        hosts: true,
+        ..Spec::default()
+    });
+    let groups: &[&str] = if program.ends_with("corosync-cpgtool") {
+        &["one", "group\u{1}two"]
+    } else {
+        &["one"]
+    };
     // The clients are returned when the three nodes have formed one ring.
     let mut clients: Vec<Client> = groups
         .iter()
         .flat_map(|&group| {
-            cluster.clients(&ClientOptions { group: group.into(), ..ClientOptions::default() })
+            cluster.clients(&ClientOptions {
+                group: group.into(),
+                ..ClientOptions::default()
+            })
         })
         .collect();
     if !program.ends_with("corosync-cpgtool") {
@@ -57,8 +71,10 @@ fn run_all(flavour: Flavour, program: &Path, commands: &[&[&str]]) -> Vec<String
         writeln!(text, "(status) {:?}", output.status.code()).expect("write to a string");
         for (client, node) in clients.iter().zip([1, 2, 3].into_iter().cycle()) {
             // Columns are as wide as the longest pid.
-            text =
-                text.replace(&format!("{:>10}", client.pid()), &format!("{:>10}", format!("client{node}")));
+            text = text.replace(
+                &format!("{:>10}", client.pid()),
+                &format!("{:>10}", format!("client{node}")),
+            );
             text = replace_number(&text, client.pid(), &format!("client{node}"));
         }
         text
@@ -73,7 +89,11 @@ fn wait_applied(cluster: &Cluster, client: &mut Client) {
     client.drain();
     if cluster.spec().flavour == Flavour::Ours {
         let decided = eventually(HANG, || cluster.has_decided(2).then_some(()));
-        assert!(decided.is_some(), "the votes are still changing:\n{}", cluster.node(2).log());
+        assert!(
+            decided.is_some(),
+            "the votes are still changing:\n{}",
+            cluster.node(2).log()
+        );
     }
 }
 
@@ -102,7 +122,9 @@ pub fn assert_same_lines(pairs: &[Pair], mask: impl Fn(&str) -> String, except: 
     let mut report = String::new();
     for pair in pairs {
         let masked = |text: &str| {
-            let lines = text.lines().filter(|line| !except.iter().any(|part| line.contains(part)));
+            let lines = text
+                .lines()
+                .filter(|line| !except.iter().any(|part| line.contains(part)));
             lines.map(&mask).collect::<Vec<_>>()
         };
         let (ours, theirs) = (masked(&pair.ours), masked(&pair.theirs));
@@ -125,13 +147,24 @@ pub fn assert_same_lines(pairs: &[Pair], mask: impl Fn(&str) -> String, except: 
 ///
 /// # Panics
 /// If they differ.
-pub fn assert_same_sets(pairs: &[Pair], mask: impl Fn(&str) -> String, absent: &[&str], extra: &[&str]) {
+pub fn assert_same_sets(
+    pairs: &[Pair],
+    mask: impl Fn(&str) -> String,
+    absent: &[&str],
+    extra: &[&str],
+) {
     let contains = |line: &str, parts: &[&str]| parts.iter().any(|part| line.contains(part));
     for pair in pairs {
         let lines = |text: &str| text.lines().map(&mask).collect::<BTreeSet<_>>();
         let (ours, theirs) = (lines(&pair.ours), lines(&pair.theirs));
-        let missing: Vec<_> = theirs.difference(&ours).filter(|line| !contains(line, absent)).collect();
-        let additional: Vec<_> = ours.difference(&theirs).filter(|line| !contains(line, extra)).collect();
+        let missing: Vec<_> = theirs
+            .difference(&ours)
+            .filter(|line| !contains(line, absent))
+            .collect();
+        let additional: Vec<_> = ours
+            .difference(&theirs)
+            .filter(|line| !contains(line, extra))
+            .collect();
         assert!(
             missing.is_empty() && additional.is_empty(),
             "{}: only with corosync {missing:#?}\nonly with ours {additional:#?}",
@@ -148,6 +181,9 @@ mod tests {
     fn a_number_is_replaced_and_digits_of_a_longer_one_are_not() {
         let masked = replace_number("955, 9551 1955 955.955", 955, "client1");
         assert_eq!(masked, "client1, 9551 1955 client1.client1");
-        assert_eq!(replace_number("18446744073709551615", 9551, "client1"), "18446744073709551615");
+        assert_eq!(
+            replace_number("18446744073709551615", 9551, "client1"),
+            "18446744073709551615"
+        );
     }
 }

@@ -74,18 +74,28 @@ impl Containers {
     /// Like [`boot_cluster`](Self::boot_cluster), but all machines are still off, and `others` more have the cluster's files
     /// without being in its node list. `packages` must include [`CLUSTER_PACKAGES`].
     #[must_use]
-    pub fn create_cluster(count: NodeNumber, others: NodeNumber, cib: &str, packages: &[&str]) -> Self {
+    pub fn create_cluster(
+        count: NodeNumber,
+        others: NodeNumber,
+        cib: &str,
+        packages: &[&str],
+    ) -> Self {
         let containers = Self::create(count + others, 1, packages);
         let mut nodes = String::new();
         for number in 1..=count {
             let address = Network::address(number);
-            let _ =
-                writeln!(nodes, "node {{\nring0_addr: {address}\nname: node{number}\nnodeid: {number}\n}}");
+            let _ = writeln!(
+                nodes,
+                "node {{\nring0_addr: {address}\nname: node{number}\nnodeid: {number}\n}}"
+            );
         }
         let configuration = format!("{TOTEM}nodelist {{\n{nodes}}}\n");
         containers.configure_cluster(&configuration, cib);
         for number in containers.numbers() {
-            containers.prepare(number, "systemctl --quiet --root=/ enable corosync pacemaker");
+            containers.prepare(
+                number,
+                "systemctl --quiet --root=/ enable corosync pacemaker",
+            );
         }
         containers
     }
@@ -120,19 +130,32 @@ impl Containers {
 
     /// Runs a shell script in the file system of a machine that is off.
     pub fn prepare(&self, number: NodeNumber, script: &str) {
-        run(shell(r#"chroot "$1/node$2" sh -euc "$3""#, &self.directory).args([&number.to_string(), script]));
+        run(shell(r#"chroot "$1/node$2" sh -euc "$3""#, &self.directory)
+            .args([&number.to_string(), script]));
     }
 
     pub(crate) fn create(count: NodeNumber, links: LinkNumber, packages: &[&str]) -> Self {
         static CLUSTERS: AtomicU32 = AtomicU32::new(0);
-        let sandbox = fs::metadata("/proc/self/ns/pid").expect("procfs is mounted").ino();
-        let name = format!("cluster-test.{sandbox}.{}", CLUSTERS.fetch_add(1, Ordering::Relaxed));
+        let sandbox = fs::metadata("/proc/self/ns/pid")
+            .expect("procfs is mounted")
+            .ino();
+        let name = format!(
+            "cluster-test.{sandbox}.{}",
+            CLUSTERS.fetch_add(1, Ordering::Relaxed)
+        );
         let directory = sandbox::root().join(name);
-        run(&mut shell(r#"mkdir "$1"; mount -t tmpfs tmpfs "$1"; mkdir "$1/shared""#, &directory));
-        image::create(&directory.join("image"), &[BASE_PACKAGES, packages].concat());
+        run(&mut shell(
+            r#"mkdir "$1"; mount -t tmpfs tmpfs "$1"; mkdir "$1/shared""#,
+            &directory,
+        ));
+        image::create(
+            &directory.join("image"),
+            &[BASE_PACKAGES, packages].concat(),
+        );
         fs::copy(package(), directory.join("image/opt/ours.deb")).expect("copy the package");
         let name = package().file_name().unwrap_or_default().to_string_lossy();
-        let arbiter = package().with_file_name(name.replacen("corosync-rs_", "corosync-arbiter_", 1));
+        let arbiter =
+            package().with_file_name(name.replacen("corosync-rs_", "corosync-arbiter_", 1));
         // `COROSYNC_DEB` may name a package without the others. Only the arbiter's tests fail then.
         drop(fs::copy(arbiter, directory.join("image/opt/arbiter.deb")));
         let mut hosts = String::from("127.0.0.1 localhost\n");
@@ -161,21 +184,31 @@ impl Containers {
             let log = File::create(self.log(number)).expect("create a log file");
             let errors = log.try_clone().expect("use the log file twice");
             let mut command = shell(BOOT, &self.directory);
-            command.args([&number.to_string(), &self.network.node(number).path()]).args(CGROUP_ROOTS);
+            command
+                .args([&number.to_string(), &self.network.node(number).path()])
+                .args(CGROUP_ROOTS);
             command.env("BINDS", &self.binds);
             let nspawn = command.stdout(log).stderr(errors).spawn().expect("run sh");
-            self.machines[usize::from(number) - 1] = Some(Machine { nspawn, systemd: None });
+            self.machines[usize::from(number) - 1] = Some(Machine {
+                nspawn,
+                systemd: None,
+            });
         }
         for &number in numbers {
             let log = self.log(number);
-            let machine = self.machines[usize::from(number) - 1].as_mut().expect("it has just been started");
+            let machine = self.machines[usize::from(number) - 1]
+                .as_mut()
+                .expect("it has just been started");
             let booted = eventually(PATIENCE, || match machine.nspawn.try_wait() {
                 Ok(None) => systemd_of(machine.nspawn.id()).map(Some),
                 _ => Some(None),
             });
             machine.systemd = booted.flatten();
             let log = fs::read_to_string(log).unwrap_or_default();
-            assert!(machine.systemd.is_some(), "node{number} does not boot: {log}");
+            assert!(
+                machine.systemd.is_some(),
+                "node{number} does not boot: {log}"
+            );
             self.wait(number, "systemctl is-active basic.target");
         }
     }
@@ -200,7 +233,11 @@ impl Containers {
 
     /// Kills a node. The others notice only its silence.
     pub fn cut_power(&mut self, number: NodeNumber) {
-        let others: Vec<NodeNumber> = self.numbers().into_iter().filter(|&other| other != number).collect();
+        let others: Vec<NodeNumber> = self
+            .numbers()
+            .into_iter()
+            .filter(|&other| other != number)
+            .collect();
         self.network.cut(&[number], &others);
         self.machines[usize::from(number) - 1] = None;
     }
@@ -220,13 +257,29 @@ impl Containers {
 
     /// A `limit` of zero is no limit.
     fn command_within(&self, limit: Duration, number: NodeNumber, script: &str) -> Command {
-        let machine = self.machines[usize::from(number) - 1].as_ref().expect("the node has power");
-        let systemd = machine.systemd.expect("the node has booted").as_raw_pid().to_string();
+        let machine = self.machines[usize::from(number) - 1]
+            .as_ref()
+            .expect("the node has power");
+        let systemd = machine
+            .systemd
+            .expect("the node has booted")
+            .as_raw_pid()
+            .to_string();
         let mut command = Command::new("nsenter");
-        command.args(["--target", &systemd, "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup"]);
+        command.args([
+            "--target", &systemd, "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup",
+        ]);
         command.args(["timeout", "--kill-after=5", &limit.as_secs().to_string()]);
-        command.args(["sh", "-c", &format!("exec 2>&1; {script}")]).stdin(Stdio::null()).env_clear();
-        command.envs([("PATH", PATH), ("HOME", "/root"), ("LANG", "C.UTF-8"), ("TERM", "dumb")]);
+        command
+            .args(["sh", "-c", &format!("exec 2>&1; {script}")])
+            .stdin(Stdio::null())
+            .env_clear();
+        command.envs([
+            ("PATH", PATH),
+            ("HOME", "/root"),
+            ("LANG", "C.UTF-8"),
+            ("TERM", "dumb"),
+        ]);
         command
     }
 
@@ -246,20 +299,30 @@ impl Containers {
         let start = Instant::now();
         let spawn = |&number: &NodeNumber| {
             let mut command = self.command(number, script);
-            command.stdout(Stdio::piped()).spawn().expect("run nsenter, a part of util-linux")
+            command
+                .stdout(Stdio::piped())
+                .spawn()
+                .expect("run nsenter, a part of util-linux")
         };
         // All must run before the first is waited for.
         let children: Vec<_> = numbers.iter().map(spawn).collect();
         let wait = |(child, number): (Child, &NodeNumber)| {
             let output = child.wait_with_output().expect("wait for a command");
             let text = String::from_utf8_lossy(&output.stdout);
-            assert!(output.status.success(), "node{number}: {script}: {}: {text}", output.status);
+            assert!(
+                output.status.success(),
+                "node{number}: {script}: {}: {text}",
+                output.status
+            );
             text.trim().to_owned()
         };
         let texts = children.into_iter().zip(numbers).map(wait).collect();
         if start.elapsed() > Duration::from_secs(1) {
             let line = script.trim().lines().next().unwrap_or_default();
-            println!("{:5.1} s for `{line}` on {numbers:?}", start.elapsed().as_secs_f64());
+            println!(
+                "{:5.1} s for `{line}` on {numbers:?}",
+                start.elapsed().as_secs_f64()
+            );
         }
         texts
     }
@@ -271,11 +334,17 @@ impl Containers {
     pub fn wait(&self, number: NodeNumber, condition: &str) {
         let mut last = String::new();
         let succeeded = eventually(PATIENCE, || {
-            let output = self.command(number, condition).output().expect("run nsenter, a part of util-linux");
+            let output = self
+                .command(number, condition)
+                .output()
+                .expect("run nsenter, a part of util-linux");
             last = String::from_utf8_lossy(&output.stdout).into_owned();
             output.status.success().then_some(())
         });
-        assert!(succeeded.is_some(), "node{number}: {condition}: still fails after {PATIENCE:?}: {last}");
+        assert!(
+            succeeded.is_some(),
+            "node{number}: {condition}: still fails after {PATIENCE:?}: {last}"
+        );
     }
 
     /// Waits until exactly these nodes form one quorate ring. Returns the ring id.
@@ -289,11 +358,18 @@ impl Containers {
             let id = field(&last[0], "Ring ID:")?;
             let is_complete = |text: &String| {
                 let has = |name, value: &str| field(text, name) == Some(value);
-                has("Quorate:", "Yes") && has("Nodes:", &numbers.len().to_string()) && has("Ring ID:", id)
+                has("Quorate:", "Yes")
+                    && has("Nodes:", &numbers.len().to_string())
+                    && has("Ring ID:", id)
             };
             last.iter().all(is_complete).then(|| id.to_owned())
         });
-        ring.unwrap_or_else(|| panic!("{numbers:?} do not form a quorate ring: {}", last.join("\n")))
+        ring.unwrap_or_else(|| {
+            panic!(
+                "{numbers:?} do not form a quorate ring: {}",
+                last.join("\n")
+            )
+        })
     }
 
     /// The value of a cmap key.
@@ -310,8 +386,14 @@ impl Containers {
     /// Copies a file of the host to a node.
     pub fn copy(&self, file: &Path, number: NodeNumber, path: &str) {
         let file = File::open(file).expect("open a file");
-        let status = self.command(number, &format!("cat >{path}")).stdin(file).status();
-        assert!(status.is_ok_and(|status| status.success()), "cannot write {path} on node{number}");
+        let status = self
+            .command(number, &format!("cat >{path}"))
+            .stdin(file)
+            .status();
+        assert!(
+            status.is_ok_and(|status| status.success()),
+            "cannot write {path} on node{number}"
+        );
     }
 
     /// Whether a file exists on a node.
@@ -338,7 +420,9 @@ impl Drop for Containers {
             let kept = sandbox::target_dir().join("system-logs");
             drop(fs::create_dir_all(&kept));
             for number in self.numbers() {
-                let logs = shell(LOGS, &self.directory).arg(number.to_string()).output();
+                let logs = shell(LOGS, &self.directory)
+                    .arg(number.to_string())
+                    .output();
                 let kept = kept.join(format!("{}.node{number}.log", sandbox::running_test()));
                 drop(logs.and_then(|logs| fs::write(&kept, logs.stdout)));
                 eprintln!("-- node {number}: its log is in {}", kept.display());
@@ -375,13 +459,20 @@ impl Drop for Machine {
 /// A command that runs a script with the directory of the cluster as its first argument.
 fn shell(script: &str, directory: &Path) -> Command {
     let mut command = Command::new("sh");
-    command.args(["-euc", script, "sh"]).arg(directory).stdin(Stdio::null()).env_clear().env("PATH", PATH);
+    command
+        .args(["-euc", script, "sh"])
+        .arg(directory)
+        .stdin(Stdio::null())
+        .env_clear()
+        .env("PATH", PATH);
     command
 }
 
 /// The value after a name at the start of a line.
 fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
+    text.lines()
+        .find_map(|line| line.strip_prefix(name))
+        .map(str::trim)
 }
 
 /// Process 1 of the container of a `systemd-nspawn`, once it accepts connections.
@@ -389,16 +480,27 @@ fn systemd_of(nspawn: u32) -> Option<Pid> {
     let children = fs::read_to_string(format!("/proc/{nspawn}/task/{nspawn}/children")).ok()?;
     let child: i32 = children.split_whitespace().next()?.parse().ok()?;
     // Until then, it is a part of systemd-nspawn.
-    let is_systemd = fs::read_to_string(format!("/proc/{child}/comm")).ok()?.trim() == "systemd";
+    let is_systemd = fs::read_to_string(format!("/proc/{child}/comm"))
+        .ok()?
+        .trim()
+        == "systemd";
     let answers = Path::new(&format!("/proc/{child}/root/run/systemd/private")).exists();
-    (is_systemd && answers).then(|| Pid::from_raw(child)).flatten()
+    (is_systemd && answers)
+        .then(|| Pid::from_raw(child))
+        .flatten()
 }
 
 /// What the host lacks to boot machines with these additional packages.
 pub(crate) fn missing(packages: &[&'static str]) -> Vec<&'static str> {
-    let builder: &[&str] = if env::var_os(PACKAGE_VARIABLE).is_some() { &[] } else { &["debhelper"] };
-    let mut missing = image::missing(&[&["systemd-container"], builder, BASE_PACKAGES, packages].concat());
-    let is_writable = |root: &&str| access(format!("{root}/cgroup.procs"), Access::WRITE_OK).is_ok();
+    let builder: &[&str] = if env::var_os(PACKAGE_VARIABLE).is_some() {
+        &[]
+    } else {
+        &["debhelper"]
+    };
+    let mut missing =
+        image::missing(&[&["systemd-container"], builder, BASE_PACKAGES, packages].concat());
+    let is_writable =
+        |root: &&str| access(format!("{root}/cgroup.procs"), Access::WRITE_OK).is_ok();
     if !sandbox::has_all_users() || !CGROUP_ROOTS.iter().any(is_writable) {
         missing.push("(root with writable control groups: it boots containers)");
     }
@@ -413,7 +515,9 @@ pub(crate) fn missing(packages: &[&'static str]) -> Vec<&'static str> {
 pub fn package() -> &'static Path {
     static PACKAGE: OnceLock<PathBuf> = OnceLock::new();
     PACKAGE.get_or_init(|| match env::var_os(PACKAGE_VARIABLE) {
-        Some(path) => fs::canonicalize(path).expect("COROSYNC_DEB is the absolute path of a package"),
+        Some(path) => {
+            fs::canonicalize(path).expect("COROSYNC_DEB is the absolute path of a package")
+        }
         None => build_package("deb"),
     })
 }
@@ -424,18 +528,32 @@ pub fn package() -> &'static Path {
 /// If that fails.
 #[must_use]
 pub fn build_package(kind: &str) -> PathBuf {
-    let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/build"))
-        .arg("--binaries")
-        .arg(sandbox::program("corosync").parent().expect("a program is in a directory"))
-        .arg("--output")
-        .arg(sandbox::root())
-        .arg(kind)
-        // Debug symbols and compression take most of the time.
-        .envs([("DEB_BUILD_OPTIONS", "noautodbgsym"), ("DPKG_DEB_COMPRESSOR_TYPE", "none")])
-        .output()
-        .expect("run packaging/build");
+    let output = Command::new(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../packaging/build"
+    ))
+    .arg("--binaries")
+    .arg(
+        sandbox::program("corosync")
+            .parent()
+            .expect("a program is in a directory"),
+    )
+    .arg("--output")
+    .arg(sandbox::root())
+    .arg(kind)
+    // Debug symbols and compression take most of the time.
+    .envs([
+        ("DEB_BUILD_OPTIONS", "noautodbgsym"),
+        ("DPKG_DEB_COMPRESSOR_TYPE", "none"),
+    ])
+    .output()
+    .expect("run packaging/build");
     let log = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "packaging/build {kind}: {}: {log}", output.status);
+    assert!(
+        output.status.success(),
+        "packaging/build {kind}: {}: {log}",
+        output.status
+    );
     String::from_utf8_lossy(&output.stdout).trim().into()
 }
 
@@ -461,7 +579,11 @@ const PACKAGE_VARIABLE: &str = "COROSYNC_DEB";
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Where the hierarchies that systemd uses may be mounted: cgroup v2 alone, or beside v1.
-const CGROUP_ROOTS: [&str; 3] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified", "/sys/fs/cgroup/systemd"];
+const CGROUP_ROOTS: [&str; 3] = [
+    "/sys/fs/cgroup",
+    "/sys/fs/cgroup/unified",
+    "/sys/fs/cgroup/systemd",
+];
 
 /// The timeout of a wait. Pacemaker's own timers take tens of seconds.
 const PATIENCE: Duration = Duration::from_secs(180);

@@ -25,9 +25,16 @@ pub struct Uptime {
 impl Uptime {
     fn look(&mut self, holds: bool, step: Duration) {
         let lost = if holds { Duration::ZERO } else { step };
-        self.gap = if holds { Duration::ZERO } else { self.gap + step };
-        (self.all, self.without, self.gap_max) =
-            (self.all + step, self.without + lost, self.gap_max.max(self.gap));
+        self.gap = if holds {
+            Duration::ZERO
+        } else {
+            self.gap + step
+        };
+        (self.all, self.without, self.gap_max) = (
+            self.all + step,
+            self.without + lost,
+            self.gap_max.max(self.gap),
+        );
     }
 
     /// The share of the trial in which the condition held, in per cent.
@@ -70,9 +77,18 @@ pub struct Told {
 /// Starts three daemons with their default settings. One of them then has the fault for `duration`.
 #[must_use]
 pub fn endure(flavour: Flavour, degradation: Degradation, duration: Duration) -> Told {
-    let mut cluster = Cluster::new(Spec { flavour, hosts: true, token_ms: None, ..Spec::default() });
+    let mut cluster = Cluster::new(Spec {
+        flavour,
+        hosts: true,
+        token_ms: None,
+        ..Spec::default()
+    });
     if degradation == Degradation::FullDisk {
-        shell_on(&cluster, DEGRADED, "mount -t tmpfs -o size=64k tmpfs \"$1\"");
+        shell_on(
+            &cluster,
+            DEGRADED,
+            "mount -t tmpfs -o size=64k tmpfs \"$1\"",
+        );
     }
     for number in 1..=3 {
         cluster.start_node(number);
@@ -81,8 +97,15 @@ pub fn endure(flavour: Flavour, degradation: Degradation, duration: Duration) ->
         cluster.wait_ring(&[1, 2, 3]);
     }
     // Clients on the node that is killed would end with it, so node 2 is not watched.
-    let healthy: &[NodeNumber] = if degradation == Degradation::FullDisk { &[1] } else { &[1, 2] };
-    let mut watches: Vec<Watch> = healthy.iter().map(|&number| cluster.watch(number, 1, false)).collect();
+    let healthy: &[NodeNumber] = if degradation == Degradation::FullDisk {
+        &[1]
+    } else {
+        &[1, 2]
+    };
+    let mut watches: Vec<Watch> = healthy
+        .iter()
+        .map(|&number| cluster.watch(number, 1, false))
+        .collect();
     for watch in &mut watches {
         watch.wait_quorum(0, true, &[1, 2, 3]);
     }
@@ -93,7 +116,9 @@ pub fn endure(flavour: Flavour, degradation: Degradation, duration: Duration) ->
             cluster.network().split_batches();
             cluster.network().lose_of(DEGRADED, 70);
         }
-        Degradation::Late => cluster.network().delay(DEGRADED, Duration::from_millis(600)),
+        Degradation::Late => cluster
+            .network()
+            .delay(DEGRADED, Duration::from_millis(600)),
         Degradation::FullDisk => {
             shell_on(
                 &cluster,
@@ -107,15 +132,32 @@ pub fn endure(flavour: Flavour, degradation: Degradation, duration: Duration) ->
 
     let told = |is_it: fn(&Watched) -> bool| {
         let each = watches.iter().zip(&marks);
-        each.map(move |(watch, &mark)| watch.history()[mark..].iter().filter(|event| is_it(event)).count())
+        each.map(move |(watch, &mark)| {
+            watch.history()[mark..]
+                .iter()
+                .filter(|event| is_it(event))
+                .count()
+        })
     };
     let denied = told(|event| matches!(event, Watched::Quorum { quorate: false, .. })).sum();
-    let rings = told(|event| matches!(event, Watched::Nodes { .. })).max().unwrap_or_default();
-    Told { asked, denied, rings, pause: cluster.longest_pause() }
+    let rings = told(|event| matches!(event, Watched::Nodes { .. }))
+        .max()
+        .unwrap_or_default();
+    Told {
+        asked,
+        denied,
+        rings,
+        pause: cluster.longest_pause(),
+    }
 }
 
 /// Polls all nodes repeatedly for `duration`.
-fn ask(cluster: &mut Cluster, watches: &mut [Watch], degradation: Degradation, duration: Duration) -> Uptime {
+fn ask(
+    cluster: &mut Cluster,
+    watches: &mut [Watch],
+    degradation: Degradation,
+    duration: Duration,
+) -> Uptime {
     let (mut asked, start) = (Uptime::default(), Instant::now());
     let (mut looked, mut rounds, mut runs) = (start, 1, true);
     while start.elapsed() < duration {
@@ -128,8 +170,13 @@ fn ask(cluster: &mut Cluster, watches: &mut [Watch], degradation: Degradation, d
             (runs, rounds) = (!runs, rounds + 1);
         }
         let marks: Vec<usize> = watches.iter_mut().map(Watch::mark).collect();
-        watches.iter_mut().for_each(|watch| watch.command("quorate"));
-        let answers = watches.iter_mut().zip(marks).map(|(watch, mark)| watch.first_answer(mark).0);
+        watches
+            .iter_mut()
+            .for_each(|watch| watch.command("quorate"));
+        let answers = watches
+            .iter_mut()
+            .zip(marks)
+            .map(|(watch, mark)| watch.first_answer(mark).0);
         let quorate = answers.collect::<Vec<_>>().iter().all(|quorate| *quorate);
         asked.look(quorate, looked.elapsed());
         looked = Instant::now();
@@ -143,7 +190,11 @@ fn shell_on(cluster: &Cluster, number: NodeNumber, script: &str) {
     let state = cluster.node(number).directory().join("state");
     let state = state.to_str().expect("we named it");
     let Output { status, stderr, .. } = cluster.run_on(number, "sh", ["-c", script, "sh", state]);
-    assert!(status.success(), "{script}: {status}: {}", String::from_utf8_lossy(&stderr));
+    assert!(
+        status.success(),
+        "{script}: {status}: {}",
+        String::from_utf8_lossy(&stderr)
+    );
 }
 
 /// The faulty node.

@@ -38,13 +38,19 @@ impl<E: Debug + DeserializeOwned + Send + 'static> Dialogue<E> {
         let (events, incoming) = channel();
         thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
-                let event = serde_json::from_str(&line).unwrap_or_else(|error| panic!("{line}: {error}"));
+                let event =
+                    serde_json::from_str(&line).unwrap_or_else(|error| panic!("{line}: {error}"));
                 if events.send(event).is_err() {
                     return;
                 }
             }
         });
-        Self { process, commands, incoming, history: Vec::new() }
+        Self {
+            process,
+            commands,
+            incoming,
+            history: Vec::new(),
+        }
     }
 
     pub(crate) fn process(&mut self) -> &mut Process {
@@ -68,7 +74,10 @@ impl<E: Debug + DeserializeOwned + Send + 'static> Dialogue<E> {
 
     /// Sends a command line to the program.
     pub(crate) fn command(&mut self, line: &str) {
-        let commands = self.commands.as_mut().expect("the program was not told to quit");
+        let commands = self
+            .commands
+            .as_mut()
+            .expect("the program was not told to quit");
         writeln!(commands, "{line}").expect("write to a program that runs");
     }
 
@@ -88,7 +97,10 @@ impl<E: Debug + DeserializeOwned + Send + 'static> Dialogue<E> {
                 }
                 next += 1;
             }
-            match self.incoming.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            match self
+                .incoming
+                .recv_timeout(deadline.saturating_duration_since(Instant::now()))
+            {
                 Ok(event) => self.history.push(event),
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return None,
             }
@@ -106,7 +118,9 @@ impl<E: Debug + DeserializeOwned + Send + 'static> Dialogue<E> {
 #[must_use]
 pub fn compile(name: &str, libraries: &[&str]) -> PathBuf {
     compile_file(
-        &Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/c")).join(name).with_extension("c"),
+        &Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/c"))
+            .join(name)
+            .with_extension("c"),
         libraries,
     )
 }

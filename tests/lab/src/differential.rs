@@ -48,13 +48,21 @@ pub fn run(
     let mut waiting: Vec<_> = cases.iter().copied().enumerate().collect();
     waiting.sort_by_key(|(_, case)| case.estimated_time());
     let (waiting, done) = (Mutex::new(waiting), Mutex::new(Vec::new()));
-    let next = || waiting.lock().expect("no thread panics with this lock").pop();
+    let next = || {
+        waiting
+            .lock()
+            .expect("no thread panics with this lock")
+            .pop()
+    };
     thread::scope(|scope| {
         for _ in 0..parallel {
             scope.spawn(|| {
                 while let Some((index, case)) = next() {
-                    let comparison = Comparison::new(case, slack, |symptom| is_accepted(&case, symptom));
-                    done.lock().expect("no thread panics with this lock").push((index, comparison));
+                    let comparison =
+                        Comparison::new(case, slack, |symptom| is_accepted(&case, symptom));
+                    done.lock()
+                        .expect("no thread panics with this lock")
+                        .push((index, comparison));
                 }
             });
         }
@@ -72,19 +80,34 @@ impl Comparison {
         while is_suspect && trials.len() < ATTEMPTS && !trials.iter().any(has_failed) {
             trials.push(Trial::run(case, slack, trials.len() + 1));
         }
-        let seen: BTreeSet<Symptom> = trials.iter().flat_map(|trial| &trial.worse).copied().collect();
+        let seen: BTreeSet<Symptom> = trials
+            .iter()
+            .flat_map(|trial| &trial.worse)
+            .copied()
+            .collect();
         let mut worse: BTreeSet<Symptom> = trials.iter().flat_map(Trial::decisive).collect();
         for symptom in &seen {
-            let times_worse = trials.iter().filter(|trial| trial.worse.contains(symptom)).count();
+            let times_worse = trials
+                .iter()
+                .filter(|trial| trial.worse.contains(symptom))
+                .count();
             // One trial has shown that corosync can do without it, even if corosync has it in the others.
-            let is_constant = trials.iter().all(|trial| trial.ours.symptoms(slack).contains(symptom));
+            let is_constant = trials
+                .iter()
+                .all(|trial| trial.ours.symptoms(slack).contains(symptom));
             if 2 * times_worse > trials.len() || is_constant {
                 worse.insert(*symptom);
             }
         }
         let count = trials.len();
         let last = trials.pop().expect("there is a first trial");
-        Self { case, sporadic: &seen - &worse, worse, trials: count, last }
+        Self {
+            case,
+            sporadic: &seen - &worse,
+            worse,
+            trials: count,
+            last,
+        }
     }
 
     /// The times from the fault until all other nodes had a quorate view without the victim, in the last trial: ours,
@@ -108,7 +131,13 @@ impl fmt::Display for Comparison {
         let sporadic = self.sporadic.iter().map(|symptom| format!("({symptom:?})"));
         let symptoms = worse.chain(sporadic).collect::<Vec<_>>().join(" ");
         let Trial { ours, theirs, .. } = &self.last;
-        write!(f, "| {} | {} | {} | {symptoms} |", self.case, theirs.summary(), ours.summary())
+        write!(
+            f,
+            "| {} | {} | {} | {symptoms} |",
+            self.case,
+            theirs.summary(),
+            ours.summary()
+        )
     }
 }
 
@@ -126,7 +155,8 @@ impl Trial {
         static CPUS: Mutex<()> = Mutex::new(());
         let [mut ours, mut theirs] = {
             let _cpus = CPUS.lock();
-            let mut both = [Flavour::under_test(), Flavour::Debian].map(|it| Testbed::start(it, case));
+            let mut both =
+                [Flavour::under_test(), Flavour::Debian].map(|it| Testbed::start(it, case));
             both.iter_mut().for_each(Testbed::wait_started);
             both
         };
@@ -142,20 +172,38 @@ impl Trial {
             (ours, theirs.join().expect("the fault is injected"))
         });
         let worse = our_record.worse_than(&their_record, slack);
-        let trial = Self { ours: our_record, theirs: their_record, worse };
-        keep(case, number, &format!("worse: {:?}\n{trial}\n{}", trial.worse, ours.logs()));
+        let trial = Self {
+            ours: our_record,
+            theirs: their_record,
+            worse,
+        };
+        keep(
+            case,
+            number,
+            &format!("worse: {:?}\n{trial}\n{}", trial.worse, ours.logs()),
+        );
         trial
     }
 
     /// In what our daemon was worse, beyond what chance can explain.
     fn decisive(&self) -> impl Iterator<Item = Symptom> {
-        self.worse.iter().copied().filter(|&symptom| self.ours.is_decisive(symptom))
+        self.worse
+            .iter()
+            .copied()
+            .filter(|&symptom| self.ours.is_decisive(symptom))
     }
 }
 
 impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "-- {}\n{}-- {}\n{}", Flavour::Debian, self.theirs, Flavour::Ours, self.ours)
+        write!(
+            f,
+            "-- {}\n{}-- {}\n{}",
+            Flavour::Debian,
+            self.theirs,
+            Flavour::Ours,
+            self.ours
+        )
     }
 }
 

@@ -35,7 +35,8 @@ impl Dlm {
         drop(fs::remove_dir_all(&directory));
         let agent = directory.join("agent");
         write(&agent, AGENT);
-        fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).expect("change a file's mode");
+        fs::set_permissions(&agent, fs::Permissions::from_mode(0o755))
+            .expect("change a file's mode");
         let settings = format!(
             "enable_helper=0\nenable_startup_fencing=0\npost_join_delay={post_join_seconds}\nfence_all {}\n",
             agent.display()
@@ -56,25 +57,48 @@ impl Dlm {
         for directory in ["sys/kernel/config/dlm", "sys/kernel/dlm", "dev/misc", "var"] {
             fs::create_dir_all(root.join(directory)).expect("create a directory");
         }
-        mknodat(CWD, root.join("dev/misc/dlm_plock"), FileType::Fifo, Mode::RWXU, 0).expect("create a FIFO");
+        mknodat(
+            CWD,
+            root.join("dev/misc/dlm_plock"),
+            FileType::Fifo,
+            Mode::RWXU,
+            0,
+        )
+        .expect("create a FIFO");
         write(&root.join("proc/misc"), "1 dlm_plock\n");
         write(&root.join("etc/dlm/dlm.conf"), &self.settings);
         let mut command = cluster.command(node, "env");
-        command.env("DLM_ROOT", &root).arg(format!("LD_PRELOAD={}", self.stand_in.display()));
+        command
+            .env("DLM_ROOT", &root)
+            .arg(format!("LD_PRELOAD={}", self.stand_in.display()));
         command.args(["/usr/sbin/dlm_controld", "-D"]);
-        self.daemons
-            .insert(node, Process::start(&mut command, &cluster.node(node).directory().join("dlm.log")));
-        self.wait("the start of dlm_controld", || root.join("uevents").exists());
+        self.daemons.insert(
+            node,
+            Process::start(
+                &mut command,
+                &cluster.node(node).directory().join("dlm.log"),
+            ),
+        );
+        self.wait("the start of dlm_controld", || {
+            root.join("uevents").exists()
+        });
     }
 
     /// Stops `dlm_controld`, as `systemctl stop dlm` does. It ignores the signal until it has left its last lockspace.
     pub fn stop(&mut self, node: NodeNumber) {
-        let mut daemon = self.daemons.remove(&node).expect("dlm_controld runs on the node");
+        let mut daemon = self
+            .daemons
+            .remove(&node)
+            .expect("dlm_controld runs on the node");
         let stops = || {
             daemon.signal(Signal::TERM);
             daemon.wait(HANG / 60)
         };
-        assert_eq!(eventually(HANG, stops), Some(Ended::Exit(0)), "dlm_controld stops on node {node}");
+        assert_eq!(
+            eventually(HANG, stops),
+            Some(Ended::Exit(0)),
+            "dlm_controld stops on node {node}"
+        );
     }
 
     /// Pauses `dlm_controld`.
@@ -95,7 +119,14 @@ impl Dlm {
     /// The node's kernel creates a lockspace, as for a mount.
     pub fn join(&self, node: NodeNumber, lockspace: &str) {
         for attribute in ["control", "event_done", "id", "nodir"] {
-            write(&self.root(node).join("sys/kernel/dlm").join(lockspace).join(attribute), "");
+            write(
+                &self
+                    .root(node)
+                    .join("sys/kernel/dlm")
+                    .join(lockspace)
+                    .join(attribute),
+                "",
+            );
         }
         self.uevent(node, "online", lockspace);
     }
@@ -111,7 +142,9 @@ impl Dlm {
     pub fn wait_running(&self, lockspace: &str, nodes: &[NodeNumber]) {
         let what = format!("lockspace {lockspace} on nodes {nodes:?}");
         self.wait(&what, || {
-            nodes.iter().all(|&node| self.members(node, lockspace).as_deref() == Some(nodes))
+            nodes
+                .iter()
+                .all(|&node| self.members(node, lockspace).as_deref() == Some(nodes))
         });
     }
 
@@ -119,12 +152,22 @@ impl Dlm {
     #[must_use]
     pub fn members(&self, node: NodeNumber, lockspace: &str) -> Option<Vec<NodeNumber>> {
         let root = self.root(node);
-        let entries = fs::read_dir(root.join(CLUSTER).join("spaces").join(lockspace).join("nodes")).ok()?;
-        let mut members: Vec<NodeNumber> =
-            entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+        let entries = fs::read_dir(
+            root.join(CLUSTER)
+                .join("spaces")
+                .join(lockspace)
+                .join("nodes"),
+        )
+        .ok()?;
+        let mut members: Vec<NodeNumber> = entries
+            .flatten()
+            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+            .collect();
         members.sort_unstable();
         // The members change only while the lockspace is stopped, so this is read last.
-        read(&root.join("sys/kernel/dlm").join(lockspace).join("control")).starts_with('1').then_some(members)
+        read(&root.join("sys/kernel/dlm").join(lockspace).join("control"))
+            .starts_with('1')
+            .then_some(members)
     }
 
     /// The nodes to which a node's kernel has closed its connection, in order.
@@ -151,11 +194,15 @@ impl Dlm {
     /// lockspace would wait for another call forever.
     pub fn confirm_fencing(&self, lockspace: &str, survivors: &[NodeNumber]) {
         let is_stopped = |&node: &NodeNumber| self.members(node, lockspace).is_none();
-        self.wait("the fence agent", || !self.fenced().is_empty() && survivors.iter().all(is_stopped));
+        self.wait("the fence agent", || {
+            !self.fenced().is_empty() && survivors.iter().all(is_stopped)
+        });
         write(&self.directory.join("confirmed"), "");
         // Its SIGCHLD would interrupt a connection to the daemon, and `dlm_controld` would give up on a new lockspace.
         self.wait("the end of the fence agent", || {
-            survivors.iter().any(|&node| self.log(node).contains("fence result"))
+            survivors
+                .iter()
+                .any(|&node| self.log(node).contains("fence result"))
         });
     }
 
@@ -185,7 +232,9 @@ impl Dlm {
             "{action}@{path}\0ACTION={action}\0DEVPATH={path}\0SUBSYSTEM=dlm\0LOCKSPACE={lockspace}\0"
         );
         let socket = UnixDatagram::unbound().expect("create a socket");
-        socket.send_to(event.as_bytes(), self.root(node).join("uevents")).expect("dlm_controld runs");
+        socket
+            .send_to(event.as_bytes(), self.root(node).join("uevents"))
+            .expect("dlm_controld runs");
     }
 
     fn root(&self, node: NodeNumber) -> PathBuf {
@@ -203,7 +252,10 @@ fn read(path: &Path) -> String {
 }
 
 fn numbers(path: &Path) -> Vec<NodeNumber> {
-    read(path).lines().map(|line| line.parse().expect("a node id")).collect()
+    read(path)
+        .lines()
+        .map(|line| line.parse().expect("a node id"))
+        .collect()
 }
 
 const CLUSTER: &str = "sys/kernel/config/dlm/cluster";

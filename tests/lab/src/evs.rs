@@ -52,20 +52,41 @@ impl EvsLibrary {
     /// Compiles a program of `tests/lab/c`, linked with the static library.
     pub fn compile_static(&self, name: &str) -> PathBuf {
         let flags = self.flags(&["--cflags", "--libs", "--static"]);
-        let flags =
-            flags.into_iter().map(|flag| if flag == "-levs" { "-l:libevs.a".to_owned() } else { flag });
+        let flags = flags.into_iter().map(|flag| {
+            if flag == "-levs" {
+                "-l:libevs.a".to_owned()
+            } else {
+                flag
+            }
+        });
         self.compile_with(name, &format!("{name}_static"), flags)
     }
 
-    fn compile_with(&self, name: &str, output: &str, flags: impl Iterator<Item = String>) -> PathBuf {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("c").join(format!("{name}.c"));
+    fn compile_with(
+        &self,
+        name: &str,
+        output: &str,
+        flags: impl Iterator<Item = String>,
+    ) -> PathBuf {
+        let source = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("c")
+            .join(format!("{name}.c"));
         let program = self.prefix.join(output);
         if !program.exists() {
             // Other tests may need the program at the same time: it appears when it is complete.
             let draft = program.with_extension(format!("{}", std::process::id()));
             run(quiet("gcc")
                 .stdout(Stdio::piped())
-                .args(["-std=gnu11", "-O1", "-g", "-Wall", "-Wextra", "-Werror", "-pthread", "-o"])
+                .args([
+                    "-std=gnu11",
+                    "-O1",
+                    "-g",
+                    "-Wall",
+                    "-Wextra",
+                    "-Werror",
+                    "-pthread",
+                    "-o",
+                ])
                 .arg(&draft)
                 .arg(&source)
                 .args(flags));
@@ -127,7 +148,11 @@ impl EvsClient {
     pub fn wait_after(&mut self, mark: usize, begin: &str) -> String {
         let found = self.try_wait_after(mark, begin);
         found.unwrap_or_else(|| {
-            panic!("client {}: no \"{begin}..\"; lines {:#?}", self.0.pid(), self.0.last_events())
+            panic!(
+                "client {}: no \"{begin}..\"; lines {:#?}",
+                self.0.pid(),
+                self.0.last_events()
+            )
         })
     }
 
@@ -148,7 +173,11 @@ impl EvsClient {
                 return EvsReport::read(&line);
             }
             let delivered = Some(self.report().delivered);
-            assert!(delivered != before, "`{command}` is stuck: {:#?}", self.0.last_events());
+            assert!(
+                delivered != before,
+                "`{command}` is stuck: {:#?}",
+                self.0.last_events()
+            );
             before = delivered;
         }
     }
@@ -156,7 +185,11 @@ impl EvsClient {
     /// The configurations that the client was notified of since `mark`, one line each.
     pub fn configurations(&mut self, mark: usize) -> Vec<String> {
         self.mark();
-        self.0.history()[mark..].iter().filter(|line| line.starts_with("conf ")).cloned().collect()
+        self.0.history()[mark..]
+            .iter()
+            .filter(|line| line.starts_with("conf "))
+            .cloned()
+            .collect()
     }
 
     /// Waits until `count` messages were delivered to the client.
@@ -186,9 +219,14 @@ impl EvsClient {
 impl EvsReport {
     fn read(line: &str) -> Self {
         let field = |name: &str| {
-            let value = line.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
+            let value = line
+                .split(' ')
+                .find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
             value.unwrap_or_else(|| panic!("no {name} in {line}"))
         };
-        Self { delivered: field("delivered").parse().expect("a count"), hash: field("hash").to_owned() }
+        Self {
+            delivered: field("delivered").parse().expect("a count"),
+            hash: field("hash").to_owned(),
+        }
     }
 }

@@ -21,7 +21,11 @@ impl Flavour {
     /// general requirement must also hold for the daemon that has been in use for years.
     #[must_use]
     pub fn under_test() -> Self {
-        if std::env::var_os("DEBIAN_COROSYNC").is_some() { Self::Debian } else { Self::Ours }
+        if std::env::var_os("DEBIAN_COROSYNC").is_some() {
+            Self::Debian
+        } else {
+            Self::Ours
+        }
     }
 }
 
@@ -88,13 +92,20 @@ impl Spec {
     /// The default, with votequorum in its `corosync.toml`.
     #[must_use]
     pub fn with_quorum() -> Self {
-        Self { totem: "[quorum]\nprovider = \"corosync_votequorum\"\n".to_owned(), ..Self::default() }
+        Self {
+            totem: "[quorum]\nprovider = \"corosync_votequorum\"\n".to_owned(),
+            ..Self::default()
+        }
     }
 
     /// The name of the configuration file in a node's directory.
     #[must_use]
     pub fn file_name(&self) -> &'static str {
-        if self.has_own_files() { "corosync.conf" } else { "corosync.toml" }
+        if self.has_own_files() {
+            "corosync.conf"
+        } else {
+            "corosync.toml"
+        }
     }
 
     /// Whether each node has private files; see [`Spec::hosts`].
@@ -107,7 +118,11 @@ impl Spec {
         fs::create_dir_all(directory.join("state")).expect("make a state directory");
         // All nodes share one key. The daemon refuses a key file that other users can read.
         write_private(&directory.join("authkey"), &KEY);
-        let text = if self.has_own_files() { self.conf(directory) } else { self.toml(directory) };
+        let text = if self.has_own_files() {
+            self.conf(directory)
+        } else {
+            self.toml(directory)
+        };
         fs::write(directory.join(self.file_name()), text).expect("write a configuration");
     }
 
@@ -115,10 +130,13 @@ impl Spec {
         let directory = directory.display();
         let crypto = match self.crypto {
             Crypto::On => "crypto_cipher = \"aes256\"\ncrypto_hash = \"sha256\"",
-            Crypto::Off => "crypto_cipher = \"none\"\ncrypto_hash = \"none\"\ninsecure_cleartext = true",
+            Crypto::Off => {
+                "crypto_cipher = \"none\"\ncrypto_hash = \"none\"\ninsecure_cleartext = true"
+            }
         };
-        let token =
-            self.token_ms.map_or_else(String::new, |ms| format!("token = {ms}\ntoken_coefficient = 0\n"));
+        let token = self.token_ms.map_or_else(String::new, |ms| {
+            format!("token = {ms}\ntoken_coefficient = 0\n")
+        });
         // `DAEMON_LOG=debug` in the environment shows more of a failing test.
         let level = std::env::var("DAEMON_LOG").unwrap_or_else(|_| "info".into());
         let mut text = format!(
@@ -127,9 +145,14 @@ impl Spec {
             self.totem
         );
         for number in 1..=self.nodes {
-            text.push_str(&format!("\n[[nodelist.node]]\nnodeid = {number}\nname = \"node{number}\"\n"));
+            text.push_str(&format!(
+                "\n[[nodelist.node]]\nnodeid = {number}\nname = \"node{number}\"\n"
+            ));
             for link in 0..self.links {
-                text.push_str(&format!("ring{link}_addr = \"{}\"\n", Network::address_on(link, number)));
+                text.push_str(&format!(
+                    "ring{link}_addr = \"{}\"\n",
+                    Network::address_on(link, number)
+                ));
             }
         }
         text
@@ -141,8 +164,9 @@ impl Spec {
             Crypto::On => "crypto_cipher: aes256\n  crypto_hash: sha256",
             Crypto::Off => "crypto_cipher: none\n  crypto_hash: none",
         };
-        let token =
-            self.token_ms.map_or_else(String::new, |ms| format!("token: {ms}\n  token_coefficient: 0\n"));
+        let token = self.token_ms.map_or_else(String::new, |ms| {
+            format!("token: {ms}\n  token_coefficient: 0\n")
+        });
         let mut text = format!(
             "totem {{\n  version: 2\n  cluster_name: test\n  transport: knet\n  {crypto}\n  \
              keyfile: {directory}/authkey\n  {token}}}\n\
@@ -152,9 +176,14 @@ impl Spec {
             self.quorum
         );
         for number in 1..=self.nodes {
-            text.push_str(&format!("  node {{\n    nodeid: {number}\n    name: node{number}\n"));
+            text.push_str(&format!(
+                "  node {{\n    nodeid: {number}\n    name: node{number}\n"
+            ));
             for link in 0..self.links {
-                text.push_str(&format!("    ring{link}_addr: {}\n", Network::address_on(link, number)));
+                text.push_str(&format!(
+                    "    ring{link}_addr: {}\n",
+                    Network::address_on(link, number)
+                ));
             }
             text.push_str("  }\n");
         }
@@ -178,7 +207,11 @@ const KEY: [u8; 256] = {
 pub(crate) fn write_private(path: &Path, content: &[u8]) {
     use std::{io::Write as _, os::unix::fs::OpenOptionsExt as _};
     drop(fs::remove_file(path));
-    let mut file =
-        fs::File::options().create_new(true).write(true).mode(0o400).open(path).expect("make a key file");
+    let mut file = fs::File::options()
+        .create_new(true)
+        .write(true)
+        .mode(0o400)
+        .open(path)
+        .expect("make a key file");
     file.write_all(content).expect("write a key file");
 }

@@ -36,15 +36,29 @@ impl Host {
     #[must_use]
     pub(crate) fn new(number: NodeNumber) -> Self {
         let mut shell = quiet("unshare");
-        shell.args(["--mount", "--uts", "sh", "-euc", SET_UP, "sh", &format!("node{number}")]);
+        shell.args([
+            "--mount",
+            "--uts",
+            "sh",
+            "-euc",
+            SET_UP,
+            "sh",
+            &format!("node{number}"),
+        ]);
         shell.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut shell = shell.spawn().expect("run unshare, a part of util-linux");
         let mut line = String::new();
         let mut output = BufReader::new(shell.stdout.take().expect("stdout is a pipe"));
-        output.read_line(&mut line).expect("read the shell's output");
+        output
+            .read_line(&mut line)
+            .expect("read the shell's output");
         assert_eq!(line, "ready\n", "private directories for node {number}");
         let namespaces = PathBuf::from(format!("/proc/{}/ns", shell.id()));
-        let open = |kind| File::open(namespaces.join(kind)).expect("open a namespace of a child").into();
+        let open = |kind| {
+            File::open(namespaces.join(kind))
+                .expect("open a namespace of a child")
+                .into()
+        };
         let host = Self {
             mounts: open("mnt"),
             names: open("uts"),
@@ -67,22 +81,38 @@ impl Host {
     /// Empties the directories that a machine loses when it restarts.
     pub fn clear(&self) {
         let mut command = quiet("nsenter");
-        command.args(self.arguments()).args(["--", "find", "/run", "/dev/shm", "-mindepth", "1", "-delete"]);
+        command.args(self.arguments()).args([
+            "--",
+            "find",
+            "/run",
+            "/dev/shm",
+            "-mindepth",
+            "1",
+            "-delete",
+        ]);
         run(command.stdout(Stdio::piped()));
     }
 
     /// The path of a file of this host as seen from outside. `None` while no process runs in the host.
     #[must_use]
     pub fn file(&self, path: impl AsRef<Path>) -> Option<PathBuf> {
-        let inside = path.as_ref().strip_prefix("/").expect("a path from the root").to_path_buf();
+        let inside = path
+            .as_ref()
+            .strip_prefix("/")
+            .expect("a path from the root")
+            .to_path_buf();
         let pid = self.processes().into_iter().next()?;
         Some(PathBuf::from(format!("/proc/{pid}/root")).join(inside))
     }
 
     /// The arguments with which `nsenter` enters this host.
     pub(crate) fn arguments(&self) -> [String; 2] {
-        let path = |handle: &OwnedFd| format!("/proc/{}/fd/{}", std::process::id(), handle.as_raw_fd());
-        [format!("--mount={}", path(&self.mounts)), format!("--uts={}", path(&self.names))]
+        let path =
+            |handle: &OwnedFd| format!("/proc/{}/fd/{}", std::process::id(), handle.as_raw_fd());
+        [
+            format!("--mount={}", path(&self.mounts)),
+            format!("--uts={}", path(&self.names)),
+        ]
     }
 
     /// Kills every process of the host, like a power failure.
@@ -98,7 +128,10 @@ impl Host {
             if victims.is_empty() {
                 return;
             }
-            victims.into_iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())).for_each(kill);
+            victims
+                .into_iter()
+                .filter_map(|pid| Pid::from_raw(pid.cast_signed()))
+                .for_each(kill);
         }
     }
 }
@@ -116,9 +149,15 @@ impl Drop for Host {
 pub(crate) fn enter(network: &Namespace, host: Option<&Host>) -> Command {
     let mut command = quiet("nsenter");
     command.env_clear().env("LANG", "C.UTF-8");
-    command.envs(INHERITED.iter().filter_map(|name| Some((name, env::var_os(name)?))));
+    command.envs(
+        INHERITED
+            .iter()
+            .filter_map(|name| Some((name, env::var_os(name)?))),
+    );
     command.arg(format!("--net={}", network.path()));
-    command.args(host.map(Host::arguments).into_iter().flatten()).arg("--");
+    command
+        .args(host.map(Host::arguments).into_iter().flatten())
+        .arg("--");
     command
 }
 
@@ -128,19 +167,28 @@ fn is_in(pid: u32, identity: &Path) -> bool {
 
 /// Kills a process and waits until it has exited, but does not reap it. The process that started it may still do that.
 fn kill(pid: Pid) {
-    let Ok(handle) = pidfd_open(pid, PidfdFlags::empty()) else { return };
+    let Ok(handle) = pidfd_open(pid, PidfdFlags::empty()) else {
+        return;
+    };
     match pidfd_send_signal(&handle, Signal::KILL) {
         Ok(()) => {}
         Err(Errno::SRCH) => return,
         Err(error) => panic!("kill a process of a node: {error}"),
     }
     let limit = Timespec::try_from(super::HANG).expect("a limit of seconds");
-    let ended = poll(&mut [PollFd::new(&handle, PollFlags::IN)], Some(&limit)).expect("poll a process");
+    let ended =
+        poll(&mut [PollFd::new(&handle, PollFlags::IN)], Some(&limit)).expect("poll a process");
     assert_ne!(ended, 0, "a killed process does not exit");
 }
 
 /// The environment variables that processes on a node inherit.
-const INHERITED: [&str; 5] = ["PATH", "HOME", "TMPDIR", "RUST_BACKTRACE", "LLVM_PROFILE_FILE"];
+const INHERITED: [&str; 5] = [
+    "PATH",
+    "HOME",
+    "TMPDIR",
+    "RUST_BACKTRACE",
+    "LLVM_PROFILE_FILE",
+];
 
 /// Creates the private directories, then waits for the end of its input, so that the test can open the namespaces.
 ///

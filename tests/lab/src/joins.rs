@@ -29,12 +29,18 @@ impl Joins {
         let mut clients = cluster.clients(&ClientOptions::default());
         let mut forged = record(&cluster, &mut clients)
             .into_iter()
-            .find(|datagram| *datagram.source.ip() == Network::address(3) && datagram.payload.len() > 100)
+            .find(|datagram| {
+                *datagram.source.ip() == Network::address(3) && datagram.payload.len() > 100
+            })
             .expect("node 3 has sent something");
         forged.payload.truncate(100);
         // The class of link frames, with which each session begins.
         forged.payload[1] = 0;
-        Self { cluster, client: clients.swap_remove(0), forged }
+        Self {
+            cluster,
+            client: clients.swap_remove(0),
+            forged,
+        }
     }
 
     /// Kills node 3 and starts it again. Returns the time until it is back in the ring.
@@ -51,7 +57,10 @@ impl Joins {
     /// The same while fifty thousand forged packets a second come from the node's address, or as many as this machine can send.
     /// Returns their number in a second, too.
     pub fn join_among_forgeries(&mut self) -> (Duration, f64) {
-        let (injector, is_over) = (Injector::new(self.cluster.network()), AtomicBool::new(false));
+        let (injector, is_over) = (
+            Injector::new(self.cluster.network()),
+            AtomicBool::new(false),
+        );
         let mut forged = self.forged.clone();
         thread::scope(|scope| {
             let flood = scope.spawn(|| {
@@ -64,7 +73,9 @@ impl Joins {
                     }
                     sent += 1;
                     forged.payload[12..20].copy_from_slice(&sent.to_be_bytes());
-                    forged.target.set_ip(Network::address(if sent.is_multiple_of(2) { 1 } else { 2 }));
+                    forged
+                        .target
+                        .set_ip(Network::address(if sent.is_multiple_of(2) { 1 } else { 2 }));
                     injector.send(&forged);
                 }
                 sent as f64 / start.elapsed().as_secs_f64()

@@ -113,8 +113,13 @@ pub fn assert_stable<T: Debug>(pause: Duration, mut trial: impl FnMut() -> (Vec<
         if happened.is_empty() {
             return;
         }
-        assert!(longest > pause && attempt < ATTEMPTS, "a daemon paused for {longest:?}: {happened:#?}");
-        println!("a daemon did not run for {longest:?}: the trial is repeated, because of {happened:?}");
+        assert!(
+            longest > pause && attempt < ATTEMPTS,
+            "a daemon paused for {longest:?}: {happened:#?}"
+        );
+        println!(
+            "a daemon did not run for {longest:?}: the trial is repeated, because of {happened:?}"
+        );
     }
 }
 

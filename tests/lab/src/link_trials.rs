@@ -9,7 +9,8 @@ use std::{
 };
 
 use crate::{
-    Client, ClientOptions, Cluster, Event, Flavour, HANG, LinkNumber, NodeNumber, Spec, eventually, sandbox,
+    Client, ClientOptions, Cluster, Event, Flavour, HANG, LinkNumber, NodeNumber, Spec, eventually,
+    sandbox,
 };
 
 /// A cluster with two links and a client on each node.
@@ -47,16 +48,30 @@ impl LinkTrials {
     /// Starts `nodes` daemons with two links and their default settings, and waits until all links are connected.
     #[must_use]
     pub fn new(flavour: Flavour, nodes: NodeNumber) -> Self {
-        Self::of(Cluster::start(Spec { flavour, nodes, links: 2, token_ms: None, ..Spec::default() }))
+        Self::of(Cluster::start(Spec {
+            flavour,
+            nodes,
+            links: 2,
+            token_ms: None,
+            ..Spec::default()
+        }))
     }
 
     /// Starts the clients in a cluster with two links whose daemons run.
     #[must_use]
     pub fn of(cluster: Cluster) -> Self {
         cluster.network().split_batches();
-        let options = ClientOptions { size: Some(MESSAGE_BYTES), ..ClientOptions::default() };
+        let options = ClientOptions {
+            size: Some(MESSAGE_BYTES),
+            ..ClientOptions::default()
+        };
         let clients = cluster.clients(&options);
-        let trials = Self { cluster, clients, marks: Vec::new(), fault: None };
+        let trials = Self {
+            cluster,
+            clients,
+            marks: Vec::new(),
+            fault: None,
+        };
         trials.wait_connected();
         trials
     }
@@ -76,7 +91,9 @@ impl LinkTrials {
     pub fn work(&mut self, duration: Duration) {
         let end = Instant::now() + duration;
         while Instant::now() < end {
-            self.clients.iter_mut().for_each(|client| client.command("send 5"));
+            self.clients
+                .iter_mut()
+                .for_each(|client| client.command("send 5"));
             // The pace of the load. It does not wait for an event.
             thread::sleep(PACE);
         }
@@ -87,7 +104,9 @@ impl LinkTrials {
         self.work(LEAD);
         let link = self.link_in_use();
         self.marks = self.clients.iter_mut().map(Client::mark).collect();
-        self.clients.iter_mut().for_each(|client| client.command("gap"));
+        self.clients
+            .iter_mut()
+            .for_each(|client| client.command("gap"));
         match fault {
             LinkFault::Cut => self.cluster.network().lose_on(link, 100),
             LinkFault::Loses(percent) => self.cluster.network().lose_on(link, percent),
@@ -99,28 +118,46 @@ impl LinkTrials {
     /// Returns what the clients have noticed since [`strike`](Self::strike), then ends the fault and waits until all
     /// links are connected.
     pub fn recover(&mut self) -> Noticed {
-        let gaps = self.clients.iter_mut().map(|client| client.report().gap_longest_ns);
+        let gaps = self
+            .clients
+            .iter_mut()
+            .map(|client| client.report().gap_longest_ns);
         let gap = Duration::from_nanos(gaps.max().expect("a client"));
         self.cluster.network().heal();
         if let Some((LinkFault::Down(node), link)) = self.fault.take() {
             self.cluster.network().set_interface(link, node, true);
         }
         self.wait_connected();
-        let changes = self.clients.iter_mut().zip(&self.marks).flat_map(|(client, &mark)| {
-            let end = client.mark();
-            let is_change = |event: &&Event| matches!(event, Event::Ring { .. } | Event::Confchg { .. });
-            client.history()[mark..end].iter().filter(is_change).cloned().collect::<Vec<_>>()
-        });
-        Noticed { gap, changes: changes.collect() }
+        let changes = self
+            .clients
+            .iter_mut()
+            .zip(&self.marks)
+            .flat_map(|(client, &mark)| {
+                let end = client.mark();
+                let is_change =
+                    |event: &&Event| matches!(event, Event::Ring { .. } | Event::Confchg { .. });
+                client.history()[mark..end]
+                    .iter()
+                    .filter(is_change)
+                    .cloned()
+                    .collect::<Vec<_>>()
+            });
+        Noticed {
+            gap,
+            changes: changes.collect(),
+        }
     }
 
     /// The link over which node 1 sends to node 2. Debian's corosync does not report it, and prefers link 0.
     #[must_use]
     pub fn link_in_use(&self) -> LinkNumber {
         let map = self.stats(1);
-        let is_used =
-            |link: &LinkNumber| figure(&map, &format!("stats.knet.node2.link{link}.in_use")) == Some(1);
-        (0..self.cluster.network().links()).find(is_used).unwrap_or(0)
+        let is_used = |link: &LinkNumber| {
+            figure(&map, &format!("stats.knet.node2.link{link}.in_use")) == Some(1)
+        };
+        (0..self.cluster.network().links())
+            .find(is_used)
+            .unwrap_or(0)
     }
 
     /// Waits until every node has a connection to every other one on each link.
@@ -128,7 +165,10 @@ impl LinkTrials {
     /// # Panics
     /// If that takes longer than [`HANG`].
     pub fn wait_connected(&self) {
-        let (nodes, links) = (1..=self.cluster.spec().nodes, 0..self.cluster.network().links());
+        let (nodes, links) = (
+            1..=self.cluster.spec().nodes,
+            0..self.cluster.network().links(),
+        );
         for node in nodes.clone() {
             let missing = || {
                 let map = self.stats(node);
@@ -136,10 +176,15 @@ impl LinkTrials {
                     figure(&map, &format!("stats.knet.node{peer}.link{link}.connected")) != Some(1)
                 };
                 let peers = nodes.clone().filter(|peer| *peer != node);
-                peers.flat_map(|peer| links.clone().map(move |link| (peer, link))).find(is_missing)
+                peers
+                    .flat_map(|peer| links.clone().map(move |link| (peer, link)))
+                    .find(is_missing)
             };
             if eventually(HANG, || missing().is_none().then_some(())).is_none() {
-                panic!("node {node} has no connection to (node, link) {:?}", missing());
+                panic!(
+                    "node {node} has no connection to (node, link) {:?}",
+                    missing()
+                );
             }
         }
     }
@@ -156,7 +201,10 @@ impl LinkTrials {
 
 /// The number with this key in the output of corosync-cmapctl.
 fn figure(map: &str, key: &str) -> Option<u64> {
-    let line = map.lines().find(|line| line.strip_prefix(key).is_some_and(|rest| rest.starts_with(' ')))?;
+    let line = map.lines().find(|line| {
+        line.strip_prefix(key)
+            .is_some_and(|rest| rest.starts_with(' '))
+    })?;
     line.rsplit(' ').next()?.parse().ok()
 }
 

@@ -29,7 +29,8 @@ pub(crate) fn wait_for(file: &Path, text: &str, limit: Duration) -> bool {
         }
         let left = Timespec::try_from(deadline.saturating_duration_since(Instant::now()));
         let mut written = [PollFd::new(&writes, PollFlags::IN)];
-        if poll(&mut written, Some(&left.expect("a limit of seconds"))).expect("poll a watch") == 0 {
+        if poll(&mut written, Some(&left.expect("a limit of seconds"))).expect("poll a watch") == 0
+        {
             return false;
         }
         // The new text is read above. This read only clears the event.

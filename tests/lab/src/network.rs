@@ -32,9 +32,15 @@ impl Namespace {
             // SAFETY: a network namespace does not touch the file descriptor table, the one thing that threads of a
             // process rely on sharing; and this thread ends here.
             unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.expect("make a network namespace");
-            Self(File::open("/proc/thread-self/ns/net").expect("open the new namespace").into())
+            Self(
+                File::open("/proc/thread-self/ns/net")
+                    .expect("open the new namespace")
+                    .into(),
+            )
         });
-        let namespace = namespace.join().expect("the thread that makes a namespace ends well");
+        let namespace = namespace
+            .join()
+            .expect("the thread that makes a namespace ends well");
         namespace.enter(|| run(Command::new("ip").args(["link", "set", "lo", "up"])));
         namespace
     }
@@ -50,7 +56,9 @@ impl Namespace {
                     .expect("enter a network namespace");
                 inside()
             });
-            entered.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            entered
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
     }
 
@@ -124,7 +132,9 @@ impl Network {
                 ));
             }
         });
-        let nodes = (1..=count).map(|number| plug(&switch, number, links)).collect();
+        let nodes = (1..=count)
+            .map(|number| plug(&switch, number, links))
+            .collect();
         Self {
             switch,
             nodes,
@@ -187,14 +197,22 @@ impl Network {
             let field = text.split_whitespace().nth(column);
             field.and_then(|field| field.parse().ok()).expect("a count")
         };
-        let mut udp = protocols.lines().filter_map(|line| line.strip_prefix("Udp: "));
+        let mut udp = protocols
+            .lines()
+            .filter_map(|line| line.strip_prefix("Udp: "));
         let (names, counts) = (udp.next().expect("a heading"), udp.next().expect("counts"));
-        let column = names.split_whitespace().position(|name| name == "OutDatagrams").expect("a column");
-        let cables =
-            interfaces.lines().filter_map(|line| line.trim_start().strip_prefix("eth")?.split_once(':'));
+        let column = names
+            .split_whitespace()
+            .position(|name| name == "OutDatagrams")
+            .expect("a column");
+        let cables = interfaces
+            .lines()
+            .filter_map(|line| line.trim_start().strip_prefix("eth")?.split_once(':'));
         SentPackets {
             datagrams: count(counts, column),
-            bytes: cables.map(|(_, counts)| count(counts, SENT_BYTES_COLUMN)).sum(),
+            bytes: cables
+                .map(|(_, counts)| count(counts, SENT_BYTES_COLUMN))
+                .sum(),
         }
     }
 
@@ -231,13 +249,15 @@ impl Network {
     /// Takes a node's interface on a link down or up. [`heal`](Self::heal) does not take it up.
     pub fn set_interface(&self, link: LinkNumber, number: NodeNumber, up: bool) {
         let state = if up { "up" } else { "down" };
-        self.node(number).enter(|| ip(&format!("link set eth{link} {state}\n")));
+        self.node(number)
+            .enter(|| ip(&format!("link set eth{link} {state}\n")));
     }
 
     /// Plugs a node's cable on link 0 in or pulls it, so that its interface has a carrier or not.
     pub fn set_cable(&self, number: NodeNumber, is_plugged: bool) {
         let state = if is_plugged { "up" } else { "down" };
-        self.switch.enter(|| ip(&format!("link set {} {state}\n", port(0, number))));
+        self.switch
+            .enter(|| ip(&format!("link set {} {state}\n", port(0, number))));
     }
 
     /// Makes a node's own firewall reject the cluster's packets in both directions, or ends that. [`heal`](Self::heal)
@@ -250,7 +270,8 @@ impl Network {
                  add rule inet firewall {hook} udp dport {PORT} reject\n"
             ));
         }
-        self.node(number).enter(|| feed(Command::new("nft").args(["-f", "-"]), &rules));
+        self.node(number)
+            .enter(|| feed(Command::new("nft").args(["-f", "-"]), &rules));
     }
 
     /// Delays each frame from and to a node on link 0 from now on. Only one node can be delayed at a time; further calls change
@@ -272,26 +293,42 @@ impl Network {
     /// Delays each frame between any two nodes for good, by replacing the bridges. Of the faults, only the present rate of
     /// [`lose`](Self::lose) still applies. Further calls change nothing.
     pub fn delay_all(&self, delay: Duration) {
-        let loss_percent = self.faults.lock().expect("no thread panics with this lock").loss_percent;
+        let loss_percent = self
+            .faults
+            .lock()
+            .expect("no thread panics with this lock")
+            .loss_percent;
         let replace = |link| {
-            let ports: Vec<_> = (1..).zip(&self.nodes).map(|(number, _)| port(link, number)).collect();
-            ip(&ports.iter().map(|port| format!("link set {port} nomaster\n")).collect::<String>());
+            let ports: Vec<_> = (1..)
+                .zip(&self.nodes)
+                .map(|(number, _)| port(link, number))
+                .collect();
+            ip(&ports
+                .iter()
+                .map(|port| format!("link set {port} nomaster\n"))
+                .collect::<String>());
             Relay::start(&ports, delay, loss_percent)
         };
-        self.relays.get_or_init(|| (0..self.links).map(|link| self.switch.enter(|| replace(link))).collect());
+        self.relays.get_or_init(|| {
+            (0..self.links)
+                .map(|link| self.switch.enter(|| replace(link)))
+                .collect()
+        });
     }
 
     /// Limits the rate at which each link's switch sends to this node, for good. Frames wait in a queue of this size.
     pub fn limit_port(&self, number: NodeNumber, mbit_per_s: f64, queue_bytes: u32) {
         for link in 0..self.links {
-            self.switch.enter(|| limit(&port(link, number), mbit_per_s, queue_bytes));
+            self.switch
+                .enter(|| limit(&port(link, number), mbit_per_s, queue_bytes));
         }
     }
 
     /// Like [`limit_port`](Self::limit_port), for what the node sends.
     pub fn limit_interface(&self, number: NodeNumber, mbit_per_s: f64, queue_bytes: u32) {
         for link in 0..self.links {
-            self.node(number).enter(|| limit(&format!("eth{link}"), mbit_per_s, queue_bytes));
+            self.node(number)
+                .enter(|| limit(&format!("eth{link}"), mbit_per_s, queue_bytes));
         }
     }
 
@@ -302,22 +339,30 @@ impl Network {
 
     /// Sets the MTU of a node's interface on link 0 and of its port at the bridge.
     pub fn set_mtu(&self, number: NodeNumber, bytes: u32) {
-        self.node(number).enter(|| ip(&format!("link set eth0 mtu {bytes}\n")));
+        self.node(number)
+            .enter(|| ip(&format!("link set eth0 mtu {bytes}\n")));
         self.set_port_mtu(number, bytes);
     }
 
     /// Sets the MTU of a node's port on link 0 only. Larger packets from and to the node are dropped without an ICMP
     /// message.
     pub fn set_port_mtu(&self, number: NodeNumber, bytes: u32) {
-        self.switch.enter(|| ip(&format!("link set n{number} mtu {bytes}\n")));
+        self.switch
+            .enter(|| ip(&format!("link set n{number} mtu {bytes}\n")));
     }
 
     /// Ends all faults.
     pub fn heal(&self) {
         self.change(|faults| *faults = Faults::default());
-        if let Some((number, relay)) = self.slow.lock().expect("no thread panics with this lock").take() {
+        if let Some((number, relay)) = self
+            .slow
+            .lock()
+            .expect("no thread panics with this lock")
+            .take()
+        {
             drop(relay);
-            self.switch.enter(|| ip(&format!("link del slow0\nlink set n{number} master br0\n")));
+            self.switch
+                .enter(|| ip(&format!("link del slow0\nlink set n{number} master br0\n")));
         }
     }
 
@@ -328,7 +373,8 @@ impl Network {
             for link in 0..self.links {
                 node.enter(|| ip(&format!("link set eth{link} gso_max_segs 1\n")));
                 let port = port(link, number);
-                self.switch.enter(|| ip(&format!("link set {port} gso_max_segs 1\n")));
+                self.switch
+                    .enter(|| ip(&format!("link set {port} gso_max_segs 1\n")));
             }
         }
     }
@@ -337,13 +383,18 @@ impl Network {
         let mut faults = self.faults.lock().expect("no thread panics with this lock");
         change(&mut faults);
         let rules = faults.rules(self.links);
-        self.switch.enter(|| feed(Command::new("nft").args(["-f", "-"]), &rules));
+        self.switch
+            .enter(|| feed(Command::new("nft").args(["-f", "-"]), &rules));
     }
 }
 
 /// The condition that this share of the packets meets. nft accepts no comparison that is always true.
 fn share(percent: u8) -> String {
-    if percent >= 100 { String::new() } else { format!("numgen random mod 100 < {percent}") }
+    if percent >= 100 {
+        String::new()
+    } else {
+        format!("numgen random mod 100 < {percent}")
+    }
 }
 
 impl Faults {
@@ -353,7 +404,11 @@ impl Faults {
              type filter hook forward priority 0;\n",
         );
         let port = |link, number| {
-            if link == 0 && self.delayed == Some(number) { "slow1".to_owned() } else { port(link, number) }
+            if link == 0 && self.delayed == Some(number) {
+                "slow1".to_owned()
+            } else {
+                port(link, number)
+            }
         };
         for &(from, to) in &self.cuts {
             for link in 0..links {
@@ -363,7 +418,10 @@ impl Faults {
         }
         for &(link, percent) in &self.lossy_links {
             let prefix = port_prefix(link);
-            rules.push_str(&format!("  iifname \"{prefix}*\" {} drop\n", share(percent)));
+            rules.push_str(&format!(
+                "  iifname \"{prefix}*\" {} drop\n",
+                share(percent)
+            ));
         }
         if self.loss_percent > 0 {
             rules.push_str(&format!("  {} drop\n", share(self.loss_percent)));
@@ -379,7 +437,9 @@ impl Faults {
         if let Some((from, bytes)) = self.narrow {
             for link in 0..links {
                 let port = port(link, from);
-                rules.push_str(&format!("  iifname \"{port}\" meta length > {bytes} drop\n"));
+                rules.push_str(&format!(
+                    "  iifname \"{port}\" meta length > {bytes} drop\n"
+                ));
             }
         }
         rules.push_str(" }\n}\n");
@@ -430,7 +490,11 @@ fn port(link: LinkNumber, number: NodeNumber) -> String {
 
 /// All ports of a link begin with this text, and those of other links do not.
 fn port_prefix(link: LinkNumber) -> String {
-    if link == 0 { "n".to_owned() } else { format!("link{link}n") }
+    if link == 0 {
+        "n".to_owned()
+    } else {
+        format!("link{link}n")
+    }
 }
 
 fn limit(interface: &str, mbit_per_s: f64, queue_bytes: u32) {
@@ -453,7 +517,12 @@ fn feed(command: &mut Command, input: &str) {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    child.stdin.take().expect("stdin is a pipe").write_all(input.as_bytes()).expect("write to a command");
+    child
+        .stdin
+        .take()
+        .expect("stdin is a pipe")
+        .write_all(input.as_bytes())
+        .expect("write to a command");
     let output = child.wait_with_output().expect("wait for a command");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {errors}\n{input}");

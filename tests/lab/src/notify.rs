@@ -30,19 +30,29 @@ impl NotifySocket {
     fn at(path: PathBuf) -> Self {
         drop(std::fs::remove_file(&path));
         let socket = UnixDatagram::bind(&path).expect("bind the notification socket");
-        let reader = socket.try_clone().expect("another descriptor of the notification socket");
+        let reader = socket
+            .try_clone()
+            .expect("another descriptor of the notification socket");
         let (sender, lines) = channel();
         thread::spawn(move || {
             let mut buffer = [0; 4096];
             // An empty message means that the socket was shut down.
             while let Ok(len @ 1..) = reader.recv(&mut buffer) {
                 let message = String::from_utf8_lossy(&buffer[..len]);
-                if message.lines().any(|line| sender.send(line.to_owned()).is_err()) {
+                if message
+                    .lines()
+                    .any(|line| sender.send(line.to_owned()).is_err())
+                {
                     return;
                 }
             }
         });
-        Self { socket, lines, path, seen: Vec::new() }
+        Self {
+            socket,
+            lines,
+            path,
+            seen: Vec::new(),
+        }
     }
 
     /// The value for `NOTIFY_SOCKET`.
@@ -58,14 +68,20 @@ impl NotifySocket {
     /// The status that the daemon has reported last.
     pub(crate) fn status(&mut self) -> Option<&str> {
         self.seen.extend(self.lines.try_iter());
-        self.seen.iter().rev().find_map(|line| line.strip_prefix("STATUS="))
+        self.seen
+            .iter()
+            .rev()
+            .find_map(|line| line.strip_prefix("STATUS="))
     }
 
     /// Waits for a line such as `READY=1`. `false` if it does not arrive within `limit`.
     pub(crate) fn wait_for(&mut self, line: &str, limit: Duration) -> bool {
         let deadline = Instant::now() + limit;
         while !self.seen.iter().any(|seen| seen == line) {
-            match self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            match self
+                .lines
+                .recv_timeout(deadline.saturating_duration_since(Instant::now()))
+            {
                 Ok(seen) => self.seen.push(seen),
                 Err(_) => return false,
             }

@@ -57,10 +57,20 @@ pub struct View {
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[expect(missing_docs, reason = "the module's documentation has them")]
 pub enum Entry {
-    Tried { counter: u64, safe: bool },
-    Delivered { message: MessageId, safe: bool },
+    Tried {
+        counter: u64,
+        safe: bool,
+    },
+    Delivered {
+        message: MessageId,
+        safe: bool,
+    },
     View(View),
-    Quorum { ring: Ring, quorate: bool, nodes: BTreeSet<u32> },
+    Quorum {
+        ring: Ring,
+        quorate: bool,
+        nodes: BTreeSet<u32>,
+    },
 }
 
 /// The log of one client.
@@ -84,7 +94,8 @@ impl Log {
         let mut log = Self::default();
         let mut ring = Ring::default();
         for (number, line) in whole.lines().enumerate() {
-            log.read(line, &mut ring).ok_or_else(|| format!("line {}: {line}", number + 1))?;
+            log.read(line, &mut ring)
+                .ok_or_else(|| format!("line {}: {line}", number + 1))?;
         }
         Ok(log)
     }
@@ -92,7 +103,10 @@ impl Log {
     /// The number of messages delivered to the client.
     #[must_use]
     pub fn deliveries(&self) -> usize {
-        self.entries.iter().filter(|entry| matches!(entry, Entry::Delivered { .. })).count()
+        self.entries
+            .iter()
+            .filter(|entry| matches!(entry, Entry::Delivered { .. }))
+            .count()
     }
 
     fn read(&mut self, line: &str, ring: &mut Ring) -> Option<()> {
@@ -101,12 +115,21 @@ impl Log {
             ["J", node, pid] => self.me = (node.parse().ok()?, pid.parse().ok()?),
             ["T", counter, guarantee] => {
                 let counter = counter.parse().ok()?;
-                self.entries.push(Entry::Tried { counter, safe: guarantee == "s" });
+                self.entries.push(Entry::Tried {
+                    counter,
+                    safe: guarantee == "s",
+                });
             }
             ["D", node, pid, counter, guarantee] => {
                 let sender = (node.parse().ok()?, pid.parse().ok()?);
-                let message = MessageId { sender, counter: counter.parse().ok()? };
-                self.entries.push(Entry::Delivered { message, safe: guarantee == "s" });
+                let message = MessageId {
+                    sender,
+                    counter: counter.parse().ok()?,
+                };
+                self.entries.push(Entry::Delivered {
+                    message,
+                    safe: guarantee == "s",
+                });
             }
             ["V", members, joined, left] => self.entries.push(Entry::View(View {
                 ring: *ring,
@@ -128,7 +151,10 @@ impl Log {
 }
 
 fn list<T: Ord>(text: &str, read: impl Fn(&str) -> Option<T>) -> Option<BTreeSet<T>> {
-    text.split(',').filter(|word| !word.is_empty()).map(read).collect()
+    text.split(',')
+        .filter(|word| !word.is_empty())
+        .map(read)
+        .collect()
 }
 
 fn member(text: &str) -> Option<Member> {

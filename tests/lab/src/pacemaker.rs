@@ -55,7 +55,10 @@ impl Pacemaker {
         command.env("PCMK_logfile", directory.join("pacemaker.log"));
         // Some messages go to standard error and not to the log file.
         let daemon = Process::start(&mut command, &directory.join("pacemakerd.stderr"));
-        assert!(self.daemons.insert(number, daemon).is_none(), "pacemaker runs on node {number} already");
+        assert!(
+            self.daemons.insert(number, daemon).is_none(),
+            "pacemaker runs on node {number} already"
+        );
     }
 
     /// Stops pacemaker on a node, resources first, and waits until it has exited.
@@ -63,21 +66,34 @@ impl Pacemaker {
     /// # Panics
     /// If it does not exit with status 0.
     pub fn stop_node(&mut self, number: NodeNumber) {
-        let mut daemon = self.daemons.remove(&number).expect("pacemaker runs on the node");
+        let mut daemon = self
+            .daemons
+            .remove(&number)
+            .expect("pacemaker runs on the node");
         daemon.signal(Signal::TERM);
-        assert_eq!(daemon.wait(PATIENCE), Some(Ended::Exit(0)), "pacemaker stops on node {number}");
+        assert_eq!(
+            daemon.wait(PATIENCE),
+            Some(Ended::Exit(0)),
+            "pacemaker stops on node {number}"
+        );
     }
 
     /// Waits until pacemaker on a node has exited without a request.
     pub fn wait_end(&mut self, number: NodeNumber) -> Option<Ended> {
-        let ended = self.daemons.get_mut(&number).expect("pacemaker runs on the node").wait(PATIENCE);
+        let ended = self
+            .daemons
+            .get_mut(&number)
+            .expect("pacemaker runs on the node")
+            .wait(PATIENCE);
         self.daemons.remove(&number);
         ended
     }
 
     /// Whether pacemaker runs on a node.
     pub fn is_running(&mut self, number: NodeNumber) -> bool {
-        self.daemons.get_mut(&number).is_some_and(Process::is_running)
+        self.daemons
+            .get_mut(&number)
+            .is_some_and(Process::is_running)
     }
 }
 
@@ -86,7 +102,10 @@ impl View {
     #[must_use]
     pub fn of(cluster: &Cluster, number: NodeNumber) -> Option<Self> {
         let output = cluster.run_on(number, "/usr/sbin/crm_mon", ["-1", "--output-as=xml"]);
-        output.status.success().then(|| Self::parse(&String::from_utf8_lossy(&output.stdout)))
+        output
+            .status
+            .success()
+            .then(|| Self::parse(&String::from_utf8_lossy(&output.stdout)))
     }
 
     /// Waits until a node reports a state that `accept` accepts.
@@ -126,7 +145,9 @@ impl View {
         let expected: BTreeSet<_> = nodes.iter().copied().collect();
         let is_ready = |view: &Self| {
             let is_settled = view.quorate && !view.unsettled && view.running_on.len() == 1;
-            is_settled && view.online == expected && view.dc.is_some_and(|dc| expected.contains(&dc))
+            is_settled
+                && view.online == expected
+                && view.dc.is_some_and(|dc| expected.contains(&dc))
         };
         let mut agreed = None;
         for &number in nodes {
@@ -137,8 +158,13 @@ impl View {
         }
         // Compare the report of `crm_mon` with the resource's state file.
         let really = &running_on(cluster) & &expected;
-        let node = really.first().filter(|_| agreed.as_ref().is_some_and(|view| view.running_on == really));
-        node.copied().ok_or_else(|| format!("they have {agreed:?}, but the resource runs on {really:?}"))
+        let node = really.first().filter(|_| {
+            agreed
+                .as_ref()
+                .is_some_and(|view| view.running_on == really)
+        });
+        node.copied()
+            .ok_or_else(|| format!("they have {agreed:?}, but the resource runs on {really:?}"))
     }
 
     fn parse(xml: &str) -> Self {
@@ -171,7 +197,9 @@ impl View {
                         view.online.extend(node());
                     }
                 }
-                _ if line.starts_with("<node ") && section == "resource" => view.running_on.extend(node()),
+                _ if line.starts_with("<node ") && section == "resource" => {
+                    view.running_on.extend(node())
+                }
                 _ => {}
             }
         }
@@ -183,13 +211,17 @@ impl View {
 #[must_use]
 pub fn started_at(cluster: &Cluster, number: NodeNumber) -> Option<SystemTime> {
     let state = cluster.host(number).file(STATE_FILE)?;
-    fs::metadata(state).and_then(|metadata| metadata.modified()).ok()
+    fs::metadata(state)
+        .and_then(|metadata| metadata.modified())
+        .ok()
 }
 
 /// The nodes on which the resource runs, from the agent's state files.
 #[must_use]
 pub fn running_on(cluster: &Cluster) -> BTreeSet<NodeNumber> {
-    (1..=cluster.spec().nodes).filter(|&number| started_at(cluster, number).is_some()).collect()
+    (1..=cluster.spec().nodes)
+        .filter(|&number| started_at(cluster, number).is_some())
+        .collect()
 }
 
 /// Installs the initial configuration: no fencing; resources stop without quorum and do not move while there is quorum.
@@ -197,16 +229,26 @@ fn install_cib(cluster: &Cluster, number: NodeNumber) {
     let path = cluster.node(number).directory().join("cib.xml");
     fs::write(&path, CIB).expect("write a file");
     let mut command = cluster.command(number, "install");
-    command.args(["-o", "hacluster", "-g", "haclient", "-m", "600"]).arg(&path);
-    run(command.arg("/var/lib/pacemaker/cib/cib.xml").stdout(std::process::Stdio::piped()));
+    command
+        .args(["-o", "hacluster", "-g", "haclient", "-m", "600"])
+        .arg(&path);
+    run(command
+        .arg("/var/lib/pacemaker/cib/cib.xml")
+        .stdout(std::process::Stdio::piped()));
     // Pacemaker's daemons that do not run as root write to the log, too.
     let (user, group) = hacluster();
-    chown(cluster.node(number).directory(), Some(user), Some(group)).expect("change a directory's owner");
+    chown(cluster.node(number).directory(), Some(user), Some(group))
+        .expect("change a directory's owner");
 }
 
 /// The user id and group id of pacemaker's daemons.
 fn hacluster() -> (u32, u32) {
-    let id = |option| run(Command::new("id").args([option, "hacluster"])).trim().parse().expect("a number");
+    let id = |option| {
+        run(Command::new("id").args([option, "hacluster"]))
+            .trim()
+            .parse()
+            .expect("a number")
+    };
     (id("-u"), id("-g"))
 }
 

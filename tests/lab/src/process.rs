@@ -35,9 +35,19 @@ impl Process {
     /// Standard input and output are those of the command.
     #[must_use]
     pub fn start(command: &mut Command, log: &Path) -> Self {
-        let file = File::options().create(true).append(true).open(log).expect("open a log file");
-        let child = command.stderr(file).spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-        Self { child, log: log.to_path_buf() }
+        let file = File::options()
+            .create(true)
+            .append(true)
+            .open(log)
+            .expect("open a log file");
+        let child = command
+            .stderr(file)
+            .spawn()
+            .unwrap_or_else(|error| panic!("{command:?}: {error}"));
+        Self {
+            child,
+            log: log.to_path_buf(),
+        }
     }
 
     /// The process id, also after the process has ended.
@@ -66,8 +76,8 @@ impl Process {
         let handle = pidfd_open(self.raw_pid(), PidfdFlags::empty()).ok();
         if let Some(handle) = handle {
             let limit = Timespec::try_from(limit).expect("a limit of seconds");
-            let ready =
-                poll(&mut [PollFd::new(&handle, PollFlags::IN)], Some(&limit)).expect("poll a process");
+            let ready = poll(&mut [PollFd::new(&handle, PollFlags::IN)], Some(&limit))
+                .expect("poll a process");
             if ready == 0 {
                 return None;
             }
@@ -95,11 +105,18 @@ impl Process {
     #[must_use]
     pub fn cpu_time(&self) -> Duration {
         // The fields are counted from the end of the program's name, because the name may contain spaces.
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("read a child's stat");
-        let fields: Vec<&str> =
-            stat.rsplit(')').next().expect("a name in parentheses").split_whitespace().collect();
-        let ticks: u64 =
-            [11, 12].iter().map(|&field| fields[field].parse::<u64>().expect("a count of ticks")).sum();
+        let stat =
+            fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("read a child's stat");
+        let fields: Vec<&str> = stat
+            .rsplit(')')
+            .next()
+            .expect("a name in parentheses")
+            .split_whitespace()
+            .collect();
+        let ticks: u64 = [11, 12]
+            .iter()
+            .map(|&field| fields[field].parse::<u64>().expect("a count of ticks"))
+            .sum();
         Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())
     }
 
@@ -107,21 +124,36 @@ impl Process {
     /// out threads that have ended.
     #[must_use]
     pub fn run_time(&self) -> Duration {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.pid())).expect("list a child's threads");
+        let threads =
+            fs::read_dir(format!("/proc/{}/task", self.pid())).expect("list a child's threads");
         // A thread that has just ended has no file any more.
-        let texts =
-            threads.flatten().filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok());
-        let times = texts.map(|text| text.split(' ').next().and_then(|time| time.parse().ok()).unwrap_or(0));
+        let texts = threads
+            .flatten()
+            .filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok());
+        let times = texts.map(|text| {
+            text.split(' ')
+                .next()
+                .and_then(|time| time.parse().ok())
+                .unwrap_or(0)
+        });
         Duration::from_nanos(times.sum())
     }
 
     /// The resident memory in bytes.
     #[must_use]
     pub fn resident(&self) -> u64 {
-        let status =
-            fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("read a child's status");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("a process has memory");
-        let kilobytes: u64 = line.trim().trim_end_matches("kB").trim().parse().expect("a size in kB");
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid()))
+            .expect("read a child's status");
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmRSS:"))
+            .expect("a process has memory");
+        let kilobytes: u64 = line
+            .trim()
+            .trim_end_matches("kB")
+            .trim()
+            .parse()
+            .expect("a size in kB");
         kilobytes * 1024
     }
 

@@ -89,7 +89,8 @@ impl Testbed {
     #[must_use]
     pub fn start(setup: Setup) -> Self {
         let mut machines = setup.create_machines();
-        let sbd_disk = (setup.fencing == Fencing::SbdWithDisk).then(|| SbdDisk::attach(&mut machines));
+        let sbd_disk =
+            (setup.fencing == Fencing::SbdWithDisk).then(|| SbdDisk::attach(&mut machines));
         setup.install(&mut machines);
         let mut testbed = Self {
             disk: SharedDisk::new(machines.shared().join("disk")),
@@ -100,7 +101,9 @@ impl Testbed {
             down: BTreeSet::new(),
             _sbd_disk: sbd_disk,
         };
-        testbed.await_health().expect("a new cluster becomes healthy");
+        testbed
+            .await_health()
+            .expect("a new cluster becomes healthy");
         testbed
     }
 
@@ -110,7 +113,11 @@ impl Testbed {
     /// Never after [`start`](Self::start) has returned.
     #[must_use]
     pub fn writer(&self) -> Writer {
-        *self.disk.writers().last().expect("the resource has written")
+        *self
+            .disk
+            .writers()
+            .last()
+            .expect("the resource has written")
     }
 
     /// Hits the node with the resource, waits for the recovery, and brings the fenced node back. Returns `None` if the resource
@@ -121,7 +128,8 @@ impl Testbed {
     pub fn fail_over(&mut self, fault: Fault) -> Result<Option<Failover>, Violation> {
         if fault.is_symmetric(self.setup.topology) && self.writer().node == 1 {
             // Node 1 is preferred, and two writers are possible only if the loser has the resource.
-            self.machines.run(2, "attrd_updater --name master-db --update 1000");
+            self.machines
+                .run(2, "attrd_updater --name master-db --update 1000");
             self.wait("node2 writes", |testbed| testbed.writer().node == 2)?;
             self.await_health()?;
         }
@@ -132,14 +140,25 @@ impl Testbed {
     ///
     /// # Errors
     /// The first violation.
-    pub fn fail(&mut self, victim: NodeNumber, fault: Fault) -> Result<Option<Failover>, Violation> {
+    pub fn fail(
+        &mut self,
+        victim: NodeNumber,
+        fault: Fault,
+    ) -> Result<Option<Failover>, Violation> {
         let earlier_writers = self.disk.writers().len();
-        self.suspects =
-            if fault.is_symmetric(self.setup.topology) { self.nodes.clone() } else { vec![victim] };
+        self.suspects = if fault.is_symmetric(self.setup.topology) {
+            self.nodes.clone()
+        } else {
+            vec![victim]
+        };
         let began = SystemTime::now();
         fault.inject(&mut self.machines, victim, &self.nodes);
-        self.wait("a node is fenced or reset", |testbed| !testbed.down.is_empty())?;
-        self.wait("a survivor writes", |testbed| !testbed.down.contains(&testbed.writer().node))?;
+        self.wait("a node is fenced or reset", |testbed| {
+            !testbed.down.is_empty()
+        })?;
+        self.wait("a survivor writes", |testbed| {
+            !testbed.down.contains(&testbed.writer().node)
+        })?;
         // A machine takes longer to boot than to be fenced. If it does not, sbd needs SBD_DELAY_START.
         self.await_health()?;
         fault.repair(&self.machines, victim);
@@ -147,7 +166,10 @@ impl Testbed {
         Ok(match self.disk.writers()[earlier_writers - 1..] {
             [old, new, ..] => Some(Failover {
                 promotion: new.first_write.duration_since(began).unwrap_or_default(),
-                margin: new.first_write.duration_since(old.last_write).unwrap_or_default(),
+                margin: new
+                    .first_write
+                    .duration_since(old.last_write)
+                    .unwrap_or_default(),
             }),
             _ => None,
         })
@@ -196,15 +218,23 @@ impl Testbed {
     /// # Errors
     /// The first violation.
     pub fn await_health(&mut self) -> Result<(), Violation> {
-        let live: Vec<NodeNumber> =
-            self.nodes.iter().copied().filter(|node| !self.down.contains(node)).collect();
+        let live: Vec<NodeNumber> = self
+            .nodes
+            .iter()
+            .copied()
+            .filter(|node| !self.down.contains(node))
+            .collect();
         for &node in &live {
             self.await_condition(node, HAS_ALL_VOTES)?;
         }
         self.await_condition(live[0], &format!("nodes={}; {IS_HEALTHY}", live.len()))?;
         let now = SystemTime::now();
         self.wait("the resource writes", |testbed| {
-            testbed.disk.writers().last().is_some_and(|writer| writer.last_write > now)
+            testbed
+                .disk
+                .writers()
+                .last()
+                .is_some_and(|writer| writer.last_write > now)
         })
     }
 
@@ -228,7 +258,11 @@ impl Testbed {
     ///
     /// # Errors
     /// The first violation.
-    pub fn wait(&mut self, what: &str, mut condition: impl FnMut(&Self) -> bool) -> Result<(), Violation> {
+    pub fn wait(
+        &mut self,
+        what: &str,
+        mut condition: impl FnMut(&Self) -> bool,
+    ) -> Result<(), Violation> {
         let deadline = Instant::now() + RECOVERY_MAX;
         loop {
             self.poll()?;
@@ -246,7 +280,9 @@ impl Testbed {
     fn poll(&mut self) -> Result<(), Violation> {
         for node in self.machines.numbers() {
             let request = self.fence_request(node);
-            let requester = fs::read_to_string(&request).ok().and_then(|name| disk::node_number(name.trim()));
+            let requester = fs::read_to_string(&request)
+                .ok()
+                .and_then(|name| disk::node_number(name.trim()));
             // If two nodes fence each other, a power switch serves one first, and the other request dies with its sender.
             let is_fenced = requester.is_some_and(|requester| !self.down.contains(&requester));
             if (is_fenced || !self.machines.is_running(node)) && self.down.insert(node) {
@@ -271,7 +307,9 @@ impl Testbed {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::TwoWriters(old, new) => write!(f, "two writers: node{} and node{}", old.node, new.node),
+            Self::TwoWriters(old, new) => {
+                write!(f, "two writers: node{} and node{}", old.node, new.node)
+            }
             Self::HealthyNodeDown(node) => write!(f, "the healthy node{node} was fenced or reset"),
             Self::ResourceStopped => f.write_str("the resource was stopped"),
             Self::NoRecovery(what) => write!(f, "not reached in {RECOVERY_MAX:?}: {what}"),

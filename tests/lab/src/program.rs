@@ -37,7 +37,13 @@ impl Program {
                 }
             }
         });
-        Self { process, input, lines, history: Vec::new(), seen: 0 }
+        Self {
+            process,
+            input,
+            lines,
+            history: Vec::new(),
+            seen: 0,
+        }
     }
 
     /// The program's process.
@@ -63,7 +69,10 @@ impl Program {
                     return found;
                 }
             }
-            match self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            match self
+                .lines
+                .recv_timeout(deadline.saturating_duration_since(Instant::now()))
+            {
                 Ok(line) => self.history.push(line),
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => panic!(
                     "program {}: no {what}; output {:#?}, standard error {}",

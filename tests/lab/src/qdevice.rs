@@ -32,7 +32,12 @@ pub struct DeviceSpec {
 
 impl Default for DeviceSpec {
     fn default() -> Self {
-        Self { algorithm: "ffsplit", votes: Some(1), tls: false, heuristics: "" }
+        Self {
+            algorithm: "ffsplit",
+            votes: Some(1),
+            tls: false,
+            heuristics: "",
+        }
     }
 }
 
@@ -85,7 +90,10 @@ impl Qnetd {
              cp /etc/corosync/qdevice/net/nssdb/qdevice-net-node.p12 \"$1\"",
         );
         for number in 2..=cluster.spec().nodes {
-            at_node(number, "corosync-qdevice-net-certutil -m -c \"$1/qdevice-net-node.p12\"");
+            at_node(
+                number,
+                "corosync-qdevice-net-certutil -m -c \"$1/qdevice-net-node.p12\"",
+            );
         }
         Self::start_on(cluster, host, "req")
     }
@@ -108,7 +116,11 @@ impl Qnetd {
     /// Waits until exactly `count` nodes are connected to qnetd.
     pub fn wait_clients(&self, cluster: &Cluster, count: usize) {
         let are_there = eventually(HANG, || (self.clients(cluster)? == count).then_some(()));
-        assert!(are_there.is_some(), "corosync-qnetd has {:?} clients, not {count}", self.clients(cluster));
+        assert!(
+            are_there.is_some(),
+            "corosync-qnetd has {:?} clients, not {count}",
+            self.clients(cluster)
+        );
     }
 
     /// Kills qnetd with SIGKILL.
@@ -120,9 +132,15 @@ impl Qnetd {
     /// The number of connected nodes; `None` while qnetd does not answer.
     fn clients(&self, cluster: &Cluster) -> Option<usize> {
         let mut command = host::enter(cluster.network().outside(), Some(&self.host));
-        let output = command.args(["corosync-qnetd-tool", "-s"]).stdout(Stdio::piped()).output().ok()?;
+        let output = command
+            .args(["corosync-qnetd-tool", "-s"])
+            .stdout(Stdio::piped())
+            .output()
+            .ok()?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let line = text.lines().find_map(|line| line.strip_prefix("Connected clients:"))?;
+        let line = text
+            .lines()
+            .find_map(|line| line.strip_prefix("Connected clients:"))?;
         line.trim().parse().ok().filter(|_| output.status.success())
     }
 }
@@ -153,14 +171,22 @@ impl Qdevice {
     /// Tells the qdevice to exit, which unregisters the device, and waits until it has exited.
     pub fn stop(mut self) {
         self.0.signal(Signal::TERM);
-        assert!(self.0.wait(HANG).is_some(), "corosync-qdevice does not exit");
+        assert!(
+            self.0.wait(HANG).is_some(),
+            "corosync-qdevice does not exit"
+        );
     }
 }
 
 /// The device's section for [`Spec::quorum`](super::Spec).
 #[must_use]
 pub fn settings(spec: &DeviceSpec) -> String {
-    let DeviceSpec { algorithm, votes, tls, heuristics } = *spec;
+    let DeviceSpec {
+        algorithm,
+        votes,
+        tls,
+        heuristics,
+    } = *spec;
     let votes = votes.map_or_else(String::new, |votes| format!("    votes: {votes}\n"));
     let tls = if tls { "required" } else { "off" };
     let heuristics = match heuristics {

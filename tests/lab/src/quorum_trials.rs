@@ -41,8 +41,14 @@ impl Pauses {
     /// Starts three daemons with their default settings.
     #[must_use]
     pub fn new() -> Self {
-        let cluster = Cluster::start(Spec { hosts: true, token_ms: None, ..Spec::default() });
-        let askers = (1..=3).map(|number| Askers::start(&cluster, number)).collect();
+        let cluster = Cluster::start(Spec {
+            hosts: true,
+            token_ms: None,
+            ..Spec::default()
+        });
+        let askers = (1..=3)
+            .map(|number| Askers::start(&cluster, number))
+            .collect();
         let mut pauses = Self { cluster, askers };
         for asker in &mut pauses.askers {
             asker.quorum.wait_quorum(0, true, &ALL);
@@ -64,15 +70,28 @@ impl Pauses {
     }
 
     fn pause_and(&mut self, victim: NodeNumber, alone: bool) -> Pause {
-        let others: Vec<u32> = ALL.into_iter().filter(|&node| node != u32::from(victim)).collect();
-        let marks: Vec<_> = self.askers.iter_mut().map(|asker| asker.quorum.mark()).collect();
+        let others: Vec<u32> = ALL
+            .into_iter()
+            .filter(|&node| node != u32::from(victim))
+            .collect();
+        let marks: Vec<_> = self
+            .askers
+            .iter_mut()
+            .map(|asker| asker.quorum.mark())
+            .collect();
         self.cluster.node_mut(victim).pause();
         for &node in &others {
             let index = node as usize - 1;
-            self.askers[index].quorum.wait_quorum(marks[index], true, &others);
+            self.askers[index]
+                .quorum
+                .wait_quorum(marks[index], true, &others);
         }
 
-        let marks: Vec<_> = self.askers.iter_mut().map(|asker| asker.quorum.mark()).collect();
+        let marks: Vec<_> = self
+            .askers
+            .iter_mut()
+            .map(|asker| asker.quorum.mark())
+            .collect();
         let asker = &mut self.askers[usize::from(victim) - 1];
         let questions = asker.ask_all();
         if alone {
@@ -83,10 +102,17 @@ impl Pauses {
         let resumed_at = super::now_ns();
         let answers = asker.first_answers(questions);
         self.cluster.network().heal();
-        let told_at =
-            self.askers.iter_mut().zip(marks).map(|(it, mark)| it.quorum.wait_quorum(mark, true, &ALL));
+        let told_at = self
+            .askers
+            .iter_mut()
+            .zip(marks)
+            .map(|(it, mark)| it.quorum.wait_quorum(mark, true, &ALL));
         let whole_at = told_at.max().expect("three nodes");
-        let answered_at = answers.iter().map(|answer| answer.1).max().expect("three answers");
+        let answered_at = answers
+            .iter()
+            .map(|answer| answer.1)
+            .max()
+            .expect("three answers");
         Pause {
             stale: answers.iter().filter(|answer| answer.0).count(),
             answered: Duration::from_nanos(answered_at.saturating_sub(resumed_at)),
@@ -104,12 +130,20 @@ impl Default for Pauses {
 impl Askers {
     fn start(cluster: &Cluster, number: NodeNumber) -> Self {
         let watch = || cluster.watch(number, 1, false);
-        Self { quorum: watch(), votequorum: watch(), fresh: watch() }
+        Self {
+            quorum: watch(),
+            votequorum: watch(),
+            fresh: watch(),
+        }
     }
 
     /// Sends the three queries. Returns the position of each answer in its client's events.
     fn ask_all(&mut self) -> [usize; 3] {
-        let marks = [self.quorum.mark(), self.votequorum.mark(), self.fresh.mark()];
+        let marks = [
+            self.quorum.mark(),
+            self.votequorum.mark(),
+            self.fresh.mark(),
+        ];
         self.quorum.ask_stopped("quorate");
         self.votequorum.ask_stopped("info");
         self.fresh.ask_stopped("fresh");
@@ -153,10 +187,17 @@ impl Crowd {
     /// Each client has one connection to the quorum service and one to the cmap service.
     #[must_use]
     pub fn new(clients: u32) -> Self {
-        let cluster = Cluster::start(Spec { hosts: true, token_ms: None, ..Spec::default() });
-        let shares = (0..PROCESSES).map(|index| clients / PROCESSES + u32::from(index < clients % PROCESSES));
-        let mut watches: Vec<_> =
-            shares.filter(|&share| share > 0).map(|share| cluster.watch(1, share, true)).collect();
+        let cluster = Cluster::start(Spec {
+            hosts: true,
+            token_ms: None,
+            ..Spec::default()
+        });
+        let shares = (0..PROCESSES)
+            .map(|index| clients / PROCESSES + u32::from(index < clients % PROCESSES));
+        let mut watches: Vec<_> = shares
+            .filter(|&share| share > 0)
+            .map(|share| cluster.watch(1, share, true))
+            .collect();
         for watch in &mut watches {
             watch.wait_quorum(0, true, &ALL);
         }
@@ -193,18 +234,30 @@ impl Crowd {
         let of = |(first, last): (u64, u64)| Duration::from_nanos(last.saturating_sub(first));
         let first = nodes.0.min(quorum.0).min(keys.0);
         let last = nodes.1.max(quorum.1).max(keys.1);
-        Spread { nodes: of(nodes), quorum: of(quorum), keys: of(keys), all: of((first, last)) }
+        Spread {
+            nodes: of(nodes),
+            quorum: of(quorum),
+            keys: of(keys),
+            all: of((first, last)),
+        }
     }
 
     /// Waits until every client was notified. Returns the times of the first and the last notification.
     fn told(&mut self, marks: &[usize], is_it: impl Fn(&str) -> bool) -> (u64, u64) {
         let times = self.watches.iter_mut().zip(marks).map(|(watch, &mark)| {
             watch.wait_after(mark, "news at all clients", |event| match event {
-                Watched::Told { t_ns, first_ns, what, .. } => is_it(what).then_some((*first_ns, *t_ns)),
+                Watched::Told {
+                    t_ns,
+                    first_ns,
+                    what,
+                    ..
+                } => is_it(what).then_some((*first_ns, *t_ns)),
                 _ => None,
             })
         });
-        times.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))).expect("a process")
+        times
+            .reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)))
+            .expect("a process")
     }
 }
 

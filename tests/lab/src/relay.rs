@@ -30,8 +30,12 @@ pub(crate) struct Relay {
 impl Relay {
     /// Starts a relay between interfaces of the calling thread's network namespace.
     pub(crate) fn start(interfaces: &[String], delay: Duration, loss_percent: u8) -> Self {
-        let open = |name: &String| packet_socket(name).unwrap_or_else(|error| panic!("{name}: {error}"));
-        let ports = interfaces.iter().map(|name| Port { socket: open(name), last_due: Instant::now() });
+        let open =
+            |name: &String| packet_socket(name).unwrap_or_else(|error| panic!("{name}: {error}"));
+        let ports = interfaces.iter().map(|name| Port {
+            socket: open(name),
+            last_due: Instant::now(),
+        });
         let mut switch = Switch {
             ports: ports.collect(),
             delay,
@@ -44,14 +48,20 @@ impl Relay {
             let ends = Arc::clone(&ends);
             move || switch.run(&ends)
         });
-        Self { ends, thread: Some(thread) }
+        Self {
+            ends,
+            thread: Some(thread),
+        }
     }
 }
 
 impl Drop for Relay {
     fn drop(&mut self) {
         self.ends.store(true, Ordering::Relaxed);
-        let ended = self.thread.take().is_none_or(|thread| thread.join().is_ok());
+        let ended = self
+            .thread
+            .take()
+            .is_none_or(|thread| thread.join().is_ok());
         assert!(ended || thread::panicking(), "the relay ends well");
     }
 }
@@ -89,11 +99,16 @@ impl Switch {
         while !ends.load(Ordering::Relaxed) {
             for from in self.wait() {
                 for _ in 0..READS_MAX {
-                    let Ok(length) = rustix::io::read(&self.ports[from].socket, &mut buffer) else { break };
+                    let Ok(length) = rustix::io::read(&self.ports[from].socket, &mut buffer) else {
+                        break;
+                    };
                     self.take(from, &buffer[..length]);
                 }
             }
-            while self.way.front().is_some_and(|frame| frame.due <= Instant::now())
+            while self
+                .way
+                .front()
+                .is_some_and(|frame| frame.due <= Instant::now())
                 && let Some(frame) = self.way.pop_front()
             {
                 self.deliver(&frame);
@@ -103,31 +118,49 @@ impl Switch {
 
     /// Waits until a frame arrives or is due. Returns the ports at which frames have arrived.
     fn wait(&self) -> Vec<usize> {
-        let wait =
-            self.way.front().map_or(LOOK_PERIOD, |frame| frame.due.saturating_duration_since(Instant::now()));
+        let wait = self.way.front().map_or(LOOK_PERIOD, |frame| {
+            frame.due.saturating_duration_since(Instant::now())
+        });
         let wait = Timespec::try_from(wait.min(LOOK_PERIOD)).expect("a short time");
-        let mut polled: Vec<_> =
-            self.ports.iter().map(|port| PollFd::new(&port.socket, PollFlags::IN)).collect();
+        let mut polled: Vec<_> = self
+            .ports
+            .iter()
+            .map(|port| PollFd::new(&port.socket, PollFlags::IN))
+            .collect();
         match poll(&mut polled, Some(&wait)) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => panic!("poll: {error}"),
         }
-        (0..polled.len()).filter(|&port| !polled[port].revents().is_empty()).collect()
+        (0..polled.len())
+            .filter(|&port| !polled[port].revents().is_empty())
+            .collect()
     }
 
     fn take(&mut self, from: usize, bytes: &[u8]) {
         let port = &mut self.ports[from];
-        port.last_due = port.last_due.max(Instant::now() + self.delay.saturating_sub(age(&port.socket)));
-        let frame = Frame { due: port.last_due, from, bytes: bytes.to_vec() };
+        port.last_due = port
+            .last_due
+            .max(Instant::now() + self.delay.saturating_sub(age(&port.socket)));
+        let frame = Frame {
+            due: port.last_due,
+            from,
+            bytes: bytes.to_vec(),
+        };
         self.seen_at.insert(address(bytes, SOURCE_AT), from);
         if fastrand::u8(..100) >= self.loss_percent {
-            self.way.insert(self.way.partition_point(|other| other.due <= frame.due), frame);
+            self.way.insert(
+                self.way.partition_point(|other| other.due <= frame.due),
+                frame,
+            );
         }
     }
 
     fn deliver(&self, frame: &Frame) {
         let known = self.seen_at.get(&address(&frame.bytes, DESTINATION_AT));
-        for to in known.map_or(0..self.ports.len(), |&port| port..port + 1).filter(|&to| to != frame.from) {
+        for to in known
+            .map_or(0..self.ports.len(), |&port| port..port + 1)
+            .filter(|&to| to != frame.from)
+        {
             // A full queue drops frames, as a real network does.
             let _ = rustix::io::write(&self.ports[to].socket, &frame.bytes);
         }
@@ -135,18 +168,25 @@ impl Switch {
 }
 
 fn address(frame: &[u8], at: usize) -> [u8; 6] {
-    *frame[at..].first_chunk().expect("a frame has an Ethernet header")
+    *frame[at..]
+        .first_chunk()
+        .expect("a frame has an Ethernet header")
 }
 
 /// How long ago the frame arrived that was last read from this socket.
 fn age(socket: &OwnedFd) -> Duration {
-    let mut stamp = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    let mut stamp = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
     // SAFETY: this request writes one `timespec`, and that outlives the call.
     if unsafe { libc::ioctl(socket.as_raw_fd(), SIOCGSTAMPNS, &raw mut stamp) } < 0 {
         return Duration::ZERO;
     }
     let since_epoch = Duration::new(stamp.tv_sec as u64, stamp.tv_nsec as u32);
-    (SystemTime::UNIX_EPOCH + since_epoch).elapsed().unwrap_or_default()
+    (SystemTime::UNIX_EPOCH + since_epoch)
+        .elapsed()
+        .unwrap_or_default()
 }
 
 fn set_option(
@@ -157,9 +197,20 @@ fn set_option(
 ) -> io::Result<()> {
     let length = size_of_val(&value) as libc::socklen_t;
     // SAFETY: the value is an int that outlives the call, and the length is its own.
-    let result =
-        unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const value).cast(), length) };
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    let result = unsafe {
+        libc::setsockopt(
+            socket.as_raw_fd(),
+            level,
+            option,
+            (&raw const value).cast(),
+            length,
+        )
+    };
+    if result < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
 }
 
 /// A packet socket for whole frames. Each has a header with the work that was left to the interface: checksums and
@@ -183,9 +234,10 @@ fn packet_socket(interface: &str) -> io::Result<OwnedFd> {
         set_option(&socket, libc::SOL_PACKET, option, 1)?;
     }
     // Only the real root user may exceed the system's limits.
-    for (forced, limited) in
-        [(libc::SO_RCVBUFFORCE, libc::SO_RCVBUF), (libc::SO_SNDBUFFORCE, libc::SO_SNDBUF)]
-    {
+    for (forced, limited) in [
+        (libc::SO_RCVBUFFORCE, libc::SO_RCVBUF),
+        (libc::SO_SNDBUFFORCE, libc::SO_SNDBUF),
+    ] {
         set_option(&socket, libc::SOL_SOCKET, forced, BUFFER_BYTES)
             .or_else(|_| set_option(&socket, libc::SOL_SOCKET, limited, BUFFER_BYTES))?;
     }
@@ -207,7 +259,11 @@ fn packet_socket(interface: &str) -> io::Result<OwnedFd> {
             size_of::<libc::sockaddr_ll>() as libc::socklen_t,
         )
     };
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(socket) }
+    if result < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(socket)
+    }
 }
 
 /// The largest frame before segmentation, with its header, in bytes.

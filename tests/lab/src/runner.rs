@@ -36,7 +36,10 @@ pub fn run(mut tests: Vec<Test>, plan: Plan) -> ExitCode {
         return run_inside(&tests);
     }
     for start in plan.smoke.iter().chain(plan.exclusive) {
-        assert!(tests.iter().any(|test| matches(&[start], test)), "the plan names no test: {start}");
+        assert!(
+            tests.iter().any(|test| matches(&[start], test)),
+            "the plan names no test: {start}"
+        );
     }
     match env::var("SUITE").as_deref() {
         Ok("smoke") => tests.retain(|test| matches(plan.smoke, test)),
@@ -48,15 +51,23 @@ pub fn run(mut tests: Vec<Test>, plan: Plan) -> ExitCode {
     tests.sort_by_key(|test| matches(plan.exclusive, test));
 
     let mut arguments = Arguments::from_args();
-    arguments.test_threads.get_or_insert(thread::available_parallelism().map_or(1, |cpus| 2 * cpus.get()));
+    arguments
+        .test_threads
+        .get_or_insert(thread::available_parallelism().map_or(1, |cpus| 2 * cpus.get()));
     let sandbox = Sandbox::probe();
     if sandbox.is_ok() && !arguments.list {
         sandbox::build_workspace();
     }
     let is_verbose = arguments.nocapture || arguments.show_output;
     let trial = |test: Test| {
-        let job = Job { test, is_exclusive: matches(plan.exclusive, &test), is_verbose };
-        let sandbox = sandbox.clone().and_then(|sandbox| test.missing().map_or(Ok(sandbox), Err));
+        let job = Job {
+            test,
+            is_exclusive: matches(plan.exclusive, &test),
+            is_verbose,
+        };
+        let sandbox = sandbox
+            .clone()
+            .and_then(|sandbox| test.missing().map_or(Ok(sandbox), Err));
         Trial::ignorable_test(name(&test), move || match sandbox {
             Ok(sandbox) => job.run(sandbox),
             Err(reason) => Ok(Completion::ignored_with(reason)),
@@ -76,8 +87,11 @@ struct Job {
 impl Job {
     fn run(self, sandbox: Sandbox) -> Result<Completion, Failed> {
         static MACHINE: RwLock<()> = RwLock::new(());
-        let _exclusive = self.is_exclusive.then(|| MACHINE.write().unwrap_or_else(PoisonError::into_inner));
-        let _shared = (!self.is_exclusive).then(|| MACHINE.read().unwrap_or_else(PoisonError::into_inner));
+        let _exclusive = self
+            .is_exclusive
+            .then(|| MACHINE.write().unwrap_or_else(PoisonError::into_inner));
+        let _shared =
+            (!self.is_exclusive).then(|| MACHINE.read().unwrap_or_else(PoisonError::into_inner));
         if let Some(reason) = self.test.needs.iter().find_map(|need| need.prepare().err()) {
             return Ok(Completion::ignored_with(reason));
         }
@@ -87,13 +101,21 @@ impl Job {
         let file = fs::File::create(&log)?;
         command.env(TEST_VARIABLE, name(&self.test));
         let start = Instant::now();
-        let status = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).status()?;
+        let status = command
+            .stdin(Stdio::null())
+            .stdout(file.try_clone()?)
+            .stderr(file)
+            .status()?;
         let output = String::from_utf8_lossy(&fs::read(&log)?).into_owned();
         if !status.success() {
             return Err(format!("{output}{status}").into());
         }
         if self.is_verbose {
-            println!("---- {}: {:.1?} ----\n{output}", name(&self.test), start.elapsed());
+            println!(
+                "---- {}: {:.1?} ----\n{output}",
+                name(&self.test),
+                start.elapsed()
+            );
         }
         let skipped = fs::read_to_string(root.path().join(SKIPPED_FILE));
         Ok(skipped.map_or(Completion::Completed, Completion::ignored_with))
@@ -103,9 +125,13 @@ impl Job {
 /// Runs one test in this process. A failed test panics.
 fn run_inside(tests: &[Test]) -> ExitCode {
     sandbox::furnish();
-    let test = tests.iter().find(|test| name(test) == running_test()).expect("the runner names a test");
+    let test = tests
+        .iter()
+        .find(|test| name(test) == running_test())
+        .expect("the runner names a test");
     if let Outcome::Skipped(reason) = (test.run)() {
-        fs::write(sandbox::root().join(SKIPPED_FILE), reason).expect("write to the test's directory");
+        fs::write(sandbox::root().join(SKIPPED_FILE), reason)
+            .expect("write to the test's directory");
     }
     ExitCode::SUCCESS
 }
@@ -122,7 +148,9 @@ pub(crate) fn running_test() -> String {
 
 /// A test's path without the name of the test binary.
 fn name(test: &Test) -> &'static str {
-    test.name.split_once("::").map_or(test.name, |(_, name)| name)
+    test.name
+        .split_once("::")
+        .map_or(test.name, |(_, name)| name)
 }
 
 fn matches(starts: &[&str], test: &Test) -> bool {

@@ -47,13 +47,20 @@ impl Sandbox {
     /// Fails with the reason if the kernel or the container refuses the namespaces.
     pub(crate) fn probe() -> Result<Self, String> {
         sweep();
-        Ok(Self { flags: usable_flags()?, binary: env::current_exe().expect("own path") })
+        Ok(Self {
+            flags: usable_flags()?,
+            binary: env::current_exe().expect("own path"),
+        })
     }
 
     /// A command that runs this binary in new namespaces, and the directory for its files.
     pub(crate) fn command(self) -> (Root, Command) {
         static COUNT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("{ROOT_PREFIX}{}.{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
+        let name = format!(
+            "{ROOT_PREFIX}{}.{}",
+            std::process::id(),
+            COUNT.fetch_add(1, Ordering::Relaxed)
+        );
         let root = Root(env::temp_dir().join(name));
         // Left by an earlier run with the same process id that was killed.
         drop(fs::remove_dir_all(root.path()));
@@ -142,7 +149,11 @@ pub enum Need {
 impl Need {
     /// Does what cannot be done inside the sandbox, which has no network. An error is the reason to skip the test.
     pub(crate) fn prepare(self) -> Result<(), String> {
-        if self == Self::RustCorosync { build_rust_corosync() } else { Ok(()) }
+        if self == Self::RustCorosync {
+            build_rust_corosync()
+        } else {
+            Ok(())
+        }
     }
 
     fn missing(self) -> Option<String> {
@@ -150,22 +161,31 @@ impl Need {
         let (there, package) = match self {
             Self::Machines(packages) => return list(containers::missing(packages)),
             Self::Packages(packages) => return list(containers::image::missing(packages)),
-            Self::Libcpg => {
-                (Path::new("/usr/include/corosync/cpg.h").exists() && which("gcc"), "gcc libcpg-dev")
-            }
-            Self::Libcfg => {
-                (Path::new("/usr/include/corosync/cfg.h").exists() && which("gcc"), "gcc libcfg-dev")
-            }
+            Self::Libcpg => (
+                Path::new("/usr/include/corosync/cpg.h").exists() && which("gcc"),
+                "gcc libcpg-dev",
+            ),
+            Self::Libcfg => (
+                Path::new("/usr/include/corosync/cfg.h").exists() && which("gcc"),
+                "gcc libcfg-dev",
+            ),
             Self::DebianCorosync => (Path::new("/usr/sbin/corosync").exists(), "corosync"),
             Self::Libquorum => {
                 let headers = ["quorum.h", "votequorum.h", "cmap.h"];
-                let are_there =
-                    headers.iter().all(|name| Path::new("/usr/include/corosync").join(name).exists());
-                (are_there && which("gcc"), "gcc libquorum-dev libvotequorum-dev libcmap-dev")
+                let are_there = headers
+                    .iter()
+                    .all(|name| Path::new("/usr/include/corosync").join(name).exists());
+                (
+                    are_there && which("gcc"),
+                    "gcc libquorum-dev libvotequorum-dev libcmap-dev",
+                )
             }
             Self::Pacemaker => {
-                let programs =
-                    ["/usr/sbin/pacemakerd", "/usr/sbin/crm_mon", "/usr/lib/ocf/resource.d/pacemaker/Dummy"];
+                let programs = [
+                    "/usr/sbin/pacemakerd",
+                    "/usr/sbin/crm_mon",
+                    "/usr/lib/ocf/resource.d/pacemaker/Dummy",
+                ];
                 let are_there = programs.iter().all(|path| Path::new(path).exists());
                 let missing = "pacemaker pacemaker-cli-utils pacemaker-resource-agents";
                 if are_there && !has_all_users() {
@@ -183,7 +203,10 @@ impl Need {
             Self::Valgrind => (which("valgrind"), "valgrind"),
             Self::Browser => (which("chromium-headless-shell"), "chromium-headless-shell"),
             Self::Prometheus => (which("promtool") && which("curl"), "prometheus curl"),
-            Self::PythonPackage => (python().is_some(), "(clients/python: `tests/run python` installs it)"),
+            Self::PythonPackage => (
+                python().is_some(),
+                "(clients/python: `tests/run python` installs it)",
+            ),
         };
         (!there).then(|| package.to_owned())
     }
@@ -192,7 +215,11 @@ impl Need {
 impl Test {
     /// Why this machine cannot run the test, if it cannot.
     pub(crate) fn missing(&self) -> Option<String> {
-        let mut missing: Vec<_> = self.needs.iter().filter_map(|need| need.missing()).collect();
+        let mut missing: Vec<_> = self
+            .needs
+            .iter()
+            .filter_map(|need| need.missing())
+            .collect();
         // Every network of a test needs it.
         if !which("ethtool") {
             missing.push("ethtool".to_owned());
@@ -225,8 +252,13 @@ pub fn enter() -> Place {
         build_workspace();
     }
     let (_root, mut command) = sandbox.command();
-    let status = command.args(env::args_os().skip(1)).status().expect("run setpriv, a part of util-linux");
-    let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
+    let status = command
+        .args(env::args_os().skip(1))
+        .status()
+        .expect("run setpriv, a part of util-linux");
+    let code = status
+        .code()
+        .unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
     Place::Done(ExitCode::from(u8::try_from(code).unwrap_or(1)))
 }
 
@@ -241,7 +273,11 @@ pub(crate) fn is_inside() -> bool {
 #[must_use]
 pub fn root() -> &'static Path {
     static ROOT: OnceLock<PathBuf> = OnceLock::new();
-    ROOT.get_or_init(|| env::var_os(ROOT_VARIABLE).expect("inside the sandbox").into())
+    ROOT.get_or_init(|| {
+        env::var_os(ROOT_VARIABLE)
+            .expect("inside the sandbox")
+            .into()
+    })
 }
 
 /// The path of a program of this workspace: the daemon under its own name, or a tool.
@@ -291,7 +327,10 @@ fn build_rust_corosync() -> Result<(), String> {
     if !succeeds("fetch") {
         return Err("cargo cannot fetch rust-corosync".to_owned());
     }
-    assert!(succeeds("build"), "the client of rust-corosync does not build");
+    assert!(
+        succeeds("build"),
+        "the client of rust-corosync does not build"
+    );
     Ok(())
 }
 
@@ -301,7 +340,12 @@ pub fn target_dir() -> PathBuf {
     let own_path = env::current_exe().expect("own path");
     let directory = own_path.parent().expect("a file has a directory");
     let is_deps = directory.file_name().is_some_and(|name| name == "deps");
-    if is_deps { directory.parent().unwrap_or(directory) } else { directory }.to_path_buf()
+    if is_deps {
+        directory.parent().unwrap_or(directory)
+    } else {
+        directory
+    }
+    .to_path_buf()
 }
 
 /// Cargo does not build the binaries of other packages for a test. Without this call, the tests would run an old
@@ -310,10 +354,29 @@ pub(crate) fn build_workspace() {
     let target_dir = target_dir();
     let mut cargo = cargo();
     // All packages, as `tests/run` builds them. Another selection could enable other features and cause a second build.
-    cargo.args(["build", "--quiet", "--workspace", "--exclude", "bench", "--lib", "--bins", "--examples"]);
-    cargo.arg("--target-dir").arg(target_dir.parent().expect("a profile is below a target directory"));
-    let profile = target_dir.file_name().and_then(|name| name.to_str()).expect("cargo names it");
-    cargo.args(["--profile", if profile == "debug" { "dev" } else { profile }]);
+    cargo.args([
+        "build",
+        "--quiet",
+        "--workspace",
+        "--exclude",
+        "bench",
+        "--lib",
+        "--bins",
+        "--examples",
+    ]);
+    cargo.arg("--target-dir").arg(
+        target_dir
+            .parent()
+            .expect("a profile is below a target directory"),
+    );
+    let profile = target_dir
+        .file_name()
+        .and_then(|name| name.to_str())
+        .expect("cargo names it");
+    cargo.args([
+        "--profile",
+        if profile == "debug" { "dev" } else { profile },
+    ]);
     let status = cargo.status().expect("run cargo");
     assert!(status.success(), "cargo build --workspace fails");
 }
@@ -332,7 +395,9 @@ fn forget_package(command: &mut Command) {
     let names = env::vars_os().map(|(name, _)| name);
     let is_of_package = |name: &std::ffi::OsString| {
         let name = name.to_string_lossy();
-        ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_"].iter().any(|start| name.starts_with(start))
+        ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_"]
+            .iter()
+            .any(|start| name.starts_with(start))
     };
     names.filter(is_of_package).for_each(|name| {
         command.env_remove(name);
@@ -344,14 +409,17 @@ fn isolated(flags: &[&str]) -> Command {
     // The first process of a pid namespace ignores Ctrl-C. But if Ctrl-C kills this process, `--pdeathsig` kills
     // `unshare`, and `--kill-child` kills the first process.
     let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL", "unshare"]).args(flags).args([
-        "--mount",
-        "--net",
-        "--pid",
-        "--fork",
-        "--kill-child",
-        "--mount-proc",
-    ]);
+    command
+        .args(["--pdeathsig", "KILL", "unshare"])
+        .args(flags)
+        .args([
+            "--mount",
+            "--net",
+            "--pid",
+            "--fork",
+            "--kill-child",
+            "--mount-proc",
+        ]);
     command
 }
 
@@ -362,7 +430,11 @@ fn usable_flags() -> Result<&'static [&'static str], String> {
     for &flags in &choices[skip..] {
         // Try a mount as well: some containers allow the namespaces but no mounts in them.
         let probe = isolated(flags)
-            .args(["sh", "-c", "mount -t tmpfs tmpfs /dev/shm && ip link add probe type bridge"])
+            .args([
+                "sh",
+                "-c",
+                "mount -t tmpfs tmpfs /dev/shm && ip link add probe type bridge",
+            ])
             .stdin(Stdio::null())
             .output();
         match probe {
@@ -371,7 +443,10 @@ fn usable_flags() -> Result<&'static [&'static str], String> {
             Err(error) => refusals.push(format!("setpriv or unshare: {error}")),
         }
     }
-    Err(format!("namespaces are refused here: {}", refusals.join("; ")))
+    Err(format!(
+        "namespaces are refused here: {}",
+        refusals.join("; ")
+    ))
 }
 
 /// Mounts private, empty directories where programs with fixed paths create files.
@@ -394,16 +469,23 @@ pub(crate) fn furnish() {
     let limit = Some(20_000_000);
     let _ = rustix::process::setrlimit(
         rustix::process::Resource::Rttime,
-        rustix::process::Rlimit { current: limit, maximum: limit },
+        rustix::process::Rlimit {
+            current: limit,
+            maximum: limit,
+        },
     );
 }
 
 /// Removes the directories of runs that were killed.
 fn sweep() {
-    let Ok(entries) = fs::read_dir(env::temp_dir()) else { return };
+    let Ok(entries) = fs::read_dir(env::temp_dir()) else {
+        return;
+    };
     for entry in entries.flatten() {
         let name = entry.file_name();
-        let owner = name.to_str().and_then(|name| name.strip_prefix(ROOT_PREFIX)?.split('.').next());
+        let owner = name
+            .to_str()
+            .and_then(|name| name.strip_prefix(ROOT_PREFIX)?.split('.').next());
         if owner.is_some_and(|pid| !Path::new("/proc").join(pid).exists()) {
             drop(fs::remove_dir_all(entry.path()));
         }
@@ -412,9 +494,15 @@ fn sweep() {
 
 /// Runs a command that must succeed. Returns its output.
 pub fn run(command: &mut Command) -> String {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let output = command
+        .output()
+        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {}: {errors}", output.status);
+    assert!(
+        output.status.success(),
+        "{command:?}: {}: {errors}",
+        output.status
+    );
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -425,5 +513,6 @@ pub(crate) fn has_all_users() -> bool {
 }
 
 fn which(program: &str) -> bool {
-    env::var_os("PATH").is_some_and(|path| env::split_paths(&path).any(|place| place.join(program).exists()))
+    env::var_os("PATH")
+        .is_some_and(|path| env::split_paths(&path).any(|place| place.join(program).exists()))
 }

@@ -22,22 +22,30 @@ pub(crate) struct SlowNames {
 impl SlowNames {
     /// Starts a server on the loopback address of a network namespace. Each answer comes `delay` after its query.
     pub(crate) fn start(network: &Namespace, delay: Duration) -> Self {
-        let socket =
-            network.enter(|| UdpSocket::bind("127.0.0.1:53").expect("bind the port of name servers"));
-        socket.set_read_timeout(Some(END_PERIOD)).expect("set a timeout");
+        let socket = network
+            .enter(|| UdpSocket::bind("127.0.0.1:53").expect("bind the port of name servers"));
+        socket
+            .set_read_timeout(Some(END_PERIOD))
+            .expect("set a timeout");
         let ends = Arc::new(AtomicBool::new(false));
         let thread = thread::spawn({
             let ends = Arc::clone(&ends);
             move || serve(&socket, delay, &ends)
         });
-        Self { ends, thread: Some(thread) }
+        Self {
+            ends,
+            thread: Some(thread),
+        }
     }
 }
 
 impl Drop for SlowNames {
     fn drop(&mut self) {
         self.ends.store(true, Ordering::Relaxed);
-        let ended = self.thread.take().is_none_or(|thread| thread.join().is_ok());
+        let ended = self
+            .thread
+            .take()
+            .is_none_or(|thread| thread.join().is_ok());
         assert!(ended || thread::panicking(), "the name server ends well");
     }
 }
@@ -47,8 +55,12 @@ fn serve(socket: &UdpSocket, delay: Duration, ends: &AtomicBool) {
     thread::scope(|scope| {
         while !ends.load(Ordering::Relaxed) {
             // An error is the timeout, or an asker that has gone.
-            let Ok((len, asker)) = socket.recv_from(&mut query) else { continue };
-            let Some(answer) = answer(&query[..len]) else { continue };
+            let Ok((len, asker)) = socket.recv_from(&mut query) else {
+                continue;
+            };
+            let Some(answer) = answer(&query[..len]) else {
+                continue;
+            };
             // A resolver sends several queries at once, and their delays run at the same time.
             scope.spawn(move || {
                 thread::sleep(delay);
@@ -64,7 +76,9 @@ fn answer(query: &[u8]) -> Option<Vec<u8>> {
     // The length, the name, an empty label, the type and the class.
     let question = query.get(HEADER..HEADER + len + 6)?;
     let name = std::str::from_utf8(&question[1..=len]).ok()?;
-    let number = name.strip_prefix("node").and_then(|number| number.parse().ok());
+    let number = name
+        .strip_prefix("node")
+        .and_then(|number| number.parse().ok());
     let is_for_ipv4 = question[len + 1..=len + 3] == [0, 0, 1];
     let address = number.filter(|_| is_for_ipv4).map(Network::address);
 

@@ -67,13 +67,19 @@ impl Trials {
     /// Starts a cluster of `nodes` daemons with their default settings.
     #[must_use]
     pub fn new(nodes: NodeNumber) -> Self {
-        Self::of(Spec { nodes, ..Spec::default() })
+        Self::of(Spec {
+            nodes,
+            ..Spec::default()
+        })
     }
 
     /// The same for the daemon and the cluster of `spec`.
     #[must_use]
     pub fn of(spec: Spec) -> Self {
-        let cluster = Cluster::start(Spec { token_ms: None, ..spec });
+        let cluster = Cluster::start(Spec {
+            token_ms: None,
+            ..spec
+        });
         let clients = cluster.clients(&ClientOptions::default());
         Self { cluster, clients }
     }
@@ -99,15 +105,23 @@ impl Trials {
     fn kill_and_start(&mut self, victims: &[NodeNumber]) -> (Option<Duration>, Cut) {
         let marks = self.marks();
         // Metrics have the time of day. The others may know of the end before this process runs again.
-        let today = SystemTime::UNIX_EPOCH.elapsed().expect("a clock that is set");
+        let today = SystemTime::UNIX_EPOCH
+            .elapsed()
+            .expect("a clock that is set");
         let killed_at = now_ns();
-        victims.iter().for_each(|&victim| self.cluster.node_mut(victim).daemon().signal(Signal::KILL));
+        victims
+            .iter()
+            .for_each(|&victim| self.cluster.node_mut(victim).daemon().signal(Signal::KILL));
         for &victim in victims {
             // It waits until the daemon has ended.
             self.cluster.node_mut(victim).kill();
         }
         let others = self.all_but(victims);
-        let told_at = others.iter().map(|&node| self.wait_ring(&marks, node, &others)).max().expect("others");
+        let told_at = others
+            .iter()
+            .map(|&node| self.wait_ring(&marks, node, &others))
+            .max()
+            .expect("others");
         let known = match victims {
             [victim] => self.known(*victim, &others, today),
             _ => None,
@@ -120,7 +134,8 @@ impl Trials {
         }
         for &victim in victims {
             self.cluster.node_mut(victim).wait_ready();
-            self.clients[usize::from(victim) - 1] = self.cluster.client(victim, &ClientOptions::default());
+            self.clients[usize::from(victim) - 1] =
+                self.cluster.client(victim, &ClientOptions::default());
         }
         let whole_at = self.wait_whole(&marks, victims);
         let cut = Cut {
@@ -137,17 +152,24 @@ impl Trials {
         }
         // Events have whole milliseconds, and the others may know within the millisecond of the kill.
         let killed = killed.as_millis() as f64 / 1e3;
-        let event = format!("corosync_last_event_timestamp_seconds{{kind=\"peer_down\",node=\"{victim}\",");
+        let event =
+            format!("corosync_last_event_timestamp_seconds{{kind=\"peer_down\",node=\"{victim}\",");
         let after = |node: &u32| {
             eventually(HANG, || {
                 let text = self.cluster.metrics(number(*node));
                 let samples = text.lines().filter(|line| line.starts_with(&event));
                 let times = samples.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
-                times.reduce(f64::max).map(|time| time - killed).filter(|after| *after >= 0.0)
+                times
+                    .reduce(f64::max)
+                    .map(|time| time - killed)
+                    .filter(|after| *after >= 0.0)
             })
         };
         let times: Option<Vec<f64>> = others.iter().map(after).collect();
-        times?.into_iter().reduce(f64::max).map(Duration::from_secs_f64)
+        times?
+            .into_iter()
+            .reduce(f64::max)
+            .map(Duration::from_secs_f64)
     }
 
     /// Announces a pause of a member and stops its daemon for that long. Returns every change that a client was notified of
@@ -167,7 +189,12 @@ impl Trials {
     /// The same, but another daemon is killed meanwhile. Returns the time until the clients on all other nodes were notified of
     /// the configuration without both. That ends the cluster.
     #[must_use]
-    pub fn kill_during_pause(mut self, victim: NodeNumber, paused: NodeNumber, lasts: Duration) -> Duration {
+    pub fn kill_during_pause(
+        mut self,
+        victim: NodeNumber,
+        paused: NodeNumber,
+        lasts: Duration,
+    ) -> Duration {
         self.announce(paused, lasts);
         self.cluster.node_mut(paused).pause();
         // This sleep is a part of the trial.
@@ -176,13 +203,20 @@ impl Trials {
         let killed_at = self.cluster.node_mut(victim).kill();
         let mut others = self.all_but(&[victim]);
         others.retain(|node| *node != u32::from(paused));
-        let told_at = others.iter().map(|&node| self.wait_ring(&marks, node, &others)).max().expect("others");
+        let told_at = others
+            .iter()
+            .map(|&node| self.wait_ring(&marks, node, &others))
+            .max()
+            .expect("others");
         Duration::from_nanos(told_at.saturating_sub(killed_at))
     }
 
     /// Announces that a member will be paused for so long, or a little longer.
     fn announce(&self, member: NodeNumber, lasts: Duration) {
-        let (node, time) = (member.to_string(), format!("{}s", lasts.as_secs() + MARGIN_SECONDS));
+        let (node, time) = (
+            member.to_string(),
+            format!("{}s", lasts.as_secs() + MARGIN_SECONDS),
+        );
         let announced = ["pause-expected", "--node", &node, "--for", &time];
         let output = self.cluster.run_on(1, program("corosyncctl"), announced);
         assert!(output.status.success(), "{output:?}");
@@ -196,7 +230,11 @@ impl Trials {
         let numbers: Vec<_> = others.iter().map(|&node| number(node)).collect();
         let cut_at = now_ns();
         self.cluster.network().cut(&[victim], &numbers);
-        let told_at = others.iter().map(|&node| self.wait_ring(&marks, node, &others)).max().expect("others");
+        let told_at = others
+            .iter()
+            .map(|&node| self.wait_ring(&marks, node, &others))
+            .max()
+            .expect("others");
         self.wait_ring(&marks, u32::from(victim), &[u32::from(victim)]);
 
         let marks = self.marks();
@@ -219,7 +257,9 @@ impl Trials {
         }
         let rounds = (duration.as_millis() / ROUND.as_millis()).max(1);
         for round in 0..rounds {
-            self.clients.iter_mut().for_each(|client| client.command("send 20"));
+            self.clients
+                .iter_mut()
+                .for_each(|client| client.command("send 20"));
             // These sleeps are the trial itself. They do not wait for an event.
             match nuisance {
                 Nuisance::Loss => thread::sleep(ROUND),
@@ -241,10 +281,18 @@ impl Trials {
         for client in &mut self.clients {
             client.drain();
         }
-        let changes = self.clients.iter_mut().zip(marks).flat_map(|(client, &mark)| {
-            let end = client.mark();
-            client.history()[mark..end].iter().filter(|event| is_change(event)).cloned().collect::<Vec<_>>()
-        });
+        let changes = self
+            .clients
+            .iter_mut()
+            .zip(marks)
+            .flat_map(|(client, &mark)| {
+                let end = client.mark();
+                client.history()[mark..end]
+                    .iter()
+                    .filter(|event| is_change(event))
+                    .cloned()
+                    .collect::<Vec<_>>()
+            });
         changes.collect()
     }
 
@@ -264,7 +312,12 @@ impl Trials {
         let mut changes = Vec::new();
         for (client, &mark) in self.clients.iter_mut().zip(&marks) {
             let end = client.mark();
-            changes.extend(client.history()[mark..end].iter().filter(|event| is_change(event)).cloned());
+            changes.extend(
+                client.history()[mark..end]
+                    .iter()
+                    .filter(|event| is_change(event))
+                    .cloned(),
+            );
         }
         let marks = self.marks();
         self.cluster.network().heal();
@@ -292,12 +345,18 @@ impl Trials {
         let all: Vec<u32> = (1..=u32::from(self.cluster.spec().nodes)).collect();
         let mut last = 0;
         for (index, client) in self.clients.iter_mut().enumerate() {
-            let mark = if fresh.contains(&number(all[index])) { 0 } else { marks[index] };
+            let mark = if fresh.contains(&number(all[index])) {
+                0
+            } else {
+                marks[index]
+            };
             let ring_at = client.wait_ring(mark, &all);
             let group_at = client.wait_after(mark, "the whole group", |event| match event {
-                Event::Confchg { members, t_ns, .. } => {
-                    members.iter().map(|member| member.0).eq(all.iter().copied()).then_some(*t_ns)
-                }
+                Event::Confchg { members, t_ns, .. } => members
+                    .iter()
+                    .map(|member| member.0)
+                    .eq(all.iter().copied())
+                    .then_some(*t_ns),
                 _ => None,
             });
             last = last.max(ring_at).max(group_at);
@@ -310,7 +369,10 @@ impl Summary {
     /// Summarises the measurements. There must be at least one.
     #[must_use]
     pub fn new(samples: &[Duration]) -> Self {
-        let mut sorted: Vec<f64> = samples.iter().map(|sample| sample.as_secs_f64() * 1e3).collect();
+        let mut sorted: Vec<f64> = samples
+            .iter()
+            .map(|sample| sample.as_secs_f64() * 1e3)
+            .collect();
         sorted.sort_by(f64::total_cmp);
         let rank = |percent: usize| percentile(&sorted, percent);
         Self {
@@ -325,7 +387,13 @@ impl Summary {
 
 impl std::fmt::Display for Summary {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { count, min_ms, median_ms, p99_ms, max_ms } = self;
+        let Self {
+            count,
+            min_ms,
+            median_ms,
+            p99_ms,
+            max_ms,
+        } = self;
         write!(
             f,
             "{count} trials: min {min_ms:.0}, median {median_ms:.0}, p99 {p99_ms:.0}, max {max_ms:.0} ms"

@@ -13,20 +13,46 @@ use crate::{
 /// An event that a watcher reports. Times are on the clock of [`now_ns`](super::now_ns).
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
-#[expect(missing_docs, reason = "the fields are those of the libraries' callbacks")]
+#[expect(
+    missing_docs,
+    reason = "the fields are those of the libraries' callbacks"
+)]
 pub enum Watched {
     /// All clients of the process have connected and subscribed.
     Connected { t_ns: u64, node: u32, pid: u32 },
     /// libquorum: the quorum state of this ring.
-    Quorum { t_ns: u64, quorate: bool, rep: u32, seq: u64, members: Vec<u32> },
+    Quorum {
+        t_ns: u64,
+        quorate: bool,
+        rep: u32,
+        seq: u64,
+        members: Vec<u32>,
+    },
     /// libquorum: the ring has changed.
-    Nodes { t_ns: u64, rep: u32, seq: u64, members: Vec<u32>, joined: Vec<u32>, left: Vec<u32> },
+    Nodes {
+        t_ns: u64,
+        rep: u32,
+        seq: u64,
+        members: Vec<u32>,
+        joined: Vec<u32>,
+        left: Vec<u32>,
+    },
     /// All clients of this process have received the same notification: the first at `first_ns`, the last at `t_ns`.
-    Told { t_ns: u64, first_ns: u64, clients: u32, what: String },
+    Told {
+        t_ns: u64,
+        first_ns: u64,
+        clients: u32,
+        what: String,
+    },
     /// The process is about to execute a command.
     Asking { t_ns: u64 },
     /// libquorum's answer to a query. `what` is `asked` or, on a new connection, `fresh`.
-    Answer { t_ns: u64, what: String, error: i32, quorate: bool },
+    Answer {
+        t_ns: u64,
+        what: String,
+        error: i32,
+        quorate: bool,
+    },
     /// libvotequorum's answer to a query.
     Info(Info),
     /// libvotequorum's answer to a change; `what` is the command.
@@ -37,7 +63,10 @@ pub enum Watched {
 
 /// libvotequorum's information about the watcher's own node.
 #[derive(Clone, Debug, Deserialize)]
-#[expect(missing_docs, reason = "the fields are those of `struct votequorum_info`")]
+#[expect(
+    missing_docs,
+    reason = "the fields are those of `struct votequorum_info`"
+)]
 pub struct Info {
     pub t_ns: u64,
     /// `asked` or, on a new connection, `fresh`.
@@ -61,12 +90,16 @@ impl Watch {
     #[must_use]
     pub fn start(on_node: impl FnOnce(&Path) -> Command, clients: u32, with_cmap: bool) -> Self {
         static PROGRAM: OnceLock<std::path::PathBuf> = OnceLock::new();
-        let program =
-            PROGRAM.get_or_init(|| compile("quorum_watch", &["-lquorum", "-lvotequorum", "-lcmap"]));
+        let program = PROGRAM
+            .get_or_init(|| compile("quorum_watch", &["-lquorum", "-lvotequorum", "-lcmap"]));
         let mut command = on_node(program);
-        command.args(["--clients", &clients.to_string()]).args(with_cmap.then_some("--cmap"));
+        command
+            .args(["--clients", &clients.to_string()])
+            .args(with_cmap.then_some("--cmap"));
         let mut watch = Self(Dialogue::start(&mut command));
-        watch.wait_after(0, "connection", |event| matches!(event, Watched::Connected { .. }).then_some(()));
+        watch.wait_after(0, "connection", |event| {
+            matches!(event, Watched::Connected { .. }).then_some(())
+        });
         watch
     }
 
@@ -95,10 +128,19 @@ impl Watch {
     ///
     /// # Panics
     /// If the event does not arrive within [`HANG`], or the watcher has exited.
-    pub fn wait_after<T>(&mut self, mark: usize, what: &str, choose: impl FnMut(&Watched) -> Option<T>) -> T {
+    pub fn wait_after<T>(
+        &mut self,
+        mark: usize,
+        what: &str,
+        choose: impl FnMut(&Watched) -> Option<T>,
+    ) -> T {
         match self.try_wait_after(mark, HANG, choose) {
             Some(found) => found,
-            None => panic!("watcher {}: no {what}; last events: {:#?}", self.0.pid(), self.0.last_events()),
+            None => panic!(
+                "watcher {}: no {what}; last events: {:#?}",
+                self.0.pid(),
+                self.0.last_events()
+            ),
         }
     }
 
@@ -115,29 +157,51 @@ impl Watch {
 
     /// Waits for the notification that these members are quorate, or not. Returns its time.
     pub fn wait_quorum(&mut self, mark: usize, quorate: bool, nodes: &[u32]) -> u64 {
-        self.wait_after(mark, &format!("quorum {quorate} of {nodes:?}"), |event| match event {
-            Watched::Quorum { t_ns, quorate: told, members, .. } => {
-                (*told == quorate && is_same_set(members, nodes)).then_some(*t_ns)
-            }
-            _ => None,
-        })
+        self.wait_after(
+            mark,
+            &format!("quorum {quorate} of {nodes:?}"),
+            |event| match event {
+                Watched::Quorum {
+                    t_ns,
+                    quorate: told,
+                    members,
+                    ..
+                } => (*told == quorate && is_same_set(members, nodes)).then_some(*t_ns),
+                _ => None,
+            },
+        )
     }
 
     /// Sends a query to a stopped daemon. Returns when the watcher's process is blocked in the call.
     pub fn ask_stopped(&mut self, command: &str) {
         let mark = self.mark();
         self.command(command);
-        self.wait_after(mark, "question", |event| matches!(event, Watched::Asking { .. }).then_some(()));
+        self.wait_after(mark, "question", |event| {
+            matches!(event, Watched::Asking { .. }).then_some(())
+        });
         let pid = self.0.pid();
         let waits = eventually(HANG, || is_asleep(pid).then_some(()));
-        assert!(waits.is_some(), "watcher {pid} does not wait for the daemon");
+        assert!(
+            waits.is_some(),
+            "watcher {pid} does not wait for the daemon"
+        );
     }
 
     /// Whether the first answer after `mark` was "quorate", and when it arrived.
     pub fn first_answer(&mut self, mark: usize) -> (bool, u64) {
         self.wait_after(mark, "answer", |event| match event {
-            Watched::Answer { error, quorate, t_ns, .. } => Some((*error == OK && *quorate, *t_ns)),
-            Watched::Info(Info { error, quorate, t_ns, .. }) => Some((*error == OK && *quorate, *t_ns)),
+            Watched::Answer {
+                error,
+                quorate,
+                t_ns,
+                ..
+            } => Some((*error == OK && *quorate, *t_ns)),
+            Watched::Info(Info {
+                error,
+                quorate,
+                t_ns,
+                ..
+            }) => Some((*error == OK && *quorate, *t_ns)),
             _ => None,
         })
     }
@@ -167,7 +231,9 @@ impl Watch {
 /// Whether a process is blocked in a system call.
 fn is_asleep(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("read a child's stat");
-    stat.rsplit(')').next().is_some_and(|fields| fields.trim_start().starts_with('S'))
+    stat.rsplit(')')
+        .next()
+        .is_some_and(|fields| fields.trim_start().starts_with('S'))
 }
 
 /// `CS_OK`, the result code for success.

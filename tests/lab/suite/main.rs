@@ -16,7 +16,10 @@ fn main() -> ExitCode {
     // The tests with whole machines take longest, so they start first.
     runner::run(
         [production::tests(), interop::tests(), system::tests()].concat(),
-        Plan { smoke: SMOKE, exclusive: EXCLUSIVE },
+        Plan {
+            smoke: SMOKE,
+            exclusive: EXCLUSIVE,
+        },
     )
 }
 

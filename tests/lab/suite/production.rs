@@ -16,14 +16,22 @@ mod maintenance;
 mod soak;
 
 pub(crate) fn tests() -> Vec<Test> {
-    [faults::tests(), maintenance::tests(), changes::tests(), soak::tests()].concat()
+    [
+        faults::tests(),
+        maintenance::tests(),
+        changes::tests(),
+        soak::tests(),
+    ]
+    .concat()
 }
 
 const MACHINES: Need = Need::Machines(PACKAGES);
 
 /// `None` for the short sample.
 fn rounds() -> Option<usize> {
-    env::var("FENCING_ROUNDS").ok().map(|text| text.parse().expect("FENCING_ROUNDS is a number"))
+    env::var("FENCING_ROUNDS")
+        .ok()
+        .map(|text| text.parse().expect("FENCING_ROUNDS is a number"))
 }
 
 /// Runs a test on a new cluster. It panics while the machines exist, so that their logs are kept.

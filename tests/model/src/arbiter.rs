@@ -74,13 +74,25 @@ impl Leases {
 
     /// Explores all states, or stops at the first violation. A rule that is broken in this thread is broken in the search, too.
     pub fn check(self) -> Outcome {
-        let mutant = Mutant::ALL.iter().copied().find(|mutant| mutant::is_on(*mutant));
-        let checker = Search { bounds: self, mutant }.checker().threads(2).finish_when(HasDiscoveries::Any);
+        let mutant = Mutant::ALL
+            .iter()
+            .copied()
+            .find(|mutant| mutant::is_on(*mutant));
+        let checker = Search {
+            bounds: self,
+            mutant,
+        }
+        .checker()
+        .threads(2)
+        .finish_when(HasDiscoveries::Any);
         let done = checker.spawn_bfs().join();
         let first = done.discoveries().into_iter().next();
-        let violation =
-            first.map(|(property, path)| format!("{property}: broken after {:?}", path.into_actions()));
-        Outcome { states: done.unique_state_count(), violation }
+        let violation = first
+            .map(|(property, path)| format!("{property}: broken after {:?}", path.into_actions()));
+        Outcome {
+            states: done.unique_state_count(),
+            violation,
+        }
     }
 }
 
@@ -93,15 +105,20 @@ impl State {
     /// Whether two claimants have grants of most arbiters, and no arbiter has given both one with a common node.
     fn has_two_sides(&self) -> bool {
         let now = self.clock(99);
-        let has_majority =
-            |own: &&Vec<Claimant>| 2 * own.iter().filter_map(|it| it.grant(now)).count() > own.len();
+        let has_majority = |own: &&Vec<Claimant>| {
+            2 * own.iter().filter_map(|it| it.grant(now)).count() > own.len()
+        };
         let holders: Vec<_> = self.claimants.iter().filter(has_majority).collect();
         let share = |(one, other): (&Claimant, &Claimant)| {
             one.grant(now)
                 .zip(other.grant(now))
                 .is_some_and(|(one, other)| !one.side.is_disjoint(&other.side))
         };
-        holders.iter().any(|one| holders.iter().any(|other| !one.iter().zip(other.iter()).any(share)))
+        holders.iter().any(|one| {
+            holders
+                .iter()
+                .any(|other| !one.iter().zip(other.iter()).any(share))
+        })
     }
 
     fn apply(&mut self, step: Step) -> Option<()> {
@@ -110,22 +127,37 @@ impl State {
             Step::Claim { claimant, side } => {
                 self.claims_sent += 1;
                 for (arbiter, own) in self.claimants[claimant].iter_mut().enumerate() {
-                    self.claims.insert((claimant, arbiter, own.claim(at_node, &side)));
+                    self.claims
+                        .insert((claimant, arbiter, own.claim(at_node, &side)));
                 }
             }
             Step::Decide(claimant, arbiter, claim) => {
                 let (instance, grants) = &mut self.arbiters[arbiter];
-                let cookie = Cookie { instance: *instance, issued_at: at_arbiter };
+                let cookie = Cookie {
+                    instance: *instance,
+                    issued_at: at_arbiter,
+                };
                 let answer = grants.decide(at_arbiter, &Claim { cookie, ..claim })?;
-                self.answers.insert((claimant, arbiter, Answer { cookie: Cookie::default(), ..answer }));
+                self.answers.insert((
+                    claimant,
+                    arbiter,
+                    Answer {
+                        cookie: Cookie::default(),
+                        ..answer
+                    },
+                ));
             }
             Step::Hear(claimant, arbiter, answer) => {
-                self.claimants[claimant][arbiter].handle_answer(at_node, &answer).then_some(())?;
+                self.claimants[claimant][arbiter]
+                    .handle_answer(at_node, &answer)
+                    .then_some(())?;
             }
             Step::Restart { arbiter } => {
                 self.restarts += 1;
-                self.arbiters[arbiter] =
-                    (self.restarts.into(), Grants::new(self.restarts.into(), at_arbiter));
+                self.arbiters[arbiter] = (
+                    self.restarts.into(),
+                    Grants::new(self.restarts.into(), at_arbiter),
+                );
             }
             Step::Tick => self.ticks += 1,
         }
@@ -143,7 +175,10 @@ impl Model for Search {
 
     fn init_states(&self) -> Vec<State> {
         let claimant = |(boot, sides): (u64, &Vec<Vec<u32>>)| {
-            let member = Member { node: NodeId::new(sides[0][0]).expect("not zero"), boot: BootId(boot) };
+            let member = Member {
+                node: NodeId::new(sides[0][0]).expect("not zero"),
+                boot: BootId(boot),
+            };
             vec![Claimant::new(member); self.bounds.arbiters]
         };
         vec![State {
@@ -158,14 +193,40 @@ impl Model for Search {
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
-        let Leases { sides, arbiters, claims, restarts, ticks } = &self.bounds;
-        for (claimant, sides) in sides.iter().enumerate().filter(|_| state.claims_sent < *claims) {
-            steps.extend(sides.iter().map(|nodes| Step::Claim { claimant, side: side(nodes) }));
+        let Leases {
+            sides,
+            arbiters,
+            claims,
+            restarts,
+            ticks,
+        } = &self.bounds;
+        for (claimant, sides) in sides
+            .iter()
+            .enumerate()
+            .filter(|_| state.claims_sent < *claims)
+        {
+            steps.extend(sides.iter().map(|nodes| Step::Claim {
+                claimant,
+                side: side(nodes),
+            }));
         }
-        steps.extend(state.claims.iter().cloned().map(|(from, to, claim)| Step::Decide(from, to, claim)));
-        steps.extend(state.answers.iter().map(|&(to, from, answer)| Step::Hear(to, from, answer)));
         steps.extend(
-            (0..*arbiters).filter(|_| state.restarts < *restarts).map(|arbiter| Step::Restart { arbiter }),
+            state
+                .claims
+                .iter()
+                .cloned()
+                .map(|(from, to, claim)| Step::Decide(from, to, claim)),
+        );
+        steps.extend(
+            state
+                .answers
+                .iter()
+                .map(|&(to, from, answer)| Step::Hear(to, from, answer)),
+        );
+        steps.extend(
+            (0..*arbiters)
+                .filter(|_| state.restarts < *restarts)
+                .map(|arbiter| Step::Restart { arbiter }),
         );
         steps.extend((state.ticks < *ticks).then_some(Step::Tick));
     }
@@ -176,6 +237,9 @@ impl Model for Search {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![Property::always("one side has the vote", |_, state: &State| !state.has_two_sides())]
+        vec![Property::always(
+            "one side has the vote",
+            |_, state: &State| !state.has_two_sides(),
+        )]
     }
 }

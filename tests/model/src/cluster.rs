@@ -107,12 +107,33 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nodes = |set| members(set).map(|machine| machine + 1).collect::<Vec<_>>();
         match self.0 {
-            Cause::Ring { run: Run { ring, has_device, file, action }, stored, told } => {
+            Cause::Ring {
+                run:
+                    Run {
+                        ring,
+                        has_device,
+                        file,
+                        action,
+                    },
+                stored,
+                told,
+            } => {
                 let device = if has_device { " and the device" } else { "" };
-                write!(f, "{action:?} with file {file} in ring {:?}{device}", nodes(ring))?;
-                write!(f, ", stored by {:?}, decided for {:?}", nodes(stored), nodes(told))
+                write!(
+                    f,
+                    "{action:?} with file {file} in ring {:?}{device}",
+                    nodes(ring)
+                )?;
+                write!(
+                    f,
+                    ", stored by {:?}, decided for {:?}",
+                    nodes(stored),
+                    nodes(told)
+                )
             }
-            Cause::Fill(machine, run) => write!(f, "the disk of node {} fills up in {run:?}", machine + 1),
+            Cause::Fill(machine, run) => {
+                write!(f, "the disk of node {} fills up in {run:?}", machine + 1)
+            }
             Cause::Lose(machine) => write!(f, "node {} loses its disk", machine + 1),
             Cause::Forget(machine) => write!(f, "node {} restarts", machine + 1),
         }
@@ -122,34 +143,64 @@ impl fmt::Display for Step {
 impl Cluster {
     pub(crate) fn new(machines: usize, files: &[Options], changes: u8) -> Self {
         let check = |file: &Options| {
-            Options { node: file.nodes[0].node, ..file.clone() }.check().expect("a valid file").0
+            Options {
+                node: file.nodes[0].node,
+                ..file.clone()
+            }
+            .check()
+            .expect("a valid file")
+            .0
         };
         let files = files.iter().map(check).collect();
-        Self { machines, files, changes, has_fault: false, has_twin: false, is_founded: true, mutant: None }
+        Self {
+            machines,
+            files,
+            changes,
+            has_fault: false,
+            has_twin: false,
+            is_founded: true,
+            mutant: None,
+        }
     }
 
     /// One disk is lost or fills up, at any time.
     #[must_use]
     pub fn with_fault(self) -> Self {
-        Self { has_fault: true, ..self }
+        Self {
+            has_fault: true,
+            ..self
+        }
     }
 
     /// The same, and a machine may be replaced although it still runs.
     #[must_use]
     pub fn with_twin(self) -> Self {
-        Self { has_twin: true, ..self.with_fault() }
+        Self {
+            has_twin: true,
+            ..self.with_fault()
+        }
     }
 
     /// The administrator has only these files besides the first one. That leaves time for more changes.
     #[must_use]
     pub fn with_files(self, files: &[usize]) -> Self {
-        Self { files: [0].iter().chain(files).map(|file| self.files[*file].clone()).collect(), ..self }
+        Self {
+            files: [0]
+                .iter()
+                .chain(files)
+                .map(|file| self.files[*file].clone())
+                .collect(),
+            ..self
+        }
     }
 
     /// The nodes have never run, and have the first file until they have founded the cluster.
     #[must_use]
     pub fn unfounded(self) -> Self {
-        Self { is_founded: false, ..self }
+        Self {
+            is_founded: false,
+            ..self
+        }
     }
 
     fn all(&self) -> Set {
@@ -162,7 +213,10 @@ impl Cluster {
         let mut files = self.files[file..].iter().chain(&self.files);
         Settings {
             node,
-            ..files.find(|file| file.voter_set.seat(node).is_some()).expect("a file lists it").clone()
+            ..files
+                .find(|file| file.voter_set.seat(node).is_some())
+                .expect("a file lists it")
+                .clone()
         }
     }
 
@@ -174,15 +228,32 @@ impl Cluster {
         let wins_alone =
             2 * votes + u32::from(set.tie_breaker_node() == Some(node(machine))) > set.expected();
         let is_blank = record.may_found && record.known.decided.is_none();
-        self.file_of(machine, if is_blank || record.disk == NEW_DISK && wins_alone { 0 } else { file })
+        self.file_of(
+            machine,
+            if is_blank || record.disk == NEW_DISK && wins_alone {
+                0
+            } else {
+                file
+            },
+        )
     }
 
     fn start(&self, machine: usize, record: &StoredVotes, file: usize) -> NodeVotes {
-        NodeVotes::new(self.settings(machine, record, file), VoteHistory::Stored(record.clone()), record.disk)
+        NodeVotes::new(
+            self.settings(machine, record, file),
+            VoteHistory::Stored(record.clone()),
+            record.disk,
+        )
     }
 
     /// The vote report of a machine that has just started, and has the device's vote or not.
-    fn report(&self, machine: usize, record: &StoredVotes, file: usize, has_device: bool) -> VoteReport {
+    fn report(
+        &self,
+        machine: usize,
+        record: &StoredVotes,
+        file: usize,
+        has_device: bool,
+    ) -> VoteReport {
         let node = self.start(machine, record, file);
         let master_wins = node.settings().voter_set.rules().master_wins;
         let device = Device {
@@ -193,20 +264,43 @@ impl Cluster {
             master_wins,
             arbiters: 0,
         };
-        VoteReport { device, ..node.vote_report() }
+        VoteReport {
+            device,
+            ..node.vote_report()
+        }
     }
 
     /// Whether a ring loses quorum by its own proposals, and its state before anything is stored.
-    fn run(&self, state: &State, Run { ring, has_device, file, action }: Run) -> (bool, VoteState) {
+    fn run(
+        &self,
+        state: &State,
+        Run {
+            ring,
+            has_device,
+            file,
+            action,
+        }: Run,
+    ) -> (bool, VoteState) {
         let report = |(index, machine): (usize, usize)| {
-            let file = if action == Action::Start { file } else { (file + index) % self.files.len() };
+            let file = if action == Action::Start {
+                file
+            } else {
+                (file + index) % self.files.len()
+            };
             self.report(machine, &state.records[machine], file, has_device)
         };
         let reports: Vec<VoteReport> = members(ring).enumerate().map(report).collect();
         let (had_quorum, first) = (evaluate(&reports).is_quorate(), reports[0].node);
         let mut ring_state = VoteState::new(reports);
         let reload = |machine| {
-            (node(machine), Change::Wish(Wish::of(&self.settings(machine, &state.records[machine], file))))
+            (
+                node(machine),
+                Change::Wish(Wish::of(&self.settings(
+                    machine,
+                    &state.records[machine],
+                    file,
+                ))),
+            )
         };
         let changes = match action {
             Action::Reload => members(ring).map(reload).collect(),
@@ -215,56 +309,103 @@ impl Cluster {
         };
         let mut keeps_quorum = ring_state.verdict().is_quorate();
         for (sender, change) in changes {
-            keeps_quorum &= ring_state.apply(sender, &change).is_err() || ring_state.verdict().is_quorate();
+            keeps_quorum &=
+                ring_state.apply(sender, &change).is_err() || ring_state.verdict().is_quorate();
         }
         (had_quorum && !keeps_quorum, ring_state)
     }
 
     /// All ways in which the runs of a ring can end.
     fn ring_steps(&self, state: &State, ring: Set, steps: &mut Steps) {
-        let versions = members(ring).map(|machine| &state.records[machine].known).map(latest_number);
+        let versions = members(ring)
+            .map(|machine| &state.records[machine].known)
+            .map(latest_number);
         let before = versions.max().unwrap_or(0);
-        let reports: Vec<_> =
-            members(ring).map(|machine| self.report(machine, &state.records[machine], 0, true)).collect();
+        let reports: Vec<_> = members(ring)
+            .map(|machine| self.report(machine, &state.records[machine], 0, true))
+            .collect();
         let tally = Tally::of(&reports);
         let knows_device = tally.sets().iter().any(|set| set.rules().device_votes > 0);
         // Then no file gives the ring quorum, and it only learns. A broken rule may do more.
-        if !knows_device && !tally.verdict().is_quorate() && self.is_founded && self.mutant.is_none() {
+        if !knows_device
+            && !tally.verdict().is_quorate()
+            && self.is_founded
+            && self.mutant.is_none()
+        {
             return;
         }
         let mut seen = HashSet::new();
         let actions = [Action::Start, Action::Reload, Action::Shrink];
         for (has_device, file, action) in product([false, true], 0..self.files.len(), actions) {
-            if has_device && !knows_device && self.files[file].device.is_none() && action == Action::Start {
+            if has_device
+                && !knows_device
+                && self.files[file].device.is_none()
+                && action == Action::Start
+            {
                 continue;
             }
-            let run = Run { ring, has_device, file, action };
+            let run = Run {
+                ring,
+                has_device,
+                file,
+                action,
+            };
             let (has_cost_quorum, ring_state) = self.run(state, run);
             let changes = u8::try_from(latest_number(ring_state.known()) - before).expect("a few");
-            let Some(changes_left) = state.changes_left.checked_sub(changes) else { continue };
+            let Some(changes_left) = state.changes_left.checked_sub(changes) else {
+                continue;
+            };
             if changes > 0 && seen.insert(ring_state.known().clone()) || has_cost_quorum {
-                self.cuts(&State { changes_left, has_cost_quorum, ..state.clone() }, run, &ring_state, steps);
+                self.cuts(
+                    &State {
+                        changes_left,
+                        has_cost_quorum,
+                        ..state.clone()
+                    },
+                    run,
+                    &ring_state,
+                    steps,
+                );
             }
         }
     }
 
     fn cuts(&self, state: &State, run: Run, ring_state: &VoteState, steps: &mut Steps) {
-        let full = if let Some(Fault::Full(machine, _)) = state.fault { 1 << machine } else { 0 };
+        let full = if let Some(Fault::Full(machine, _)) = state.fault {
+            1 << machine
+        } else {
+            0
+        };
         for stored in subsets(run.ring) {
             let (mut after, mut has_cost_quorum) = (ring_state.clone(), state.has_cost_quorum);
-            for (machine, proposal) in members(stored & !full).zip(ring_state.proposal().into_iter().cycle())
+            for (machine, proposal) in
+                members(stored & !full).zip(ring_state.proposal().into_iter().cycle())
             {
-                let verdict =
-                    after.apply(node(machine), &Change::Stored(Arc::clone(proposal))).expect("a member");
+                let verdict = after
+                    .apply(node(machine), &Change::Stored(Arc::clone(proposal)))
+                    .expect("a member");
                 has_cost_quorum |= !verdict.is_quorate();
             }
-            let decided = KnownSets { decided: after.known().decided.clone(), pending: Vec::new() };
-            for told in subsets(if decided.decided == ring_state.known().decided { 0 } else { run.ring }) {
-                let mut next = State { has_cost_quorum, ..state.clone() };
-                members(stored).for_each(|machine| next.records[machine].known = ring_state.known().clone());
+            let decided = KnownSets {
+                decided: after.known().decided.clone(),
+                pending: Vec::new(),
+            };
+            for told in subsets(if decided.decided == ring_state.known().decided {
+                0
+            } else {
+                run.ring
+            }) {
+                let mut next = State {
+                    has_cost_quorum,
+                    ..state.clone()
+                };
+                members(stored)
+                    .for_each(|machine| next.records[machine].known = ring_state.known().clone());
                 members(told).for_each(|machine| next.records[machine].known = decided.clone());
                 // Of the steps with one result, that with the fewest witnesses leaves most room for a full disk.
-                steps.entry(next).or_insert(Cause::Ring { run, stored, told });
+                steps
+                    .entry(next)
+                    .or_insert(Cause::Ring { run, stored, told });
             }
         }
     }
@@ -272,7 +413,8 @@ impl Cluster {
     /// Without a change, a node only learns what another one knows.
     fn learning_steps(&self, state: &State, steps: &mut Steps) {
         for ring in subsets(self.all()).filter(|ring| ring.count_ones() == 2) {
-            let known = KnownSets::union(members(ring).map(|machine| &state.records[machine].known));
+            let known =
+                KnownSets::union(members(ring).map(|machine| &state.records[machine].known));
             // After the last change, a further proposal only makes quorum harder, unless it fills the seat of a founder.
             let is_news = |old: &KnownSets| {
                 if state.changes_left == 0 && self.is_founded {
@@ -284,8 +426,20 @@ impl Cluster {
             for machine in members(ring).filter(|machine| is_news(&state.records[*machine].known)) {
                 let mut next = state.clone();
                 next.records[machine].known = known.clone();
-                let run = Run { ring, has_device: false, file: 0, action: Action::Start };
-                steps.insert(next, Cause::Ring { run, stored: 1 << machine, told: 0 });
+                let run = Run {
+                    ring,
+                    has_device: false,
+                    file: 0,
+                    action: Action::Start,
+                };
+                steps.insert(
+                    next,
+                    Cause::Ring {
+                        run,
+                        stored: 1 << machine,
+                        told: 0,
+                    },
+                );
             }
         }
     }
@@ -293,7 +447,10 @@ impl Cluster {
     /// Adds the steps of a fault to the other `steps`.
     fn fault_steps(&self, state: &State, steps: &mut Steps) {
         if let Some(Fault::Full(machine, record)) = &state.fault {
-            let mut next = State { fault: Some(Fault::Over), ..state.clone() };
+            let mut next = State {
+                fault: Some(Fault::Over),
+                ..state.clone()
+            };
             next.records[*machine] = record.clone();
             steps.insert(next, Cause::Forget(*machine));
         }
@@ -303,22 +460,35 @@ impl Cluster {
         // A full disk shows when its machine learns something. It only matters while a change can follow.
         let mut filled = Vec::new();
         for (next, cause) in steps.iter().filter(|(next, _)| next.changes_left > 0) {
-            let Cause::Ring { run, stored, told } = *cause else { continue };
+            let Cause::Ring { run, stored, told } = *cause else {
+                continue;
+            };
             // It is no witness of a decision.
             let candidates = if told == 0 { stored } else { told & !stored };
-            for machine in
-                members(candidates).filter(|machine| next.records[*machine] != state.records[*machine])
+            for machine in members(candidates)
+                .filter(|machine| next.records[*machine] != state.records[*machine])
             {
                 let fault = Some(Fault::Full(machine, state.records[machine].clone()));
-                filled.push((State { fault, ..next.clone() }, Cause::Fill(machine, run)));
+                filled.push((
+                    State {
+                        fault,
+                        ..next.clone()
+                    },
+                    Cause::Fill(machine, run),
+                ));
             }
         }
         steps.extend(filled);
         for (machine, record) in state.records.iter().enumerate() {
             let twin = self.has_twin.then(|| record.clone());
-            let mut next = State { fault: Some(Fault::Lost(machine, twin)), ..state.clone() };
-            next.records[machine] =
-                StoredVotes { may_found: true, ..StoredVotes::joining(ClusterId::default(), NEW_DISK) };
+            let mut next = State {
+                fault: Some(Fault::Lost(machine, twin)),
+                ..state.clone()
+            };
+            next.records[machine] = StoredVotes {
+                may_found: true,
+                ..StoredVotes::joining(ClusterId::default(), NEW_DISK)
+            };
             steps.insert(next, Cause::Lose(machine));
         }
     }
@@ -334,10 +504,16 @@ impl Cluster {
         let twins = former.map_or(Set::MAX, |(machine, _)| 1 << machine | 1 << self.machines);
         let all: Set = (1 << machines.len()) - 1;
         // Files count only for blank nodes, which have the first one. With a broken rule they may count for all.
-        let files = if self.mutant.is_some() { self.files.len() } else { 1 };
+        let files = if self.mutant.is_some() {
+            self.files.len()
+        } else {
+            1
+        };
         let reports = |has_device| -> Vec<Vec<VoteReport>> {
             let with = |file| {
-                machines.iter().map(move |(machine, record)| self.report(*machine, record, file, has_device))
+                machines
+                    .iter()
+                    .map(move |(machine, record)| self.report(*machine, record, file, has_device))
             };
             (0..files).map(|file| with(file).collect()).collect()
         };
@@ -346,35 +522,60 @@ impl Cluster {
         let mut is_quorate = |ring: Set, has_device: bool| {
             *verdicts[usize::from(ring)][usize::from(has_device)].get_or_insert_with(|| {
                 let wins = |reports: &Vec<VoteReport>| {
-                    evaluate(&members(ring).map(|index| reports[index].clone()).collect::<Vec<_>>())
-                        .is_quorate()
+                    evaluate(
+                        &members(ring)
+                            .map(|index| reports[index].clone())
+                            .collect::<Vec<_>>(),
+                    )
+                    .is_quorate()
                 };
-                ring != 0 && ring & twins != twins && reports[usize::from(has_device)].iter().any(wins)
+                ring != 0
+                    && ring & twins != twins
+                    && reports[usize::from(has_device)].iter().any(wins)
             })
         };
         // Of two disjoint rings, one has at most half of the machines, and at most one has the device.
         let is_small = |ring: &Set| 2 * ring.count_ones() <= all.count_ones();
-        product(subsets(all).filter(is_small), [false, true], [()]).into_iter().all(
-            |(ring, has_device, ())| {
+        product(subsets(all).filter(is_small), [false, true], [()])
+            .into_iter()
+            .all(|(ring, has_device, ())| {
                 !is_quorate(ring, has_device)
                     || subsets(all & !ring).all(|other| !is_quorate(other, !has_device))
-            },
-        )
+            })
     }
 
     /// Or else the lost disk has quorum by itself, if need be with the device. Only an administrator can know that it is gone.
     fn has_quorum_together(&self, state: &State) -> bool {
         let report = |machine, record: &StoredVotes| {
             let report = self.report(machine, record, 0, true);
-            VoteReport { device: Device { master_wins: true, ..report.device }, ..report }
+            VoteReport {
+                device: Device {
+                    master_wins: true,
+                    ..report.device
+                },
+                ..report
+            }
         };
-        let reports: Vec<_> =
-            state.records.iter().enumerate().map(|(machine, record)| report(machine, record)).collect();
+        let reports: Vec<_> = state
+            .records
+            .iter()
+            .enumerate()
+            .map(|(machine, record)| report(machine, record))
+            .collect();
         let lost_disk_wins = |set: &Arc<VoterSet>| {
-            let Some(Fault::Lost(machine, _)) = state.fault else { return false };
-            let known = KnownSets { decided: Some(Arc::clone(set)), pending: Vec::new() };
-            evaluate(&[VoteReport { known, disk: DiskId(node(machine).into()), ..reports[machine].clone() }])
-                .is_quorate()
+            let Some(Fault::Lost(machine, _)) = state.fault else {
+                return false;
+            };
+            let known = KnownSets {
+                decided: Some(Arc::clone(set)),
+                pending: Vec::new(),
+            };
+            evaluate(&[VoteReport {
+                known,
+                disk: DiskId(node(machine).into()),
+                ..reports[machine].clone()
+            }])
+            .is_quorate()
         };
         evaluate(&reports).is_quorate() || Tally::of(&reports).sets().iter().any(lost_disk_wins)
     }
@@ -391,33 +592,52 @@ impl Model for Cluster {
             ..StoredVotes::joining(ClusterId::default(), DiskId(node(machine).into()))
         };
         let mut records: Vec<StoredVotes> = (0..self.machines).map(record).collect();
-        let founders: Vec<usize> =
-            (0..self.machines).filter(|machine| self.is_founded && is_founder(*machine)).collect();
-        let reports: Vec<_> =
-            founders.iter().map(|&machine| self.report(machine, &records[machine], 0, false)).collect();
+        let founders: Vec<usize> = (0..self.machines)
+            .filter(|machine| self.is_founded && is_founder(*machine))
+            .collect();
+        let reports: Vec<_> = founders
+            .iter()
+            .map(|&machine| self.report(machine, &records[machine], 0, false))
+            .collect();
         for &machine in &founders {
             let mut votes = self.start(machine, &records[machine], 0);
             votes.assemble(reports.clone());
-            let proposal = votes.vote_state().and_then(VoteState::proposal).cloned().expect("they found it");
+            let proposal = votes
+                .vote_state()
+                .and_then(VoteState::proposal)
+                .cloned()
+                .expect("they found it");
             for &sender in &founders {
-                votes.apply(node(sender), &Change::Stored(Arc::clone(&proposal))).expect("a member");
+                votes
+                    .apply(node(sender), &Change::Stored(Arc::clone(&proposal)))
+                    .expect("a member");
             }
             records[machine] = votes.stored_votes(ClusterId::default(), Duration::ZERO);
         }
-        vec![State { records, fault: None, changes_left: self.changes, has_cost_quorum: false }]
+        vec![State {
+            records,
+            fault: None,
+            changes_left: self.changes,
+            has_cost_quorum: false,
+        }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Step>) {
         let mut steps = Steps::default();
         mutant::with(self.mutant, || {
             if state.changes_left > 0 {
-                subsets(self.all()).skip(1).for_each(|ring| self.ring_steps(state, ring, &mut steps));
+                subsets(self.all())
+                    .skip(1)
+                    .for_each(|ring| self.ring_steps(state, ring, &mut steps));
             }
             self.learning_steps(state, &mut steps);
             self.fault_steps(state, &mut steps);
         });
         actions.extend(
-            steps.into_iter().filter(|(next, _)| next != state).map(|(next, cause)| Step(cause, next)),
+            steps
+                .into_iter()
+                .filter(|(next, _)| next != state)
+                .map(|(next, cause)| Step(cause, next)),
         );
     }
 
@@ -433,9 +653,10 @@ impl Model for Cluster {
             Property::always("all nodes together have quorum", |cluster: &Self, state| {
                 mutant::with(cluster.mutant, || cluster.has_quorum_together(state))
             }),
-            Property::always("no change ends the quorum of its ring", |_, state: &State| {
-                !state.has_cost_quorum
-            }),
+            Property::always(
+                "no change ends the quorum of its ring",
+                |_, state: &State| !state.has_cost_quorum,
+            ),
         ]
     }
 }
@@ -445,7 +666,11 @@ fn node(machine: usize) -> u32 {
 }
 
 fn latest_number(known: &KnownSets) -> u64 {
-    known.pending.last().or(known.decided.as_ref()).map_or(0, |set| set.version.number)
+    known
+        .pending
+        .last()
+        .or(known.decided.as_ref())
+        .map_or(0, |set| set.version.number)
 }
 
 fn members(set: Set) -> impl Iterator<Item = usize> + Clone {
@@ -461,6 +686,10 @@ fn product<A: Copy, B: Copy, C>(
     b: impl IntoIterator<Item = B> + Clone,
     c: impl IntoIterator<Item = C> + Clone,
 ) -> Vec<(A, B, C)> {
-    let pairs = a.into_iter().flat_map(|a| b.clone().into_iter().map(move |b| (a, b)));
-    pairs.flat_map(|(a, b)| c.clone().into_iter().map(move |c| (a, b, c))).collect()
+    let pairs = a
+        .into_iter()
+        .flat_map(|a| b.clone().into_iter().map(move |b| (a, b)));
+    pairs
+        .flat_map(|(a, b)| c.clone().into_iter().map(move |c| (a, b, c)))
+        .collect()
 }

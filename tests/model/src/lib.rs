@@ -33,9 +33,15 @@ pub struct Outcome {
 
 /// Explores all states, or stops at the first violation. A rule that is broken in this thread is broken in the search, too.
 pub fn check(mut cluster: Cluster) -> Outcome {
-    let mutant = Mutant::ALL.iter().copied().find(|mutant| mutant::is_on(*mutant));
+    let mutant = Mutant::ALL
+        .iter()
+        .copied()
+        .find(|mutant| mutant::is_on(*mutant));
     cluster.mutant = mutant;
-    let checker = cluster.checker().threads(2).finish_when(HasDiscoveries::Any);
+    let checker = cluster
+        .checker()
+        .threads(2)
+        .finish_when(HasDiscoveries::Any);
     // Depth first needs much less memory, breadth first finds the shortest path.
     let (states, discoveries) = if mutant.is_some() || std::env::var_os("SHORTEST").is_some() {
         let done = checker.spawn_bfs().join();
@@ -44,9 +50,16 @@ pub fn check(mut cluster: Cluster) -> Outcome {
         let done = checker.spawn_dfs().join();
         (done.unique_state_count(), done.discoveries())
     };
-    let violation = discoveries.into_iter().min_by_key(|(property, _)| *property).map(|(property, path)| {
-        let steps: Vec<String> = path.into_actions().iter().map(ToString::to_string).collect();
-        format!("{property}: broken after {}", steps.join("; "))
-    });
+    let violation = discoveries
+        .into_iter()
+        .min_by_key(|(property, _)| *property)
+        .map(|(property, path)| {
+            let steps: Vec<String> = path
+                .into_actions()
+                .iter()
+                .map(ToString::to_string)
+                .collect();
+            format!("{property}: broken after {}", steps.join("; "))
+        });
     Outcome { states, violation }
 }

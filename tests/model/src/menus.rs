@@ -6,19 +6,32 @@ use crate::Cluster;
 
 /// A file with these votes for nodes 1, 2 and so on. A node with 0 is not listed.
 fn plain(votes: &[u32]) -> Options {
-    let nodes = (1..).zip(votes).filter(|(_, votes)| **votes > 0).map(|(node, &votes)| Voter { node, votes });
-    Options { nodes: nodes.collect(), ..Options::default() }
+    let nodes = (1..)
+        .zip(votes)
+        .filter(|(_, votes)| **votes > 0)
+        .map(|(node, &votes)| Voter { node, votes });
+    Options {
+        nodes: nodes.collect(),
+        ..Options::default()
+    }
 }
 
 fn with_device(votes: &[u32], device_votes: u32, master_wins: bool) -> Options {
     Options {
-        device: Some(DeviceOptions { votes: Some(device_votes), master_wins, ..Default::default() }),
+        device: Some(DeviceOptions {
+            votes: Some(device_votes),
+            master_wins,
+            ..Default::default()
+        }),
         ..plain(votes)
     }
 }
 
 fn with_tie_breaker(votes: &[u32], node: u32) -> Options {
-    Options { tie_breaker: Some(TieBreaker::List([node].into())), ..plain(votes) }
+    Options {
+        tie_breaker: Some(TieBreaker::List([node].into())),
+        ..plain(votes)
+    }
 }
 
 impl Cluster {
@@ -64,8 +77,12 @@ impl Cluster {
 
     /// Three nodes that grow to five, or move to other machines.
     pub fn of_five(changes: u8) -> Self {
-        let files =
-            [plain(&[1, 1, 1]), plain(&[1, 1, 1, 1, 1]), plain(&[1, 0, 1, 1]), plain(&[0, 0, 1, 1, 1])];
+        let files = [
+            plain(&[1, 1, 1]),
+            plain(&[1, 1, 1, 1, 1]),
+            plain(&[1, 0, 1, 1]),
+            plain(&[0, 0, 1, 1, 1]),
+        ];
         Self::new(5, &files, changes)
     }
 }

@@ -21,7 +21,10 @@ fn three_nodes() {
 
 #[test]
 fn two_nodes_and_a_device() {
-    holds(|changes| Cluster::of_pair_with_device(changes).with_twin(), [1, 2, 3]);
+    holds(
+        |changes| Cluster::of_pair_with_device(changes).with_twin(),
+        [1, 2, 3],
+    );
 }
 
 #[test]
@@ -31,17 +34,26 @@ fn four_nodes() {
 
 #[test]
 fn four_nodes_that_come_and_go() {
-    holds(|changes| Cluster::of_four(changes).with_files(&[1, 2]).with_fault(), [1, 1, 3]);
+    holds(
+        |changes| Cluster::of_four(changes).with_files(&[1, 2]).with_fault(),
+        [1, 1, 3],
+    );
 }
 
 #[test]
 fn four_nodes_with_tie_breakers() {
-    holds(|changes| Cluster::of_four(changes).with_files(&[3, 4]).with_fault(), [1, 1, 3]);
+    holds(
+        |changes| Cluster::of_four(changes).with_files(&[3, 4]).with_fault(),
+        [1, 1, 3],
+    );
 }
 
 #[test]
 fn four_nodes_with_a_device() {
-    holds(|changes| Cluster::of_four(changes).with_files(&[1, 5]).with_fault(), [1, 1, 3]);
+    holds(
+        |changes| Cluster::of_four(changes).with_files(&[1, 5]).with_fault(),
+        [1, 1, 3],
+    );
 }
 
 #[test]
@@ -57,7 +69,9 @@ fn founding() {
 
 /// Checks the first bounds in the short run, and the second in the others.
 fn leases_hold(short: Leases, full: Leases) {
-    let is_full = ["FULL", "DEEP"].iter().any(|name| std::env::var_os(name).is_some());
+    let is_full = ["FULL", "DEEP"]
+        .iter()
+        .any(|name| std::env::var_os(name).is_some());
     let Outcome { states, violation } = if is_full { full } else { short }.check();
     println!("{states} states");
     assert_eq!(violation, None);
@@ -75,7 +89,17 @@ fn three_arbiters() {
 
 #[test]
 fn an_arbiter_of_four_nodes() {
-    let sides = vec![vec![vec![1, 2], vec![1, 3]], vec![vec![2, 4], vec![2, 3]], vec![vec![3, 4]]];
-    let bounds = |claims, ticks| Leases { sides: sides.clone(), arbiters: 1, claims, restarts: 0, ticks };
+    let sides = vec![
+        vec![vec![1, 2], vec![1, 3]],
+        vec![vec![2, 4], vec![2, 3]],
+        vec![vec![3, 4]],
+    ];
+    let bounds = |claims, ticks| Leases {
+        sides: sides.clone(),
+        arbiters: 1,
+        claims,
+        restarts: 0,
+        ticks,
+    };
     leases_hold(bounds(3, 0), bounds(3, 2));
 }

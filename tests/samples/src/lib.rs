@@ -28,18 +28,34 @@ pub fn check_bytes(
     examples: impl IntoIterator<Item = impl AsRef<[u8]>>,
     recode: impl Fn(&[u8]) -> Option<Vec<u8>>,
 ) {
-    let examples: Vec<Vec<u8>> = examples.into_iter().map(|example| example.as_ref().to_vec()).collect();
+    let examples: Vec<Vec<u8>> = examples
+        .into_iter()
+        .map(|example| example.as_ref().to_vec())
+        .collect();
     for &at in kinds_at {
         let lacking = kinds_without_example(at, &examples, &recode);
-        assert!(lacking.is_empty(), "{name}: the kinds {lacking:?} at byte {at} need an example");
+        assert!(
+            lacking.is_empty(),
+            "{name}: the kinds {lacking:?} at byte {at} need an example"
+        );
     }
-    let text: String = examples.iter().map(|example| HEXLOWER.encode(example) + "\n").collect();
+    let text: String = examples
+        .iter()
+        .map(|example| HEXLOWER.encode(example) + "\n")
+        .collect();
     for (path, text) in files(&format!("{name}.hex"), text.as_bytes()) {
         for (index, line) in String::from_utf8_lossy(&text).lines().enumerate() {
-            let sample = HEXLOWER.decode(line.as_bytes()).expect("a sample is hexadecimal");
-            let again = recode(&sample).unwrap_or_else(|| panic!("{}: cannot decode {line}", path.display()));
+            let sample = HEXLOWER
+                .decode(line.as_bytes())
+                .expect("a sample is hexadecimal");
+            let again = recode(&sample)
+                .unwrap_or_else(|| panic!("{}: cannot decode {line}", path.display()));
             let is_kept = again.starts_with(&sample) && examples.get(index) == Some(&again);
-            assert!(is_kept, "{}: example {index} has another layout or meaning than {line}", path.display());
+            assert!(
+                is_kept,
+                "{}: example {index} has another layout or meaning than {line}",
+                path.display()
+            );
         }
     }
 }
@@ -68,7 +84,10 @@ fn kinds_without_example(
         })
     };
     let has_example = |kind: &u8| examples.iter().any(|example| example.get(at) == Some(kind));
-    (0..=u8::MAX).filter(|kind| !has_example(kind)).filter(decodes).collect()
+    (0..=u8::MAX)
+        .filter(|kind| !has_example(kind))
+        .filter(decodes)
+        .collect()
 }
 
 /// Checks that no word of an enumeration was removed or renamed.
@@ -79,7 +98,11 @@ pub fn check_words(name: &str, words: impl IntoIterator<Item = impl ToString>) {
     let words: Vec<String> = words.into_iter().map(|word| word.to_string()).collect();
     for (path, text) in files(&format!("{name}.txt"), (words.join("\n") + "\n").as_bytes()) {
         for word in String::from_utf8_lossy(&text).lines() {
-            assert!(words.iter().any(|known| known == word), "{}: {word} is gone", path.display());
+            assert!(
+                words.iter().any(|known| known == word),
+                "{}: {word} is gone",
+                path.display()
+            );
         }
     }
 }
@@ -92,7 +115,11 @@ pub fn check_words(name: &str, words: impl IntoIterator<Item = impl ToString>) {
 pub fn files(name: &str, example: &[u8]) -> Vec<(PathBuf, Vec<u8>)> {
     let releases = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/releases"));
     let this = releases.join(env!("CARGO_PKG_VERSION"));
-    assert!(this.is_dir(), "{} is missing: run tests/samples/record for each new version", this.display());
+    assert!(
+        this.is_dir(),
+        "{} is missing: run tests/samples/record for each new version",
+        this.display()
+    );
     if env::var_os("RECORD_SAMPLES").is_some() {
         let path = this.join(name);
         fs::create_dir_all(path.parent().expect("it is in a release")).expect("make a directory");
@@ -104,7 +131,10 @@ pub fn files(name: &str, example: &[u8]) -> Vec<(PathBuf, Vec<u8>)> {
         .map(|entry| entry.expect("listed").path().join(name));
     let mut paths: Vec<PathBuf> = paths.filter(|path| path.exists()).collect();
     paths.sort();
-    paths.into_iter().map(|path| (path.clone(), fs::read(path).expect("read a sample"))).collect()
+    paths
+        .into_iter()
+        .map(|path| (path.clone(), fs::read(path).expect("read a sample")))
+        .collect()
 }
 
 #[cfg(test)]
@@ -113,7 +143,8 @@ mod tests {
 
     #[test]
     fn a_longer_kind_without_an_example_is_found() {
-        let recode = |bytes: &[u8]| matches!(bytes, [_, 1, ..] | [_, 9, _, _, ..]).then(|| bytes.to_vec());
+        let recode =
+            |bytes: &[u8]| matches!(bytes, [_, 1, ..] | [_, 9, _, _, ..]).then(|| bytes.to_vec());
         assert_eq!(kinds_without_example(1, &[vec![7, 1]], recode), [9].into());
     }
 }

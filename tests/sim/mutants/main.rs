@@ -33,7 +33,10 @@ fn main() -> ExitCode {
     arguments.test_threads = arguments.test_threads.or(Some(THREADS));
     // Panics of broken nodes are expected and reported in the table.
     std::panic::set_hook(Box::new(|_| {}));
-    let (rows, contents) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Contents::default()));
+    let (rows, contents) = (
+        Arc::new(Mutex::new(Vec::new())),
+        Arc::new(Contents::default()),
+    );
     let trials = Mutant::ALL.iter().map(|&mutant| {
         let (rows, contents) = (Arc::clone(&rows), Arc::clone(&contents));
         Trial::test(format!("{mutant:?}_is_noticed"), move || {
@@ -48,8 +51,12 @@ fn main() -> ExitCode {
     rows.sort_by_key(|row| row.mutant);
     rows.iter().for_each(|row| println!("{row}"));
     if !rows.is_empty() {
-        UNBROKEN.iter().for_each(|(rule, reason)| println!("not broken: {rule}: {reason}"));
-        NOT_WRITTEN.iter().for_each(|rules| println!("no mutation yet: {rules}"));
+        UNBROKEN
+            .iter()
+            .for_each(|(rule, reason)| println!("not broken: {rule}: {reason}"));
+        NOT_WRITTEN
+            .iter()
+            .for_each(|rules| println!("no mutation yet: {rules}"));
     }
     conclusion.exit_code()
 }
@@ -63,10 +70,22 @@ fn hunt(mutant: Mutant, contents: &Contents) -> Row {
         tried += 1;
         if let Some(notice) = probe.run(Some(mutant)) {
             let false_alarm = contents.noticed_unbroken(probe);
-            return Row { mutant, tried, took: start.elapsed(), found: Some((probe, notice)), false_alarm };
+            return Row {
+                mutant,
+                tried,
+                took: start.elapsed(),
+                found: Some((probe, notice)),
+                false_alarm,
+            };
         }
     }
-    Row { mutant, tried, took: start.elapsed(), found: None, false_alarm: None }
+    Row {
+        mutant,
+        tried,
+        took: start.elapsed(),
+        found: None,
+        false_alarm: None,
+    }
 }
 
 /// One row of the table.
@@ -83,11 +102,14 @@ struct Row {
 impl Row {
     fn result(&self) -> Result<(), Failed> {
         match (&self.found, &self.false_alarm) {
-            (None, _) => Err(format!("{:?}: no run of {} detects it", self.mutant, self.tried).into()),
-            (Some((probe, _)), Some(notice)) => {
-                Err(format!("{probe} fails with no rule broken: {}: {}", notice.property, notice.story)
-                    .into())
+            (None, _) => {
+                Err(format!("{:?}: no run of {} detects it", self.mutant, self.tried).into())
             }
+            (Some((probe, _)), Some(notice)) => Err(format!(
+                "{probe} fails with no rule broken: {}: {}",
+                notice.property, notice.story
+            )
+            .into()),
             (Some(_), None) => Ok(()),
         }
     }
@@ -101,7 +123,11 @@ impl fmt::Display for Row {
             Some((probe, Notice { property, story })) => {
                 let story: String = story.split_whitespace().collect::<Vec<_>>().join(" ");
                 let story: String = story.chars().take(DESCRIPTION_CHARS).collect();
-                writeln!(f, "{name:24} {property:18} by {probe}, run {}, {took} ms", self.tried)?;
+                writeln!(
+                    f,
+                    "{name:24} {property:18} by {probe}, run {}, {took} ms",
+                    self.tried
+                )?;
                 write!(f, "{:24} {story}", "")
             }
         }

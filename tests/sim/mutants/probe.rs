@@ -40,7 +40,10 @@ impl Probe {
         match catch_unwind(AssertUnwindSafe(|| mutant::with(mutant, run))) {
             Ok(violations) => {
                 let first = violations.into_iter().next()?;
-                Some(Notice { property: first.property.to_owned(), story: first.story })
+                Some(Notice {
+                    property: first.property.to_owned(),
+                    story: first.story,
+                })
             }
             Err(panic) => {
                 let text = panic.downcast_ref::<String>().cloned();
@@ -54,16 +57,23 @@ impl Probe {
 impl Notice {
     /// Panics of the invariants begin with the property's name. All other panics are assertions.
     fn of_panic(text: &str) -> Self {
-        let named = text
-            .split_once(": ")
-            .filter(|(name, _)| !name.contains(|c: char| !(c.is_lowercase() || c == ' ' || c == '-')));
+        let named = text.split_once(": ").filter(|(name, _)| {
+            !name.contains(|c: char| !(c.is_lowercase() || c == ' ' || c == '-'))
+        });
         let (property, story) = named.unwrap_or(("assertion", text));
-        Self { property: property.to_owned(), story: story.to_owned() }
+        Self {
+            property: property.to_owned(),
+            story: story.to_owned(),
+        }
     }
 }
 
 fn random_run(seed: u64) -> Vec<Violation> {
-    let case = Case { seconds: BUSY.as_secs(), degraded: true, ..Case::default() };
+    let case = Case {
+        seconds: BUSY.as_secs(),
+        degraded: true,
+        ..Case::default()
+    };
     randomised::run(case.seed(seed), &case).violations
 }
 

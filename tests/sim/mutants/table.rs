@@ -8,7 +8,10 @@ use crate::{probe::Probe, scenarios};
 /// A schedule, by its name.
 macro_rules! scenario {
     ($name:ident) => {
-        vec![Probe::Scenario { name: stringify!($name), run: scenarios::$name }]
+        vec![Probe::Scenario {
+            name: stringify!($name),
+            run: scenarios::$name,
+        }]
     };
 }
 
@@ -66,14 +69,20 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         | M::ChangeWithoutQuorum
         | M::OneWitnessDecides
         | M::ProposalIgnored => {
-            vec![Probe::Scenario { name: "the model", run: small_clusters_keep_one_quorate_side }]
+            vec![Probe::Scenario {
+                name: "the model",
+                run: small_clusters_keep_one_quorate_side,
+            }]
         }
         M::ArbiterForgets
         | M::LateClaimCounts
         | M::ReplacedGrantKept
         | M::LateRenewalCounts
         | M::GrantWithoutMargin => {
-            vec![Probe::Scenario { name: "the model of leases", run: one_side_has_the_vote }]
+            vec![Probe::Scenario {
+                name: "the model of leases",
+                run: one_side_has_the_vote,
+            }]
         }
         M::LeaseOutlastsGrant => scenario!(a_member_without_a_grant_of_its_own_has_no_quorum),
         M::AnyArbiterVotes => scenario!(only_the_arbiters_of_the_voter_set_count),
@@ -83,7 +92,9 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::FullQueueOvertaken => random(&[10]),
         M::ReplayAccepted => scenario!(what_comes_again_is_dropped),
         M::LeaveOvertakesMessages => scenario!(what_a_program_sent_before_it_left_is_heard),
-        M::StagingKept => scenario!(what_a_node_reported_before_it_died_in_the_barrier_is_forgotten),
+        M::StagingKept => {
+            scenario!(what_a_node_reported_before_it_died_in_the_barrier_is_forgotten)
+        }
         M::AbortedRoundCounts => scenario!(what_was_queued_for_an_abandoned_barrier_does_not_count),
         M::AnyPieceContinues => scenario!(a_piece_of_another_message_ends_none),
         M::EveryJoinAnswered => random(&[6]),
@@ -115,11 +126,15 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
             scenario!(a_removal_that_loses_power_before_its_votes_are_stored_settles)
         }
         M::PostponedListGivenUp => scenario!(a_list_that_waits_applies_although_a_disk_was_full),
-        M::PostponedWithoutQuorum => scenario!(an_outdated_node_that_meets_a_removed_one_finds_the_cluster),
+        M::PostponedWithoutQuorum => {
+            scenario!(an_outdated_node_that_meets_a_removed_one_finds_the_cluster)
+        }
         M::UnagreedFileSpreads => scenario!(an_edit_on_one_node_stays_there),
         M::KeyWithoutAll => scenario!(no_key_is_rotated_while_a_node_is_off),
         M::KeyWithoutVoters => scenario!(no_key_is_rotated_while_a_removed_node_is_still_a_voter),
-        M::StoredKeyNotAdopted => scenario!(a_node_that_loses_power_before_it_has_written_the_key_adopts_it),
+        M::StoredKeyNotAdopted => {
+            scenario!(a_node_that_loses_power_before_it_has_written_the_key_adopts_it)
+        }
     }
 }
 
@@ -133,7 +148,13 @@ fn small_clusters_keep_one_quorate_side() {
 
 fn one_side_has_the_vote() {
     let alone = vec![vec![vec![1]], vec![vec![2]]];
-    for leases in [Leases::of_pair(1, 3, 0, 0), Leases { sides: alone, ..Leases::of_pair(1, 3, 1, 2) }] {
+    for leases in [
+        Leases::of_pair(1, 3, 0, 0),
+        Leases {
+            sides: alone,
+            ..Leases::of_pair(1, 3, 1, 2)
+        },
+    ] {
         if let Some(violation) = leases.check().violation {
             panic!("{violation}");
         }
@@ -155,7 +176,10 @@ pub(crate) const UNBROKEN: &[(&str, &str)] = &[
         "a receiver drops incomplete messages at a change",
         "the sender restarts with the first fragment, which replaces the incomplete message",
     ),
-    ("early frames of a new ring are kept", "without it they are requested, which costs a rotation"),
+    (
+        "early frames of a new ring are kept",
+        "without it they are requested, which costs a rotation",
+    ),
     (
         "a duplicated token does not delay the detection of its loss",
         "the node after the lost hop receives no duplicate, and its join informs all",
@@ -164,7 +188,10 @@ pub(crate) const UNBROKEN: &[(&str, &str)] = &[
         "a commit token is complete the second time",
         "each node adds its report before it passes the token on, and hops are counted",
     ),
-    ("a client that left does not end once more", "the second end finds no member"),
+    (
+        "a client that left does not end once more",
+        "the second end finds no member",
+    ),
     (
         "a node's report removes its own processes only",
         "members that stayed together have delivered the same ends of processes",
@@ -177,13 +204,22 @@ pub(crate) const UNBROKEN: &[(&str, &str)] = &[
         "a join that accuses its reader is not followed, and no node accuses itself",
         "joins exclude only incarnations that have ended",
     ),
-    ("members agree on the same sets", "a commit token that names other members is not accepted"),
-    ("an old merge-detect is ignored", "its serial number shows its age, too, and it has no effect alone"),
+    (
+        "members agree on the same sets",
+        "a commit token that names other members is not accepted",
+    ),
+    (
+        "an old merge-detect is ignored",
+        "its serial number shows its age, too, and it has no effect alone",
+    ),
     (
         "a ring is given up only when all members of the next one have named it",
         "where rows and the time without news are the same, so is the choice; no run has shown a difference",
     ),
-    ("a new node's report of lost peers is its own", "it reports only which nodes it reaches itself"),
+    (
+        "a new node's report of lost peers is its own",
+        "it reports only which nodes it reaches itself",
+    ),
 ];
 
 /// Rules that the code implements, and whose mutations are not written yet.

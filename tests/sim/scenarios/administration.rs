@@ -43,7 +43,10 @@ const ONCE_FAILED: [u64; 8] = [
 ];
 
 fn case() -> Case {
-    Case { administration: true, ..Case::default() }
+    Case {
+        administration: true,
+        ..Case::default()
+    }
 }
 
 #[test]
@@ -56,11 +59,19 @@ fn random_administration_keeps_every_promise() {
         }
         tally += &outcome.tally;
     }
-    for action in
-        ["node add", "node remove (running)", "node remove (absent)", "config set", "key rotate", "reload"]
-    {
+    for action in [
+        "node add",
+        "node remove (running)",
+        "node remove (absent)",
+        "config set",
+        "key rotate",
+        "reload",
+    ] {
         for result in ["applied", "refused", "of these cut"] {
-            assert!(tally.of(action, result) > 0, "no {action} was {result}:\n{tally}");
+            assert!(
+                tally.of(action, result) > 0,
+                "no {action} was {result}:\n{tally}"
+            );
         }
     }
     for action in ["force", "replace a machine"] {

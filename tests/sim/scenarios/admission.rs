@@ -15,7 +15,10 @@ fn secs(seconds: u64) -> Duration {
 }
 
 fn cluster(seed: Seed) -> World {
-    let options = Options { quorum: Some(votes::Options::default()), ..Options::default() };
+    let options = Options {
+        quorum: Some(votes::Options::default()),
+        ..Options::default()
+    };
     let mut world = World::started(seed, NAMES, options);
     world.run_until_operational();
     world
@@ -34,7 +37,9 @@ fn flap(world: &mut World, times: u32) {
 /// Stops a daemon in an orderly way, and starts it again.
 fn restart(world: &mut World, name: &str) {
     world.leave(name);
-    world.run_until_that("it has left", secs(5), |world| !world.nodes()[world.index(name)].is_up());
+    world.run_until_that("it has left", secs(5), |world| {
+        !world.nodes()[world.index(name)].is_up()
+    });
     world.restart(name);
 }
 
@@ -46,8 +51,16 @@ fn undisturbed_members_stay_together_while_others_flap_and_restart() {
     let first = seed!();
     let (mut failures, mut rings, mut with_waiting_node) = (Vec::new(), 0, 0);
     for value in (first.value..).take(runs) {
-        let repeat = format!("RUNS=1 {}", first.repeat.replace(&first.value.to_string(), &value.to_string()));
-        match admission::run(Seed { value, repeat: repeat.clone() }) {
+        let repeat = format!(
+            "RUNS=1 {}",
+            first
+                .repeat
+                .replace(&first.value.to_string(), &value.to_string())
+        );
+        match admission::run(Seed {
+            value,
+            repeat: repeat.clone(),
+        }) {
             Ok(coverage) => {
                 rings += coverage.rings;
                 with_waiting_node += coverage.rings_with_waiting_node;
@@ -56,25 +69,42 @@ fn undisturbed_members_stay_together_while_others_flap_and_restart() {
         }
     }
     println!("{runs} runs: {rings} rings checked, {with_waiting_node} of them with a waiting node");
-    assert!(failures.is_empty(), "{} of {runs} runs failed:\n{}", failures.len(), failures.join("\n"));
-    assert!(runs < 40 || with_waiting_node > 0, "no ring changed while a node waited");
+    assert!(
+        failures.is_empty(),
+        "{} of {runs} runs failed:\n{}",
+        failures.len(),
+        failures.join("\n")
+    );
+    assert!(
+        runs < 40 || with_waiting_node > 0,
+        "no ring changed while a node waited"
+    );
 }
 
 #[test]
 fn a_restart_just_before_the_consensus_timeout_splits_no_members() {
-    let seed = Seed { value: 179_829_998_705_228, ..seed!() };
+    let seed = Seed {
+        value: 179_829_998_705_228,
+        ..seed!()
+    };
     assert_eq!(admission::run(seed).err(), None);
 }
 
 #[test]
 fn a_node_that_has_left_for_a_ring_of_its_own_displaces_no_member_that_stayed() {
-    let seed = Seed { value: 8_009_753, ..seed!() };
+    let seed = Seed {
+        value: 8_009_753,
+        ..seed!()
+    };
     assert_eq!(admission::run(seed).err(), None);
 }
 
 #[test]
 fn a_crash_while_only_some_members_have_installed_the_ring_splits_no_members() {
-    let seed = Seed { value: 7_003_325, ..seed!() };
+    let seed = Seed {
+        value: 7_003_325,
+        ..seed!()
+    };
     assert_eq!(admission::run(seed).err(), None);
 }
 
@@ -100,7 +130,10 @@ fn a_damped_node_does_not_displace_a_member_after_others_have_restarted() {
         let until = world.now() + secs(10);
         while world.now() < until {
             let members = world.members_at("e");
-            assert!(members.contains(&"b") && members.contains(&"c"), "e is in the ring {members:?}");
+            assert!(
+                members.contains(&"b") && members.contains(&"c"),
+                "e is in the ring {members:?}"
+            );
             world.run_for(Duration::from_millis(10));
         }
         world.run_until_rings(&[&["a", "b", "c", "e"]], secs(40));
@@ -148,10 +181,20 @@ fn all_nodes_know_the_same_wait_after_a_rolling_restart_and_a_command_ends_it() 
     let left = (healed + secs(30)).since(world.now());
     for node in world.nodes() {
         let now = node.clock.local(world.now());
-        let damped = node.executive.as_ref().expect("all nodes run").ring().damped(now);
-        let [wait] = damped[..] else { panic!("{}: {damped:?}", node.identity.name) };
+        let damped = node
+            .executive
+            .as_ref()
+            .expect("all nodes run")
+            .ring()
+            .damped(now);
+        let [wait] = damped[..] else {
+            panic!("{}: {damped:?}", node.identity.name)
+        };
         assert_eq!(wait.node.get(), 1);
-        assert!(wait.until.since(now).abs_diff(left) < secs(1), "{wait:?} at {now}, and {left:?} are left");
+        assert!(
+            wait.until.since(now).abs_diff(left) < secs(1),
+            "{wait:?} at {now}, and {left:?} are left"
+        );
     }
     world.command(world.index("c"), Command::Admit { node: 1 });
     world.run_until_rings(&[&NAMES], secs(1));

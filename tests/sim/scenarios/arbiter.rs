@@ -53,7 +53,14 @@ fn either_node_outlives_the_other_without_a_gap() {
 #[test]
 fn a_distant_arbiter_that_loses_packets_leaves_no_gap() {
     for round in 0..20 {
-        let mut world = cluster(Seed { value: round, ..seed!() }, 2, options(2, &[0]));
+        let mut world = cluster(
+            Seed {
+                value: round,
+                ..seed!()
+            },
+            2,
+            options(2, &[0]),
+        );
         world.arbiters.network.heal(Quality {
             delay: Duration::from_millis(200),
             loss: 100,
@@ -78,7 +85,15 @@ fn the_preferred_half_wins_an_even_split() {
     for (nodes, preferred, winners, losers) in cases {
         for timing in [Timing::of_daemon(nodes), Timing::compatible(seconds(3))] {
             let preferred = NodeId::new(preferred);
-            let mut world = cluster(seed!(), nodes, Options { preferred, timing, ..options(nodes, &[0]) });
+            let mut world = cluster(
+                seed!(),
+                nodes,
+                Options {
+                    preferred,
+                    timing,
+                    ..options(nodes, &[0])
+                },
+            );
             world.cut(winners.iter().copied(), losers.iter().copied());
             fail_over(&mut world, winners);
             world.heal();
@@ -112,7 +127,11 @@ fn keeps_its_view(world: &mut World, name: &str, time: Duration) {
     let (view, end) = (world.quorate_in(world.index(name)), world.now() + time);
     while world.now() < end {
         world.run_for(Duration::from_millis(5));
-        assert!(view.is_some() && world.quorate_in(world.index(name)) == view, "at {}", world.now());
+        assert!(
+            view.is_some() && world.quorate_in(world.index(name)) == view,
+            "at {}",
+            world.now()
+        );
     }
 }
 
@@ -200,31 +219,56 @@ fn an_edited_file_brings_no_second_arbiter() {
 /// Node a has promised leases to b and c, which do not reach each other. It restarts, and merges with b.
 #[test]
 fn a_restarted_node_waits_for_a_lease_that_only_its_last_incarnation_knew() {
-    arbitration::run(Seed { value: 1_299, ..seed!() });
+    arbitration::run(Seed {
+        value: 1_299,
+        ..seed!()
+    });
 }
 
 /// A ring with a poor link has long leases. The next ring has short ones, waits for a lost node, and is cut meanwhile.
 #[test]
 fn a_long_lease_does_not_outlive_the_ring_that_knew_its_length() {
-    arbitration::run(Seed { value: 2_859, ..seed!() });
+    arbitration::run(Seed {
+        value: 2_859,
+        ..seed!()
+    });
 }
 
 /// `FROM` and `SEEDS` choose the runs.
 #[test]
 fn random() {
-    let number =
-        |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
+    let number = |name, default| {
+        std::env::var(name)
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(default)
+    };
     let (from, count): (u64, u64) = (number("FROM", 0), number("SEEDS", 40));
     let fails = |value: &u64| {
-        let repeat =
-            format!("FROM={value} SEEDS=1 cargo test --workspace --test simulator -- arbiter::random");
-        panic::catch_unwind(|| arbitration::run(Seed { value: *value, repeat })).is_err()
+        let repeat = format!(
+            "FROM={value} SEEDS=1 cargo test --workspace --test simulator -- arbiter::random"
+        );
+        panic::catch_unwind(|| {
+            arbitration::run(Seed {
+                value: *value,
+                repeat,
+            })
+        })
+        .is_err()
     };
     let failed: Vec<u64> = thread::scope(|scope| {
         let half = |first| {
-            scope.spawn(move || (from + first..from + count).step_by(2).filter(fails).collect::<Vec<_>>())
+            scope.spawn(move || {
+                (from + first..from + count)
+                    .step_by(2)
+                    .filter(fails)
+                    .collect::<Vec<_>>()
+            })
         };
-        [half(0), half(1)].into_iter().flat_map(|half| half.join().expect("panics are caught")).collect()
+        [half(0), half(1)]
+            .into_iter()
+            .flat_map(|half| half.join().expect("panics are caught"))
+            .collect()
     });
     println!("{count} seeds");
     assert!(failed.is_empty(), "{} seeds fail: {failed:?}", failed.len());

@@ -16,19 +16,30 @@ use sim::{
 #[track_caller]
 fn healthy_nodes_have_quorum(seed: &Seed, degradation: &Degradation, places: &[(usize, usize)]) {
     for &(nodes, degraded) in places {
-        let trial =
-            Trial { nodes, degradation: degradation.clone(), degraded, duration: Duration::from_secs(60) };
+        let trial = Trial {
+            nodes,
+            degradation: degradation.clone(),
+            degraded,
+            duration: Duration::from_secs(60),
+        };
         let figures = trial.run(seed.clone());
         let place = format!("{degradation:?}, node {} of {nodes}", degraded + 1);
         for (programs, share) in [("poll", figures.asked), ("subscribe", figures.heard)] {
             let (without, gap) = (share.without, share.gap_max);
-            assert!(gap <= GAP_MAX, "{place}: programs that {programs} had no quorum for {gap:?}");
+            assert!(
+                gap <= GAP_MAX,
+                "{place}: programs that {programs} had no quorum for {gap:?}"
+            );
             assert!(
                 without <= WITHOUT_MAX,
                 "{place}: programs that {programs} had none for {without:?} in all"
             );
         }
-        assert!(figures.broken.is_empty(), "{place}: {}", figures.broken.join("\n"));
+        assert!(
+            figures.broken.is_empty(),
+            "{place}: {}",
+            figures.broken.join("\n")
+        );
     }
 }
 
@@ -48,7 +59,10 @@ fn nodes_that_stay_keep_quorum(seed: &Seed, going: Going, clusters: &[usize]) {
 #[test]
 fn a_node_that_loses_most_packets_takes_no_quorum_from_the_others() {
     for loss in [600, 700, 800, 950] {
-        let degradation = Degradation::Loses { sent: loss, received: loss };
+        let degradation = Degradation::Loses {
+            sent: loss,
+            received: loss,
+        };
         healthy_nodes_have_quorum(&seed!(), &degradation, &[(3, 0), (3, 2), (5, 2)]);
     }
 }
@@ -57,7 +71,10 @@ fn a_node_that_loses_most_packets_takes_no_quorum_from_the_others() {
 fn a_node_that_is_hardly_heard_takes_no_quorum_from_the_others() {
     healthy_nodes_have_quorum(
         &seed!(),
-        &Degradation::Loses { sent: 900, received: 0 },
+        &Degradation::Loses {
+            sent: 900,
+            received: 0,
+        },
         &[(3, 0), (3, 2), (5, 2)],
     );
 }
@@ -66,7 +83,10 @@ fn a_node_that_is_hardly_heard_takes_no_quorum_from_the_others() {
 fn a_node_that_hardly_hears_takes_no_quorum_from_the_others() {
     healthy_nodes_have_quorum(
         &seed!(),
-        &Degradation::Loses { sent: 0, received: 900 },
+        &Degradation::Loses {
+            sent: 0,
+            received: 900,
+        },
         &[(3, 0), (3, 2), (5, 2)],
     );
 }
@@ -75,7 +95,11 @@ fn a_node_that_hardly_hears_takes_no_quorum_from_the_others() {
 fn a_node_that_answers_late_takes_no_quorum_from_the_others() {
     for (least, most) in [(300, 450), (600, 900), (100, 2000)] {
         let late = Duration::from_millis(least)..Duration::from_millis(most);
-        healthy_nodes_have_quorum(&seed!(), &Degradation::Late(late), &[(3, 0), (3, 2), (5, 2)]);
+        healthy_nodes_have_quorum(
+            &seed!(),
+            &Degradation::Late(late),
+            &[(3, 0), (3, 2), (5, 2)],
+        );
     }
 }
 
@@ -101,7 +125,11 @@ fn a_bad_link_between_two_nodes_leaves_a_majority_with_quorum() {
 #[test]
 fn a_slow_disk_takes_no_quorum_from_the_other_nodes_while_members_come_and_go() {
     let slow = Duration::from_millis(200)..Duration::from_secs(2);
-    healthy_nodes_have_quorum(&seed!(), &Degradation::SlowDisk(slow), &[(3, 0), (3, 2), (5, 2)]);
+    healthy_nodes_have_quorum(
+        &seed!(),
+        &Degradation::SlowDisk(slow),
+        &[(3, 0), (3, 2), (5, 2)],
+    );
 }
 
 #[test]
@@ -118,7 +146,10 @@ fn nodes_that_stay_together_keep_quorum_while_others_crash_and_leave() {
 
 #[test]
 fn nodes_that_stay_together_keep_quorum_while_others_are_cut_off() {
-    for going in GOINGS.into_iter().filter(|going| matches!(going, Going::Cut | Going::Mute | Going::Deaf)) {
+    for going in GOINGS
+        .into_iter()
+        .filter(|going| matches!(going, Going::Cut | Going::Mute | Going::Deaf))
+    {
         nodes_that_stay_keep_quorum(&seed!(), going, &[3, 8, short_or(12, 32)]);
     }
 }
@@ -131,9 +162,14 @@ fn three_of_five_that_reach_each_other_have_quorum_whatever_else_is_cut() {
         world.cut([one], [other]);
     }
     world.run_until_rings(&[&["a", "d"], &["b", "c", "e"]], SETTLED);
-    world.run_until_that("b, c and e have quorum, and a and d have none", SETTLED, |world| {
-        ["a", "b", "c", "d", "e"].map(|name| world.is_quorate(name)) == [false, true, true, false, true]
-    });
+    world.run_until_that(
+        "b, c and e have quorum, and a and d have none",
+        SETTLED,
+        |world| {
+            ["a", "b", "c", "d", "e"].map(|name| world.is_quorate(name))
+                == [false, true, true, false, true]
+        },
+    );
     world.rings_stay_for(Duration::from_secs(10));
     world.heal();
     world.finish();
@@ -141,12 +177,21 @@ fn three_of_five_that_reach_each_other_have_quorum_whatever_else_is_cut() {
 
 #[test]
 fn of_two_possible_rings_the_one_with_a_majority_of_the_votes_forms() {
-    let mut world = calm_cluster(seed!(), 3, Options { votes: vec![1, 1, 2], ..Options::default() });
+    let mut world = calm_cluster(
+        seed!(),
+        3,
+        Options {
+            votes: vec![1, 1, 2],
+            ..Options::default()
+        },
+    );
     world.cut(["b"], ["c"]);
     world.run_until_rings(&[&["a", "c"], &["b"]], SETTLED);
-    world.run_until_that("a and c have quorum with three of four votes, b has none", SETTLED, |world| {
-        ["a", "b", "c"].map(|name| world.is_quorate(name)) == [true, false, true]
-    });
+    world.run_until_that(
+        "a and c have quorum with three of four votes, b has none",
+        SETTLED,
+        |world| ["a", "b", "c"].map(|name| world.is_quorate(name)) == [true, false, true],
+    );
     world.rings_stay_for(Duration::from_secs(10));
     world.heal();
     world.finish();

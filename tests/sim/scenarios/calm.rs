@@ -18,22 +18,46 @@ const START: Duration = Duration::from_secs(10);
 
 /// An idle ring, with the daemon's settings and without clients that send.
 fn idle(case: &Case, options: Options) -> World {
-    case.daemons_at_rest(Options { groups: Vec::new(), ..options }, START)
+    case.daemons_at_rest(
+        Options {
+            groups: Vec::new(),
+            ..options
+        },
+        START,
+    )
 }
 
 /// Checks how many datagrams each node of an idle ring sends in a second, on average over half a minute.
 fn is_cheap(matrix: &Matrix, links: usize) {
     matrix.play(|case| {
-        let mut world = idle(case, Options { links, ..Options::default() });
+        let mut world = idle(
+            case,
+            Options {
+                links,
+                ..Options::default()
+            },
+        );
         let (before, rings) = (world.datagrams_sent(), world.rings_told());
         world.run_for(Duration::from_secs(SECONDS));
         let sent = world.datagrams_sent();
-        let sent: Vec<u64> =
-            sent.iter().zip(&before).map(|(now, before)| (now - before).div_ceil(SECONDS)).collect();
+        let sent: Vec<u64> = sent
+            .iter()
+            .zip(&before)
+            .map(|(now, before)| (now - before).div_ceil(SECONDS))
+            .collect();
         let most = sent.iter().max().copied().unwrap_or_default();
-        println!("{} nodes, {links} links: at most {most} datagrams a second from a node", case.nodes);
-        assert!(most <= DATAGRAMS_MAX, "datagrams a second from each node: {sent:?}");
-        assert_eq!(world.most_rings_since(&rings, case.names().iter().copied()), 0);
+        println!(
+            "{} nodes, {links} links: at most {most} datagrams a second from a node",
+            case.nodes
+        );
+        assert!(
+            most <= DATAGRAMS_MAX,
+            "datagrams a second from each node: {sent:?}"
+        );
+        assert_eq!(
+            world.most_rings_since(&rings, case.names().iter().copied()),
+            0
+        );
     });
 }
 
@@ -56,26 +80,55 @@ fn an_idle_node_with_two_links_sends_few_datagrams() {
 #[track_caller]
 fn check_cost(world: &World, before: &[u64]) {
     let sent = world.datagrams_sent();
-    let most = sent.iter().zip(before).map(|(now, before)| (now - before).div_ceil(SECONDS)).max();
-    println!("{} nodes: at most {most:?} datagrams a second from a node", sent.len());
-    assert!(most <= Some(DATAGRAMS_MAX), "{most:?} datagrams a second from a node");
+    let most = sent
+        .iter()
+        .zip(before)
+        .map(|(now, before)| (now - before).div_ceil(SECONDS))
+        .max();
+    println!(
+        "{} nodes: at most {most:?} datagrams a second from a node",
+        sent.len()
+    );
+    assert!(
+        most <= Some(DATAGRAMS_MAX),
+        "{most:?} datagrams a second from a node"
+    );
 }
 
 /// Every ten seconds, a node tests whether larger packets pass than before. Mostly they do not, and that is no loss.
 #[test]
 fn an_idle_node_sends_few_datagrams_where_larger_packets_do_not_pass() {
     Matrix::new(seed!()).nodes([3, 8]).losses([0]).play(|case| {
-        let mut world = idle(case, Options { netmtu: 9216, ..Options::default() });
-        let usual = Quality { size_max: Some(1_472), ..world.network_view().base() };
-        for (from, to) in (0..case.nodes).flat_map(|from| (0..case.nodes).map(move |to| (from, to))) {
+        let mut world = idle(
+            case,
+            Options {
+                netmtu: 9216,
+                ..Options::default()
+            },
+        );
+        let usual = Quality {
+            size_max: Some(1_472),
+            ..world.network_view().base()
+        };
+        for (from, to) in (0..case.nodes).flat_map(|from| (0..case.nodes).map(move |to| (from, to)))
+        {
             world.network().set_path(from, to, usual);
         }
         world.run_for(2 * START);
-        let mtus = world.nodes().iter().filter_map(|node| node.executive.as_ref()).flat_map(|executive| {
-            let links = executive.links().links();
-            links.map(|link| link.path_mtu.unwrap_or_default()).collect::<Vec<_>>()
-        });
-        assert!(mtus.into_iter().all(|mtu| (1_484..=1_500).contains(&mtu)), "1,500 bytes pass");
+        let mtus = world
+            .nodes()
+            .iter()
+            .filter_map(|node| node.executive.as_ref())
+            .flat_map(|executive| {
+                let links = executive.links().links();
+                links
+                    .map(|link| link.path_mtu.unwrap_or_default())
+                    .collect::<Vec<_>>()
+            });
+        assert!(
+            mtus.into_iter().all(|mtu| (1_484..=1_500).contains(&mtu)),
+            "1,500 bytes pass"
+        );
         let before = world.datagrams_sent();
         world.run_for(Duration::from_secs(SECONDS));
         check_cost(&world, &before);
@@ -87,10 +140,19 @@ fn an_idle_node_sends_few_datagrams_where_larger_packets_do_not_pass() {
 #[test]
 fn an_idle_ring_stays_cheap_on_a_busy_machine() {
     Matrix::new(seed!()).nodes([3, 8]).losses([0]).play(|case| {
-        let mut world = idle(case, Options { links: 2, ..Options::default() });
+        let mut world = idle(
+            case,
+            Options {
+                links: 2,
+                ..Options::default()
+            },
+        );
         let mut victims = case.names().iter().cycle();
         let mut pause = |world: &mut World, ms| {
-            world.pause(victims.next().expect("an endless list"), Duration::from_millis(ms));
+            world.pause(
+                victims.next().expect("an endless list"),
+                Duration::from_millis(ms),
+            );
             world.run_for(Duration::from_millis(170));
         };
         (0..5).for_each(|_| pause(&mut world, 100));
@@ -107,17 +169,36 @@ fn an_idle_ring_stays_cheap_on_a_busy_machine() {
 /// dies, and its crash notice is sent.
 fn finds_the_dead(matrix: &Matrix, is_killed: bool, bound: Duration) {
     matrix.play(|case| {
-        let mut world =
-            idle(case, Options { closed_ports: is_killed, crash_notifiers: is_killed, ..Options::default() });
+        let mut world = idle(
+            case,
+            Options {
+                closed_ports: is_killed,
+                crash_notifiers: is_killed,
+                ..Options::default()
+            },
+        );
         let victim = world.dice().index(case.nodes);
-        let rest: Vec<&str> =
-            case.names().iter().copied().filter(|name| *name != case.names()[victim]).collect();
+        let rest: Vec<&str> = case
+            .names()
+            .iter()
+            .copied()
+            .filter(|name| *name != case.names()[victim])
+            .collect();
         world.crash(case.names()[victim]);
         let took = world.run_until_rings(&[&rest], 10 * bound);
-        println!("{} nodes, round {}: replaced after {took:?}", case.nodes, case.round);
+        println!(
+            "{} nodes, round {}: replaced after {took:?}",
+            case.nodes, case.round
+        );
         // The new ring needs some rotations, and each hop takes half a millisecond here.
-        let bound = bound + Duration::from_millis(3) * u32::try_from(case.nodes).expect("few nodes");
-        assert!(took <= bound, "node {} of {} was replaced after {took:?}", victim + 1, case.nodes);
+        let bound =
+            bound + Duration::from_millis(3) * u32::try_from(case.nodes).expect("few nodes");
+        assert!(
+            took <= bound,
+            "node {} of {} was replaced after {took:?}",
+            victim + 1,
+            case.nodes
+        );
     });
 }
 
@@ -128,9 +209,15 @@ fn few() -> u64 {
 
 #[test]
 fn a_machine_that_dies_is_out_of_an_idle_ring_within_one_and_a_half_seconds() {
-    finds_the_dead(&Matrix::new(seed!()).nodes([3, 8]).losses([0]).rounds(few()), false, SILENT_MAX);
     finds_the_dead(
-        &Matrix::new(seed!()).nodes(short_or(vec![32], vec![32, 64])).losses([0]),
+        &Matrix::new(seed!()).nodes([3, 8]).losses([0]).rounds(few()),
+        false,
+        SILENT_MAX,
+    );
+    finds_the_dead(
+        &Matrix::new(seed!())
+            .nodes(short_or(vec![32], vec![32, 64]))
+            .losses([0]),
         false,
         SILENT_MAX,
     );
@@ -138,9 +225,15 @@ fn a_machine_that_dies_is_out_of_an_idle_ring_within_one_and_a_half_seconds() {
 
 #[test]
 fn a_daemon_that_is_killed_is_out_of_an_idle_ring_within_half_a_second() {
-    finds_the_dead(&Matrix::new(seed!()).nodes([3, 8]).losses([0]).rounds(few()), true, KILLED_MAX);
     finds_the_dead(
-        &Matrix::new(seed!()).nodes(short_or(vec![32], vec![32, 64])).losses([0]),
+        &Matrix::new(seed!()).nodes([3, 8]).losses([0]).rounds(few()),
+        true,
+        KILLED_MAX,
+    );
+    finds_the_dead(
+        &Matrix::new(seed!())
+            .nodes(short_or(vec![32], vec![32, 64]))
+            .losses([0]),
         true,
         KILLED_MAX,
     );
@@ -149,10 +242,19 @@ fn a_daemon_that_is_killed_is_out_of_an_idle_ring_within_half_a_second() {
 #[test]
 fn ten_minutes_with_a_tenth_of_all_packets_lost_change_no_ring() {
     for links in [1, 2] {
-        Matrix::new(seed!()).nodes([3, 8]).losses([100]).play(|case| {
-            let mut world = idle(case, Options { links, ..Options::default() });
-            world.rings_stay_for(long_time());
-        });
+        Matrix::new(seed!())
+            .nodes([3, 8])
+            .losses([100])
+            .play(|case| {
+                let mut world = idle(
+                    case,
+                    Options {
+                        links,
+                        ..Options::default()
+                    },
+                );
+                world.rings_stay_for(long_time());
+            });
     }
 }
 
@@ -167,7 +269,12 @@ fn ten_minutes_with_a_pause_of_600_ms_every_five_seconds_change_no_ring() {
             world.pause(victim, Duration::from_millis(600));
             world.run_for(Duration::from_secs(5));
             let changes = world.most_rings_since(&rings, case.names().iter().copied());
-            assert_eq!(changes, 0, "changes of the membership at {}, with {victim} paused", world.now());
+            assert_eq!(
+                changes,
+                0,
+                "changes of the membership at {}, with {victim} paused",
+                world.now()
+            );
         }
     });
 }

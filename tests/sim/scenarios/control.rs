@@ -25,13 +25,25 @@ const SAFE: u64 = AGREED + 2;
 /// the clients.
 fn flooded(seed: Seed, nodes: usize, len: usize) -> World {
     let names: Vec<String> = (1..=nodes).map(|number| format!("n{number}")).collect();
-    let device = votes::DeviceOptions { votes: Some(1), ..votes::DeviceOptions::default() };
-    let quorum = votes::Options { device: Some(device), ..votes::Options::default() };
-    let options = Options { quorum: Some(quorum), ..Options::default() };
+    let device = votes::DeviceOptions {
+        votes: Some(1),
+        ..votes::DeviceOptions::default()
+    };
+    let quorum = votes::Options {
+        device: Some(device),
+        ..votes::Options::default()
+    };
+    let options = Options {
+        quorum: Some(quorum),
+        ..Options::default()
+    };
     let mut world = World::started(seed, names.iter().map(String::as_str), options);
     world.run_until_operational();
     let name = DeviceName::new(b"device");
-    world.ask("n1", Request::Votequorum(votequorum::Request::QdeviceRegister { name }));
+    world.ask(
+        "n1",
+        Request::Votequorum(votequorum::Request::QdeviceRegister { name }),
+    );
     world.run_for(Duration::from_millis(100));
     flood(&mut world, len);
     world
@@ -47,15 +59,28 @@ fn flood(world: &mut World, len: usize) {
 
 /// The names of the running nodes.
 fn names(world: &World) -> Vec<String> {
-    world.nodes().iter().filter(|node| node.is_up()).map(|node| node.identity.name.clone()).collect()
+    world
+        .nodes()
+        .iter()
+        .filter(|node| node.is_up())
+        .map(|node| node.identity.name.clone())
+        .collect()
 }
 
 /// Runs until the condition holds on every node. Returns the rotations of the token since `start`.
-fn rotations_until(world: &mut World, start: u64, what: &str, so: impl Fn(&mut World, &str) -> bool) -> u64 {
+fn rotations_until(
+    world: &mut World,
+    start: u64,
+    what: &str,
+    so: impl Fn(&mut World, &str) -> bool,
+) -> u64 {
     for name in names(world) {
         while !so(world, &name) {
             let rotations = visits(world) - start;
-            assert!(rotations < 100, "after {rotations} rotations, {name} has not received {what}");
+            assert!(
+                rotations < 100,
+                "after {rotations} rotations, {name} has not received {what}"
+            );
             world.run_for(Duration::from_micros(50));
         }
     }
@@ -77,7 +102,10 @@ fn status(reply: Option<Reply>) -> CsError {
 fn votes_change(world: &mut World, votes: u32) {
     let start = visits(world);
     let change = votequorum::Request::SetVotes { nodeid: 1, votes };
-    assert_eq!(status(world.ask("n2", Request::Votequorum(change))), CsError::Ok);
+    assert_eq!(
+        status(world.ask("n2", Request::Votequorum(change))),
+        CsError::Ok
+    );
     let took = rotations_until(world, start, "the votes", |world, name| {
         world.info(name, 1).is_some_and(|info| info.votes == votes)
     });
@@ -89,18 +117,32 @@ fn votes_change(world: &mut World, votes: u32) {
 /// A quorum device votes yes and no alternately, and no in the end.
 fn device_polls(world: &mut World) {
     let (ring, _) = world.rings()[&0].clone().expect("there is a ring");
-    let ring = RingId { nodeid: ring.rep, seq: ring.seq };
+    let ring = RingId {
+        nodeid: ring.rep,
+        seq: ring.seq,
+    };
     for round in 0..30 {
         let name = DeviceName::new(b"device");
         let cast_vote = round % 2 == 0;
-        let poll = votequorum::Request::QdevicePoll { name, cast_vote, ring };
+        let poll = votequorum::Request::QdevicePoll {
+            name,
+            cast_vote,
+            ring,
+        };
         let start = visits(world);
-        assert_eq!(status(world.ask("n1", Request::Votequorum(poll))), CsError::Ok, "poll {round}");
+        assert_eq!(
+            status(world.ask("n1", Request::Votequorum(poll))),
+            CsError::Ok,
+            "poll {round}"
+        );
         if round % 10 < 8 {
             continue;
         }
         let took = rotations_until(world, start, "the device's vote", |world, name| {
-            let flags = world.info(name, 1).map(|info| info.flags).unwrap_or_default();
+            let flags = world
+                .info(name, 1)
+                .map(|info| info.flags)
+                .unwrap_or_default();
             (flags.0 & InfoFlags::QDEVICE_CAST_VOTE.0 != 0) == cast_vote
         });
         // One announcement may be on its way already.
@@ -117,8 +159,14 @@ fn a_program_comes_and_goes(world: &mut World, leaves: bool) {
     }
     let start = visits(world);
     let newcomer = |client: &Client| (client.id, client.pid);
-    let (id, pid) = world.clients().last().map(newcomer).expect("it has connected");
-    let took = rotations_until(world, start, "a join", |world, name| listed(world, name, pid));
+    let (id, pid) = world
+        .clients()
+        .last()
+        .map(newcomer)
+        .expect("it has connected");
+    let took = rotations_until(world, start, "a join", |world, name| {
+        listed(world, name, pid)
+    });
     assert!(took <= AGREED, "join: {took} rotations");
 
     let start = visits(world);
@@ -127,15 +175,21 @@ fn a_program_comes_and_goes(world: &mut World, leaves: bool) {
     } else {
         world.kill_client(id);
     }
-    let took = rotations_until(world, start, "a leave", |world, name| !listed(world, name, pid));
+    let took = rotations_until(world, start, "a leave", |world, name| {
+        !listed(world, name, pid)
+    });
     assert!(took <= AGREED, "leave: {took} rotations");
 }
 
 /// Whether the other clients on a node have this process in their group.
 fn listed(world: &World, name: &str, pid: u32) -> bool {
     let index = world.index(name);
-    let here = |client: &&Client| client.node == index && client.state == State::Joined && !client.watcher;
-    let mut here = world.clients().filter(here).filter(|client| client.pid != pid);
+    let here =
+        |client: &&Client| client.node == index && client.state == State::Joined && !client.watcher;
+    let mut here = world
+        .clients()
+        .filter(here)
+        .filter(|client| client.pid != pid);
     here.any(|client| client.view.iter().any(|process| process.pid == pid))
 }
 
@@ -145,7 +199,9 @@ fn reload(world: &mut World) {
     let start = visits(world);
     // The reply comes after all nodes have applied the reload. The operator's client does not wait for it.
     world.ask("n2", Request::Cfg(cfg::Request::ReloadConfig));
-    let took = rotations_until(world, start, "a reload", |world, name| reloads(world, name) > before);
+    let took = rotations_until(world, start, "a reload", |world, name| {
+        reloads(world, name) > before
+    });
     assert!(took <= AGREED + SAFE, "reload: {took} rotations");
 }
 
@@ -157,7 +213,13 @@ fn steers(seed: Seed, nodes: usize, len: usize) {
     a_program_comes_and_goes(&mut world, false);
     reload(&mut world);
     votes_change(&mut world, 1);
-    assert!(world.clients().filter(|client| !client.watcher).any(|client| client.backlog() > 0), "a flood");
+    assert!(
+        world
+            .clients()
+            .filter(|client| !client.watcher)
+            .any(|client| client.backlog() > 0),
+        "a flood"
+    );
     world.check_invariants();
 }
 
@@ -190,10 +252,19 @@ fn what_programs_sent_before_they_leave_or_end_is_delivered_before_that() {
     for name in ["a", "b", "c"] {
         world.sends(name, 2_000, 1_300, Guarantee::Agreed);
     }
-    let all: Vec<_> = world.clients().filter(|client| !client.watcher).map(|client| client.id).collect();
-    let [one, other, stays] = all[..] else { panic!("a program on each node: {all:?}") };
+    let all: Vec<_> = world
+        .clients()
+        .filter(|client| !client.watcher)
+        .map(|client| client.id)
+        .collect();
+    let [one, other, stays] = all[..] else {
+        panic!("a program on each node: {all:?}")
+    };
     world.depart(one);
-    while world.clients().any(|client| client.id == other && client.backlog() > 0) {
+    while world
+        .clients()
+        .any(|client| client.id == other && client.backlog() > 0)
+    {
         world.run_for(Duration::from_millis(10));
     }
     world.kill_client(other);
@@ -204,7 +275,13 @@ fn what_programs_sent_before_they_leave_or_end_is_delivered_before_that() {
         seen.filter(|seen| from(&seen.what)).count()
     };
     // The node may not have read all requests of the client that was killed.
-    let accepted = |from| world.history.clients[&from].sent.iter().filter(|sent| sent.accepted).count();
+    let accepted = |from| {
+        world.history.clients[&from]
+            .sent
+            .iter()
+            .filter(|sent| sent.accepted)
+            .count()
+    };
     assert_eq!([one, other].map(heard), [one, other].map(accepted));
     assert!(accepted(one) == 2_000 && accepted(other) > 1_000);
 }
@@ -216,7 +293,11 @@ fn a_ring_that_forms_during_a_flood_is_steered_at_once() {
     world.crash("n4");
     let three = [1, 2, 3];
     world.run_until_that("a ring of three", Duration::from_secs(5), |world| {
-        world.rings().values().flatten().all(|(_, members)| *members == three)
+        world
+            .rings()
+            .values()
+            .flatten()
+            .all(|(_, members)| *members == three)
     });
     votes_change(&mut world, 3);
     device_polls(&mut world);

@@ -7,13 +7,20 @@ use sim::{
 };
 
 fn run(seed: u64, seconds: u64) -> Outcome {
-    let case = Case { seconds, ..Case::default() };
+    let case = Case {
+        seconds,
+        ..Case::default()
+    };
     randomised::run(case.seed(seed), &case)
 }
 
 #[test]
 fn the_same_seed_twice_gives_the_same_trace() {
-    let digests = |_| (1000..short_or(1020, 1050)).map(|seed| run(seed, 3).digest).collect::<Vec<u64>>();
+    let digests = |_| {
+        (1000..short_or(1020, 1050))
+            .map(|seed| run(seed, 3).digest)
+            .collect::<Vec<u64>>()
+    };
     let [first, second] = [0, 1].map(digests);
     assert_eq!(first, second);
     // Different seeds must give different runs.

@@ -9,16 +9,23 @@ fn random_incidents_get_their_true_cause_and_nothing_false() {
     let (from, seeds) = (number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(24));
     let tally = play(from..from + seeds, &diagnose);
     println!("{}\n{tally}", tally.misses.join("\n"));
-    assert!(tally.false_statements.is_empty(), "{}", tally.false_statements.join("\n"));
-    assert!(tally.percent() >= if seeds < 1_000 { 90.0 } else { 95.0 }, "too few true causes");
+    assert!(
+        tally.false_statements.is_empty(),
+        "{}",
+        tally.false_statements.join("\n")
+    );
+    assert!(
+        tally.percent() >= if seeds < 1_000 { 90.0 } else { 95.0 },
+        "too few true causes"
+    );
 }
 
 #[test]
 fn incidents_that_once_got_a_false_statement_get_none() {
     let seeds = [
-        353, 1009, 1088, 1139, 1182, 1203, 1235, 1272, 1279, 1367, 1510, 1642, 1782, 1882, 2019, 2045, 2490,
-        2537, 2583, 2715, 2734, 2871, 2966, 3098, 3203, 3615, 3868, 3994, 4090, 4228, 4719, 5206, 5722, 6010,
-        7260,
+        353, 1009, 1088, 1139, 1182, 1203, 1235, 1272, 1279, 1367, 1510, 1642, 1782, 1882, 2019,
+        2045, 2490, 2537, 2583, 2715, 2734, 2871, 2966, 3098, 3203, 3615, 3868, 3994, 4090, 4228,
+        4719, 5206, 5722, 6010, 7260,
     ];
     let found = play(seeds, &diagnose).false_statements;
     assert!(found.is_empty(), "{}", found.join("\n"));
@@ -27,9 +34,22 @@ fn incidents_that_once_got_a_false_statement_get_none() {
 #[test]
 fn a_dead_unused_link_is_a_finding_within_seconds() {
     for (nodes, limit) in [(2, 6_000), (3, 8_000), (5, 10_000)] {
-        let paths = (2..=nodes).flat_map(|node| [(1, node), (node, 1)]).collect();
-        let cut = Fault { paths, link: Some(1), ..Fault::new(FaultKind::Cut, [], 20_000, 60_000) };
-        let mut trial = Trial::new(1, Plan { links: 2, faults: vec![cut], ..Plan::healthy(nodes) });
+        let paths = (2..=nodes)
+            .flat_map(|node| [(1, node), (node, 1)])
+            .collect();
+        let cut = Fault {
+            paths,
+            link: Some(1),
+            ..Fault::new(FaultKind::Cut, [], 20_000, 60_000)
+        };
+        let mut trial = Trial::new(
+            1,
+            Plan {
+                links: 2,
+                faults: vec![cut],
+                ..Plan::healthy(nodes)
+            },
+        );
         let is_found = |now: &i64| {
             trial.run_until(20_000 + now);
             diagnose(&trial.collect(2))
@@ -44,18 +64,34 @@ fn a_dead_unused_link_is_a_finding_within_seconds() {
 }
 
 fn problems(diagnosis: &mut Diagnosis) -> impl Iterator<Item = &mut Problem> {
-    let findings = diagnosis.findings.iter_mut().map(|finding| &mut finding.problem);
-    findings.chain(diagnosis.incidents.iter_mut().map(|incident| &mut incident.problem))
+    let findings = diagnosis
+        .findings
+        .iter_mut()
+        .map(|finding| &mut finding.problem);
+    findings.chain(
+        diagnosis
+            .incidents
+            .iter_mut()
+            .map(|incident| &mut incident.problem),
+    )
 }
 
 #[test]
 fn the_checker_notices_each_kind_of_false_statement() {
-    let one_way = Fault { paths: [(1, 3)].into(), ..Fault::new(FaultKind::Cut, [], 8_000, 9_000) };
-    let cable = Fault { paths: [(1, 3), (3, 1), (2, 3), (3, 2)].into(), ..one_way.clone() };
+    let one_way = Fault {
+        paths: [(1, 3)].into(),
+        ..Fault::new(FaultKind::Cut, [], 8_000, 9_000)
+    };
+    let cable = Fault {
+        paths: [(1, 3), (3, 1), (2, 3), (3, 2)].into(),
+        ..one_way.clone()
+    };
     let pause = Fault::new(FaultKind::Pause, [3], 8_000, 9_000);
     type Lie = fn(&mut Diagnosis);
     let lies: [(&str, &Fault, Lie); 13] = [
-        ("a healthy node", &pause, |it| problems(it).for_each(|problem| problem.nodes.extend([1]))),
+        ("a healthy node", &pause, |it| {
+            problems(it).for_each(|problem| problem.nodes.extend([1]))
+        }),
         ("a healthy path", &one_way, |it| {
             problems(it)
                 .filter(|problem| problem.cause == Cause::OneWay)
@@ -79,18 +115,30 @@ fn the_checker_notices_each_kind_of_false_statement() {
                 .for_each(|problem| problem.measure = Some(Measure::Milliseconds(4_000)));
         }),
         ("an early start", &cable, |it| {
-            it.incidents.iter_mut().for_each(|incident| incident.start_ms -= 3_000);
+            it.incidents
+                .iter_mut()
+                .for_each(|incident| incident.start_ms -= 3_000);
         }),
         ("a needlessly vague start", &cable, |it| {
-            it.incidents.iter_mut().for_each(|incident| incident.unnoticed_ms = 4_000);
+            it.incidents
+                .iter_mut()
+                .for_each(|incident| incident.unnoticed_ms = 4_000);
         }),
         ("an early end", &cable, |it| {
             it.incidents
                 .iter_mut()
                 .for_each(|incident| incident.end_ms = incident.end_ms.map(|end| end - 3_000));
         }),
-        ("no end", &cable, |it| it.incidents.iter_mut().for_each(|incident| incident.end_ms = None)),
-        ("a wrong count", &cable, |it| it.incidents.iter_mut().for_each(|incident| incident.count += 1)),
+        ("no end", &cable, |it| {
+            it.incidents
+                .iter_mut()
+                .for_each(|incident| incident.end_ms = None)
+        }),
+        ("a wrong count", &cable, |it| {
+            it.incidents
+                .iter_mut()
+                .for_each(|incident| incident.count += 1)
+        }),
         ("an effect before its cause", &cable, |it| {
             it.incidents
                 .iter_mut()
@@ -118,17 +166,33 @@ fn the_checker_notices_each_kind_of_false_statement() {
             lie(&mut diagnosis);
             diagnosis
         };
-        tally.play(1, Plan { name: "planted", faults: vec![fault.clone()], ..Plan::healthy(3) }, &lying);
+        tally.play(
+            1,
+            Plan {
+                name: "planted",
+                faults: vec![fault.clone()],
+                ..Plan::healthy(3)
+            },
+            &lying,
+        );
         tally
     };
     for fault in [&one_way, &cable, &pause] {
         let honest = play(fault, |_| {});
         assert_eq!([honest.false_statements, honest.misses].concat(), [""; 0]);
-        let vague = play(fault, |it| problems(it).for_each(|problem| problem.cause = Cause::Unexplained));
-        assert_eq!(vague.scored[1], 0, "an answer that is always true does not score");
+        let vague = play(fault, |it| {
+            problems(it).for_each(|problem| problem.cause = Cause::Unexplained)
+        });
+        assert_eq!(
+            vague.scored[1], 0,
+            "an answer that is always true does not score"
+        );
     }
     for (name, fault, lie) in lies {
-        assert!(!play(fault, lie).false_statements.is_empty(), "{name} is not noticed");
+        assert!(
+            !play(fault, lie).false_statements.is_empty(),
+            "{name} is not noticed"
+        );
     }
 }
 
@@ -138,10 +202,24 @@ fn the_proposed_timeout_survives_what_was_measured_and_fails_over_as_much_sooner
     // Returns the advice before a machine is lost, and the time from that loss until the others have quorum without it.
     let play = |timeout, pause| {
         let pauses = (0..9).map(|round| {
-            Fault::new(FaultKind::Pause, [1 + round % 3], 8_000 + 3_050 * i64::from(round), pause)
+            Fault::new(
+                FaultKind::Pause,
+                [1 + round % 3],
+                8_000 + 3_050 * i64::from(round),
+                pause,
+            )
         });
-        let faults = pauses.chain([Fault::new(FaultKind::PowerLoss, [3], LOSS, 60_000)]).collect();
-        let mut trial = Trial::new(timeout as u64, Plan { timeout, faults, ..Plan::healthy(3) });
+        let faults = pauses
+            .chain([Fault::new(FaultKind::PowerLoss, [3], LOSS, 60_000)])
+            .collect();
+        let mut trial = Trial::new(
+            timeout as u64,
+            Plan {
+                timeout,
+                faults,
+                ..Plan::healthy(3)
+            },
+        );
         trial.run_until(8_000);
         let rings = trial.collect(1).members.local.counters.rings;
         trial.run_until(LOSS);
@@ -152,7 +230,10 @@ fn the_proposed_timeout_survives_what_was_measured_and_fails_over_as_much_sooner
                 .find(|finding| finding.problem.cause == Cause::FasterFailover)
         };
         let mut facts = trial.collect(1);
-        assert_eq!(facts.members.local.counters.rings, rings, "a timeout of {timeout} ms is too short");
+        assert_eq!(
+            facts.members.local.counters.rings, rings,
+            "a timeout of {timeout} ms is too short"
+        );
         assert!((30_000..=40_000).contains(&facts.members.local.counters.observed_ms));
         assert_eq!(advice(&facts), None, "half a minute proves nothing");
         facts.members.local.counters.observed_ms = 86_400_000;
@@ -163,14 +244,26 @@ fn the_proposed_timeout_survives_what_was_measured_and_fails_over_as_much_sooner
         };
         (
             advice(&facts).and_then(|finding| finding.problem.measure),
-            (LOSS..LOSS + 20_000).step_by(50).find(has_failed_over).expect("a failover") - LOSS,
+            (LOSS..LOSS + 20_000)
+                .step_by(50)
+                .find(has_failed_over)
+                .expect("a failover")
+                - LOSS,
         )
     };
     for pause in [100, 400, 900] {
-        let (Some(Measure::Milliseconds(safe)), before) = play(5_000, pause) else { panic!("no advice") };
-        assert!((2 * pause..=2 * pause + 600).contains(&safe), "{safe} ms for pauses of {pause} ms");
+        let (Some(Measure::Milliseconds(safe)), before) = play(5_000, pause) else {
+            panic!("no advice")
+        };
+        assert!(
+            (2 * pause..=2 * pause + 600).contains(&safe),
+            "{safe} ms for pauses of {pause} ms"
+        );
         let (again, after) = play(safe, pause);
         assert_eq!(again, None);
-        assert!((before - after - (5_000 - safe)).abs() <= 300, "from {before} to {after} ms with {safe} ms");
+        assert!(
+            (before - after - (5_000 - safe)).abs() <= 300,
+            "from {before} to {after} ms with {safe} ms"
+        );
     }
 }

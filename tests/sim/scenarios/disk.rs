@@ -18,34 +18,48 @@ fn restart(world: &mut World, name: &str) {
     let without = world.run_until_operational();
     world.restart(name);
     let with = world.run_until_operational();
-    assert!(without < CHANGE_MAX && with < CHANGE_MAX, "{name}: {without:?}, then {with:?}");
+    assert!(
+        without < CHANGE_MAX && with < CHANGE_MAX,
+        "{name}: {without:?}, then {with:?}"
+    );
 }
 
 #[test]
 fn a_disk_that_hangs_holds_up_no_ring_and_its_node_stays_a_member() {
-    Matrix::new(seed!()).nodes([2, 3, 5, 8]).losses([0, 10]).play(|case| {
-        for degraded in [case.names()[0], case.names()[case.nodes - 1]] {
-            let mut world = case.cluster();
-            // So that the times are those of forming a ring, and not of detecting the crash.
-            world.options.crash_notifiers = true;
-            world.run_for(Duration::from_secs(2));
-            world.run_until_operational();
-            world.hang_disk(degraded);
-            let others: Vec<_> = case.names().iter().copied().filter(|name| *name != degraded).collect();
-            for round in 0..10 {
-                restart(&mut world, others[round % others.len()]);
-                world.each_sends(3, Guarantee::Safe);
+    Matrix::new(seed!())
+        .nodes([2, 3, 5, 8])
+        .losses([0, 10])
+        .play(|case| {
+            for degraded in [case.names()[0], case.names()[case.nodes - 1]] {
+                let mut world = case.cluster();
+                // So that the times are those of forming a ring, and not of detecting the crash.
+                world.options.crash_notifiers = true;
+                world.run_for(Duration::from_secs(2));
+                world.run_until_operational();
+                world.hang_disk(degraded);
+                let others: Vec<_> = case
+                    .names()
+                    .iter()
+                    .copied()
+                    .filter(|name| *name != degraded)
+                    .collect();
+                for round in 0..10 {
+                    restart(&mut world, others[round % others.len()]);
+                    world.each_sends(3, Guarantee::Safe);
+                }
+                case.finish(&mut world);
             }
-            case.finish(&mut world);
-        }
-    });
+        });
 }
 
 #[test]
 fn a_cluster_forms_and_goes_on_though_no_disk_takes_anything() {
     for seed in sample(0..20) {
         let names = ["a", "b", "c", "d"];
-        let seed = sim::world::Seed { value: seed, ..seed!() };
+        let seed = sim::world::Seed {
+            value: seed,
+            ..seed!()
+        };
         let mut world = World::with_options(seed, names, Options::default());
         names.iter().for_each(|name| world.hang_disk(name));
         world.start_all();
@@ -85,7 +99,10 @@ fn a_disk_that_works_again_catches_up_by_itself() {
 
 #[test]
 fn votes_change_and_quorum_stays_though_a_disk_hangs() {
-    let options = Options { quorum: Some(votes::Options::default()), ..Options::default() };
+    let options = Options {
+        quorum: Some(votes::Options::default()),
+        ..Options::default()
+    };
     let mut world = World::started(seed!(), ["a", "b", "c"], options);
     world.run_until_operational();
     world.hang_disk("b");

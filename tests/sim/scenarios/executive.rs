@@ -60,7 +60,12 @@ impl Net {
 
     fn of(nodes: u32, settings: impl Fn(u32, u32) -> ExecutiveSettings) -> Self {
         let world = World::manual(seed!(), NAMES[..NODES_MAX].iter().copied());
-        let mut net = Self { world, effects: BTreeMap::new(), events: Vec::new(), members: BTreeMap::new() };
+        let mut net = Self {
+            world,
+            effects: BTreeMap::new(),
+            events: Vec::new(),
+            members: BTreeMap::new(),
+        };
         (1..=nodes).for_each(|node| net.start(node, settings(node, nodes)));
         net
     }
@@ -85,7 +90,13 @@ impl Net {
     /// Drops all datagrams from and to a node.
     fn isolate(&mut self, node: u32) {
         let name = NAMES[index(node)];
-        self.world.cut([name], NAMES[..NODES_MAX].iter().copied().filter(|other| *other != name));
+        self.world.cut(
+            [name],
+            NAMES[..NODES_MAX]
+                .iter()
+                .copied()
+                .filter(|other| *other != name),
+        );
     }
 
     /// Pauses a node. Then the node reads all datagrams that have arrived meanwhile as one batch.
@@ -125,12 +136,19 @@ impl Net {
     }
 
     fn running(&self) -> Vec<u32> {
-        let running = self.world.nodes().iter().filter(|node| node.executive.is_some());
+        let running = self
+            .world
+            .nodes()
+            .iter()
+            .filter(|node| node.executive.is_some());
         running.map(|node| node.identity.id.get()).collect()
     }
 
     fn executive(&self, node: u32) -> &Executive {
-        self.world.nodes()[index(node)].executive.as_ref().expect("the node runs")
+        self.world.nodes()[index(node)]
+            .executive
+            .as_ref()
+            .expect("the node runs")
     }
 
     fn connect(&mut self, node: u32, client: u64) {
@@ -169,8 +187,14 @@ impl Net {
     /// The cpg events that a node's clients have received, in order.
     fn heard(&mut self, node: u32) -> Vec<cpg::Event> {
         let event = |effect| match effect {
-            Effect::Notify { event: Event::Cpg(event), .. } => Some(event),
-            Effect::Notify { event: Event::CpgLong(event), .. } => Some(event.joined()),
+            Effect::Notify {
+                event: Event::Cpg(event),
+                ..
+            } => Some(event),
+            Effect::Notify {
+                event: Event::CpgLong(event),
+                ..
+            } => Some(event.joined()),
             _ => None,
         };
         self.take(node).into_iter().filter_map(event).collect()
@@ -182,12 +206,19 @@ fn index(node: u32) -> usize {
 }
 
 fn multicast(bytes: usize) -> cpg::Request {
-    cpg::Request::Multicast { guarantee: 2, message: vec![7; bytes].into() }
+    cpg::Request::Multicast {
+        guarantee: 2,
+        message: vec![7; bytes].into(),
+    }
 }
 
 fn statuses(effects: &[Effect]) -> Vec<&str> {
     fn status(effect: &Effect) -> Option<&str> {
-        if let Effect::Status(status) = effect { Some(status) } else { None }
+        if let Effect::Status(status) = effect {
+            Some(status)
+        } else {
+            None
+        }
     }
     effects.iter().filter_map(status).collect()
 }
@@ -200,7 +231,13 @@ fn outcome(effects: &[Effect]) -> Option<Result<(), ErrorKind>> {
 }
 
 fn flows(effects: &[Effect]) -> Vec<FlowControl> {
-    let flow = |effect: &Effect| if let Effect::FlowControl(flow) = effect { Some(*flow) } else { None };
+    let flow = |effect: &Effect| {
+        if let Effect::FlowControl(flow) = effect {
+            Some(*flow)
+        } else {
+            None
+        }
+    };
     effects.iter().filter_map(flow).collect()
 }
 
@@ -209,11 +246,22 @@ fn a_node_without_peers_serves_at_once() {
     let mut net = Net::new(1);
     let effects = net.take(1);
     assert!(effects.iter().any(|effect| matches!(effect, Effect::Ready)));
-    let [waiting, synchronising, synchronised] = statuses(&effects)[..] else { panic!("{effects:?}") };
+    let [waiting, synchronising, synchronised] = statuses(&effects)[..] else {
+        panic!("{effects:?}")
+    };
     assert_eq!(waiting, "0 of 1 nodes, no ring yet");
-    assert!(synchronising.starts_with("1 of 1 nodes, ring 1.") && synchronising.ends_with(", synchronising"));
-    assert!(synchronised.starts_with("1 of 1 nodes, ring 1.") && synchronised.ends_with(", synchronised"));
-    assert_eq!(flows(&effects).last().copied().unwrap_or_default(), FlowControl::Open);
+    assert!(
+        synchronising.starts_with("1 of 1 nodes, ring 1.")
+            && synchronising.ends_with(", synchronising")
+    );
+    assert!(
+        synchronised.starts_with("1 of 1 nodes, ring 1.")
+            && synchronised.ends_with(", synchronised")
+    );
+    assert_eq!(
+        flows(&effects).last().copied().unwrap_or_default(),
+        FlowControl::Open
+    );
 
     net.connect(1, 1);
     net.ask(1, 1, join());
@@ -234,8 +282,16 @@ fn a_node_outside_answers_programs_and_forms_a_ring_only_when_it_may_enter() {
     net.connect(1, 1);
     net.ask(1, 1, join());
     net.with(1, |executive, now| {
-        executive.handle_client(now, ClientId(2), ClientChange::Joined(Service::Quorum, ClientProcess::ROOT));
-        executive.handle_request(now, ClientId(2), Request::Quorum(quorum::Request::GetQuorate));
+        executive.handle_client(
+            now,
+            ClientId(2),
+            ClientChange::Joined(Service::Quorum, ClientProcess::ROOT),
+        );
+        executive.handle_request(
+            now,
+            ClientId(2),
+            Request::Quorum(quorum::Request::GetQuorate),
+        );
     });
     let effects = net.take(1);
     let joined = Reply::Cpg(cpg::Reply::Join(CsError::Ok));
@@ -247,12 +303,25 @@ fn a_node_outside_answers_programs_and_forms_a_ring_only_when_it_may_enter() {
     net.with(1, |executive, now| executive.enter(now, RingSeq(40)));
     let effects = net.take(1);
     assert!(effects.iter().any(|effect| matches!(effect, Effect::Ready)));
-    assert!(statuses(&effects).last().is_some_and(|status| status.starts_with("1 of 1 nodes, ring 1.")));
+    assert!(
+        statuses(&effects)
+            .last()
+            .is_some_and(|status| status.starts_with("1 of 1 nodes, ring 1."))
+    );
     let is_member = |effect: &Effect| {
-        let Effect::Notify { client: ClientId(1), event: Event::Cpg(event) } = effect else { return false };
+        let Effect::Notify {
+            client: ClientId(1),
+            event: Event::Cpg(event),
+        } = effect
+        else {
+            return false;
+        };
         matches!(event, cpg::Event::ConfigurationChange { joined, .. } if joined.len() == 1)
     };
-    assert!(effects.iter().any(is_member), "the join waited for the ring: {effects:?}");
+    assert!(
+        effects.iter().any(is_member),
+        "the join waited for the ring: {effects:?}"
+    );
 }
 
 #[test]
@@ -261,8 +330,18 @@ fn three_nodes_come_up_and_carry_messages_of_all_sizes() {
     net.run_for(Duration::from_secs(1));
     for node in 1..=3 {
         let effects = net.take(node);
-        assert_eq!(effects.iter().filter(|effect| matches!(effect, Effect::Ready)).count(), 1);
-        let status = statuses(&effects).last().copied().unwrap_or_default().to_owned();
+        assert_eq!(
+            effects
+                .iter()
+                .filter(|effect| matches!(effect, Effect::Ready))
+                .count(),
+            1
+        );
+        let status = statuses(&effects)
+            .last()
+            .copied()
+            .unwrap_or_default()
+            .to_owned();
         assert!(
             status.starts_with("3 of 3 nodes, ring 1.") && status.ends_with(", synchronised"),
             "{status}"
@@ -291,7 +370,14 @@ fn joins_wait_for_the_first_sync_and_multicasts_are_refused_until_then() {
     net.connect(1, 1);
     net.ask(1, 1, join());
     let guarantee = 2;
-    net.ask(1, 1, cpg::Request::ZeroCopyExecute { guarantee, message: vec![7].into() });
+    net.ask(
+        1,
+        1,
+        cpg::Request::ZeroCopyExecute {
+            guarantee,
+            message: vec![7].into(),
+        },
+    );
     net.ask(1, 1, cpg::Request::LocalGet);
     let effects = net.take(1);
     assert_eq!(flows(&effects), [FlowControl::MulticastsHeld]);
@@ -304,10 +390,20 @@ fn joins_wait_for_the_first_sync_and_multicasts_are_refused_until_then() {
         ]
     );
     net.run_for(Duration::from_secs(1));
-    net.ask(1, 1, cpg::Request::ZeroCopyExecute { guarantee, message: vec![7].into() });
+    net.ask(
+        1,
+        1,
+        cpg::Request::ZeroCopyExecute {
+            guarantee,
+            message: vec![7].into(),
+        },
+    );
     let effects = net.take(1);
     assert_eq!(flows(&effects), [FlowControl::Open]);
-    assert_eq!(replies(&effects), [&Reply::Cpg(cpg::Reply::ZeroCopyExecute(CsError::Ok))]);
+    assert_eq!(
+        replies(&effects),
+        [&Reply::Cpg(cpg::Reply::ZeroCopyExecute(CsError::Ok))]
+    );
 }
 
 #[test]
@@ -317,11 +413,28 @@ fn a_full_queue_holds_clients_and_loses_nothing() {
         net.ask(1, 1, multicast(1_000_000));
     }
     assert_eq!(flows(&net.take(1)), [FlowControl::MulticastsHeld]);
-    net.ask(1, 1, cpg::Request::ZeroCopyExecute { guarantee: 2, message: vec![7].into() });
-    net.ask(1, 1, cpg::Request::Leave { group: cpg::GroupName::new(b"g"), pid: 10 });
+    net.ask(
+        1,
+        1,
+        cpg::Request::ZeroCopyExecute {
+            guarantee: 2,
+            message: vec![7].into(),
+        },
+    );
+    net.ask(
+        1,
+        1,
+        cpg::Request::Leave {
+            group: cpg::GroupName::new(b"g"),
+            pid: 10,
+        },
+    );
     assert_eq!(
         replies(&net.take(1)),
-        [&Reply::Refused(CsError::TryAgain), &Reply::Cpg(cpg::Reply::Leave(CsError::Ok))]
+        [
+            &Reply::Refused(CsError::TryAgain),
+            &Reply::Cpg(cpg::Reply::Leave(CsError::Ok))
+        ]
     );
     net.run_for(Duration::from_secs(5));
     let effects = net.take(1);
@@ -335,10 +448,19 @@ fn a_full_queue_holds_clients_and_loses_nothing() {
 }
 
 #[test]
-fn a_program_that_fills_the_queue_is_held_alone_and_a_small_message_of_another_passes_its_megabytes() {
+fn a_program_that_fills_the_queue_is_held_alone_and_a_small_message_of_another_passes_its_megabytes()
+ {
     let mut net = Net::with_a_member_each();
     net.connect(1, 2);
-    net.ask(1, 2, cpg::Request::Join { group: cpg::GroupName::new(b"g"), pid: 20, flags: 0 });
+    net.ask(
+        1,
+        2,
+        cpg::Request::Join {
+            group: cpg::GroupName::new(b"g"),
+            pid: 20,
+            flags: 0,
+        },
+    );
     net.run_for(Duration::from_millis(100));
     for node in [1, 2] {
         net.take(node);
@@ -348,19 +470,35 @@ fn a_program_that_fills_the_queue_is_held_alone_and_a_small_message_of_another_p
     }
     net.ask(1, 2, multicast(3));
     for client in [1, 2] {
-        net.ask(1, client, cpg::Request::ZeroCopyExecute { guarantee: 2, message: vec![7].into() });
+        net.ask(
+            1,
+            client,
+            cpg::Request::ZeroCopyExecute {
+                guarantee: 2,
+                message: vec![7].into(),
+            },
+        );
     }
     let own = |effects: &[Effect]| -> Vec<FlowControl> {
         let own = |effect: &Effect| match effect {
-            Effect::ClientFlowControl { client: ClientId(1), flow } => Some(*flow),
+            Effect::ClientFlowControl {
+                client: ClientId(1),
+                flow,
+            } => Some(*flow),
             _ => None,
         };
         effects.iter().filter_map(own).collect()
     };
     let effects = net.take(1);
-    assert_eq!((flows(&effects), own(&effects)), (vec![], vec![FlowControl::MulticastsHeld]));
+    assert_eq!(
+        (flows(&effects), own(&effects)),
+        (vec![], vec![FlowControl::MulticastsHeld])
+    );
     let sent = Reply::Cpg(cpg::Reply::ZeroCopyExecute(CsError::Ok));
-    assert_eq!(replies(&effects), [&Reply::Refused(CsError::TryAgain), &sent]);
+    assert_eq!(
+        replies(&effects),
+        [&Reply::Refused(CsError::TryAgain), &sent]
+    );
 
     net.run_for(Duration::from_secs(5));
     assert_eq!(own(&net.take(1)), [FlowControl::Open]);
@@ -402,15 +540,23 @@ fn a_leaving_node_says_goodbye_for_its_processes_first() {
     net.run_for(Duration::from_millis(100));
     let effects = net.take(2);
     assert!(matches!(effects.last(), Some(Effect::Left)));
-    assert!(
-        effects
-            .iter()
-            .any(|effect| { matches!(effect, Effect::Disconnect { cause: DisconnectCause::Leaving, .. }) })
-    );
+    assert!(effects.iter().any(|effect| {
+        matches!(
+            effect,
+            Effect::Disconnect {
+                cause: DisconnectCause::Leaving,
+                ..
+            }
+        )
+    }));
     let heard = net.heard(1);
-    let cpg::Event::ConfigurationChange { left, .. } = &heard[0] else { panic!("{heard:?}") };
+    let cpg::Event::ConfigurationChange { left, .. } = &heard[0] else {
+        panic!("{heard:?}")
+    };
     assert_eq!(left[0].reason, cpg::Reason::ProcDown);
-    let cpg::Event::TotemConfigurationChange { members, .. } = &heard[1] else { panic!("{heard:?}") };
+    let cpg::Event::TotemConfigurationChange { members, .. } = &heard[1] else {
+        panic!("{heard:?}")
+    };
     assert_eq!(members, &[1]);
     assert_eq!(heard.len(), 2);
 }
@@ -423,8 +569,13 @@ fn what_is_no_datagram_is_dropped_without_any_effect() {
     for len in 0..200 {
         net.with(1, |executive, now| {
             let mut bytes = vec![0xa5; len];
-            executive
-                .handle_datagrams(now, &mut [Received { source: address(2).into(), datagram: &mut bytes }]);
+            executive.handle_datagrams(
+                now,
+                &mut [Received {
+                    source: address(2).into(),
+                    datagram: &mut bytes,
+                }],
+            );
         });
     }
     assert!(net.take(1).is_empty());
@@ -436,7 +587,11 @@ fn a_cfg_client_is_told_of_the_links_as_they_are() {
     let mut net = Net::new(3);
     net.run_for(Duration::from_secs(1));
     net.with(1, |executive, now| {
-        executive.handle_client(now, ClientId(5), ClientChange::Joined(Service::Cfg, ClientProcess::ROOT));
+        executive.handle_client(
+            now,
+            ClientId(5),
+            ClientChange::Joined(Service::Cfg, ClientProcess::ROOT),
+        );
     });
     net.take(1);
     let status = |net: &mut Net| {
@@ -448,7 +603,12 @@ fn a_cfg_client_is_told_of_the_links_as_they_are() {
             other => panic!("{other:?}"),
         }
     };
-    let links = |status: &str| vec![cfg::Interface { name: "0 10.0.0.1".into(), status: status.into() }];
+    let links = |status: &str| {
+        vec![cfg::Interface {
+            name: "0 10.0.0.1".into(),
+            status: status.into(),
+        }]
+    };
     assert_eq!(status(&mut net), links("n33"));
     net.crash(3);
     net.run_for(Duration::from_secs(5));
@@ -474,7 +634,14 @@ fn paused(pause: Duration) -> Net {
 fn a_node_that_was_away_holds_its_clients_before_it_handles_a_request() {
     let mut net = paused(Duration::from_secs(3));
     assert!(!net.heard(1).is_empty(), "the others went on without it");
-    net.ask(3, 1, cpg::Request::ZeroCopyExecute { guarantee: 2, message: vec![7].into() });
+    net.ask(
+        3,
+        1,
+        cpg::Request::ZeroCopyExecute {
+            guarantee: 2,
+            message: vec![7].into(),
+        },
+    );
     let effects = net.take(3);
     assert_eq!(flows(&effects), [FlowControl::MulticastsHeld]);
     assert_eq!(replies(&effects), [&Reply::Refused(CsError::TryAgain)]);
@@ -507,7 +674,10 @@ fn a_pause_of_nine_tenths_of_the_token_timeout_changes_no_ring_wherever_the_toke
             net.events.clear();
             net.pause(node, Duration::from_millis(900));
             net.run_for(Duration::from_secs(2));
-            let changes = net.events.iter().filter(|(_, event)| matches!(event, NodeEvent::Ring { .. }));
+            let changes = net
+                .events
+                .iter()
+                .filter(|(_, event)| matches!(event, NodeEvent::Ring { .. }));
             assert_eq!(changes.count(), 0, "node {node}, step {step}");
         }
     }

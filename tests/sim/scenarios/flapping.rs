@@ -31,18 +31,29 @@ fn flap(case: &Case, times: u32, away: Duration, together: Duration) -> usize {
 
 #[test]
 fn a_link_that_is_away_for_less_than_the_token_timeout_makes_no_rings() {
-    Matrix::new(seed!()).nodes([2, 3, 5, 8]).losses([0, 10, 100]).play(|case| {
-        let made = flap(case, 100, Duration::from_millis(300), Duration::from_millis(300));
-        assert!(made <= 8, "{made} rings");
-    });
+    Matrix::new(seed!())
+        .nodes([2, 3, 5, 8])
+        .losses([0, 10, 100])
+        .play(|case| {
+            let made = flap(
+                case,
+                100,
+                Duration::from_millis(300),
+                Duration::from_millis(300),
+            );
+            assert!(made <= 8, "{made} rings");
+        });
 }
 
 #[test]
 fn a_link_that_flaps_a_hundred_times_makes_few_rings() {
     // Only a ring with quorum damps nodes.
-    Matrix::new(seed!()).nodes([3, 5, 9]).losses([0, 10]).play(|case| {
-        let away = case.timing().token_timeout * 2;
-        let made = flap(case, 100, away, away);
-        assert!(made <= 2 * 8, "{made} rings");
-    });
+    Matrix::new(seed!())
+        .nodes([3, 5, 9])
+        .losses([0, 10])
+        .play(|case| {
+            let away = case.timing().token_timeout * 2;
+            let made = flap(case, 100, away, away);
+            assert!(made <= 2 * 8, "{made} rings");
+        });
 }

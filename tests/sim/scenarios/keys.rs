@@ -23,7 +23,15 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 /// A ring of three nodes.
 fn sealed(seed: Seed, workload: Option<Workload>) -> World {
     let protection = Protection::Aes256Gcm(ClusterKey(vec![42; 128].into()));
-    let mut world = World::started(seed, NAMES, Options { protection, workload, ..Options::default() });
+    let mut world = World::started(
+        seed,
+        NAMES,
+        Options {
+            protection,
+            workload,
+            ..Options::default()
+        },
+    );
     world.run_until_operational();
     world.run_for(Duration::from_secs(1));
     world
@@ -32,7 +40,16 @@ fn sealed(seed: Seed, workload: Option<Workload>) -> World {
 /// The same while a client on each node sends several hundred messages a second.
 fn busy(seed: Seed) -> World {
     let every = Duration::from_millis(1)..Duration::from_millis(4);
-    sealed(seed, Some(Workload { every, sizes: Sizes::Small, safe: 300, leaves: 0, dies: 0 }))
+    sealed(
+        seed,
+        Some(Workload {
+            every,
+            sizes: Sizes::Small,
+            safe: 300,
+            leaves: 0,
+            dies: 0,
+        }),
+    )
 }
 
 fn set_keys(world: &mut World, key: u8) {
@@ -55,14 +72,21 @@ fn rotate(world: &mut World, name: &str, force: bool) {
 
 /// The keys with which the running nodes seal.
 fn keys(world: &World) -> Vec<Fingerprint> {
-    let running = world.nodes().iter().filter_map(|node| node.executive.as_deref());
-    running.map(|executive| executive.links().cluster_key()).collect()
+    let running = world
+        .nodes()
+        .iter()
+        .filter_map(|node| node.executive.as_deref());
+    running
+        .map(|executive| executive.links().cluster_key())
+        .collect()
 }
 
 /// The key of all running nodes. `None` if they have different ones.
 fn common_key(world: &World) -> Option<Fingerprint> {
     let keys = keys(world);
-    keys.first().copied().filter(|first| keys.iter().all(|key| key == first))
+    keys.first()
+        .copied()
+        .filter(|first| keys.iter().all(|key| key == first))
 }
 
 /// Runs until all running nodes have one key, and another one than `before`.
@@ -74,9 +98,14 @@ fn run_until_changed(world: &mut World, before: Option<Fingerprint>) {
 
 /// Datagrams that a running node could not open.
 fn unopened(world: &World) -> u64 {
-    let running = world.nodes().iter().filter_map(|node| node.executive.as_deref());
+    let running = world
+        .nodes()
+        .iter()
+        .filter_map(|node| node.executive.as_deref());
     let dropped = running.map(|executive| executive.links().stats().dropped);
-    dropped.map(|dropped| dropped.forged + dropped.other_key).sum()
+    dropped
+        .map(|dropped| dropped.forged + dropped.other_key)
+        .sum()
 }
 
 #[test]
@@ -106,10 +135,17 @@ fn a_node_that_dies_during_the_change_leaves_the_others_with_one_key() {
         world.run_until_operational();
         // A round that the crash has ended is repeated in the new ring.
         run_until_changed(&mut world, before);
-        assert_eq!(world.most_rings_since(&rings, ["a", "c"]), 1, "after {effects} effects");
+        assert_eq!(
+            world.most_rings_since(&rings, ["a", "c"]),
+            1,
+            "after {effects} effects"
+        );
         world.restart("b");
         world.run_until_operational();
-        assert!(common_key(&world).is_some_and(|key| Some(key) != before), "after {effects} effects");
+        assert!(
+            common_key(&world).is_some_and(|key| Some(key) != before),
+            "after {effects} effects"
+        );
         world.finish();
     }
 }
@@ -123,7 +159,10 @@ fn where_one_node_has_another_key_file_all_keep_the_old_key() {
     reload(&mut world, "a");
     world.run_for(Duration::from_secs(2));
     assert_eq!(common_key(&world), before);
-    assert!(world.nodes().iter().all(|node| node.reloads == 0), "the reload is refused");
+    assert!(
+        world.nodes().iter().all(|node| node.reloads == 0),
+        "the reload is refused"
+    );
 
     world.set_key("c", 1);
     reload(&mut world, "c");
@@ -204,7 +243,10 @@ fn a_node_that_dies_while_a_drawn_key_spreads_has_the_key_of_the_others_when_it_
             world.restart(name);
             world.run_until_operational();
             world.run_for(Duration::from_secs(1));
-            assert!(common_key(&world).is_some(), "{name}, after {effects} effects");
+            assert!(
+                common_key(&world).is_some(),
+                "{name}, after {effects} effects"
+            );
             world.finish();
         }
     }
@@ -230,7 +272,10 @@ fn new_sender_keys_do_not_delay_the_token_that_carries_a_reload() {
     let delay = Duration::from_millis(20);
     let options = Options {
         protection: Protection::Aes256Gcm(ClusterKey(vec![42; 128].into())),
-        quality: Quality { delay, ..Quality::default() },
+        quality: Quality {
+            delay,
+            ..Quality::default()
+        },
         timing: Timing::of_daemon(names.len()),
         ..Options::default()
     };
@@ -239,14 +284,28 @@ fn new_sender_keys_do_not_delay_the_token_that_carries_a_reload() {
     world.run_for(Duration::from_secs(3));
     let rings = world.rings_told();
     let numbers = |world: &World| -> Vec<u32> {
-        let running = world.nodes().iter().filter_map(|node| node.executive.as_deref());
-        running.map(|executive| executive.links().sender_key()).collect()
+        let running = world
+            .nodes()
+            .iter()
+            .filter_map(|node| node.executive.as_deref());
+        running
+            .map(|executive| executive.links().sender_key())
+            .collect()
     };
-    for start in [reload, |world: &mut World, name: &str| rotate(world, name, false)] {
+    for start in [reload, |world: &mut World, name: &str| {
+        rotate(world, name, false)
+    }] {
         let before = numbers(&world)[0];
         start(&mut world, "a");
-        let changed = |world: &World| numbers(world).into_iter().filter(|number| *number > before).count();
-        world.run_until_that("the first new key", Duration::from_secs(5), |world| changed(world) > 0);
+        let changed = |world: &World| {
+            numbers(world)
+                .into_iter()
+                .filter(|number| *number > before)
+                .count()
+        };
+        world.run_until_that("the first new key", Duration::from_secs(5), |world| {
+            changed(world) > 0
+        });
         world.run_until_that("all new keys, within a rotation", delay * 9, |world| {
             changed(world) == names.len()
         });

@@ -15,7 +15,9 @@ use sim::{
 };
 
 fn large(seed: Seed) -> Matrix {
-    Matrix::new(seed).nodes(if is_deep() { vec![64, 128] } else { vec![32] }).losses([0])
+    Matrix::new(seed)
+        .nodes(if is_deep() { vec![64, 128] } else { vec![32] })
+        .losses([0])
 }
 
 /// Plays a scenario and prints the real time that it takes for each size.
@@ -23,7 +25,11 @@ fn play(seed: Seed, scenario: impl Fn(&Case)) {
     large(seed).play(|case| {
         let start = std::time::Instant::now();
         scenario(case);
-        println!("{} nodes: the test took {:.1} s", case.nodes, start.elapsed().as_secs_f64());
+        println!(
+            "{} nodes: the test took {:.1} s",
+            case.nodes,
+            start.elapsed().as_secs_f64()
+        );
     });
 }
 
@@ -51,7 +57,12 @@ fn a_large_cluster_starts_loses_a_quarter_at_once_and_takes_it_back() {
         check_works(&mut world);
         // A rack: every fourth node, with the representative.
         let rack: Vec<&str> = case.names().iter().copied().step_by(4).collect();
-        let rest: Vec<&str> = case.names().iter().copied().filter(|name| !rack.contains(name)).collect();
+        let rest: Vec<&str> = case
+            .names()
+            .iter()
+            .copied()
+            .filter(|name| !rack.contains(name))
+            .collect();
         let before = world.rings_told();
         // Its power fails, so that no machine answers for it.
         world.options.closed_ports = false;
@@ -70,7 +81,10 @@ fn a_large_cluster_starts_loses_a_quarter_at_once_and_takes_it_back() {
         assert!(formed <= FORMED_MAX, "one ring after {formed:?}");
         assert!(lost <= FORMED_MAX, "a quarter was replaced after {lost:?}");
         assert!(back <= FORMED_MAX, "a quarter was back after {back:?}");
-        assert!(changes <= 4, "{changes} changes for one loss and one return");
+        assert!(
+            changes <= 4,
+            "{changes} changes for one loss and one return"
+        );
     });
 }
 
@@ -88,8 +102,14 @@ fn one_node_that_comes_and_goes_costs_a_large_cluster_one_change_each_time() {
             world.run_until_rings(&[case.names()], FORMED_MAX);
         }
         let changes = world.most_rings_since(&before, rest.iter().copied());
-        println!("{} nodes: {changes} changes for {times} deaths and returns", case.nodes);
-        assert!(changes <= 2 * times, "{changes} changes for {times} deaths and returns");
+        println!(
+            "{} nodes: {changes} changes for {times} deaths and returns",
+            case.nodes
+        );
+        assert!(
+            changes <= 2 * times,
+            "{changes} changes for {times} deaths and returns"
+        );
         world.run_until_operational();
         check_works(&mut world);
     });
@@ -101,11 +121,16 @@ fn one_node_that_hears_half_of_a_large_cluster_is_left_out_once() {
         let (mut world, _) = cold_start(case);
         let (deaf, rest) = case.names().split_last().expect("many");
         let before = world.rings_told();
-        rest.iter().step_by(2).for_each(|name| world.cut_one_way(name, deaf));
+        rest.iter()
+            .step_by(2)
+            .for_each(|name| world.cut_one_way(name, deaf));
         let took = world.run_until_rings(&[rest], 10 * FORMED_MAX);
         world.rings_stay_for(Duration::from_secs(if case.nodes > 64 { 3 } else { 10 }));
         let changes = world.most_rings_since(&before, rest.iter().copied());
-        println!("{} nodes: left out after {took:?}, with {changes} changes", case.nodes);
+        println!(
+            "{} nodes: left out after {took:?}, with {changes} changes",
+            case.nodes
+        );
         assert!(took <= FORMED_MAX, "left out after {took:?}");
         assert!(changes <= 2, "{changes} changes to leave out one node");
         world.heal();

@@ -24,7 +24,10 @@ fn three_nodes_start_within_a_second() {
     let mut world = World::new(seed!(), ["a", "b", "c"]);
     let took = world.run_until_operational();
     world.finish();
-    assert!(took < Duration::from_secs(1), "the first ring took {took:?}");
+    assert!(
+        took < Duration::from_secs(1),
+        "the first ring took {took:?}"
+    );
 }
 
 #[test]
@@ -125,7 +128,11 @@ fn a_process_that_ends_is_told_of_once_and_so_is_one_that_leaves() {
     let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.each_sends(5, Guarantee::Agreed);
-    let victim = world.clients().find(|client| client.node == 1 && !client.watcher).expect("one a node").id;
+    let victim = world
+        .clients()
+        .find(|client| client.node == 1 && !client.watcher)
+        .expect("one a node")
+        .id;
     world.kill_client(victim);
     world.run_until_delivered();
     world.finish();

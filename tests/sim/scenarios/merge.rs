@@ -40,20 +40,23 @@ fn two_that_accuse_each_other_merge_in_time() {
 #[test]
 fn each_accuses_the_other_in_turn_and_they_merge_in_time() {
     // Only one direction is cut at a time. So one node reports the loss of the other while that one still reaches it.
-    Matrix::new(seed!()).nodes([2, 3]).losses([0, 10, 100]).play(|case| {
-        for step in sample(0..20) {
-            let mut world = case.cluster();
-            world.cut_one_way("a", "b");
-            world.run_for(Duration::from_millis(1000 + 100 * step));
-            world.heal();
-            world.cut_one_way("b", "a");
-            world.run_for(Duration::from_millis(1500));
-            world.heal();
-            let took = world.run_until_operational();
-            case.finish(&mut world);
-            assert!(took < 2 * case.change_max(), "step {step}: {took:?}");
-        }
-    });
+    Matrix::new(seed!())
+        .nodes([2, 3])
+        .losses([0, 10, 100])
+        .play(|case| {
+            for step in sample(0..20) {
+                let mut world = case.cluster();
+                world.cut_one_way("a", "b");
+                world.run_for(Duration::from_millis(1000 + 100 * step));
+                world.heal();
+                world.cut_one_way("b", "a");
+                world.run_for(Duration::from_millis(1500));
+                world.heal();
+                let took = world.run_until_operational();
+                case.finish(&mut world);
+                assert!(took < 2 * case.change_max(), "step {step}: {took:?}");
+            }
+        });
 }
 
 #[test]
@@ -77,7 +80,10 @@ fn two_sides_go_on_under_traffic_and_become_one_ring_by_one_change() {
         case.finish(&mut world);
         if case.tolerates_loss() {
             assert!(took < case.change_max(), "{took:?}");
-            assert_eq!(world.most_rings_since(&before, case.names().iter().copied()), 1);
+            assert_eq!(
+                world.most_rings_since(&before, case.names().iter().copied()),
+                1
+            );
         }
     });
 }
@@ -85,24 +91,27 @@ fn two_sides_go_on_under_traffic_and_become_one_ring_by_one_change() {
 #[test]
 fn a_side_that_is_being_formed_anew_is_met_with_one_change_more_at_most() {
     // Three nodes and two are separated. One of the three crashes, and the sides merge while its partners recover.
-    Matrix::new(seed!()).nodes([5]).losses([0, 10, 100]).play(|case| {
-        for step in sample(0..20) {
-            let mut world = case.cluster();
-            world.cut(["a", "b", "c"], ["d", "e"]);
-            world.run_until_operational();
-            world.run_for(START);
-            let before = world.rings_told();
-            world.each_sends(10, Guarantee::Safe);
-            world.crash("c");
-            world.run_until_commit("a", 2 * case.change_max());
-            world.run_for(Duration::from_micros(400 * step));
-            world.heal();
-            world.run_until_rings(&[&["a", "b", "d", "e"]], 4 * case.change_max());
-            case.finish(&mut world);
-            let changes = world.most_rings_since(&before, ["a", "b", "d", "e"]);
-            assert!(changes <= 3, "step {step}: {changes} changes");
-        }
-    });
+    Matrix::new(seed!())
+        .nodes([5])
+        .losses([0, 10, 100])
+        .play(|case| {
+            for step in sample(0..20) {
+                let mut world = case.cluster();
+                world.cut(["a", "b", "c"], ["d", "e"]);
+                world.run_until_operational();
+                world.run_for(START);
+                let before = world.rings_told();
+                world.each_sends(10, Guarantee::Safe);
+                world.crash("c");
+                world.run_until_commit("a", 2 * case.change_max());
+                world.run_for(Duration::from_micros(400 * step));
+                world.heal();
+                world.run_until_rings(&[&["a", "b", "d", "e"]], 4 * case.change_max());
+                case.finish(&mut world);
+                let changes = world.most_rings_since(&before, ["a", "b", "d", "e"]);
+                assert!(changes <= 3, "step {step}: {changes} changes");
+            }
+        });
 }
 
 #[test]
@@ -120,27 +129,36 @@ fn single_nodes_that_meet_at_once_become_one_ring_by_one_merge() {
         case.finish(&mut world);
         if case.tolerates_loss() {
             assert!(took < case.change_max(), "{took:?}");
-            assert_eq!(world.most_rings_since(&before, case.names().iter().copied()), 1);
+            assert_eq!(
+                world.most_rings_since(&before, case.names().iter().copied()),
+                1
+            );
         }
     });
 }
 
 #[test]
 fn three_parts_that_meet_at_once_become_one_ring_by_one_merge() {
-    Matrix::new(seed!()).nodes([5, 8, 17]).losses([0, 10, 100]).play(|case| {
-        let mut world = case.cluster();
-        let third = case.nodes / 3;
-        let (one, rest) = case.names().split_at(third);
-        let (two, three) = rest.split_at(third);
-        world.cut(one.iter().copied(), rest.iter().copied());
-        world.cut(two.iter().copied(), three.iter().copied());
-        world.run_until_operational();
-        world.run_for(START);
-        let before = world.rings_told();
-        world.each_sends(5, Guarantee::Safe);
-        world.heal();
-        world.run_until_operational();
-        case.finish(&mut world);
-        assert_eq!(world.most_rings_since(&before, case.names().iter().copied()), 1);
-    });
+    Matrix::new(seed!())
+        .nodes([5, 8, 17])
+        .losses([0, 10, 100])
+        .play(|case| {
+            let mut world = case.cluster();
+            let third = case.nodes / 3;
+            let (one, rest) = case.names().split_at(third);
+            let (two, three) = rest.split_at(third);
+            world.cut(one.iter().copied(), rest.iter().copied());
+            world.cut(two.iter().copied(), three.iter().copied());
+            world.run_until_operational();
+            world.run_for(START);
+            let before = world.rings_told();
+            world.each_sends(5, Guarantee::Safe);
+            world.heal();
+            world.run_until_operational();
+            case.finish(&mut world);
+            assert_eq!(
+                world.most_rings_since(&before, case.names().iter().copied()),
+                1
+            );
+        });
 }

@@ -32,7 +32,10 @@ fn a_node_that_vouched_for_a_delivery_beyond_a_hole_delivers_too_wherever_it_goe
             }
         }
     }
-    assert!(obliged > 0, "no run came to deliver anything for an obligation alone");
+    assert!(
+        obliged > 0,
+        "no run came to deliver anything for an obligation alone"
+    );
 }
 
 /// A sender's large frames are lost, other nodes number safe frames after them, and the sender is cut off. `then`
@@ -43,11 +46,31 @@ fn part(watched: usize, phase: Phase, after: Duration, then: Action) -> u64 {
     world.run_until_operational();
     let size_max = Some(300);
     let script = [
-        (0, Action::From { node: LOST, trouble: Trouble { size_max, ..Trouble::default() } }),
+        (
+            0,
+            Action::From {
+                node: LOST,
+                trouble: Trouble {
+                    size_max,
+                    ..Trouble::default()
+                },
+            },
+        ),
         (20, Action::Isolate { node: LOST }),
-        (20, Action::Trap { node: watched, phase, after, then: Box::new(then) }),
+        (
+            20,
+            Action::Trap {
+                node: watched,
+                phase,
+                after,
+                then: Box::new(then),
+            },
+        ),
     ];
-    world.plan(script.map(|(ms, action)| Timed { at: Duration::from_millis(ms), action }));
+    world.plan(script.map(|(ms, action)| Timed {
+        at: Duration::from_millis(ms),
+        action,
+    }));
     world.run_for(Duration::from_millis(1));
     world.sends("c", 3, 900, Guarantee::Safe);
     world.run_for(Duration::from_millis(4));
@@ -57,5 +80,9 @@ fn part(watched: usize, phase: Phase, after: Duration, then: Action) -> u64 {
     world.run_for(world.options.timing.settle_max());
     world.heal();
     world.finish();
-    world.history.rings.points.count("obligation beyond the survivors")
+    world
+        .history
+        .rings
+        .points
+        .count("obligation beyond the survivors")
 }

@@ -18,7 +18,10 @@ fn packets(rings: &Rings, nodes: u32) -> u64 {
 
 /// The time from sending a message to its delivery at a node.
 fn wait(rings: &Rings, node: u32, id: u64) -> Duration {
-    let delivered = rings.monitor.delivered_at(node, id).expect("it was delivered");
+    let delivered = rings
+        .monitor
+        .delivered_at(node, id)
+        .expect("it was delivered");
     delivered.since(rings.monitor.sent_message(id).expect("it was sent").at)
 }
 
@@ -41,7 +44,10 @@ fn a_message_costs_a_few_packets_at_any_rate() {
             println!("{case:?}, {per_second} messages a second: {each:.1} packets each");
             // The message to each other node, a rotation that shows that it has arrived, and at 10 a second some of the
             // rotations of an idle ring.
-            assert!(each <= f64::from(3 * nodes - 1), "{case:?}: {each:.1} packets, {per_second} a second");
+            assert!(
+                each <= f64::from(3 * nodes - 1),
+                "{case:?}: {each:.1} packets, {per_second} a second"
+            );
             rings.finish();
         }
     }
@@ -60,7 +66,8 @@ fn send_steadily(rings: &mut Rings, count: u32, interval: Duration) -> Vec<u64> 
 #[test]
 fn the_messages_of_a_fast_sender_share_their_rotations() {
     for case in cases([2, 3, 8]) {
-        let case = case.tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
+        let case =
+            case.tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
         let mut rings = Rings::formed(&case);
         let before = rings.monitor.visits.len();
         send_steadily(&mut rings, 200, Duration::from_millis(1));
@@ -87,9 +94,17 @@ fn a_lost_frame_of_a_steady_sender_is_repaired_when_the_next_one_arrives() {
             });
             let ids = send_steadily(&mut rings, COUNT, Duration::from_millis(1));
             rings.run_until_delivered(Duration::from_secs(1));
-            let longest = ids.iter().map(|&id| wait(&rings, 1, id)).max().expect("some messages");
+            let longest = ids
+                .iter()
+                .map(|&id| wait(&rings, 1, id))
+                .max()
+                .expect("some messages");
             // Otherwise the token finds the gap at the end of its hold.
-            let most = if lost < COUNT && lost_requests == 0 { 3 } else { 7 };
+            let most = if lost < COUNT && lost_requests == 0 {
+                3
+            } else {
+                7
+            };
             assert!(
                 longest <= Duration::from_millis(most),
                 "{case:?}: frame {lost} and {lost_requests} requests are lost: {longest:?}"
@@ -112,7 +127,10 @@ fn a_program_that_waits_for_its_message_gets_it_at_once() {
                 slow += u32::from(last > Some(HOP_MAX));
             }
             // The first message, and those that come while the token shows that others have arrived.
-            assert!(slow <= 20, "{case:?}: {slow} of 200 messages from {sender} wait for the token");
+            assert!(
+                slow <= 20,
+                "{case:?}: {slow} of 200 messages from {sender} wait for the token"
+            );
             rings.finish();
         }
     }
@@ -133,7 +151,11 @@ fn a_message_waits_for_another_senders_stream_less_than_two_rotations() {
             rings.run_for(Duration::from_micros(50));
         }
         rings.run_until_delivered(Duration::from_millis(10));
-        let longest = ids.iter().map(|&id| wait(&rings, nodes, id)).max().expect("some messages");
+        let longest = ids
+            .iter()
+            .map(|&id| wait(&rings, nodes, id))
+            .max()
+            .expect("some messages");
         // The request goes to the sender, and the token comes from there. It may just have left this node.
         let most = HOP_MAX * (2 * nodes + 1);
         println!("{case:?}: at most {longest:?}");
@@ -159,9 +181,16 @@ fn a_message_does_not_wait_while_other_nodes_collect_theirs() {
             rings.run_for(Duration::from_micros(50));
         }
         rings.run_until_delivered(Duration::from_millis(10));
-        let longest = ids.iter().map(|&id| wait(&rings, nodes, id)).max().expect("some messages");
+        let longest = ids
+            .iter()
+            .map(|&id| wait(&rings, nodes, id))
+            .max()
+            .expect("some messages");
         println!("{case:?}: at most {longest:?}");
-        assert!(longest <= HOP_MAX * (2 * nodes + 1), "{case:?}: {longest:?}");
+        assert!(
+            longest <= HOP_MAX * (2 * nodes + 1),
+            "{case:?}: {longest:?}"
+        );
         rings.finish();
     }
 }
@@ -180,9 +209,16 @@ fn a_message_soon_finds_a_token_that_another_node_has_taken() {
             rings.run_for(rng.duration(Duration::ZERO..HOP_MAX * 6 * nodes));
         }
         rings.run_until_delivered(Duration::from_millis(10));
-        let longest = ids.iter().map(|&(sender, id)| wait(&rings, sender, id)).max().expect("some messages");
+        let longest = ids
+            .iter()
+            .map(|&(sender, id)| wait(&rings, sender, id))
+            .max()
+            .expect("some messages");
         println!("{case:?}: at most {longest:?}");
-        assert!(longest <= HOP_MAX * (3 * nodes + 1), "{case:?}: {longest:?}");
+        assert!(
+            longest <= HOP_MAX * (3 * nodes + 1),
+            "{case:?}: {longest:?}"
+        );
         rings.finish();
     }
 }
@@ -220,13 +256,19 @@ fn streams_of_small_messages_share_the_token_fairly() {
         }
         rings.run_until_delivered(Duration::from_millis(10));
         let waits = (1..=nodes).map(|sender| {
-            let own = ids.iter().filter(|(by, _)| *by == sender).map(|&(_, id)| wait(&rings, sender, id));
+            let own = ids
+                .iter()
+                .filter(|(by, _)| *by == sender)
+                .map(|&(_, id)| wait(&rings, sender, id));
             own.max().expect("some messages")
         });
         let waits: Vec<Duration> = waits.collect();
         println!("{case:?}: longest waits {waits:?}");
         let most = HOP_MAX * (nodes + 1);
-        assert!(waits.iter().all(|&wait| wait <= 2 * most), "{case:?}: {waits:?}");
+        assert!(
+            waits.iter().all(|&wait| wait <= 2 * most),
+            "{case:?}: {waits:?}"
+        );
         rings.finish();
     }
 }
@@ -294,7 +336,9 @@ fn the_token_does_not_rest_while_a_member_lacks_a_frame_that_another_hides() {
         let hits = Rc::new(Cell::new(0));
         let counter = Rc::clone(&hits);
         rings.fault(move |passing| {
-            let Frame::Regular(regular) = passing.frame else { return Fate::Pass };
+            let Frame::Regular(regular) = passing.frame else {
+                return Fate::Pass;
+            };
             let fate = match regular.head.seq.0 - before {
                 1 if passing.to == 3 => Fate::Late(HOP * 2),
                 2 if passing.to == 2 && !passing.again => Fate::Lose,
@@ -306,7 +350,9 @@ fn the_token_does_not_rest_while_a_member_lacks_a_frame_that_another_hides() {
         let sent = rings.monitor.counts.data;
         rings.send(1, 100, Guarantee::Agreed);
         rings
-            .run_while(Duration::from_millis(1), |rings| rings.monitor.counts.data == sent)
+            .run_while(Duration::from_millis(1), |rings| {
+                rings.monitor.counts.data == sent
+            })
             .expect("it is sent");
         rings.send(1, 100, Guarantee::Agreed);
         let took = rings.run_until_delivered(Duration::from_secs(1));
@@ -332,7 +378,11 @@ fn one_token_serves_two_nodes_that_request_it_at_once() {
         let after = rings.monitor.counts;
         let rotations = (after.tokens - before.tokens).div_ceil(u64::from(nodes));
         assert!(rotations <= 3, "{case:?}: {rotations} rotations");
-        assert_eq!((after.other - before.other, after.tokens_again), (3, before.tokens_again), "{case:?}");
+        assert_eq!(
+            (after.other - before.other, after.tokens_again),
+            (3, before.tokens_again),
+            "{case:?}"
+        );
         rings.finish();
     }
 }
@@ -346,8 +396,13 @@ fn no_safe_message_is_delivered_too_soon_while_nodes_request_the_token_out_of_tu
             let mut rings = Rings::formed(&case);
             let mut rng = rings.rng().fork();
             for _ in 0..400 {
-                let sender = u32::try_from(rng.range(1..u64::from(case.nodes) + 1)).expect("few nodes");
-                let guarantee = if rng.chance(300) { Guarantee::Safe } else { Guarantee::Agreed };
+                let sender =
+                    u32::try_from(rng.range(1..u64::from(case.nodes) + 1)).expect("few nodes");
+                let guarantee = if rng.chance(300) {
+                    Guarantee::Safe
+                } else {
+                    Guarantee::Agreed
+                };
                 (0..rng.range(1..6)).for_each(|_| _ = rings.send(sender, 100, guarantee));
                 // From the middle of a rotation to a token hold.
                 let longest = *rng.pick(&[100, 1_000, 10_000]);

@@ -30,8 +30,16 @@ fn unnoticed(timing: Timing) -> Duration {
 
 fn cluster(seed: Seed, timing: Timing) -> World {
     let quorum = Some(votes::Options::default());
-    let mut world =
-        World::started(seed, ALL, Options { timing, quorum, crash_notifiers: true, ..Options::default() });
+    let mut world = World::started(
+        seed,
+        ALL,
+        Options {
+            timing,
+            quorum,
+            crash_notifiers: true,
+            ..Options::default()
+        },
+    );
     world.run_until_operational();
     world.run_until_quorate(&ALL, Duration::from_secs(5));
     world.run_for(Duration::from_secs(5));
@@ -39,16 +47,21 @@ fn cluster(seed: Seed, timing: Timing) -> World {
 }
 
 fn losses(world: &World, names: &[&str]) -> u32 {
-    names.iter().map(|name| world.nodes()[world.index(name)].quorum_losses).sum()
+    names
+        .iter()
+        .map(|name| world.nodes()[world.index(name)].quorum_losses)
+        .sum()
 }
 
 /// Runs until a and b have quorum without c.
 fn failover(world: &mut World) -> Duration {
     let bound = world.options.timing.peer_timeout * 3;
     let took = world.run_until_that("a and b have quorum in a view without c", bound, |world| {
-        world.nodes()[..2]
-            .iter()
-            .all(|node| node.quorate_view.as_ref().is_some_and(|(_, members)| members.len() == 2))
+        world.nodes()[..2].iter().all(|node| {
+            node.quorate_view
+                .as_ref()
+                .is_some_and(|(_, members)| members.len() == 2)
+        })
     });
     assert_eq!(losses(world, &REST), 0, "the majority had a gap");
     took
@@ -94,7 +107,11 @@ fn a_node_stays_a_member_until_the_peer_timeout() {
             world.run_for(lasts);
             world.heal();
             world.run_for(Duration::from_millis(2_000 + 47 * round));
-            assert_eq!((world.most_rings_since(&rings, ALL), losses(&world, &REST)), (0, 0), "round {round}");
+            assert_eq!(
+                (world.most_rings_since(&rings, ALL), losses(&world, &REST)),
+                (0, 0),
+                "round {round}"
+            );
         }
         world.finish();
     }
@@ -116,8 +133,15 @@ fn a_lease_expires_during_the_wait_for_a_silent_node_and_not_after_it() {
             let took = failover(&mut world);
             let patience = timing.peer_timeout.max(timing.token_timeout) + timing.token_hold;
             // With few heartbeats in a timeout, a path that works in one direction gets longer.
-            let echo = if is_mute { Duration::ZERO } else { timing.heartbeat * 10 };
-            assert!(took <= patience + echo + FORMING, "{took:?}; deaf: {is_deaf}, mute: {is_mute}");
+            let echo = if is_mute {
+                Duration::ZERO
+            } else {
+                timing.heartbeat * 10
+            };
+            assert!(
+                took <= patience + echo + FORMING,
+                "{took:?}; deaf: {is_deaf}, mute: {is_mute}"
+            );
             world.heal();
             world.finish();
         }
@@ -143,7 +167,10 @@ fn a_node_that_restarts_during_the_wait_counts_old_leases_from_its_start() {
 fn heavy_loss_evicts_a_node_but_only_after_the_peer_timeout() {
     let timing = timings()[0];
     let mut world = cluster(seed!(), timing);
-    let lossy = Quality { loss: 700, ..world.network_view().base() };
+    let lossy = Quality {
+        loss: 700,
+        ..world.network_view().base()
+    };
     (0..2).for_each(|other| world.network().set_path(2, other, lossy));
     let took = world.run_until_rings(&[&REST], Duration::from_secs(60));
     assert!(took >= timing.peer_timeout, "{took:?}");
@@ -198,7 +225,11 @@ fn a_node_whose_clock_missed_its_pause_hears_of_the_gap_before_the_merged_view()
     });
     world.run_for(FORMING);
     assert_eq!(world.members_at("c").len(), 3);
-    assert_eq!(losses(&world, &["c"]), 1, "clients that have the merged view have heard of the gap");
+    assert_eq!(
+        losses(&world, &["c"]),
+        1,
+        "clients that have the merged view have heard of the gap"
+    );
     world.run_until_quorate(&ALL, Duration::from_secs(5));
     assert_eq!((losses(&world, &REST), losses(&world, &["c"])), (0, 1));
     world.finish();

@@ -16,8 +16,17 @@ use sim::{
 
 /// The number of rings that a node's watching client was notified of.
 fn rings_seen(world: &World) -> usize {
-    let watcher = world.history.clients.values().find(|client| client.watcher).expect("every node has one");
-    watcher.seen.iter().filter(|seen| matches!(seen.what, sim::history::What::Totem { .. })).count()
+    let watcher = world
+        .history
+        .clients
+        .values()
+        .find(|client| client.watcher)
+        .expect("every node has one");
+    watcher
+        .seen
+        .iter()
+        .filter(|seen| matches!(seen.what, sim::history::What::Totem { .. }))
+        .count()
 }
 
 /// Pauses a member of a busy ring for `percent` of the token timeout. Returns the numbers of rings before and after.
@@ -42,7 +51,10 @@ fn pause_of(seed: sim::world::Seed, name: &str, percent: u32) -> (usize, usize) 
 fn a_pause_shorter_than_the_token_timeout_changes_no_ring() {
     for name in ["a", "b", "c"] {
         let (before, after) = pause_of(seed!(), name, 60);
-        assert_eq!(before, after, "{name} was paused for 60 % of the token timeout");
+        assert_eq!(
+            before, after,
+            "{name} was paused for 60 % of the token timeout"
+        );
     }
 }
 
@@ -107,14 +119,21 @@ fn rings_of_pause(case: &Case, victim: usize, percent: u32) -> (usize, usize) {
     world.run_until_delivered();
     case.finish(&mut world);
     let others = case.names().iter().copied().filter(|other| *other != name);
-    (world.most_rings_since(&before, others), world.most_rings_since(&before, [name]))
+    (
+        world.most_rings_since(&before, others),
+        world.most_rings_since(&before, [name]),
+    )
 }
 
 #[test]
 fn a_pause_of_up_to_nine_tenths_of_the_token_timeout_changes_no_ring() {
     Matrix::new(seed!()).losses([0, 10, 100]).play(|case| {
         // On a busy ring with loss, the rest of the token timeout may be too short for the retransmissions.
-        let percents = if case.loss == 0 { vec![40, 90] } else { vec![40] };
+        let percents = if case.loss == 0 {
+            vec![40, 90]
+        } else {
+            vec![40]
+        };
         for percent in percents {
             for victim in [0, case.nodes - 1] {
                 let told = rings_of_pause(case, victim, percent);
@@ -128,60 +147,84 @@ fn a_pause_of_up_to_nine_tenths_of_the_token_timeout_changes_no_ring() {
 fn a_pause_changes_no_idle_ring_however_long_the_token_has_rested() {
     // In each round, the pause begins at another moment of the token hold.
     const ROUNDS: u32 = 6;
-    Matrix::new(seed!()).nodes([2, 3, 8]).losses([0]).rounds(ROUNDS.into()).play(|case| {
-        let (timing, round) = (case.timing(), u32::try_from(case.round).expect("few rounds"));
-        for victim in [0, case.nodes - 1] {
-            let mut world = case.cluster();
-            world.run_for(Duration::from_secs(5) + timing.token_hold * round / ROUNDS);
-            let before = world.rings_told();
-            let pause = timing.token_timeout * 9 / 10;
-            world.pause(case.names()[victim], pause);
-            world.run_for(pause + Duration::from_secs(1));
-            world.run_until_operational();
-            case.finish(&mut world);
-            let changes = world.most_rings_since(&before, case.names().iter().copied());
-            assert_eq!(changes, 0, "{victim} was paused");
-        }
-    });
+    Matrix::new(seed!())
+        .nodes([2, 3, 8])
+        .losses([0])
+        .rounds(ROUNDS.into())
+        .play(|case| {
+            let (timing, round) = (
+                case.timing(),
+                u32::try_from(case.round).expect("few rounds"),
+            );
+            for victim in [0, case.nodes - 1] {
+                let mut world = case.cluster();
+                world.run_for(Duration::from_secs(5) + timing.token_hold * round / ROUNDS);
+                let before = world.rings_told();
+                let pause = timing.token_timeout * 9 / 10;
+                world.pause(case.names()[victim], pause);
+                world.run_for(pause + Duration::from_secs(1));
+                world.run_until_operational();
+                case.finish(&mut world);
+                let changes = world.most_rings_since(&before, case.names().iter().copied());
+                assert_eq!(changes, 0, "{victim} was paused");
+            }
+        });
 }
 
 #[test]
 fn a_pause_changes_no_ring_however_long_a_steady_sender_has_kept_the_token() {
     // Node b takes the token from a, which has sent last and expects it back at once.
     const INTERVAL: Duration = Duration::from_millis(10);
-    Matrix::new(seed!()).nodes([3]).losses([0]).rounds(10).play(|case| {
-        let mut world = case.daemons_at_rest(Options::default(), Duration::from_secs(15));
-        let send = |world: &mut World, count| {
-            for _ in 0..count {
-                world.sends("b", 1, 100, Guarantee::Agreed);
-                world.run_for(INTERVAL);
-            }
-        };
-        send(&mut world, 5);
-        world.sends("b", 1, 100, Guarantee::Agreed);
-        world.run_for(INTERVAL / 5);
-        world.sends("a", 2, 100, Guarantee::Agreed);
-        world.run_for(INTERVAL);
-        send(&mut world, 2 * case.round);
-        let before = world.rings_told();
-        let pause = Timing::of_daemon(case.nodes).token_timeout.min(Duration::from_secs(1)) * 9 / 10;
-        world.pause("c", pause);
-        send(&mut world, 200);
-        assert_eq!(world.most_rings_since(&before, case.names().iter().copied()), 0);
-        world.finish();
-    });
+    Matrix::new(seed!())
+        .nodes([3])
+        .losses([0])
+        .rounds(10)
+        .play(|case| {
+            let mut world = case.daemons_at_rest(Options::default(), Duration::from_secs(15));
+            let send = |world: &mut World, count| {
+                for _ in 0..count {
+                    world.sends("b", 1, 100, Guarantee::Agreed);
+                    world.run_for(INTERVAL);
+                }
+            };
+            send(&mut world, 5);
+            world.sends("b", 1, 100, Guarantee::Agreed);
+            world.run_for(INTERVAL / 5);
+            world.sends("a", 2, 100, Guarantee::Agreed);
+            world.run_for(INTERVAL);
+            send(&mut world, 2 * case.round);
+            let before = world.rings_told();
+            let pause = Timing::of_daemon(case.nodes)
+                .token_timeout
+                .min(Duration::from_secs(1))
+                * 9
+                / 10;
+            world.pause("c", pause);
+            send(&mut world, 200);
+            assert_eq!(
+                world.most_rings_since(&before, case.names().iter().copied()),
+                0
+            );
+            world.finish();
+        });
 }
 
 #[test]
 fn clocks_that_are_a_thousandth_fast_or_slow_keep_every_bound() {
     Matrix::new(seed!()).losses([0, 10, 100]).play(|case| {
-        let mut world = case.starting(Options { drift: 1000, ..Options::default() });
+        let mut world = case.starting(Options {
+            drift: 1000,
+            ..Options::default()
+        });
         world.run_until_operational();
         world.run_for(Duration::from_secs(2));
         let before = world.rings_told();
         world.each_sends(10, Guarantee::Safe);
         world.run_for(Duration::from_secs(20));
-        assert_eq!(world.most_rings_since(&before, case.names().iter().copied()), 0);
+        assert_eq!(
+            world.most_rings_since(&before, case.names().iter().copied()),
+            0
+        );
         world.crash("a");
         let took = world.run_until_operational();
         assert!(took < case.change_max(), "{took:?}");
@@ -191,25 +234,28 @@ fn clocks_that_are_a_thousandth_fast_or_slow_keep_every_bound() {
 
 #[test]
 fn a_host_that_stops_with_all_its_nodes_keeps_them_together() {
-    Matrix::new(seed!()).losses([0, 10, 100]).rounds(2).play(|case| {
-        let mut world = case.cluster();
-        world.run_for(Duration::from_secs(2));
-        let before = world.rings_told();
-        let mut dice = world.dice();
-        world.each_sends(20, Guarantee::Safe);
-        world.run_for(Duration::from_millis(5));
-        for name in case.names() {
-            // The nodes continue at slightly different times.
-            let uneven = dice.duration(Duration::ZERO..Duration::from_millis(5));
-            world.pause(name, Duration::from_secs(10) + uneven);
-        }
-        world.run_for(Duration::from_millis(10_005));
-        world.run_until_operational();
-        world.run_until_delivered();
-        case.finish(&mut world);
-        let changes = world.most_rings_since(&before, case.names().iter().copied());
-        assert!(changes <= 1, "{changes} changes");
-    });
+    Matrix::new(seed!())
+        .losses([0, 10, 100])
+        .rounds(2)
+        .play(|case| {
+            let mut world = case.cluster();
+            world.run_for(Duration::from_secs(2));
+            let before = world.rings_told();
+            let mut dice = world.dice();
+            world.each_sends(20, Guarantee::Safe);
+            world.run_for(Duration::from_millis(5));
+            for name in case.names() {
+                // The nodes continue at slightly different times.
+                let uneven = dice.duration(Duration::ZERO..Duration::from_millis(5));
+                world.pause(name, Duration::from_secs(10) + uneven);
+            }
+            world.run_for(Duration::from_millis(10_005));
+            world.run_until_operational();
+            world.run_until_delivered();
+            case.finish(&mut world);
+            let changes = world.most_rings_since(&before, case.names().iter().copied());
+            assert!(changes <= 1, "{changes} changes");
+        });
 }
 
 #[test]
@@ -267,9 +313,15 @@ fn clocks_that_jump_while_nothing_is_heard_leave_every_node_awake() {
     ] {
         let mut world = World::new(seed!(), ["a", "b"]);
         world.run_until_operational();
-        let jump = |(node, ms)| Action::ClockGap { node, by: Duration::from_millis(ms) };
+        let jump = |(node, ms)| Action::ClockGap {
+            node,
+            by: Duration::from_millis(ms),
+        };
         let script = [(0, cut), (775, jump(first)), (4_686, jump(second))];
-        world.plan(script.map(|(ms, action)| Timed { at: Duration::from_millis(ms), action }));
+        world.plan(script.map(|(ms, action)| Timed {
+            at: Duration::from_millis(ms),
+            action,
+        }));
         world.run_for(Duration::from_secs(6));
         world.heal();
         world.run_until_operational();

@@ -33,7 +33,10 @@ enum Paths {
 
 /// Daemons with quorum, whose progress and health are checked all the time.
 fn cluster(case: &Case, options: Options) -> World {
-    let options = Options { quorum: Some(votes::Options::default()), ..options };
+    let options = Options {
+        quorum: Some(votes::Options::default()),
+        ..options
+    };
     let mut world = case.daemons_at_rest(options, Duration::from_secs(2));
     world.watch_health(None);
     world
@@ -48,7 +51,14 @@ fn impair(world: &mut World, link: usize, paths: Paths, loss: SelectiveLoss) {
             Paths::Pair(one, other) => (from, to) == (one, other),
         };
         if is_hit {
-            world.link(link).degrade(from, to, Trouble { selective: Some(loss), ..Trouble::default() });
+            world.link(link).degrade(
+                from,
+                to,
+                Trouble {
+                    selective: Some(loss),
+                    ..Trouble::default()
+                },
+            );
         }
     }
 }
@@ -72,11 +82,20 @@ fn remedies(world: &World, node: usize) -> Vec<Way> {
 }
 
 fn resent(world: &World) -> u64 {
-    world.nodes().iter().flat_map(|node| &node.executive).map(|node| node.ring().stats().resent).sum()
+    world
+        .nodes()
+        .iter()
+        .flat_map(|node| &node.executive)
+        .map(|node| node.ring().stats().resent)
+        .sum()
 }
 
 fn failure_timeout(world: &World) -> Duration {
-    world.options.timing.token_timeout.max(world.options.timing.peer_timeout)
+    world
+        .options
+        .timing
+        .token_timeout
+        .max(world.options.timing.peer_timeout)
 }
 
 /// Node a sends through the fault. The ring stays, no client waits long, and a reports `way`. Returns how many frames
@@ -88,17 +107,30 @@ fn is_remedied(world: &mut World, case: &Case, len: usize, way: Way) -> u64 {
     send_for(world, len, Duration::from_secs(2));
     let (gap, later) = (world.longest_gap_since(start), resent(world) - so_far);
     assert!(gap.length < Duration::from_millis(300), "{gap:?}");
-    assert_eq!(world.most_rings_since(&before, case.names().iter().copied()), 0);
+    assert_eq!(
+        world.most_rings_since(&before, case.names().iter().copied()),
+        0
+    );
     let reported = remedies(world, 0);
-    assert!(!reported.is_empty() && reported.len() < case.nodes, "once for a receiver: {reported:?}");
-    assert!(reported.iter().all(|reported| *reported == way), "{reported:?}");
+    assert!(
+        !reported.is_empty() && reported.len() < case.nodes,
+        "once for a receiver: {reported:?}"
+    );
+    assert!(
+        reported.iter().all(|reported| *reported == way),
+        "{reported:?}"
+    );
     world.finish();
     later
 }
 
 fn matrix(seed: sim::world::Seed, nodes: &[usize], scenario: impl Fn(&Case)) {
     for &nodes in nodes {
-        Matrix::new(seed.clone()).nodes([nodes]).losses([0]).rounds(3).play(&scenario);
+        Matrix::new(seed.clone())
+            .nodes([nodes])
+            .losses([0])
+            .rounds(3)
+            .play(&scenario);
     }
 }
 
@@ -108,7 +140,11 @@ fn a_driver_that_loses_offloaded_batches_is_avoided() {
         matrix(seed!(), &[2, 3, 5], |case| {
             let mut world = cluster(case, Options::default());
             impair(&mut world, 0, paths, Offloaded);
-            assert_eq!(is_remedied(&mut world, case, 4_000, Way::Alone), 0, "{paths:?}");
+            assert_eq!(
+                is_remedied(&mut world, case, 4_000, Way::Alone),
+                0,
+                "{paths:?}"
+            );
         });
     }
 }
@@ -119,7 +155,11 @@ fn frames_of_a_size_that_is_lost_become_smaller() {
         matrix(seed!(), &[2, 3], |case| {
             let mut world = cluster(case, Options::default());
             impair(&mut world, 0, paths, Sized(1_000, usize::MAX));
-            assert_eq!(is_remedied(&mut world, case, 4_000, Way::Small), 0, "{paths:?}");
+            assert_eq!(
+                is_remedied(&mut world, case, 4_000, Way::Small),
+                0,
+                "{paths:?}"
+            );
         });
     }
 }
@@ -136,7 +176,13 @@ fn a_small_frame_whose_size_is_lost_is_split() {
 #[test]
 fn frames_that_one_link_loses_take_the_other_one() {
     matrix(seed!(), &[2, 3], |case| {
-        let mut world = cluster(case, Options { links: 2, ..Options::default() });
+        let mut world = cluster(
+            case,
+            Options {
+                links: 2,
+                ..Options::default()
+            },
+        );
         let link = world.links_in_use("a", "b")[0];
         impair(&mut world, link.into(), Paths::From(0), HOPELESS);
         assert_eq!(is_remedied(&mut world, case, 4_000, Way::AllLinks), 0);
@@ -156,24 +202,42 @@ fn frames_that_one_pair_loses_come_from_another_member() {
 /// These nodes, which are in one ring, deliver a new message before `end`.
 fn delivers_by(world: &mut World, nodes: &[&str], end: protocol::Instant) {
     let deliveries = |world: &World| {
-        let seen = world.history.clients.values().flat_map(|client| &client.seen);
-        seen.filter(|seen| matches!(seen.what, sim::history::What::Delivered { .. })).count()
+        let seen = world
+            .history
+            .clients
+            .values()
+            .flat_map(|client| &client.seen);
+        seen.filter(|seen| matches!(seen.what, sim::history::What::Delivered { .. }))
+            .count()
     };
     let expected = deliveries(world) + nodes.len();
     world.sends(nodes[0], 1, 100, Guarantee::Safe);
-    world.run_until_that("deliveries resume", end.since(world.now()), |world| deliveries(world) >= expected);
+    world.run_until_that("deliveries resume", end.since(world.now()), |world| {
+        deliveries(world) >= expected
+    });
 }
 
 /// Node a sends a message that never arrives. The others must deliver again within twice the failure timeout.
 fn is_excluded(world: &mut World, case: &Case, len: usize, faulty: &str) {
-    let healthy: Vec<_> = case.names().iter().copied().filter(|name| *name != faulty).collect();
+    let healthy: Vec<_> = case
+        .names()
+        .iter()
+        .copied()
+        .filter(|name| *name != faulty)
+        .collect();
     let (start, before, bound) = (world.now(), world.rings_told(), failure_timeout(world) * 2);
     world.sends("a", 1, len, Guarantee::Agreed);
     let took = world.run_until_rings(&[&healthy, &[faulty]], bound);
-    assert!(took >= world.options.timing.token_timeout, "excluded after {took:?}");
+    assert!(
+        took >= world.options.timing.token_timeout,
+        "excluded after {took:?}"
+    );
     assert_eq!(world.most_rings_since(&before, healthy.iter().copied()), 1);
     delivers_by(world, &healthy, start + bound);
-    let stalls = world.repairs.iter().filter(|(_, event)| matches!(event, NodeEvent::Stalled { .. }));
+    let stalls = world
+        .repairs
+        .iter()
+        .filter(|(_, event)| matches!(event, NodeEvent::Stalled { .. }));
     assert_eq!(stalls.count(), case.nodes, "each node reports it once");
     let mut executives = world.nodes().iter().flat_map(|node| &node.executive);
     assert!(executives.all(|node| node.ring().stats().given_up == Some(GatherCause::Stalled)));
@@ -184,11 +248,24 @@ fn if_nothing_helps_the_ring_continues_without_the_end_at_fault() {
     for (paths, faulty) in [(Paths::From(0), "a"), (Paths::To(1), "b")] {
         for delay_us in [100, 10_000] {
             matrix(seed!(), &[2, 3, 5], |case| {
-                let quality = Quality { delay: Duration::from_micros(delay_us), ..Quality::default() };
-                let mut world = cluster(case, Options { quality, ..Options::default() });
+                let quality = Quality {
+                    delay: Duration::from_micros(delay_us),
+                    ..Quality::default()
+                };
+                let mut world = cluster(
+                    case,
+                    Options {
+                        quality,
+                        ..Options::default()
+                    },
+                );
                 impair(&mut world, 0, paths, HOPELESS);
                 is_excluded(&mut world, case, 1_000, faulty);
-                assert!(resent(&world) < 100 * case.nodes as u64, "{} retransmissions", resent(&world));
+                assert!(
+                    resent(&world) < 100 * case.nodes as u64,
+                    "{} retransmissions",
+                    resent(&world)
+                );
                 world.end_faults();
                 world.finish();
             });
@@ -200,7 +277,13 @@ fn if_nothing_helps_the_ring_continues_without_the_end_at_fault() {
 fn the_sender_of_a_message_that_no_path_carries_is_excluded_and_returns() {
     matrix(seed!(), &[3, 5], |case| {
         let protection = Protection::HmacSha256(ClusterKey(vec![7; 128].into()));
-        let mut world = cluster(case, Options { protection, ..Options::default() });
+        let mut world = cluster(
+            case,
+            Options {
+                protection,
+                ..Options::default()
+            },
+        );
         (0..case.nodes).for_each(|node| impair(&mut world, 0, Paths::From(node), Content));
         // Splitting the frame may cut the pattern, but hardly in both messages.
         world.sends("a", 2, MARKED_BYTES, Guarantee::Agreed);
@@ -213,9 +296,10 @@ fn the_sender_of_a_message_that_no_path_carries_is_excluded_and_returns() {
 
 #[test]
 fn a_stall_during_recovery_excludes_the_end_at_fault() {
-    for (paths, faulty, healthy) in
-        [(Paths::From(0), "a", ["b", "c", "d"]), (Paths::To(1), "b", ["a", "c", "d"])]
-    {
+    for (paths, faulty, healthy) in [
+        (Paths::From(0), "a", ["b", "c", "d"]),
+        (Paths::To(1), "b", ["a", "c", "d"]),
+    ] {
         matrix(seed!(), &[5], |case| {
             let mut world = cluster(case, Options::default());
             impair(&mut world, 0, paths, HOPELESS);
@@ -239,9 +323,17 @@ fn a_node_that_stalls_the_ring_each_time_it_returns_stays_out_for_minutes() {
             for _ in 0..200 {
                 world.sends("a", 1, 1_000, Guarantee::Agreed);
                 world.run_for(Duration::from_secs(1));
-                assert!(healthy.iter().all(|name| world.is_quorate(name)), "{:?}", world.rings());
+                assert!(
+                    healthy.iter().all(|name| world.is_quorate(name)),
+                    "{:?}",
+                    world.rings()
+                );
             }
-            assert_eq!(world.most_rings_since(&before, healthy), 5, "three exclusions, two returns");
+            assert_eq!(
+                world.most_rings_since(&before, healthy),
+                5,
+                "three exclusions, two returns"
+            );
             world.check_invariants();
         });
     }
@@ -254,7 +346,11 @@ fn two_nodes_between_which_a_message_cannot_pass_stay_apart_most_of_the_time() {
         impair(&mut world, 0, Paths::From(0), HOPELESS);
         let before = world.rings_told();
         send_for(&mut world, 1_000, Duration::from_secs(60));
-        assert_eq!(world.most_rings_since(&before, ["a", "b"]), 5, "three splits, two merges");
+        assert_eq!(
+            world.most_rings_since(&before, ["a", "b"]),
+            5,
+            "three splits, two merges"
+        );
         world.end_faults();
         world.finish();
     });
@@ -262,8 +358,16 @@ fn two_nodes_between_which_a_message_cannot_pass_stay_apart_most_of_the_time() {
 
 /// A cluster in which the frames of one kind are lost on these paths, and whose last node leaves. Returns the other nodes.
 fn forms_without_frames(case: &Case, paths: Paths, kind: FrameKind) -> (World, Vec<&'static str>) {
-    let mut world = cluster(case, Options { protection: Protection::Cleartext, ..Options::default() });
-    let (last, others) = sim::world::matrix::NAMES[..case.nodes].split_last().expect("some nodes");
+    let mut world = cluster(
+        case,
+        Options {
+            protection: Protection::Cleartext,
+            ..Options::default()
+        },
+    );
+    let (last, others) = sim::world::matrix::NAMES[..case.nodes]
+        .split_last()
+        .expect("some nodes");
     impair(&mut world, 0, paths, Kind(kind));
     world.leave(last);
     (world, others.to_vec())
@@ -292,10 +396,18 @@ fn a_ring_forms_without_the_end_that_loses_all_tokens_of_a_kind() {
 
 #[test]
 fn a_token_that_is_always_lost_in_an_installed_ring_excludes_the_end_at_fault() {
-    for (paths, faulty, healthy) in [(Paths::From(1), "b", ["a", "c"]), (Paths::To(0), "a", ["b", "c"])] {
+    for (paths, faulty, healthy) in [
+        (Paths::From(1), "b", ["a", "c"]),
+        (Paths::To(0), "a", ["b", "c"]),
+    ] {
         matrix(seed!(), &[3], |case| {
-            let mut world =
-                cluster(case, Options { protection: Protection::Cleartext, ..Options::default() });
+            let mut world = cluster(
+                case,
+                Options {
+                    protection: Protection::Cleartext,
+                    ..Options::default()
+                },
+            );
             impair(&mut world, 0, paths, Kind(FrameKind::Token));
             world.sends("a", 1, 100, Guarantee::Safe);
             world.run_until_rings(&[&healthy, &[faulty]], failure_timeout(&world) * 2);
@@ -315,11 +427,20 @@ fn a_node_with_which_no_ring_forms_is_tried_ever_more_rarely() {
                 world.run_for(Duration::from_secs(60));
                 let stalls = (0..600).filter(|_| {
                     world.run_for(Duration::from_millis(100));
-                    assert!(healthy.iter().all(|name| world.is_quorate(name)), "{kind}, {paths:?}");
-                    world.nodes()[2].executive.as_ref().is_some_and(|node| !node.ring().is_operational())
+                    assert!(
+                        healthy.iter().all(|name| world.is_quorate(name)),
+                        "{kind}, {paths:?}"
+                    );
+                    world.nodes()[2]
+                        .executive
+                        .as_ref()
+                        .is_some_and(|node| !node.ring().is_operational())
                 });
                 let stalls = stalls.count();
-                assert!(stalls <= 60, "{kind}, {paths:?}: no ring in {stalls} of 600 samples");
+                assert!(
+                    stalls <= 60,
+                    "{kind}, {paths:?}: no ring in {stalls} of 600 samples"
+                );
                 world.check_invariants();
             });
         }
@@ -352,12 +473,19 @@ fn random_loss_and_slow_paths_lead_to_no_remedy_and_no_exclusion() {
     for (loss, delay_ms) in [(300, 1), (100, 60)] {
         matrix(seed!(), &[2, 3], |case| {
             let mut world = cluster(case, Options::default());
-            let slow = Quality { loss, delay: Duration::from_millis(delay_ms), ..Quality::default() };
+            let slow = Quality {
+                loss,
+                delay: Duration::from_millis(delay_ms),
+                ..Quality::default()
+            };
             (0..case.nodes).for_each(|from| world.network().set_path(from, 1, slow));
             let before = world.rings_told();
             send_for(&mut world, 4_000, Duration::from_secs(20));
             assert_eq!(world.repairs, []);
-            assert_eq!(world.most_rings_since(&before, case.names().iter().copied()), 0);
+            assert_eq!(
+                world.most_rings_since(&before, case.names().iter().copied()),
+                0
+            );
             case.finish(&mut world);
         });
     }

@@ -11,7 +11,10 @@ use sim::{
 const SEVEN: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
 
 fn options() -> Options {
-    Options { quorum: Some(votes::Options::default()), ..Options::default() }
+    Options {
+        quorum: Some(votes::Options::default()),
+        ..Options::default()
+    }
 }
 
 #[test]
@@ -54,7 +57,10 @@ fn a_node_that_was_paused_while_the_others_went_on_believes_nothing_when_it_wake
     world.run_until_quorate(&["a", "b", "c"], Duration::from_secs(5));
     for victim in ["c", "a", "b"] {
         world.pause(victim, Duration::from_secs(8));
-        let others: Vec<&str> = ["a", "b", "c"].into_iter().filter(|name| *name != victim).collect();
+        let others: Vec<&str> = ["a", "b", "c"]
+            .into_iter()
+            .filter(|name| *name != victim)
+            .collect();
         world.run_until_quorate(&others, Duration::from_secs(5));
         world.run_until_operational();
         world.run_until_quorate(&["a", "b", "c"], Duration::from_secs(15));
@@ -73,7 +79,10 @@ fn a_crash_costs_the_others_quorum_for_less_than_two_token_timeouts() {
     world.restart("c");
     world.run_until_operational();
     let took = world.run_until_quorate(&["a", "b", "c"], Duration::from_secs(5));
-    assert!(took < Duration::from_millis(100), "its old incarnation holds no lease: {took:?}");
+    assert!(
+        took < Duration::from_millis(100),
+        "its old incarnation holds no lease: {took:?}"
+    );
     world.finish();
 }
 
@@ -100,7 +109,14 @@ fn the_last_of_four_nodes_stands_when_they_go_one_by_one() {
         ..votes::Options::default()
     };
     let all = ["a", "b", "c", "d"];
-    let mut world = World::started(seed!(), all, Options { quorum: Some(quorum), ..Options::default() });
+    let mut world = World::started(
+        seed!(),
+        all,
+        Options {
+            quorum: Some(quorum),
+            ..Options::default()
+        },
+    );
     world.run_until_operational();
     world.run_until_quorate(&all, Duration::from_secs(5));
     for left in [3, 2, 1] {
@@ -120,9 +136,15 @@ fn the_last_of_four_nodes_stands_when_they_go_one_by_one() {
 fn a_tie_breaker_that_starts_again_waits_until_the_word_of_the_other_has_ended() {
     // A starts again alone and has no record of its last quorate ring, while B has not detected the crash. Found by
     // randomised simulation: `--seed 381 --first-nodes 2 --smooth --few-clients --keep 29,57,59`, with the schedules of that time.
-    let quorum = votes::Options { tie_breaker: Some(votes::TieBreaker::Lowest), ..votes::Options::default() };
+    let quorum = votes::Options {
+        tie_breaker: Some(votes::TieBreaker::Lowest),
+        ..votes::Options::default()
+    };
     for away in [0, 100, 300, 600, 900] {
-        let options = Options { quorum: Some(quorum.clone()), ..Options::default() };
+        let options = Options {
+            quorum: Some(quorum.clone()),
+            ..Options::default()
+        };
         let mut world = World::started(seed!(), ["a", "b"], options);
         world.run_until_operational();
         world.run_until_quorate(&["a", "b"], Duration::from_secs(5));
@@ -182,8 +204,18 @@ fn have_quorum_after_a_power_cut(forgets: bool) -> bool {
 fn the_votes_that_are_expected_outlive_a_power_cut_of_all_nodes_however_early_it_comes() {
     const ALL: [&str; 3] = ["a", "b", "c"];
     for wait in [0, 1, 2, 3, 5, 8, 20, 1_000] {
-        let quorum = votes::Options { expected_votes_tracking: true, ..votes::Options::default() };
-        let mut world = World::started(seed!(), ALL, Options { quorum: Some(quorum), ..Options::default() });
+        let quorum = votes::Options {
+            expected_votes_tracking: true,
+            ..votes::Options::default()
+        };
+        let mut world = World::started(
+            seed!(),
+            ALL,
+            Options {
+                quorum: Some(quorum),
+                ..Options::default()
+            },
+        );
         world.run_until_operational();
         world.run_until_quorate(&ALL, Duration::from_secs(5));
         world.set_expected("b", 5);
@@ -193,11 +225,17 @@ fn the_votes_that_are_expected_outlive_a_power_cut_of_all_nodes_however_early_it
         ALL.into_iter().for_each(|name| world.crash(name));
         ["a", "b"].into_iter().for_each(|name| world.restart(name));
         world.run_for(Duration::from_secs(10));
-        assert!(!told || !world.is_quorate("a"), "two of five after {wait} ms");
+        assert!(
+            !told || !world.is_quorate("a"),
+            "two of five after {wait} ms"
+        );
         world.restart("c");
         world.run_until_operational();
         world.run_until_quorate(&ALL, Duration::from_secs(5));
-        assert!(!told || world.expected_votes("a") == Some(5), "after {wait} ms");
+        assert!(
+            !told || world.expected_votes("a") == Some(5),
+            "after {wait} ms"
+        );
         world.finish();
     }
 }

@@ -53,7 +53,11 @@ fn a_process_that_dies_between_two_fragments_leaves_nothing_behind() {
     world.run_until_operational();
     world.sends("c", 1, 3_000_000, Guarantee::Agreed);
     world.run_for(Duration::from_millis(30));
-    let victim = world.clients().find(|client| client.node == 2 && !client.watcher).expect("one a node").id;
+    let victim = world
+        .clients()
+        .find(|client| client.node == 2 && !client.watcher)
+        .expect("one a node")
+        .id;
     world.kill_client(victim);
     world.each_sends(5, Guarantee::Agreed);
     world.run_until_delivered();
@@ -66,7 +70,10 @@ fn a_second_crash_during_recovery_loses_nothing_of_the_survivors() {
     for step in sample(0..40) {
         let mut world = World::new(seed!(), FIVE);
         world.run_until_operational();
-        world.quality(Quality { loss: 50, ..Quality::default() });
+        world.quality(Quality {
+            loss: 50,
+            ..Quality::default()
+        });
         world.each_sends(10, Guarantee::Safe);
         world.run_for(Duration::from_millis(5 + step % 5));
         world.crash("e");
@@ -85,7 +92,10 @@ fn recovery_under_heavy_loss_settles_once_the_loss_ends() {
     let mut world = World::new(seed!(), FIVE);
     world.run_until_operational();
     world.each_sends(100, Guarantee::Safe);
-    world.quality(Quality { loss: 400, ..Quality::default() });
+    world.quality(Quality {
+        loss: 400,
+        ..Quality::default()
+    });
     world.run_for(Duration::from_millis(500));
     world.crash("b");
     world.run_for(Duration::from_secs(10));
@@ -100,7 +110,14 @@ fn one_change_after_the_other_keeps_every_promise() {
     let mut dice = world.dice();
     world.run_until_operational();
     for _ in 0..20 {
-        world.each_sends(5, if dice.chance(500) { Guarantee::Safe } else { Guarantee::Agreed });
+        world.each_sends(
+            5,
+            if dice.chance(500) {
+                Guarantee::Safe
+            } else {
+                Guarantee::Agreed
+            },
+        );
         let one = *dice.pick(&FIVE);
         let others: Vec<&str> = FIVE.into_iter().filter(|name| *name != one).collect();
         world.cut([one], others);
@@ -148,7 +165,11 @@ fn one_gets_away(case: &Case, others_die: bool) {
         world.run_for(Duration::from_micros(500) * step);
         let survivors = &names[..case.nodes - 1];
         let one = survivors[usize::try_from(step).expect("small") % survivors.len()];
-        let others: Vec<&str> = survivors.iter().copied().filter(|name| *name != one).collect();
+        let others: Vec<&str> = survivors
+            .iter()
+            .copied()
+            .filter(|name| *name != one)
+            .collect();
         if others_die {
             others.iter().for_each(|name| world.crash(name));
         } else {
@@ -162,48 +183,70 @@ fn one_gets_away(case: &Case, others_die: bool) {
 
 #[test]
 fn one_member_installs_a_ring_and_all_others_go_on_without_it() {
-    Matrix::new(seed!()).nodes([3, 5, 8]).losses([0, 100]).play(|case| one_gets_away(case, false));
+    Matrix::new(seed!())
+        .nodes([3, 5, 8])
+        .losses([0, 100])
+        .play(|case| one_gets_away(case, false));
 }
 
 #[test]
 fn one_member_installs_a_ring_and_all_others_die() {
-    Matrix::new(seed!()).nodes([3, 5]).losses([0, 100]).play(|case| one_gets_away(case, true));
+    Matrix::new(seed!())
+        .nodes([3, 5])
+        .losses([0, 100])
+        .play(|case| one_gets_away(case, true));
 }
 
 #[test]
 fn a_large_backlog_of_an_old_ring_is_brought_in_bounded_time_and_once() {
     // One receiver misses nearly everything that the other nodes send. So all nodes hold thousands of undelivered
     // messages when another node crashes.
-    Matrix::new(seed!()).nodes([4]).losses([0, 10]).play(|case| {
-        let options = Options { window_size: 1500, max_messages: 500, ..Options::default() };
-        let mut world = case.starting(options);
-        world.run_until_operational();
-        for from in [0, 1, 3] {
-            let deaf = Quality { loss: 900, ..world.network_view().base() };
-            world.network().set_path(from, 2, deaf);
-        }
-        for name in ["a", "b"] {
-            world.sends(name, 10_000, 60, Guarantee::Safe);
-        }
-        world.run_for(Duration::from_millis(60));
-        world.crash("d");
-        world.network().heal(Quality::default());
-        let before = world.network_view().counts().sent;
-        let took = world.run_until_operational();
-        world.run_until_delivered();
-        let sent = world.network_view().counts().sent - before;
-        assert!(took < case.change_max(), "{took:?}");
-        // 20,000 messages fill a few thousand datagrams for two receivers each.
-        assert!(sent < 20_000, "{sent} datagrams");
-        case.finish(&mut world);
-    });
+    Matrix::new(seed!())
+        .nodes([4])
+        .losses([0, 10])
+        .play(|case| {
+            let options = Options {
+                window_size: 1500,
+                max_messages: 500,
+                ..Options::default()
+            };
+            let mut world = case.starting(options);
+            world.run_until_operational();
+            for from in [0, 1, 3] {
+                let deaf = Quality {
+                    loss: 900,
+                    ..world.network_view().base()
+                };
+                world.network().set_path(from, 2, deaf);
+            }
+            for name in ["a", "b"] {
+                world.sends(name, 10_000, 60, Guarantee::Safe);
+            }
+            world.run_for(Duration::from_millis(60));
+            world.crash("d");
+            world.network().heal(Quality::default());
+            let before = world.network_view().counts().sent;
+            let took = world.run_until_operational();
+            world.run_until_delivered();
+            let sent = world.network_view().counts().sent - before;
+            assert!(took < case.change_max(), "{took:?}");
+            // 20,000 messages fill a few thousand datagrams for two receivers each.
+            assert!(sent < 20_000, "{sent} datagrams");
+            case.finish(&mut world);
+        });
 }
 
 #[test]
 fn a_thousand_changes_leave_nothing_behind() {
     // The number of lines in a node's debug output measures the state that it holds.
-    let mut world =
-        World::started(seed!(), ["a", "b", "c"], Options { groups: vec!["alpha"], ..Options::default() });
+    let mut world = World::started(
+        seed!(),
+        ["a", "b", "c"],
+        Options {
+            groups: vec!["alpha"],
+            ..Options::default()
+        },
+    );
     world.run_until_operational();
     let mut sizes = Vec::new();
     let restarts = short_or(100, 500);
@@ -219,6 +262,9 @@ fn a_thousand_changes_leave_nothing_behind() {
             sizes.push(format!("{executive:#?}").lines().count());
         }
     }
-    assert!(sizes.iter().max() <= sizes.iter().min().map(|least| least + least / 10).as_ref(), "{sizes:?}");
+    assert!(
+        sizes.iter().max() <= sizes.iter().min().map(|least| least + least / 10).as_ref(),
+        "{sizes:?}"
+    );
     world.finish();
 }

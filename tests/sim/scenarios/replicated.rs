@@ -32,23 +32,42 @@ use self::process::{Process, Role};
 
 #[test]
 fn random_histories_of_the_map_and_the_lock_are_linearizable() {
-    let number =
-        |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
+    let number = |name, default| {
+        std::env::var(name)
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(default)
+    };
     let (from, seeds): (u64, u64) = (number("FROM", 0), number("SEEDS", 56));
     let (mut totals, mut failures) = ([0; 7], Vec::new());
     for seed in from..from + seeds {
         match play(seed, None) {
-            Ok(counts) => totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count),
+            Ok(counts) => totals
+                .iter_mut()
+                .zip(counts)
+                .for_each(|(total, count)| *total += count),
             Err(story) => failures.push(format!("FROM={seed} SEEDS=1: {story}")),
         }
     }
-    let [calls, unknown, refused, tenures, losses, forced, generations] = totals;
+    let [
+        calls,
+        unknown,
+        refused,
+        tenures,
+        losses,
+        forced,
+        generations,
+    ] = totals;
     println!(
         "{seeds} seeds, {} failed: {calls} calls, {unknown} of unknown outcome, {refused} refused; {generations} states were created, \
          {forced} by force; {tenures} holders, {losses} lost the lock",
         failures.len()
     );
-    assert!(failures.is_empty(), "{}", failures[..failures.len().min(8)].join("\n"));
+    assert!(
+        failures.is_empty(),
+        "{}",
+        failures[..failures.len().min(8)].join("\n")
+    );
 }
 
 #[test]
@@ -59,8 +78,9 @@ fn the_checker_catches_each_planted_fault() {
         (Planted::NoLeaseWait, "the lock "),
     ] {
         let is_caught = |seed| {
-            play(seed, Some(planted))
-                .is_err_and(|story| story.starts_with(symptom) && story.contains("not linearizable"))
+            play(seed, Some(planted)).is_err_and(|story| {
+                story.starts_with(symptom) && story.contains("not linearizable")
+            })
         };
         let seed = (0..500).find(|&seed| is_caught(seed));
         println!("{planted:?}: seed {seed:?}");
@@ -71,7 +91,9 @@ fn the_checker_catches_each_planted_fault() {
 #[test]
 fn waiters_keep_their_order_through_a_partition() {
     let mut run = Run::new(1, Shape::Fixed, 3, None);
-    run.processes = [2, 0, 1, 2, 1, 0].map(|node| Process::new(node, false, &mut run.records)).into();
+    run.processes = [2, 0, 1, 2, 1, 0]
+        .map(|node| Process::new(node, false, &mut run.records))
+        .into();
     run.is_calling = false;
     run.run_for(Duration::from_secs(1));
     // Nobody gets the lock in the first seconds of a ring.
@@ -86,8 +108,9 @@ fn waiters_keep_their_order_through_a_partition() {
     let mut order = Vec::new();
     for _ in 0..60_000 {
         run.run_for(Duration::from_millis(1));
-        let served: Vec<_> =
-            (0..6).filter(|index| run.processes[*index].successes > 0 && !order.contains(index)).collect();
+        let served: Vec<_> = (0..6)
+            .filter(|index| run.processes[*index].successes > 0 && !order.contains(index))
+            .collect();
         order.extend(served);
     }
     assert_eq!(order, [5, 4, 3, 2, 1, 0]);
@@ -103,29 +126,45 @@ fn the_side_with_the_arbiters_vote_goes_on_and_one_that_gets_it_late_waits_for_t
     assert!(run.world.is_quorate("b"));
     run.world.heal();
     assert_eq!(run.progress(), [true; 4]);
-    assert_eq!(run.finish().map(|counts| counts[6]), Ok(1), "the state is kept");
+    assert_eq!(
+        run.finish().map(|counts| counts[6]),
+        Ok(1),
+        "the state is kept"
+    );
 }
 
 #[test]
 fn with_an_arbiter_either_node_of_a_pair_goes_on_alone() {
     let mut run = Run::with_both(Shape::Arbiter, 2);
-    for (node, survivors) in [(0, [false, true, false, true]), (1, [true, false, true, false])] {
+    for (node, survivors) in [
+        (0, [false, true, false, true]),
+        (1, [true, false, true, false]),
+    ] {
         run.world.power_off(node);
         assert_eq!(run.progress(), survivors);
         run.world.set_powered(node, true);
         run.repair();
         assert_eq!(run.progress(), [true; 4]);
     }
-    assert_eq!(run.finish().map(|counts| counts[6]), Ok(1), "the state is kept");
+    assert_eq!(
+        run.finish().map(|counts| counts[6]),
+        Ok(1),
+        "the state is kept"
+    );
 }
 
 #[test]
 fn a_ring_that_forms_before_the_join_does_not_make_a_contender_think_it_is_alone() {
     let mut contender = Contender::default();
     contender.request(1, Duration::MAX, false);
-    let ring =
-        cpg::Event::TotemConfigurationChange { ring: cpg::RingId { nodeid: 1, seq: 8 }, members: vec![1, 2] };
-    contender.handle_event(Duration::ZERO, ring).and(contender.advance(Duration::ZERO)).expect("no error");
+    let ring = cpg::Event::TotemConfigurationChange {
+        ring: cpg::RingId { nodeid: 1, seq: 8 },
+        members: vec![1, 2],
+    };
+    contender
+        .handle_event(Duration::ZERO, ring)
+        .and(contender.advance(Duration::ZERO))
+        .expect("no error");
     assert_eq!(contender.group().poll_message(), None);
 }
 
@@ -230,7 +269,9 @@ fn play(seed: u64, planted: Option<Planted>) -> Result<[usize; 7], String> {
         run.run_for(lead);
         run.strike(is_mild);
         let length = *run.rng.pick(&[3, 300, 1500, 2500, 6000]);
-        let length = run.rng.duration(Duration::from_millis(length / 3)..Duration::from_millis(length));
+        let length = run
+            .rng
+            .duration(Duration::from_millis(length / 3)..Duration::from_millis(length));
         run.run_for(length);
         if is_mild {
             run.repair();
@@ -254,8 +295,9 @@ fn play(seed: u64, planted: Option<Planted>) -> Result<[usize; 7], String> {
 
 impl Run {
     fn new(seed: u64, shape: Shape, nodes: usize, planted: Option<Planted>) -> Self {
-        let repeat =
-            format!("FROM={seed} SEEDS=1 cargo test --workspace --test simulator replicated::random");
+        let repeat = format!(
+            "FROM={seed} SEEDS=1 cargo test --workspace --test simulator replicated::random"
+        );
         let options = Options {
             quorum: Some(votes::Options {
                 last_man_standing: shape == Shape::Shrinking,
@@ -266,18 +308,41 @@ impl Run {
             crash_notifiers: seed.is_multiple_of(2),
             ..Options::default()
         };
-        let seed = Seed { value: seed, repeat };
+        let seed = Seed {
+            value: seed,
+            repeat,
+        };
         let mut world = match shape {
-            Shape::Fixed | Shape::Shrinking => World::started(seed, NAMES[..nodes].iter().copied(), options),
+            Shape::Fixed | Shape::Shrinking => {
+                World::started(seed, NAMES[..nodes].iter().copied(), options)
+            }
             Shape::Arbiter => {
-                let arbiters = if seed.value % 4 == 3 { &[0, 1, 2][..] } else { &[0] };
-                let Options { groups, crash_notifiers, .. } = options;
-                let options = Options { groups, crash_notifiers, ..arbitration::options(nodes, arbiters) };
+                let arbiters = if seed.value % 4 == 3 {
+                    &[0, 1, 2][..]
+                } else {
+                    &[0]
+                };
+                let Options {
+                    groups,
+                    crash_notifiers,
+                    ..
+                } = options;
+                let options = Options {
+                    groups,
+                    crash_notifiers,
+                    ..arbitration::options(nodes, arbiters)
+                };
                 arbitration::cluster(seed, nodes, options)
             }
             Shape::Changing => voters::cluster(seed, nodes, options),
         };
-        let (rng, records) = (world.dice(), Records { planted, ..Records::default() });
+        let (rng, records) = (
+            world.dice(),
+            Records {
+                planted,
+                ..Records::default()
+            },
+        );
         Self {
             world,
             shape,
@@ -308,7 +373,8 @@ impl Run {
     }
 
     fn start(&mut self, node: usize, is_map: bool) {
-        self.processes.push(Process::new(node, is_map, &mut self.records));
+        self.processes
+            .push(Process::new(node, is_map, &mut self.records));
     }
 
     /// Returns its node, and whether it had a map.
@@ -348,13 +414,26 @@ impl Run {
             let now = self.now();
             if self.is_calling && self.next_call <= now {
                 self.call();
-                self.next_call = now + self.rng.duration(Duration::ZERO..Duration::from_millis(200));
+                self.next_call = now
+                    + self
+                        .rng
+                        .duration(Duration::ZERO..Duration::from_millis(200));
             }
             let due = |process: &Process| process.wakes_at.max(process.stopped_until);
-            while let Some(index) = self.processes.iter().position(|process| due(process) <= now) {
-                if let Err(error) = self.processes[index].run(now, &mut self.world, &mut self.records) {
+            while let Some(index) = self
+                .processes
+                .iter()
+                .position(|process| due(process) <= now)
+            {
+                if let Err(error) =
+                    self.processes[index].run(now, &mut self.world, &mut self.records)
+                {
                     // Only force, or a replica that was away or whose node was removed, allows for a second state.
-                    let Process { was_away, was_disconnected, .. } = self.processes[index];
+                    let Process {
+                        was_away,
+                        was_disconnected,
+                        ..
+                    } = self.processes[index];
                     let may_be_removed = was_disconnected && self.shape == Shape::Changing;
                     let is_allowed = was_away || may_be_removed || self.records.forced > 0;
                     if !(matches!(error, Error::StateLost) && is_allowed) {
@@ -365,9 +444,18 @@ impl Run {
                 }
             }
             let call = self.is_calling.then_some(self.next_call);
-            let next = self.processes.iter().map(due).chain(call).fold(end, Duration::min);
+            let next = self
+                .processes
+                .iter()
+                .map(due)
+                .chain(call)
+                .fold(end, Duration::min);
             for (client, incoming) in self.world.receive_raw(Instant::ZERO + next) {
-                if let Some(process) = self.processes.iter_mut().find(|process| process.owns(client)) {
+                if let Some(process) = self
+                    .processes
+                    .iter_mut()
+                    .find(|process| process.owns(client))
+                {
                     process.receive(incoming);
                 }
             }
@@ -380,7 +468,9 @@ impl Run {
         if !is_mild {
             self.propose(node);
             let longest = *self.rng.pick(&[5, 50, 3000]);
-            let time = self.rng.duration(Duration::ZERO..Duration::from_millis(longest));
+            let time = self
+                .rng
+                .duration(Duration::ZERO..Duration::from_millis(longest));
             self.run_for(time);
         } else if listed.len() > 3 || !listed.contains(&node) {
             self.change(node);
@@ -403,19 +493,33 @@ impl Run {
                 0 | 1 => cut_arbiter(&mut self.world, node, arbiter),
                 2 => self.world.stop_arbiter(arbiter),
                 3 => self.world.start_arbiter(arbiter),
-                4 => self.world.arbiters.network.heal(sim::network::Quality::default()),
+                4 => self
+                    .world
+                    .arbiters
+                    .network
+                    .heal(sim::network::Quality::default()),
                 _ => {}
             }
         }
-        let pause = self.rng.duration(Duration::from_millis(100)..Duration::from_secs(6));
+        let pause = self
+            .rng
+            .duration(Duration::from_millis(100)..Duration::from_secs(6));
         let kind = self.rng.index(if is_mild { 6 } else { 17 });
-        self.world.tell(|| format!("fault {kind}: node index {node}, process index {index}, {pause:?}"));
+        self.world
+            .tell(|| format!("fault {kind}: node index {node}, process index {index}, {pause:?}"));
         match kind {
             0 | 6 | 7 => {
                 self.world.heal();
-                let sides = if kind == 0 { 1 << node } else { self.rng.below(1 << nodes) };
-                let side =
-                    |bit| (0..nodes).filter(move |node| sides >> node & 1 == bit).map(|node| NAMES[node]);
+                let sides = if kind == 0 {
+                    1 << node
+                } else {
+                    self.rng.below(1 << nodes)
+                };
+                let side = |bit| {
+                    (0..nodes)
+                        .filter(move |node| sides >> node & 1 == bit)
+                        .map(|node| NAMES[node])
+                };
                 self.world.cut(side(0), side(1));
             }
             1 => self.world.stop(node, End::Crashed),
@@ -426,7 +530,9 @@ impl Run {
                 self.start(if is_mild { own } else { node }, is_map);
             }
             5 => self.processes[index].stopped_until = self.now() + pause,
-            9 => self.world.cut_one_way(NAMES[node], NAMES[(node + 1) % nodes]),
+            9 => self
+                .world
+                .cut_one_way(NAMES[node], NAMES[(node + 1) % nodes]),
             10 => self.start(node, true),
             11 => {
                 (0..nodes)
@@ -434,7 +540,10 @@ impl Run {
                     .for_each(|node| self.world.stop(node, End::Crashed));
                 self.start_daemons();
             }
-            12 => self.world.quality(sim::network::Quality { loss: 150, ..self.world.options.quality }),
+            12 => self.world.quality(sim::network::Quality {
+                loss: 150,
+                ..self.world.options.quality
+            }),
             13 => {
                 for process in self.processes.iter_mut().filter(|_| self.rng.chance(800)) {
                     process.overrun(&mut self.world);
@@ -453,7 +562,9 @@ impl Run {
             _ => self.repair(),
         }
         // A process notices at once that its daemon has ended.
-        self.processes.iter_mut().for_each(|process| process.wakes_at = Duration::ZERO);
+        self.processes
+            .iter_mut()
+            .for_each(|process| process.wakes_at = Duration::ZERO);
     }
 
     /// One process is stopped and loses its connection. All other replicas are replaced by one without a state.
@@ -462,7 +573,10 @@ impl Run {
         process.overrun(&mut self.world);
         process.stopped_until = now + pause;
         let node = process.node;
-        for other in (0..self.processes.len()).rev().filter(|other| *other != index) {
+        for other in (0..self.processes.len())
+            .rev()
+            .filter(|other| *other != index)
+        {
             if matches!(self.processes[other].role, Role::Map { .. }) {
                 self.kill(other);
             }
@@ -479,7 +593,10 @@ impl Run {
         self.world.heal();
         self.start_daemons();
         if self.shape == Shape::Arbiter {
-            self.world.arbiters.network.heal(sim::network::Quality::default());
+            self.world
+                .arbiters
+                .network
+                .heal(sim::network::Quality::default());
             (0..ArbiterMachines::COUNT).for_each(|arbiter| self.world.start_arbiter(arbiter));
         }
     }
@@ -495,14 +612,21 @@ impl Run {
     /// Which processes complete calls, once the cluster has had time to settle.
     fn progress(&mut self) -> Vec<bool> {
         self.run_for(Duration::from_secs(10));
-        self.processes.iter_mut().for_each(|process| process.successes = 0);
+        self.processes
+            .iter_mut()
+            .for_each(|process| process.successes = 0);
         self.run_for(Duration::from_secs(20));
-        self.processes.iter().map(|process| process.successes > 0).collect()
+        self.processes
+            .iter()
+            .map(|process| process.successes > 0)
+            .collect()
     }
 
     /// Whether each process completes a call in time.
     fn all_progress(&mut self) -> bool {
-        self.processes.iter_mut().for_each(|process| process.successes = 0);
+        self.processes
+            .iter_mut()
+            .for_each(|process| process.successes = 0);
         let mut stuck = 0;
         for round in 0..240 {
             // A node that was leaving has ended by now.
@@ -515,7 +639,11 @@ impl Run {
             if self.processes.iter().all(|process| process.successes > 1) {
                 return true;
             }
-            stuck = if self.waits().contains(&Some(Wait::Replicas)) { stuck + 1 } else { 0 };
+            stuck = if self.waits().contains(&Some(Wait::Replicas)) {
+                stuck + 1
+            } else {
+                0
+            };
             if stuck > 60 {
                 break;
             }
@@ -524,14 +652,19 @@ impl Run {
     }
 
     fn waits(&mut self) -> Vec<Option<Wait>> {
-        self.processes.iter_mut().map(|process| process.participant().waits_for()).collect()
+        self.processes
+            .iter_mut()
+            .map(|process| process.participant().waits_for())
+            .collect()
     }
 
     fn force(&mut self) {
         self.records.forced += 1;
         let now = self.now();
-        let Some(process) =
-            self.processes.iter_mut().find(|process| matches!(process.role, Role::Map { .. }))
+        let Some(process) = self
+            .processes
+            .iter_mut()
+            .find(|process| matches!(process.role, Role::Map { .. }))
         else {
             return;
         };
@@ -545,7 +678,10 @@ impl Run {
         // The end state belongs to the history, so that no write can be lost unnoticed.
         self.is_calling = false;
         self.run_for(Duration::from_millis(100));
-        let reader = self.processes.iter().position(|process| matches!(process.role, Role::Map { .. }));
+        let reader = self
+            .processes
+            .iter()
+            .position(|process| matches!(process.role, Role::Map { .. }));
         for (key, reader) in (0..self.calls / 16 + 3).zip(reader.into_iter().cycle()) {
             let now = self.now();
             self.processes[reader].call(now, &mut self.records, key, KeyCall::Get);
@@ -554,13 +690,26 @@ impl Run {
         while !self.processes.is_empty() {
             self.kill(0);
         }
-        let Records { operations, unknown, refused, tenures, losses, forced, .. } = self.records;
+        let Records {
+            operations,
+            unknown,
+            refused,
+            tenures,
+            losses,
+            forced,
+            ..
+        } = self.records;
         for (index, calls) in operations.values().enumerate() {
             let mut calls = [&calls[..], &unknown].concat();
             // Force keeps an unknown part of the old state.
             if forced > 0 && index + 1 == operations.len() {
-                let earlier =
-                    operations.values().take(index).flatten().chain(&unknown).map(|call| call.key).max();
+                let earlier = operations
+                    .values()
+                    .take(index)
+                    .flatten()
+                    .chain(&unknown)
+                    .map(|call| call.key)
+                    .max();
                 calls.retain(|call| Some(call.key) > earlier);
             }
             histories::check_map(&calls)?;

@@ -95,67 +95,93 @@ fn a_node_that_lost_its_disk_gets_no_ring_id_twice() {
 
 /// For each client on another node: how many processes of this node it was notified of as lost, and as joined.
 fn comings_and_goings(world: &World, node: usize) -> Vec<(usize, usize)> {
-    let others = world.history.clients.values().filter(|client| client.node != node && !client.watcher);
+    let others = world
+        .history
+        .clients
+        .values()
+        .filter(|client| client.node != node && !client.watcher);
     let nodeid = world.history.nodes[node].nodeid;
-    let of_node =
-        |list: &[(Process, Reason)]| list.iter().filter(|(process, _)| process.node == nodeid).count();
+    let of_node = |list: &[(Process, Reason)]| {
+        list.iter()
+            .filter(|(process, _)| process.node == nodeid)
+            .count()
+    };
     let counts = others.map(|client| {
-        client.seen.iter().fold((0, 0), |(gone, come), seen| match &seen.what {
-            What::View { joined, left, .. } => (gone + of_node(left), come + of_node(joined)),
-            _ => (gone, come),
-        })
+        client
+            .seen
+            .iter()
+            .fold((0, 0), |(gone, come), seen| match &seen.what {
+                What::View { joined, left, .. } => (gone + of_node(left), come + of_node(joined)),
+                _ => (gone, come),
+            })
     });
     counts.collect()
 }
 
 #[test]
 fn a_representative_that_restarts_unnoticed_costs_no_timeout_and_is_told_of_as_gone_and_come() {
-    Matrix::new(seed!()).nodes([2, 3, 5, 8]).losses([0, 10, 100]).rounds(5).play(|case| {
-        for wait in [0, 1, 20, 200] {
-            let mut world = case.cluster();
-            world.run_for(Duration::from_secs(2));
-            world.each_sends(5, Guarantee::Agreed);
-            world.run_until_delivered();
-            let before = comings_and_goings(&world, 0);
-            world.crash("a");
-            world.run_for(Duration::from_millis(wait));
-            world.restart("a");
-            let took = world.run_until_operational();
-            world.each_sends(5, Guarantee::Safe);
-            case.finish(&mut world);
-            assert!(took < case.timing().token_timeout, "after {wait} ms: {took:?}");
-            let after = comings_and_goings(&world, 0);
-            let changes =
-                before.iter().zip(&after).map(|(before, after)| (after.0 - before.0, after.1 - before.1));
-            assert_eq!(changes.collect::<Vec<_>>(), vec![(1, 1); case.nodes - 1], "after {wait} ms");
-        }
-    });
+    Matrix::new(seed!())
+        .nodes([2, 3, 5, 8])
+        .losses([0, 10, 100])
+        .rounds(5)
+        .play(|case| {
+            for wait in [0, 1, 20, 200] {
+                let mut world = case.cluster();
+                world.run_for(Duration::from_secs(2));
+                world.each_sends(5, Guarantee::Agreed);
+                world.run_until_delivered();
+                let before = comings_and_goings(&world, 0);
+                world.crash("a");
+                world.run_for(Duration::from_millis(wait));
+                world.restart("a");
+                let took = world.run_until_operational();
+                world.each_sends(5, Guarantee::Safe);
+                case.finish(&mut world);
+                assert!(
+                    took < case.timing().token_timeout,
+                    "after {wait} ms: {took:?}"
+                );
+                let after = comings_and_goings(&world, 0);
+                let changes = before
+                    .iter()
+                    .zip(&after)
+                    .map(|(before, after)| (after.0 - before.0, after.1 - before.1));
+                assert_eq!(
+                    changes.collect::<Vec<_>>(),
+                    vec![(1, 1); case.nodes - 1],
+                    "after {wait} ms"
+                );
+            }
+        });
 }
 
 #[test]
 fn a_representative_whose_disk_went_back_gets_no_ring_id_twice() {
-    Matrix::new(seed!()).nodes([2, 3, 5]).losses([0, 100]).play(|case| {
-        for (step, share) in [0, 0, 4, 8, 4, 8].into_iter().enumerate() {
-            let mut world = case.cluster();
-            let others = case.names().iter().copied().skip(1);
-            // Form a few more rings, so that the disk has earlier states.
-            for _ in 0..3 {
+    Matrix::new(seed!())
+        .nodes([2, 3, 5])
+        .losses([0, 100])
+        .play(|case| {
+            for (step, share) in [0, 0, 4, 8, 4, 8].into_iter().enumerate() {
+                let mut world = case.cluster();
+                let others = case.names().iter().copied().skip(1);
+                // Form a few more rings, so that the disk has earlier states.
+                for _ in 0..3 {
+                    world.crash("a");
+                    world.restart("a");
+                    world.run_until_operational();
+                }
+                let stored = world.nodes()[0].disk.ring_seq();
                 world.crash("a");
+                if step % 2 == 1 {
+                    world.run_until_operational();
+                }
+                world.roll_disk_back("a", RingSeq(stored.0 * share / 10));
                 world.restart("a");
+                world.each_sends(5, Guarantee::Agreed);
                 world.run_until_operational();
-            }
-            let stored = world.nodes()[0].disk.ring_seq();
-            world.crash("a");
-            if step % 2 == 1 {
+                world.cut(["a"], others);
                 world.run_until_operational();
+                case.finish(&mut world);
             }
-            world.roll_disk_back("a", RingSeq(stored.0 * share / 10));
-            world.restart("a");
-            world.each_sends(5, Guarantee::Agreed);
-            world.run_until_operational();
-            world.cut(["a"], others);
-            world.run_until_operational();
-            case.finish(&mut world);
-        }
-    });
+        });
 }

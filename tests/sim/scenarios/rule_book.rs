@@ -15,20 +15,36 @@ struct Rule {
 #[test]
 fn each_rule_names_its_switches_and_has_a_row_in_the_protocols_table() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let read = |path| fs::read_to_string(top.join(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
-    let (source, document) = (read("protocol/src/ring/rules.rs"), read("docs/internals/protocol.md"));
+    let read =
+        |path| fs::read_to_string(top.join(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
+    let (source, document) = (
+        read("protocol/src/ring/rules.rs"),
+        read("docs/internals/protocol.md"),
+    );
     let rules = rules(&source);
     assert!(rules.len() > 30, "{rules:?}");
     for rule in &rules {
-        assert_eq!(rule.documented, rule.switches, "{}: its documentation and its body", rule.name);
+        assert_eq!(
+            rule.documented, rule.switches,
+            "{}: its documentation and its body",
+            rule.name
+        );
         let start = format!("| `{}` |", rule.name);
         let row = document.lines().find(|line| line.starts_with(&start));
-        let row = row.unwrap_or_else(|| panic!("docs/internals/protocol.md has no row for {}", rule.name));
+        let row = row
+            .unwrap_or_else(|| panic!("docs/internals/protocol.md has no row for {}", rule.name));
         for switch in &rule.switches {
-            assert!(row.contains(&format!("`{switch}`")), "{}: the row lacks {switch}", rule.name);
+            assert!(
+                row.contains(&format!("`{switch}`")),
+                "{}: the row lacks {switch}",
+                rule.name
+            );
         }
     }
-    let table = document.lines().skip_while(|line| !line.starts_with("| rule | what holds |")).skip(2);
+    let table = document
+        .lines()
+        .skip_while(|line| !line.starts_with("| rule | what holds |"))
+        .skip(2);
     let rows = table.take_while(|line| line.starts_with('|')).count();
     assert_eq!(rows, rules.len(), "rows for rules that are no more");
 }
@@ -37,17 +53,31 @@ fn rules(source: &str) -> Vec<Rule> {
     let mut rules: Vec<Rule> = Vec::new();
     let mut documented = BTreeSet::new();
     for line in source.lines() {
-        if let Some((_, switches)) = line.strip_prefix("///").and_then(|text| text.split_once("Broken by: "))
+        if let Some((_, switches)) = line
+            .strip_prefix("///")
+            .and_then(|text| text.split_once("Broken by: "))
         {
-            documented = switches.trim_end_matches('.').split(", ").map(str::to_owned).collect();
+            documented = switches
+                .trim_end_matches('.')
+                .split(", ")
+                .map(str::to_owned)
+                .collect();
         } else if let Some(rest) = line.strip_prefix("pub(super) fn ") {
             let name = rest.split('(').next().unwrap_or_default().to_owned();
             let documented = std::mem::take(&mut documented);
-            rules.push(Rule { name, documented, switches: BTreeSet::new() });
+            rules.push(Rule {
+                name,
+                documented,
+                switches: BTreeSet::new(),
+            });
         }
         for part in line.split("mutant!(").skip(1) {
             let switch = part.split(')').next().unwrap_or_default().to_owned();
-            rules.last_mut().expect("switches stand in functions").switches.insert(switch);
+            rules
+                .last_mut()
+                .expect("switches stand in functions")
+                .switches
+                .insert(switch);
         }
     }
     rules

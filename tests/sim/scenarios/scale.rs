@@ -31,12 +31,18 @@ fn survives(seed: Seed, nodes: usize) {
     let replaced = world.run_until_operational();
     world.each_sends(2, Guarantee::Safe);
     world.finish();
-    let bounds = (timing.listen + membership_bound(timing, nodes), membership_bound(timing, nodes));
+    let bounds = (
+        timing.listen + membership_bound(timing, nodes),
+        membership_bound(timing, nodes),
+    );
     println!(
         "{nodes} nodes: one ring after {formed:?} (bound {:?}), a quarter replaced after {replaced:?} (bound {:?})",
         bounds.0, bounds.1
     );
-    assert!(formed <= bounds.0 && replaced <= bounds.1, "{formed:?} and {replaced:?}, bounds {bounds:?}");
+    assert!(
+        formed <= bounds.0 && replaced <= bounds.1,
+        "{formed:?} and {replaced:?}, bounds {bounds:?}"
+    );
 }
 
 /// The limit for one change of membership. Detection and agreement take as long as the timers. The commit token makes

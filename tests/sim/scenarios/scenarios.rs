@@ -15,11 +15,19 @@ struct Row<'a> {
 fn every_scenario_has_a_row_and_every_named_test_exists() {
     let (top, document) = document();
     let rows: Vec<Row<'_>> = document.lines().filter_map(row).collect();
-    assert!(rows.is_sorted_by_key(|row| row.number), "the rows are in order");
+    assert!(
+        rows.is_sorted_by_key(|row| row.number),
+        "the rows are in order"
+    );
     let count = format!("The table has {} faults", rows.len());
     assert!(document.contains(&count), "the document must say: {count}");
-    let uncovered =
-        document.lines().filter_map(|line| line.strip_prefix("- Scenario ")?.split(':').next()?.parse().ok());
+    let uncovered = document.lines().filter_map(|line| {
+        line.strip_prefix("- Scenario ")?
+            .split(':')
+            .next()?
+            .parse()
+            .ok()
+    });
     let mut numbers: Vec<usize> = rows.iter().map(|row| row.number).chain(uncovered).collect();
     numbers.sort_unstable();
     assert_eq!(
@@ -42,15 +50,26 @@ fn every_scenario_has_a_row_and_every_named_test_exists() {
 #[test]
 fn every_attack_has_a_test_that_exists() {
     let (top, document) = document();
-    let section = document.split("\n## ").find(|section| section.starts_with("Attacks\n"));
-    let lines = section.expect("there is such a section").lines().skip_while(|line| !line.starts_with('|'));
+    let section = document
+        .split("\n## ")
+        .find(|section| section.starts_with("Attacks\n"));
+    let lines = section
+        .expect("there is such a section")
+        .lines()
+        .skip_while(|line| !line.starts_with('|'));
     let rows = lines.take_while(|line| line.starts_with('|')).skip(2);
     let mut count = 0;
     for row in rows {
-        let named =
-            row.strip_suffix('|').and_then(|row| row.rsplit('|').next()).map(names).unwrap_or_default();
+        let named = row
+            .strip_suffix('|')
+            .and_then(|row| row.rsplit('|').next())
+            .map(names)
+            .unwrap_or_default();
         assert!(!named.is_empty(), "{row}");
-        let missing: Vec<&str> = named.into_iter().filter(|name| !exists(&top, name)).collect();
+        let missing: Vec<&str> = named
+            .into_iter()
+            .filter(|name| !exists(&top, name))
+            .collect();
         assert!(missing.is_empty(), "there is no test {missing:?}");
         count += 1;
     }
@@ -61,11 +80,16 @@ fn every_attack_has_a_test_that_exists() {
 fn every_row_of_the_threat_model_is_attacked() {
     let (top, document) = document();
     let policy = fs::read_to_string(top.join("SECURITY.md")).expect("the policy is there");
-    let attackers: Vec<&str> =
-        policy.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next()).collect();
+    let attackers: Vec<&str> = policy
+        .lines()
+        .filter_map(|line| line.strip_prefix("| ")?.split(" | ").next())
+        .collect();
     assert!(attackers.len() > 10, "{attackers:?}");
     for attacker in attackers {
-        assert!(document.contains(&format!("\n| {attacker} | ")), "no test has this attacker: {attacker}");
+        assert!(
+            document.contains(&format!("\n| {attacker} | ")),
+            "no test has this attacker: {attacker}"
+        );
     }
 }
 
@@ -78,8 +102,15 @@ fn every_file_of_scenarios_is_compiled() {
             if path.is_dir() {
                 check(&path, &path.with_extension("rs"));
             } else if path != parent {
-                let name = path.file_stem().expect("a file has a name").to_string_lossy();
-                assert!(declarations.contains(&format!("mod {name};")), "{} is no module", path.display());
+                let name = path
+                    .file_stem()
+                    .expect("a file has a name")
+                    .to_string_lossy();
+                assert!(
+                    declarations.contains(&format!("mod {name};")),
+                    "{} is no module",
+                    path.display()
+                );
             }
         }
     }
@@ -90,7 +121,10 @@ fn every_file_of_scenarios_is_compiled() {
 /// The top of the workspace, and the document.
 fn document() -> (PathBuf, String) {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    (top.clone(), fs::read_to_string(top.join("docs/internals/testing.md")).expect("the tables are there"))
+    (
+        top.clone(),
+        fs::read_to_string(top.join("docs/internals/testing.md")).expect("the tables are there"),
+    )
 }
 
 /// The names in this text, which are between backticks.
@@ -100,24 +134,38 @@ fn names(text: &str) -> Vec<&str> {
 
 /// Parses a row of the table. `None` for the heading and other lines.
 fn row(line: &str) -> Option<Row<'_>> {
-    let mut cells = line.strip_prefix('|')?.strip_suffix('|')?.split('|').map(str::trim);
+    let mut cells = line
+        .strip_prefix('|')?
+        .strip_suffix('|')?
+        .split('|')
+        .map(str::trim);
     let number = cells.next()?.parse().ok()?;
-    Some(Row { number, tests: cells.next_back()? })
+    Some(Row {
+        number,
+        tests: cells.next_back()?,
+    })
 }
 
 /// Whether a test exists, given as `file::test` or `path/file.rs::test`.
 fn exists(top: &Path, name: &str) -> bool {
-    let Some((file, test)) = name.split_once("::") else { return false };
+    let Some((file, test)) = name.split_once("::") else {
+        return false;
+    };
     let path = if file.ends_with(".rs") {
         top.join(file)
     } else {
         top.join(format!("tests/sim/scenarios/{file}.rs"))
     };
-    let Ok(text) = fs::read_to_string(path) else { return false };
-    let Some((before, _)) = text.split_once(&format!("fn {test}()")) else { return false };
+    let Ok(text) = fs::read_to_string(path) else {
+        return false;
+    };
+    let Some((before, _)) = text.split_once(&format!("fn {test}()")) else {
+        return false;
+    };
     // The attributes are the lines between the function and the blank line before it. System tests have none: they are in a
     // list.
     let attributes = before.rsplit("\n\n").next();
-    let is_test = |attributes: &str| attributes.contains("#[test]") || attributes.contains("#[tokio::test");
+    let is_test =
+        |attributes: &str| attributes.contains("#[test]") || attributes.contains("#[tokio::test");
     file.starts_with("tests/lab/") || attributes.is_some_and(is_test)
 }

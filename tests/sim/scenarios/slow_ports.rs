@@ -27,9 +27,14 @@ fn cluster(seed: Seed, nodes: usize, links: usize) -> World {
 
 /// The senders queue so many bytes in all.
 fn send(world: &mut World, senders: &[&str], bytes: usize) {
-    senders
-        .iter()
-        .for_each(|name| world.sends(name, bytes / senders.len() / 10_000, 10_000, Guarantee::Agreed));
+    senders.iter().for_each(|name| {
+        world.sends(
+            name,
+            bytes / senders.len() / 10_000,
+            10_000,
+            Guarantee::Agreed,
+        )
+    });
 }
 
 /// All nodes keep their ring and their quorum for this long.
@@ -37,8 +42,17 @@ fn stays_whole(world: &mut World, seconds: u32, case: &str) {
     let (rings, names) = (world.rings_told(), &NAMES[..world.nodes().len()]);
     for _ in 0..seconds * 50 {
         world.run_for(Duration::from_millis(20));
-        assert_eq!(world.most_rings_since(&rings, names.iter().copied()), 0, "{case}, {}", world.now());
-        assert!(names.iter().all(|name| world.is_quorate(name)), "{case}, {}", world.now());
+        assert_eq!(
+            world.most_rings_since(&rings, names.iter().copied()),
+            0,
+            "{case}, {}",
+            world.now()
+        );
+        assert!(
+            names.iter().all(|name| world.is_quorate(name)),
+            "{case}, {}",
+            world.now()
+        );
     }
 }
 
@@ -47,9 +61,13 @@ fn no_node_is_evicted_behind_a_slow_port_with_a_deep_queue() {
     for megabits in [1, 7] {
         for (nodes, senders) in [(3, 1..3), (3, 0..3), (4, 0..1), (8, 0..1), (8, 0..8)] {
             let mut world = cluster(seed!(), nodes, 1);
-            world
-                .network()
-                .set_port(0, Port { bits_per_second: megabits * 1_000_000, queue_bytes: 1_500_000 });
+            world.network().set_port(
+                0,
+                Port {
+                    bits_per_second: megabits * 1_000_000,
+                    queue_bytes: 1_500_000,
+                },
+            );
             let case = format!("{megabits} Mbit/s, {senders:?} of {nodes}");
             send(&mut world, &NAMES[senders], 3_000_000);
             stays_whole(&mut world, 20, &case);
@@ -64,46 +82,88 @@ fn a_window_from_a_faster_time_does_not_flood_a_slow_port() {
     let mut world = cluster(seed!(), 3, 1);
     send(&mut world, &NAMES[1..3], 4_000_000);
     stays_whole(&mut world, 2, "fast");
-    world.network().set_port(0, Port { bits_per_second: 1_000_000, queue_bytes: 1_500_000 });
+    world.network().set_port(
+        0,
+        Port {
+            bits_per_second: 1_000_000,
+            queue_bytes: 1_500_000,
+        },
+    );
     send(&mut world, &NAMES[1..3], 1_000_000);
     stays_whole(&mut world, 10, "slow");
     world.finish();
 }
 
 /// A cluster under full load in which the port of node a has just dropped to this rate, on all links.
-fn slowed_down(seed: Seed, (nodes, links): (usize, usize), senders: &[&str], bits_per_second: u64) -> World {
+fn slowed_down(
+    seed: Seed,
+    (nodes, links): (usize, usize),
+    senders: &[&str],
+    bits_per_second: u64,
+) -> World {
     let mut world = cluster(seed, nodes, links);
     // The congestion windows grow meanwhile.
     for _ in 0..15 * nodes {
         for name in senders {
-            let node = world.nodes()[world.index(name)].executive.as_ref().expect("it runs");
+            let node = world.nodes()[world.index(name)]
+                .executive
+                .as_ref()
+                .expect("it runs");
             if node.ring().queued_bytes() < 600_000 {
                 send(&mut world, &[name], 300_000);
             }
         }
         world.run_for(Duration::from_micros(500));
     }
-    (0..links)
-        .for_each(|link| world.link(link).set_port(0, Port { bits_per_second, queue_bytes: 1_500_000 }));
+    (0..links).for_each(|link| {
+        world.link(link).set_port(
+            0,
+            Port {
+                bits_per_second,
+                queue_bytes: 1_500_000,
+            },
+        )
+    });
     world
 }
 
 #[test]
 fn no_node_is_evicted_when_its_port_suddenly_becomes_slow_under_full_load() {
-    let cases = [(2, 0..2), (3, 1..3), (3, 0..3), (4, 0..1), (8, 0..1), (8, 1..8)];
-    for ((nodes, senders), links) in cases.into_iter().flat_map(|case| [(case.clone(), 1), (case, 2)]) {
+    let cases = [
+        (2, 0..2),
+        (3, 1..3),
+        (3, 0..3),
+        (4, 0..1),
+        (8, 0..1),
+        (8, 1..8),
+    ];
+    for ((nodes, senders), links) in cases
+        .into_iter()
+        .flat_map(|case| [(case.clone(), 1), (case, 2)])
+    {
         let case = format!("{senders:?} of {nodes}, {links} links");
         let mut world = slowed_down(seed!(), (nodes, links), &NAMES[senders], 1_000_000);
         let (rings, names, mut queued) = (world.rings_told(), &NAMES[..nodes], Duration::ZERO);
         for _ in 0..1_250 {
             world.run_for(Duration::from_millis(20));
             queued = queued.max(world.link(0).drained_at().since(world.now()));
-            assert_eq!(world.most_rings_since(&rings, names.iter().copied()), 0, "{case}, {}", world.now());
+            assert_eq!(
+                world.most_rings_since(&rings, names.iter().copied()),
+                0,
+                "{case}, {}",
+                world.now()
+            );
             // The lease of node a may expire, and with it that of a node that needs its vote.
-            assert!(nodes == 2 || names[1..].iter().all(|name| world.is_quorate(name)), "{case}");
+            assert!(
+                nodes == 2 || names[1..].iter().all(|name| world.is_quorate(name)),
+                "{case}"
+            );
         }
         println!("{case}: a queue of {queued:?}");
-        assert!(queued > world.options.timing.token_timeout * 3 / 2, "{case}: a queue of only {queued:?}");
+        assert!(
+            queued > world.options.timing.token_timeout * 3 / 2,
+            "{case}: a queue of only {queued:?}"
+        );
         assert!(world.is_quorate("a"), "{case}");
         world.heal();
         world.finish();
@@ -115,8 +175,9 @@ fn the_wait_for_a_queue_is_bounded() {
     // The queue would take a minute.
     let mut world = slowed_down(seed!(), (3, 1), &NAMES[1..3], 100_000);
     let timeout = world.options.timing.token_timeout;
-    let took =
-        world.run_until_that("b and c go on", timeout * 18, |world| world.members_at("b") == ["b", "c"]);
+    let took = world.run_until_that("b and c go on", timeout * 18, |world| {
+        world.members_at("b") == ["b", "c"]
+    });
     assert!(took > timeout * 15, "{took:?}");
 }
 
@@ -124,12 +185,20 @@ fn the_wait_for_a_queue_is_bounded() {
 fn a_slow_port_under_full_load_does_not_delay_the_failover_after_a_crash() {
     for crashes in ["a", "c"] {
         let mut world = cluster(seed!(), 4, 1);
-        world.network().set_port(0, Port { bits_per_second: 1_000_000, queue_bytes: 1_500_000 });
+        world.network().set_port(
+            0,
+            Port {
+                bits_per_second: 1_000_000,
+                queue_bytes: 1_500_000,
+            },
+        );
         send(&mut world, &NAMES[..3], 3_000_000);
         stays_whole(&mut world, 3, "slow");
         world.crash(crashes);
         let bound = world.options.timing.token_timeout * 3 / 2;
-        world.run_until_that("a ring of three", bound, |world| world.members_at("b").len() == 3);
+        world.run_until_that("a ring of three", bound, |world| {
+            world.members_at("b").len() == 3
+        });
         world.heal();
         world.finish();
     }
@@ -139,14 +208,24 @@ fn a_slow_port_under_full_load_does_not_delay_the_failover_after_a_crash() {
 fn a_second_link_does_not_hide_the_queue_of_the_first() {
     for (megabits, delay) in [(10, 10), (5, 0), (3, 0), (2, 0), (1, 0)] {
         let mut world = cluster(seed!(), 3, 2);
-        world.quality(Quality { delay: Duration::from_millis(delay), ..Quality::default() });
-        let port = Port { bits_per_second: megabits * 1_000_000, queue_bytes: 1_500_000 };
+        world.quality(Quality {
+            delay: Duration::from_millis(delay),
+            ..Quality::default()
+        });
+        let port = Port {
+            bits_per_second: megabits * 1_000_000,
+            queue_bytes: 1_500_000,
+        };
         (0..2).for_each(|link| world.link(link).set_port(0, port));
         send(&mut world, &NAMES[1..3], 4_000_000);
         // Below 3 Mbit/s, the first batches take so long that the token is sent over the other link.
         for second in 0..15 {
             stays_whole(&mut world, 1, "two links");
-            let queued = world.link(0).drained_at().max(world.link(1).drained_at()).since(world.now());
+            let queued = world
+                .link(0)
+                .drained_at()
+                .max(world.link(1).drained_at())
+                .since(world.now());
             assert!(
                 queued <= Duration::from_millis(400) || megabits < 3,
                 "{megabits} Mbit/s, second {second}: {queued:?}"

@@ -27,14 +27,25 @@ pub fn run(seed: Seed, plan: &Plan) -> Outcome {
     }
     administrator.wait_until(plan.end);
     administrator.recover();
-    let Administrator { world, mut tally, violations, .. } = administrator;
+    let Administrator {
+        world,
+        mut tally,
+        violations,
+        ..
+    } = administrator;
     for stage in &world.machines.struck {
         tally.count("cut", &format!("{stage:?}").to_lowercase());
     }
     Outcome {
-        violations: invariants::check(&world.history).into_iter().chain(violations).collect(),
+        violations: invariants::check(&world.history)
+            .into_iter()
+            .chain(violations)
+            .collect(),
         digest: world.history.digest(),
-        counts: randomised::Counts { actions: plan.steps.len() as u64, ..randomised::counts(&world) },
+        counts: randomised::Counts {
+            actions: plan.steps.len() as u64,
+            ..randomised::counts(&world)
+        },
         points: world.history.points.clone(),
         tally,
     }
@@ -47,11 +58,20 @@ pub struct Tally(pub BTreeMap<&'static str, BTreeMap<String, u64>>);
 impl Tally {
     /// How often an action had a result.
     pub fn of(&self, action: &str, result: &str) -> u64 {
-        self.0.get(action).and_then(|results| results.get(result)).copied().unwrap_or_default()
+        self.0
+            .get(action)
+            .and_then(|results| results.get(result))
+            .copied()
+            .unwrap_or_default()
     }
 
     fn count(&mut self, action: &'static str, result: &str) {
-        *self.0.entry(action).or_default().entry(result.to_owned()).or_default() += 1;
+        *self
+            .0
+            .entry(action)
+            .or_default()
+            .entry(result.to_owned())
+            .or_default() += 1;
     }
 }
 
@@ -59,7 +79,12 @@ impl AddAssign<&Self> for Tally {
     fn add_assign(&mut self, other: &Self) {
         for (action, results) in &other.0 {
             for (result, count) in results {
-                *self.0.entry(action).or_default().entry(result.clone()).or_default() += count;
+                *self
+                    .0
+                    .entry(action)
+                    .or_default()
+                    .entry(result.clone())
+                    .or_default() += count;
             }
         }
     }
@@ -68,8 +93,10 @@ impl AddAssign<&Self> for Tally {
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (action, results) in &self.0 {
-            let results: Vec<String> =
-                results.iter().map(|(result, count)| format!("{count} {result}")).collect();
+            let results: Vec<String> = results
+                .iter()
+                .map(|(result, count)| format!("{count} {result}"))
+                .collect();
             writeln!(f, "{action:>22}: {}", results.join(", "))?;
         }
         Ok(())

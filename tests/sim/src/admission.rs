@@ -46,7 +46,10 @@ pub fn run(seed: Seed) -> Result<Coverage, String> {
         crash_notifiers: dice.chance(500),
         ..Options::default()
     };
-    let mut run = Run::new(World::started(seed, NAMES[..count].iter().copied(), options), dice);
+    let mut run = Run::new(
+        World::started(seed, NAMES[..count].iter().copied(), options),
+        dice,
+    );
     run.play()?;
     Ok(run.coverage)
 }
@@ -77,7 +80,14 @@ impl Run {
     fn new(world: World, dice: Rng) -> Self {
         let nodes = vec![Watched::default(); world.nodes().len()];
         let (seen, coverage) = Default::default();
-        Self { world, dice, nodes, missing_link: None, seen, coverage }
+        Self {
+            world,
+            dice,
+            nodes,
+            missing_link: None,
+            seen,
+            coverage,
+        }
     }
 
     fn play(&mut self) -> Result<(), String> {
@@ -186,7 +196,10 @@ impl Run {
     fn await_ring(&mut self) -> Result<(), String> {
         let until = self.world.now() + RETURN_MAX;
         let is_whole = |run: &Self| {
-            let running = run.seen.iter().filter(|(life, _)| !run.world.history.rings.lives[**life].ended);
+            let running = run
+                .seen
+                .iter()
+                .filter(|(life, _)| !run.world.history.rings.lives[**life].ended);
             let all: Vec<_> = run.nodes.iter().filter_map(|node| node.member).collect();
             running.filter(|(_, (_, ring))| *ring == all).count() == run.nodes.len()
         };
@@ -219,14 +232,25 @@ impl Run {
             let (checked, last) = self.seen.entry(index).or_default();
             for (_, event) in &life.events[std::mem::replace(checked, life.events.len())..] {
                 if let Happened::Configured(Configuration::Regular { members, .. }) = event {
-                    self.nodes[life.node].member = members.iter().copied().find(|m| m.node.get() == life.id);
-                    changes.push((life.node, std::mem::replace(last, members.clone()), members.clone()));
+                    self.nodes[life.node].member =
+                        members.iter().copied().find(|m| m.node.get() == life.id);
+                    changes.push((
+                        life.node,
+                        std::mem::replace(last, members.clone()),
+                        members.clone(),
+                    ));
                 }
             }
         }
-        changes.iter().try_for_each(|(node, old, new)| self.check(*node, old, new))?;
+        changes
+            .iter()
+            .try_for_each(|(node, old, new)| self.check(*node, old, new))?;
         for (watched, machine) in self.nodes.iter_mut().zip(self.world.nodes()) {
-            if machine.executive.as_ref().is_some_and(|executive| executive.ring().is_operational()) {
+            if machine
+                .executive
+                .as_ref()
+                .is_some_and(|executive| executive.ring().is_operational())
+            {
                 watched.operational_at = self.world.now();
             }
         }
@@ -239,25 +263,37 @@ impl Run {
         let (now, ended) = (self.world.now(), self.nodes[node].operational_at);
         let calm = |index: usize| {
             let (watched, machine) = (self.nodes[index], &self.world.nodes()[index]);
-            watched.member.filter(|_| watched.disturbed_until <= ended && machine.is_up() && !machine.leaving)
+            watched
+                .member
+                .filter(|_| watched.disturbed_until <= ended && machine.is_up() && !machine.leaving)
         };
         let is_majority = |members: usize| 2 * members > self.nodes.len();
         if calm(node).is_none() || !is_majority(old.len()) {
             return Ok(());
         }
         let all = 0..self.nodes.len();
-        let undisturbed: Vec<_> = all.clone().filter_map(calm).filter(|m| old.contains(m)).collect();
+        let undisturbed: Vec<_> = all
+            .clone()
+            .filter_map(calm)
+            .filter(|m| old.contains(m))
+            .collect();
         if !is_majority(undisturbed.len()) && self.missing_link.is_some() {
             return Ok(());
         }
         let waits = |index: usize| {
             let member = self.nodes[index].member;
-            !self.is_cut_off(index) && member.is_some_and(|m| !old.contains(&m) && !new.contains(&m))
+            !self.is_cut_off(index)
+                && member.is_some_and(|m| !old.contains(&m) && !new.contains(&m))
         };
         let has_waiting_node = self.missing_link.is_none() && all.into_iter().any(waits);
         self.coverage.rings += 1;
         self.coverage.rings_with_waiting_node += u64::from(has_waiting_node);
-        let ids = |members: &[Member]| members.iter().map(|member| member.node.get()).collect::<Vec<_>>();
+        let ids = |members: &[Member]| {
+            members
+                .iter()
+                .map(|member| member.node.get())
+                .collect::<Vec<_>>()
+        };
         match undisturbed.iter().find(|member| !new.contains(member)) {
             None => Ok(()),
             Some(lost) => Err(format!(

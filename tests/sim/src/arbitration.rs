@@ -17,10 +17,16 @@ const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
 /// The defaults of `corosync.toml` for this many nodes with these arbiters. Clocks drift by up to 0.7 %.
 pub fn options(nodes: usize, arbiters: &[usize]) -> Options {
-    let device = votes::DeviceOptions { votes: Some(1), ..Default::default() };
+    let device = votes::DeviceOptions {
+        votes: Some(1),
+        ..Default::default()
+    };
     Options {
         timing: Timing::of_daemon(nodes),
-        quorum: Some(votes::Options { device: Some(device), ..Default::default() }),
+        quorum: Some(votes::Options {
+            device: Some(device),
+            ..Default::default()
+        }),
         arbiters: arbiters.to_vec(),
         crash_notifiers: true,
         drift: 7_000,
@@ -40,8 +46,14 @@ pub fn cluster(seed: Seed, nodes: usize, options: Options) -> World {
 
 /// Cuts the path between a node and an arbiter.
 pub fn cut_arbiter(world: &mut World, node: usize, arbiter: usize) {
-    world.arbiters.network.cut(node, ArbiterMachines::end(arbiter));
-    world.arbiters.network.cut(ArbiterMachines::end(arbiter), node);
+    world
+        .arbiters
+        .network
+        .cut(node, ArbiterMachines::end(arbiter));
+    world
+        .arbiters
+        .network
+        .cut(ArbiterMachines::end(arbiter), node);
 }
 
 /// Runs until only the `survivors` have quorum, in a view of their own. Returns how long that took.
@@ -52,14 +64,23 @@ pub fn fail_over(world: &mut World, survivors: &[&str]) -> Duration {
     let before = world.quorate_in(world.index(survivors[0]));
     let start = world.now();
     loop {
-        let views: Vec<_> = survivors.iter().map(|name| world.quorate_in(world.index(name))).collect();
+        let views: Vec<_> = survivors
+            .iter()
+            .map(|name| world.quorate_in(world.index(name)))
+            .collect();
         let took = world.now().since(start);
-        assert!(views.iter().all(Option::is_some), "no gap: {survivors:?} have {views:?} after {took:?}");
+        assert!(
+            views.iter().all(Option::is_some),
+            "no gap: {survivors:?} have {views:?} after {took:?}"
+        );
         if views.iter().all(|view| *view != before) {
             world.run_until_quorate(survivors, Duration::from_millis(10));
             return took;
         }
-        assert!(took < Duration::from_secs(20), "failover: {survivors:?} have no new view");
+        assert!(
+            took < Duration::from_secs(20),
+            "failover: {survivors:?} have no new view"
+        );
         world.run_for(Duration::from_millis(2));
     }
 }
@@ -84,9 +105,16 @@ pub fn run(seed: Seed) {
     let mut world = cluster(seed, nodes, options);
     let mut dice = world.dice();
     for _ in 0..14 {
-        let (node, other, arbiter) =
-            (dice.index(nodes), dice.index(nodes), dice.index(ArbiterMachines::COUNT));
-        let arbiter = if dice.chance(500) { world.options.arbiters[0] } else { arbiter };
+        let (node, other, arbiter) = (
+            dice.index(nodes),
+            dice.index(nodes),
+            dice.index(ArbiterMachines::COUNT),
+        );
+        let arbiter = if dice.chance(500) {
+            world.options.arbiters[0]
+        } else {
+            arbiter
+        };
         let is_up = world.nodes()[node].executive.is_some();
         match dice.index(16) {
             0..=2 => {
@@ -94,7 +122,11 @@ pub fn run(seed: Seed) {
                     .iter()
                     .copied()
                     .partition(|name| [NAMES[node], NAMES[other % 2]].contains(name));
-                let (left, right) = if right.is_empty() { left.split_at(1) } else { (&left[..], &right[..]) };
+                let (left, right) = if right.is_empty() {
+                    left.split_at(1)
+                } else {
+                    (&left[..], &right[..])
+                };
                 world.cut(left.iter().copied(), right.iter().copied());
             }
             3 => world.cut_one_way(NAMES[node], NAMES[(node + 1) % nodes]),

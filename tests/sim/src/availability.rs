@@ -92,7 +92,10 @@ impl Figures {
         let mut waits = self.waits.clone();
         waits.sort_unstable();
         let place = (waits.len() as f64 * share) as usize;
-        waits.get(place.min(waits.len().saturating_sub(1))).copied().unwrap_or_default()
+        waits
+            .get(place.min(waits.len().saturating_sub(1)))
+            .copied()
+            .unwrap_or_default()
     }
 }
 
@@ -118,8 +121,13 @@ impl Trial {
     pub fn run(&self, seed: Seed) -> Figures {
         let mut world = calm_cluster(seed, self.nodes, Options::default());
         let mut dice = world.dice();
-        world.plan(self.degradation.draw(&mut dice, self.degraded, self.nodes, self.duration));
-        let healthy: Vec<usize> = (0..self.nodes).filter(|node| self.is_healthy(*node)).collect();
+        world.plan(
+            self.degradation
+                .draw(&mut dice, self.degraded, self.nodes, self.duration),
+        );
+        let healthy: Vec<usize> = (0..self.nodes)
+            .filter(|node| self.is_healthy(*node))
+            .collect();
         let (start, told) = (world.now(), world.rings_told());
         let (mut figures, mut made, mut round) = (Figures::default(), Vec::new(), 0);
         let mut restarted = vec![None; self.nodes];
@@ -128,7 +136,11 @@ impl Trial {
                 let node = healthy[round / MESSAGE_STEPS % healthy.len()];
                 let number = made.iter().filter(|made: &&Made| made.node == node).count() as u64;
                 world.sends(NAMES[node], 1, 64, Guarantee::Agreed);
-                made.push(Made { node, number, at: world.now() });
+                made.push(Made {
+                    node,
+                    number,
+                    at: world.now(),
+                });
             }
             if self.degradation.is_of_the_disk() {
                 self.restart_another(&mut world, round, &healthy, &mut restarted);
@@ -141,7 +153,10 @@ impl Trial {
         if !self.degradation.is_of_the_disk() {
             figures.waits = waits(&world, &made);
         }
-        figures.broken = invariants::check(&world.history).iter().map(ToString::to_string).collect();
+        figures.broken = invariants::check(&world.history)
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         figures
     }
 
@@ -169,21 +184,41 @@ impl Trial {
         }
     }
 
-    fn look(&self, world: &World, healthy: &[usize], restarted: &[Option<Instant>], figures: &mut Figures) {
+    fn look(
+        &self,
+        world: &World,
+        healthy: &[usize],
+        restarted: &[Option<Instant>],
+        figures: &mut Figures,
+    ) {
         let settled = |node: usize| {
             let back = restarted[node].is_none_or(|at| world.now().since(at) >= RETURN_MAX);
             world.nodes()[node].is_up() && back
         };
-        let could: Vec<usize> = healthy.iter().copied().filter(|node| settled(*node)).collect();
+        let could: Vec<usize> = healthy
+            .iter()
+            .copied()
+            .filter(|node| settled(*node))
+            .collect();
         let majority = self.nodes / 2 + 1;
         if could.len() < majority {
             return;
         }
         // The ring may exclude one of the two nodes of a faulty link.
-        let needed = if matches!(self.degradation, Degradation::Link(_)) { majority } else { could.len() };
+        let needed = if matches!(self.degradation, Degradation::Link(_)) {
+            majority
+        } else {
+            could.len()
+        };
         let count = |has: &dyn Fn(usize) -> bool| could.iter().filter(|node| has(**node)).count();
-        figures.asked.look(count(&|node| world.quorate_in(node).is_some()) >= needed, STEP);
-        figures.heard.look(count(&|node| world.nodes()[node].quorate_view.is_some()) >= needed, STEP);
+        figures.asked.look(
+            count(&|node| world.quorate_in(node).is_some()) >= needed,
+            STEP,
+        );
+        figures.heard.look(
+            count(&|node| world.nodes()[node].quorate_view.is_some()) >= needed,
+            STEP,
+        );
     }
 }
 
@@ -205,8 +240,14 @@ pub enum Going {
 }
 
 /// All ways in which a node can be lost.
-pub const GOINGS: [Going; 6] =
-    [Going::Crash, Going::Silence, Going::Cut, Going::Mute, Going::Deaf, Going::Leave];
+pub const GOINGS: [Going; 6] = [
+    Going::Crash,
+    Going::Silence,
+    Going::Cut,
+    Going::Mute,
+    Going::Deaf,
+    Going::Leave,
+];
 
 /// How often quorum was denied on the nodes that stayed together while another node was lost and returned.
 #[derive(Clone, Copy, Debug, Default)]
@@ -239,7 +280,11 @@ pub fn deny(seed: Seed, nodes: usize, going: Going, events: usize) -> Denials {
     let mut world = calm_cluster(
         seed,
         nodes,
-        Options { closed_ports: is_alive, crash_notifiers: is_alive, ..Options::default() },
+        Options {
+            closed_ports: is_alive,
+            crash_notifiers: is_alive,
+            ..Options::default()
+        },
     );
     let mut denials = Denials::default();
     for event in 0..events {
@@ -248,17 +293,27 @@ pub fn deny(seed: Seed, nodes: usize, going: Going, events: usize) -> Denials {
         denials.events += 1;
         world.run_for(Duration::from_millis(37 * event as u64 % 300));
         let stayed: Vec<usize> = (0..nodes).filter(|node| *node != victim).collect();
-        let before: u32 = stayed.iter().map(|node| world.nodes()[*node].quorum_losses).sum();
+        let before: u32 = stayed
+            .iter()
+            .map(|node| world.nodes()[*node].quorum_losses)
+            .sum();
         go(&mut world, victim, going);
         let mut gaps = vec![Duration::ZERO; nodes];
         let bound = world.options.timing.settle_max() * 2;
-        let gone = |world: &World| stayed.iter().all(|node| ring_size(world, *node) == nodes - 1);
+        let gone = |world: &World| {
+            stayed
+                .iter()
+                .all(|node| ring_size(world, *node) == nodes - 1)
+        };
         let whole = |world: &World| (0..nodes).all(|node| ring_size(world, node) == nodes);
         let mut noticed = watch(&mut world, &stayed, bound, &mut gaps, &mut denials, gone);
         come_back(&mut world, victim);
         noticed &= watch(&mut world, &stayed, bound, &mut gaps, &mut denials, whole);
         denials.not_noticed += usize::from(!noticed);
-        let after: u32 = stayed.iter().map(|node| world.nodes()[*node].quorum_losses).sum();
+        let after: u32 = stayed
+            .iter()
+            .map(|node| world.nodes()[*node].quorum_losses)
+            .sum();
         denials.heard += (after - before) as usize;
     }
     denials
@@ -322,10 +377,12 @@ fn watch(
 
 /// The number of members in the last ring that a node's clients were notified of.
 fn ring_size(world: &World, node: usize) -> usize {
-    let watcher = world
-        .clients()
-        .find(|client| client.watcher && client.node == node && client.state != crate::client::State::Gone);
-    watcher.and_then(|client| client.ring.as_ref()).map_or(0, |(_, members)| members.len())
+    let watcher = world.clients().find(|client| {
+        client.watcher && client.node == node && client.state != crate::client::State::Gone
+    });
+    watcher
+        .and_then(|client| client.ring.as_ref())
+        .map_or(0, |(_, members)| members.len())
 }
 
 /// An idle quorate cluster, with the daemon's settings and the options of `more`.
@@ -356,10 +413,18 @@ pub fn calm_cluster(seed: Seed, nodes: usize, more: Options) -> World {
 /// How long these messages waited for their delivery. Undelivered messages count up to now.
 fn waits(world: &World, made: &[Made]) -> Vec<Duration> {
     let mut waits = Vec::new();
-    for client in world.history.clients.values().filter(|client| !client.watcher) {
+    for client in world
+        .history
+        .clients
+        .values()
+        .filter(|client| !client.watcher)
+    {
         let mut own = made.iter().filter(|made| made.node == client.node);
         for seen in &client.seen {
-            if let What::Delivered { content: Content::Sent(message), .. } = &seen.what
+            if let What::Delivered {
+                content: Content::Sent(message),
+                ..
+            } = &seen.what
                 && message.client == client.id
                 && let Some(made) = own.next()
             {

@@ -83,7 +83,10 @@ impl Case {
 
     /// The seed, with the command that repeats this case.
     pub fn seed(&self, value: u64) -> Seed {
-        Seed { value, repeat: format!("cargo run --release -p sim --bin simulate -- --seed {value}{self}") }
+        Seed {
+            value,
+            repeat: format!("cargo run --release -p sim --bin simulate -- --seed {value}{self}"),
+        }
     }
 
     /// The time during which faults start.
@@ -122,7 +125,9 @@ impl fmt::Display for Case {
         if self.few_clients {
             write!(f, " --few-clients")?;
         }
-        self.keep.iter().try_for_each(|keep| write!(f, " --keep {keep}"))
+        self.keep
+            .iter()
+            .try_for_each(|keep| write!(f, " --keep {keep}"))
     }
 }
 
@@ -140,7 +145,10 @@ impl FromStr for Kept {
         let mut numbers = Vec::new();
         for range in text.split(',') {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
-            let number = |text: &str| text.parse::<usize>().map_err(|error| format!("{text:?}: {error}"));
+            let number = |text: &str| {
+                text.parse::<usize>()
+                    .map_err(|error| format!("{text:?}: {error}"))
+            };
             numbers.extend(number(first)?..=number(last)?);
         }
         numbers.sort_unstable();
@@ -192,7 +200,10 @@ mod tests {
         );
         let (seed, read) = Case::of(&line);
         assert_eq!((seed.value, read), (12, case));
-        assert_eq!(Case::of("--seed 3 --keep none").1.keep, Some(Kept::default()));
+        assert_eq!(
+            Case::of("--seed 3 --keep none").1.keep,
+            Some(Kept::default())
+        );
         assert_eq!(Case::of("--seed 3").1, Case::default());
     }
 }

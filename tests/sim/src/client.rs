@@ -150,16 +150,29 @@ impl Client {
             State::New => {
                 self.state = State::Joining;
                 let (group, pid) = (Some(self.group), self.pid);
-                let join = cpg::Request::Join { group, pid, flags: JOIN_INITIAL_TOTEM_CONF };
-                Asked { request: Request::Cpg(join), message: None }
+                let join = cpg::Request::Join {
+                    group,
+                    pid,
+                    flags: JOIN_INITIAL_TOTEM_CONF,
+                };
+                Asked {
+                    request: Request::Cpg(join),
+                    message: None,
+                }
             }
             State::Accepted | State::Joined => self.message(flow, history)?,
             State::Departing if self.backlog() > 0 => self.message(flow, history)?,
             State::Departing => {
                 self.state = State::Leaving;
                 history.saw(self.id, What::LeaveAsked);
-                let leave = cpg::Request::Leave { group: Some(self.group), pid: self.pid };
-                Asked { request: Request::Cpg(leave), message: None }
+                let leave = cpg::Request::Leave {
+                    group: Some(self.group),
+                    pid: self.pid,
+                };
+                Asked {
+                    request: Request::Cpg(leave),
+                    message: None,
+                }
             }
             State::Joining | State::Leaving | State::Gone => return None,
         };
@@ -199,11 +212,16 @@ impl Client {
                 Next::Retry
             }
             Reply::Cpg(cpg::Reply::Leave(CsError::Ok)) => Next::Wait,
-            Reply::Cpg(cpg::Reply::PartialMulticast(result)) => self.fragment_answered(*result, history),
+            Reply::Cpg(cpg::Reply::PartialMulticast(result)) => {
+                self.fragment_answered(*result, history)
+            }
             Reply::Refused(CsError::TryAgain) if self.partial.is_some() => {
                 self.fragment_answered(CsError::TryAgain, history)
             }
-            unexpected => panic!("c{} in state {:?} was answered {unexpected:?}", self.id.0, self.state),
+            unexpected => panic!(
+                "c{} in state {:?} was answered {unexpected:?}",
+                self.id.0, self.state
+            ),
         }
     }
 
@@ -218,11 +236,23 @@ impl Client {
             return Next::Wait;
         }
         match event {
-            cpg::Event::Deliver { nodeid, pid, message, .. } => {
+            cpg::Event::Deliver {
+                nodeid,
+                pid,
+                message,
+                ..
+            } => {
                 history.delivered(self.id, Process { node: nodeid, pid }, &message, false);
                 Next::Wait
             }
-            cpg::Event::PartialDeliver { nodeid, pid, kind, fragment, message_bytes, .. } => {
+            cpg::Event::PartialDeliver {
+                nodeid,
+                pid,
+                kind,
+                fragment,
+                message_bytes,
+                ..
+            } => {
                 self.fragment_delivered(
                     Process { node: nodeid, pid },
                     kind,
@@ -232,13 +262,25 @@ impl Client {
                 );
                 Next::Wait
             }
-            cpg::Event::ConfigurationChange { members, joined, left, .. } => {
-                self.changed(&members, &joined, &left, history)
-            }
+            cpg::Event::ConfigurationChange {
+                members,
+                joined,
+                left,
+                ..
+            } => self.changed(&members, &joined, &left, history),
             cpg::Event::TotemConfigurationChange { ring, members } => {
-                let name = RingName { seq: ring.seq, rep: ring.nodeid };
+                let name = RingName {
+                    seq: ring.seq,
+                    rep: ring.nodeid,
+                };
                 self.ring = Some((name, members.clone()));
-                history.saw(self.id, What::Totem { ring: name, members });
+                history.saw(
+                    self.id,
+                    What::Totem {
+                        ring: name,
+                        members,
+                    },
+                );
                 Next::Wait
             }
         }
@@ -258,10 +300,22 @@ impl Client {
                 Guarantee::Agreed => u32::try_from(number % 3).expect("below three"),
             };
             if len <= ATOMIC_MESSAGE_BYTES_MAX {
-                let request = Request::Cpg(cpg::Request::Multicast { guarantee, message: payload });
-                return Some(Asked { request, message: Some(number) });
+                let request = Request::Cpg(cpg::Request::Multicast {
+                    guarantee,
+                    message: payload,
+                });
+                return Some(Asked {
+                    request,
+                    message: Some(number),
+                });
             }
-            self.partial = Some(Partial { number, guarantee, payload, sent: 0, waiting: false });
+            self.partial = Some(Partial {
+                number,
+                guarantee,
+                payload,
+                sent: 0,
+                waiting: false,
+            });
         }
         self.fragment()
     }
@@ -279,14 +333,24 @@ impl Client {
         partial.waiting = true;
         let message_bytes = u32::try_from(partial.payload.len()).expect("payloads are small");
         let (guarantee, kind) = (partial.guarantee, Some(kind));
-        let request = cpg::Request::PartialMulticast { guarantee, message_bytes, kind, fragment };
+        let request = cpg::Request::PartialMulticast {
+            guarantee,
+            message_bytes,
+            kind,
+            fragment,
+        };
         let message = (end == partial.payload.len()).then_some(partial.number);
-        Some(Asked { request: Request::Cpg(request), message })
+        Some(Asked {
+            request: Request::Cpg(request),
+            message,
+        })
     }
 
     /// Continues with the next fragment, or gives the message up after an error, as libcpg does.
     fn fragment_answered(&mut self, result: CsError, history: &mut History) -> Next {
-        let Some(partial) = self.partial.as_mut() else { return Next::Wait };
+        let Some(partial) = self.partial.as_mut() else {
+            return Next::Wait;
+        };
         partial.waiting = false;
         let complete = partial.sent == partial.payload.len();
         if complete {
@@ -312,12 +376,19 @@ impl Client {
         if kind == Fragment::First {
             self.assemblies.insert(from, Assembly::default());
         }
-        let Some(assembly) = self.assemblies.get_mut(&from) else { return };
+        let Some(assembly) = self.assemblies.get_mut(&from) else {
+            return;
+        };
         assembly.bytes.extend_from_slice(fragment);
         if kind == Fragment::Last
             && let Some(assembly) = self.assemblies.remove(&from)
         {
-            assert_eq!(assembly.bytes.len(), message_bytes as usize, "c{}: fragments add up", self.id.0);
+            assert_eq!(
+                assembly.bytes.len(),
+                message_bytes as usize,
+                "c{}: fragments add up",
+                self.id.0
+            );
             history.delivered(self.id, from, &assembly.bytes, assembly.straddled);
         }
     }
@@ -329,15 +400,22 @@ impl Client {
         left: &[cpg::Address],
         history: &mut History,
     ) -> Next {
-        let processes = |list: &[cpg::Address]| list.iter().map(|entry| Process::from(*entry)).collect();
+        let processes =
+            |list: &[cpg::Address]| list.iter().map(|entry| Process::from(*entry)).collect();
         let reasons = |list: &[cpg::Address]| -> Vec<(Process, Reason)> {
-            list.iter().map(|entry| (Process::from(*entry), entry.reason)).collect()
+            list.iter()
+                .map(|entry| (Process::from(*entry), entry.reason))
+                .collect()
         };
         let (joined, left) = (reasons(joined), reasons(left));
         self.view = processes(members);
         history.saw(
             self.id,
-            What::View { members: self.view.clone(), joined: joined.clone(), left: left.clone() },
+            What::View {
+                members: self.view.clone(),
+                joined: joined.clone(),
+                left: left.clone(),
+            },
         );
         for assembly in self.assemblies.values_mut() {
             assembly.straddled = true;
@@ -345,7 +423,8 @@ impl Client {
         for (gone, _) in &left {
             self.assemblies.remove(gone);
         }
-        let me = |list: &[(Process, Reason)]| list.iter().any(|(process, _)| process.pid == self.pid);
+        let me =
+            |list: &[(Process, Reason)]| list.iter().any(|(process, _)| process.pid == self.pid);
         if me(&left) {
             return Next::Close;
         }

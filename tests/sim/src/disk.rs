@@ -33,7 +33,9 @@ impl Disk {
 
     /// The votes that a starting node reads.
     pub fn votes(&self) -> VoteHistory {
-        self.votes.clone().map_or(VoteHistory::FirstStart, VoteHistory::Stored)
+        self.votes
+            .clone()
+            .map_or(VoteHistory::FirstStart, VoteHistory::Stored)
     }
 
     /// The voter sets that may be in force, as far as this disk knows.
@@ -89,7 +91,10 @@ impl Disk {
 
     /// Replaces the content with an old snapshot, or an empty disk.
     pub fn roll_back(&mut self, seq: RingSeq) {
-        *self = Self { durable: seq, ..Self::default() };
+        *self = Self {
+            durable: seq,
+            ..Self::default()
+        };
     }
 
     /// Deletes the file with the votes.
@@ -115,7 +120,10 @@ mod tests {
         for seed in 0..32 {
             let mut disk = Disk::default();
             disk.store(Write::RingSeq(RingSeq(4)));
-            assert!(matches!(disk.complete(), Some(Done::RingSeqStored(RingSeq(4)))));
+            assert!(matches!(
+                disk.complete(),
+                Some(Done::RingSeqStored(RingSeq(4)))
+            ));
             disk.store(Write::RingSeq(RingSeq(8)));
             disk.crash(&mut Rng::new(seed));
             assert!(disk.complete().is_none());

@@ -22,7 +22,11 @@ pub fn sample<I: Iterator>(all: I) -> impl Iterator<Item = I::Item> {
 
 /// The cluster sizes to run, out of an ascending list. By default the smallest and the median.
 pub(crate) fn sizes<T: Copy>(all: &[T]) -> Vec<T> {
-    if is_full() || all.len() <= 2 { all.to_vec() } else { vec![all[0], all[all.len() / 2]] }
+    if is_full() || all.len() <= 2 {
+        all.to_vec()
+    } else {
+        vec![all[0], all[all.len() / 2]]
+    }
 }
 
 /// The loss rates to run, per 1,000, out of an ascending list. By default the lowest, and the highest that must not
@@ -31,7 +35,10 @@ pub(crate) fn losses(all: &[u32]) -> Vec<u32> {
     if is_full() || all.len() <= 2 {
         return all.to_vec();
     }
-    let highest = all[1..].iter().copied().rfind(|&loss| loss <= TOLERATED_LOSS);
+    let highest = all[1..]
+        .iter()
+        .copied()
+        .rfind(|&loss| loss <= TOLERATED_LOSS);
     vec![all[0], highest.unwrap_or(all[1])]
 }
 

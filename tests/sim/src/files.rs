@@ -71,15 +71,26 @@ impl ConfigFile {
 
     /// Whether the listed nodes can use the file.
     pub fn is_valid(&self) -> bool {
-        self.listed().next().is_some_and(|machine| self.quorum(machine).check().is_ok())
+        self.listed()
+            .next()
+            .is_some_and(|machine| self.quorum(machine).check().is_ok())
     }
 
     /// The text that nodes exchange. It fills more than one frame, and every part of it depends on all of the content.
     pub fn text(&self) -> Bytes {
-        let head =
-            [self.serial, self.version, self.token_tenths, self.tie as u8, self.last_man_standing.into()];
+        let head = [
+            self.serial,
+            self.version,
+            self.token_tenths,
+            self.tie as u8,
+            self.last_man_standing.into(),
+        ];
         let votes = self.votes.map(|votes| votes.unwrap_or(u8::MAX));
-        let digits: Vec<String> = head.iter().chain(&votes).map(|byte| format!("{byte:02x}")).collect();
+        let digits: Vec<String> = head
+            .iter()
+            .chain(&votes)
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
         digits.concat().repeat(COPIES).into()
     }
 
@@ -93,15 +104,24 @@ impl ConfigFile {
             token_tenths: byte(2),
             tie: [Tie::Nobody, Tie::Lowest, Tie::Highest][usize::from(byte(3))],
             last_man_standing: byte(4) == 1,
-            votes: std::array::from_fn(|machine| Some(byte(5 + machine)).filter(|votes| *votes != u8::MAX)),
+            votes: std::array::from_fn(|machine| {
+                Some(byte(5 + machine)).filter(|votes| *votes != u8::MAX)
+            }),
         };
-        assert!(file.text() == text, "a node has received a mixture of two files");
+        assert!(
+            file.text() == text,
+            "a node has received a mixture of two files"
+        );
         file
     }
 
     fn quorum(&self, machine: usize) -> votes::Options {
-        let voter =
-            |machine: usize| Some(Voter { node: nodeid(machine), votes: self.votes[machine]?.into() });
+        let voter = |machine: usize| {
+            Some(Voter {
+                node: nodeid(machine),
+                votes: self.votes[machine]?.into(),
+            })
+        };
         votes::Options {
             node: nodeid(machine),
             nodes: (0..MACHINES).filter_map(voter).collect(),
@@ -120,17 +140,39 @@ impl ConfigFile {
     pub fn timing(&self) -> Timing {
         let timing = Timing::for_token(Duration::from_millis(100) * self.token_tenths.into());
         // Heartbeats are most of the datagrams of an idle cluster.
-        Timing { heartbeat: timing.peer_timeout / 4, ..timing }
+        Timing {
+            heartbeat: timing.peer_timeout / 4,
+            ..timing
+        }
     }
 }
 
 impl fmt::Display for ConfigFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { serial, version, token_tenths, tie, .. } = self;
-        write!(f, "#{serial} (version {version}, token {token_tenths}00, tie {tie:?}, ")?;
-        write!(f, "{}votes", if self.last_man_standing { "last man standing, " } else { "" })?;
+        let Self {
+            serial,
+            version,
+            token_tenths,
+            tie,
+            ..
+        } = self;
+        write!(
+            f,
+            "#{serial} (version {version}, token {token_tenths}00, tie {tie:?}, "
+        )?;
+        write!(
+            f,
+            "{}votes",
+            if self.last_man_standing {
+                "last man standing, "
+            } else {
+                ""
+            }
+        )?;
         for (machine, votes) in self.votes.iter().enumerate() {
-            votes.iter().try_for_each(|votes| write!(f, " {}:{votes}", nodeid(machine)))?;
+            votes
+                .iter()
+                .try_for_each(|votes| write!(f, " {}:{votes}", nodeid(machine)))?;
         }
         write!(f, ")")
     }
@@ -147,13 +189,38 @@ pub struct Loaded {
 
 impl Loaded {
     /// The settings of a machine that the file lists.
-    pub fn settings(&self, options: &Options, identities: &[Identity], machine: usize) -> ExecutiveSettings {
+    pub fn settings(
+        &self,
+        options: &Options,
+        identities: &[Identity],
+        machine: usize,
+    ) -> ExecutiveSettings {
         let protection = Protection::Aes256Gcm(self.key.clone());
-        let options = Options { timing: self.file.timing(), protection, quorum: None, ..options.clone() };
-        let listed: Vec<&Identity> = self.file.listed().map(|machine| &identities[machine]).collect();
-        let own = self.file.listed().position(|other| other == machine).expect("the file lists this node");
-        let (quorum, _) = self.file.quorum(machine).check().expect("only valid files are written");
-        ExecutiveSettings { quorum: Some(quorum), ..world::settings(&options, &listed, own) }
+        let options = Options {
+            timing: self.file.timing(),
+            protection,
+            quorum: None,
+            ..options.clone()
+        };
+        let listed: Vec<&Identity> = self
+            .file
+            .listed()
+            .map(|machine| &identities[machine])
+            .collect();
+        let own = self
+            .file
+            .listed()
+            .position(|other| other == machine)
+            .expect("the file lists this node");
+        let (quorum, _) = self
+            .file
+            .quorum(machine)
+            .check()
+            .expect("only valid files are written");
+        ExecutiveSettings {
+            quorum: Some(quorum),
+            ..world::settings(&options, &listed, own)
+        }
     }
 }
 
@@ -177,12 +244,22 @@ pub struct Files {
 impl Files {
     /// A machine with these two files.
     pub fn new(config: Option<ConfigFile>, key: ClusterKey) -> Self {
-        Self { config, stored_config: None, key, stored_key: None, agreements: Vec::new(), is_full: false }
+        Self {
+            config,
+            stored_config: None,
+            key,
+            stored_key: None,
+            agreements: Vec::new(),
+            is_full: false,
+        }
     }
 
     /// What a daemon reads. `None` if it cannot run with these files.
     pub fn load(&self, machine: usize) -> Option<Loaded> {
-        Some(Loaded { file: self.config.filter(|file| file.lists(machine))?, key: self.key.clone() })
+        Some(Loaded {
+            file: self.config.filter(|file| file.lists(machine))?,
+            key: self.key.clone(),
+        })
     }
 
     /// The stored key, if this key opens it.
@@ -192,10 +269,19 @@ impl Files {
 
     /// A text with its recorded agreement.
     fn describe(&self, file: ConfigFile) -> InstalledFile {
-        let nodes = file.listed().filter_map(|machine| NodeId::new(nodeid(machine))).collect();
+        let nodes = file
+            .listed()
+            .filter_map(|machine| NodeId::new(nodeid(machine)))
+            .collect();
         let file = InstalledFile::new(file.text(), file.version.into(), nodes);
-        let recorded = self.agreements.iter().find(|(digest, _)| *digest == file.digest);
-        InstalledFile { agreement: recorded.map(|(_, agreement)| *agreement), ..file }
+        let recorded = self
+            .agreements
+            .iter()
+            .find(|(digest, _)| *digest == file.digest);
+        InstalledFile {
+            agreement: recorded.map(|(_, agreement)| *agreement),
+            ..file
+        }
     }
 
     /// Stores the agreement of a text, if there is space.
@@ -294,7 +380,10 @@ impl Reloader {
 
     /// Activates what a check has found, and returns the job that writes it.
     pub fn apply(&mut self, check: CheckId) -> Option<Job> {
-        let candidate = self.candidate.as_ref().filter(|candidate| candidate.check == check)?;
+        let candidate = self
+            .candidate
+            .as_ref()
+            .filter(|candidate| candidate.check == check)?;
         self.running = candidate.loaded.clone();
         self.is_key_due |= matches!(candidate.source, Source::Key(_));
         self.keep(check)
@@ -302,8 +391,13 @@ impl Reloader {
 
     /// Returns the job that writes what a check has found.
     pub fn keep(&mut self, check: CheckId) -> Option<Job> {
-        let Candidate { source, mut installed, .. } =
-            self.candidate.take_if(|candidate| candidate.check == check)?;
+        let Candidate {
+            source,
+            mut installed,
+            ..
+        } = self
+            .candidate
+            .take_if(|candidate| candidate.check == check)?;
         if matches!(source, Source::File(..)) {
             self.file_due = Some(installed.clone());
         } else if installed.digest == self.file.digest {
@@ -347,30 +441,56 @@ impl Reloader {
         if self.file_due.is_some() {
             return Err(bad("the file cannot be replaced"));
         }
-        let key = if self.is_key_due { self.running.key.clone() } else { files.key.clone() };
-        let read = files.load(self.machine).map(|loaded| loaded.file).ok_or(bad("the file lacks this node"));
+        let key = if self.is_key_due {
+            self.running.key.clone()
+        } else {
+            files.key.clone()
+        };
+        let read = files
+            .load(self.machine)
+            .map(|loaded| loaded.file)
+            .ok_or(bad("the file lacks this node"));
         let loaded = match &source {
             Source::Files => Loaded { file: read?, key },
-            Source::Key(proposal) => Loaded { file: read?, key: self.receive(files, proposal)? },
-            Source::File(proposal, _) => Loaded { file: self.store(files, proposal, base)?, key },
+            Source::Key(proposal) => Loaded {
+                file: read?,
+                key: self.receive(files, proposal)?,
+            },
+            Source::File(proposal, _) => Loaded {
+                file: self.store(files, proposal, base)?,
+                key,
+            },
         };
         let mut installed = files.describe(loaded.file);
         if let Source::File(_, agreement) = source {
             installed.agreement = Some(agreement);
         }
-        Ok(Candidate { check, loaded, source, installed })
+        Ok(Candidate {
+            check,
+            loaded,
+            source,
+            installed,
+        })
     }
 
     /// Writes the newer file of another node. Returns whether a reload can apply it.
     pub fn take(&mut self, files: &mut Files, text: &[u8], agreement: Agreement) -> bool {
         self.install(files);
         let file = ConfigFile::of(text);
-        let yields = |own| own == file || files.describe(own).yields_to(file.version.into(), agreement);
+        let yields = |own| {
+            own == file
+                || files
+                    .describe(own)
+                    .yields_to(file.version.into(), agreement)
+        };
         if files.is_full || !files.config.is_none_or(yields) || !file.lists(self.machine) {
             return false;
         }
         let taken = files.describe(file);
-        files.record(&InstalledFile { agreement: taken.agreement.max(Some(agreement)), ..taken });
+        files.record(&InstalledFile {
+            agreement: taken.agreement.max(Some(agreement)),
+            ..taken
+        });
         files.config = Some(file);
         true
     }
@@ -382,8 +502,13 @@ impl Reloader {
         base: [u64; 3],
     ) -> Result<ConfigFile, Checked> {
         let (file, present) = (ConfigFile::of(&proposal.text), self.running.file.version);
-        let in_file = files.config.filter(|own| *own != file).map_or(0, |own| own.version);
-        if file.version <= present.max(in_file) || file.version == present + 1 && proposal.base != base {
+        let in_file = files
+            .config
+            .filter(|own| *own != file)
+            .map_or(0, |own| own.version);
+        if file.version <= present.max(in_file)
+            || file.version == present + 1 && proposal.base != base
+        {
             return Err(bad("a concurrent change"));
         }
         if !file.lists(self.machine) {

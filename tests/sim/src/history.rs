@@ -33,7 +33,10 @@ pub struct Process {
 
 impl From<Address> for Process {
     fn from(address: Address) -> Self {
-        Self { node: address.nodeid, pid: address.pid }
+        Self {
+            node: address.nodeid,
+            pid: address.pid,
+        }
     }
 }
 
@@ -189,7 +192,8 @@ impl ClientHistory {
     /// The number of the client's message with these bytes.
     fn message_like(&self, payload: &[u8]) -> Option<usize> {
         payload::numbers(payload, self.sent.len()).find(|&number| {
-            self.sent[number].len == payload.len() && payload::is_payload(self.id, number as u64, payload)
+            self.sent[number].len == payload.len()
+                && payload::is_payload(self.id, number as u64, payload)
         })
     }
 }
@@ -333,7 +337,11 @@ impl History {
 
     /// Records a pause that ends at `until`. To the node, it looks like a jump of its clock.
     pub fn paused(&mut self, node: usize, until: Instant, by: Duration) {
-        self.nodes[node].lives.last_mut().into_iter().for_each(|life| life.jumps.push((until, by)));
+        self.nodes[node]
+            .lives
+            .last_mut()
+            .into_iter()
+            .for_each(|life| life.jumps.push((until, by)));
     }
 
     /// Records that a node's write is durable.
@@ -342,19 +350,41 @@ impl History {
         let (step, now) = (self.step, self.now);
         if let Some(life) = self.nodes[node].lives.last_mut() {
             let asked = life.asked.get(life.stored.len());
-            life.took.push(asked.map_or(Duration::ZERO, |(at, _)| now.since(*at)));
+            life.took
+                .push(asked.map_or(Duration::ZERO, |(at, _)| now.since(*at)));
             life.stored.push((step, seq));
         }
     }
 
     /// Records a new client.
-    pub fn connected(&mut self, id: ClientId, node: usize, pid: u32, group: GroupName, watcher: bool) {
+    pub fn connected(
+        &mut self,
+        id: ClientId,
+        node: usize,
+        pid: u32,
+        group: GroupName,
+        watcher: bool,
+    ) {
         self.trace.number(id.0);
-        let process = Process { node: self.nodes[node].nodeid, pid };
+        let process = Process {
+            node: self.nodes[node].nodeid,
+            pid,
+        };
         let life = self.nodes[node].lives.len().saturating_sub(1);
         let (seen, sent, fate) = (Vec::new(), Vec::new(), Fate::Alive);
         self.processes.insert(process, id);
-        let client = ClientHistory { id, node, life, process, group, watcher, fate, ended: None, seen, sent };
+        let client = ClientHistory {
+            id,
+            node,
+            life,
+            process,
+            group,
+            watcher,
+            fate,
+            ended: None,
+            seen,
+            sent,
+        };
         self.clients.insert(id, client);
     }
 
@@ -385,7 +415,12 @@ impl History {
         if len > FRAME_BYTES_LARGEST {
             self.points.meet("message of many frames");
         }
-        self.client(id).sent.push(Sent { len, guarantee, accepted: false, refused: false });
+        self.client(id).sent.push(Sent {
+            len,
+            guarantee,
+            accepted: false,
+            refused: false,
+        });
         (number, payload)
     }
 
@@ -417,9 +452,19 @@ impl History {
     pub fn delivered(&mut self, id: ClientId, from: Process, payload: &[u8], straddled: bool) {
         let content = match self.identify(id, from, payload) {
             Some(message) => Content::Sent(message),
-            None => Content::Foreign { len: payload.len(), digest: digest::digest(payload) },
+            None => Content::Foreign {
+                len: payload.len(),
+                digest: digest::digest(payload),
+            },
         };
-        self.saw(id, What::Delivered { from, content, straddled });
+        self.saw(
+            id,
+            What::Delivered {
+                from,
+                content,
+                straddled,
+            },
+        );
     }
 
     /// The client with this process id.
@@ -430,11 +475,17 @@ impl History {
     /// The message, if its sender's node has accepted it.
     pub fn accepted(&self, message: MessageId) -> Option<&Sent> {
         let index = usize::try_from(message.number).ok()?;
-        self.clients.get(&message.client)?.sent.get(index).filter(|sent| sent.accepted)
+        self.clients
+            .get(&message.client)?
+            .sent
+            .get(index)
+            .filter(|sent| sent.accepted)
     }
 
     fn client(&mut self, id: ClientId) -> &mut ClientHistory {
-        self.clients.get_mut(&id).expect("clients connect before anything else")
+        self.clients
+            .get_mut(&id)
+            .expect("clients connect before anything else")
     }
 
     /// The message of `from` with these bytes.
@@ -444,19 +495,26 @@ impl History {
             return None;
         }
         let index = sender.message_like(payload)?;
-        Some(MessageId { client: sender.id, number: index as u64 })
+        Some(MessageId {
+            client: sender.id,
+            number: index as u64,
+        })
     }
 
     fn meet_points(&mut self, id: ClientId, what: &What) {
         match what {
-            What::View { joined, .. } if joined.iter().any(|(_, reason)| *reason == Reason::NodeUp) => {
+            What::View { joined, .. }
+                if joined.iter().any(|(_, reason)| *reason == Reason::NodeUp) =>
+            {
                 self.points.meet("member of a group came back");
             }
             What::Totem { ring, .. } => {
                 let node = self.client(id).node;
                 self.rings.told(node, ring.seq);
             }
-            What::Delivered { straddled: true, .. } => {
+            What::Delivered {
+                straddled: true, ..
+            } => {
                 self.points.meet("message across a change of the group");
             }
             _ => {}
@@ -469,21 +527,36 @@ impl History {
             What::JoinAccepted => self.trace.number(1),
             What::LeaveAsked => self.trace.number(2),
             What::Submitted(number) => self.trace.number(*number),
-            What::View { members, joined, left } => {
-                members.iter().for_each(|member| self.trace.number(u64::from(member.pid)));
+            What::View {
+                members,
+                joined,
+                left,
+            } => {
+                members
+                    .iter()
+                    .for_each(|member| self.trace.number(u64::from(member.pid)));
                 for (process, reason) in joined.iter().chain(left) {
-                    self.trace.number(u64::from(process.pid) << 8 | *reason as u64);
+                    self.trace
+                        .number(u64::from(process.pid) << 8 | *reason as u64);
                 }
             }
             What::Totem { ring, members } => {
                 self.trace.number(ring.seq);
-                members.iter().for_each(|member| self.trace.number(u64::from(*member)));
+                members
+                    .iter()
+                    .for_each(|member| self.trace.number(u64::from(*member)));
             }
-            What::Delivered { content: Content::Sent(message), .. } => {
+            What::Delivered {
+                content: Content::Sent(message),
+                ..
+            } => {
                 self.trace.number(message.client.0);
                 self.trace.number(message.number);
             }
-            What::Delivered { content: Content::Foreign { digest, .. }, .. } => self.trace.number(*digest),
+            What::Delivered {
+                content: Content::Foreign { digest, .. },
+                ..
+            } => self.trace.number(*digest),
         }
     }
 }
@@ -494,19 +567,36 @@ impl fmt::Display for What {
             Self::JoinAccepted => write!(f, "join accepted"),
             Self::Submitted(number) => write!(f, "submitted #{number}"),
             Self::LeaveAsked => write!(f, "asks to leave"),
-            Self::View { members, joined, left } => {
+            Self::View {
+                members,
+                joined,
+                left,
+            } => {
                 write!(f, "view")?;
-                members.iter().try_for_each(|member| write!(f, " {member}"))?;
-                joined.iter().try_for_each(|(process, reason)| write!(f, " +{process} {reason:?}"))?;
-                left.iter().try_for_each(|(process, reason)| write!(f, " -{process} {reason:?}"))
+                members
+                    .iter()
+                    .try_for_each(|member| write!(f, " {member}"))?;
+                joined
+                    .iter()
+                    .try_for_each(|(process, reason)| write!(f, " +{process} {reason:?}"))?;
+                left.iter()
+                    .try_for_each(|(process, reason)| write!(f, " -{process} {reason:?}"))
             }
             Self::Totem { ring, members } => write!(f, "ring {ring} {members:?}"),
-            Self::Delivered { from, content, straddled } => {
+            Self::Delivered {
+                from,
+                content,
+                straddled,
+            } => {
                 match content {
                     Content::Sent(message) => write!(f, "delivered {message}")?,
                     Content::Foreign { len, .. } => write!(f, "delivered {len} foreign bytes")?,
                 }
-                write!(f, " from {from}{}", if *straddled { " across a change" } else { "" })
+                write!(
+                    f,
+                    " from {from}{}",
+                    if *straddled { " across a change" } else { "" }
+                )
             }
         }
     }
@@ -514,7 +604,11 @@ impl fmt::Display for What {
 
 impl fmt::Display for ClientHistory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "client c{} = {} in {} ({:?})", self.id.0, self.process, self.group, self.fate)
+        write!(
+            f,
+            "client c{} = {} in {} ({:?})",
+            self.id.0, self.process, self.group, self.fate
+        )
     }
 }
 

@@ -48,10 +48,19 @@ impl Tally {
     pub fn play(&mut self, seed: u64, plan: Plan, diagnose: &dyn Fn(&Facts) -> Diagnosis) {
         let (mut rng, name, [during, after]) = (Rng::new(!seed), plan.name, plan.moments());
         let mut moments: Vec<i64> = (0..16)
-            .map(|_| plan::START + rng.below((after - plan::START).cast_unsigned()).cast_signed())
+            .map(|_| {
+                plan::START
+                    + rng
+                        .below((after - plan::START).cast_unsigned())
+                        .cast_signed()
+            })
             .collect();
         // Most can go wrong while the nodes have noticed only a part of a change.
-        let changes: Vec<i64> = plan.faults.iter().flat_map(|fault| [fault.start, fault.end]).collect();
+        let changes: Vec<i64> = plan
+            .faults
+            .iter()
+            .flat_map(|fault| [fault.start, fault.end])
+            .collect();
         moments.extend(
             (0..8)
                 .filter(|_| !changes.is_empty())
@@ -73,8 +82,11 @@ impl Tally {
                 for (facts, is_complete) in [(all, true), (own, false)] {
                     let diagnosis = diagnose(&facts);
                     let story = |what: &str| trial.story(seed, node, what, &diagnosis);
-                    let effects: usize =
-                        diagnosis.incidents.iter().map(|incident| incident.effects.len()).sum();
+                    let effects: usize = diagnosis
+                        .incidents
+                        .iter()
+                        .map(|incident| incident.effects.len())
+                        .sum();
                     self.checked[0] += 1;
                     self.checked[1] +=
                         (diagnosis.findings.len() + diagnosis.incidents.len() + effects) as u64;
@@ -86,7 +98,8 @@ impl Tally {
                     if !is_complete || moment != during && moment != after {
                         continue;
                     }
-                    let Some(verdict) = score::score(&trial, &facts, &diagnosis, moment == after) else {
+                    let Some(verdict) = score::score(&trial, &facts, &diagnosis, moment == after)
+                    else {
                         continue;
                     };
                     is_scored = true;
@@ -95,21 +108,35 @@ impl Tally {
                     self.scored[2] += u32::from(verdict == Verdict::Open);
                     if verdict == Verdict::Missed {
                         miss.get_or_insert_with(|| {
-                            story(if moment == after { "missed afterwards" } else { "missed meanwhile" })
+                            story(if moment == after {
+                                "missed afterwards"
+                            } else {
+                                "missed meanwhile"
+                            })
                         });
                     }
                 }
             }
         }
         let counts = self.by_kind.entry(name).or_default();
-        *counts = [counts[0] + u32::from(is_scored), counts[1] + u32::from(is_scored && miss.is_none())];
+        *counts = [
+            counts[0] + u32::from(is_scored),
+            counts[1] + u32::from(is_scored && miss.is_none()),
+        ];
         self.false_statements.extend(falsehood);
         self.misses.extend(miss);
     }
 
     /// The share of the scored incidents in which every node had the true cause first, in per cent.
     pub fn percent(&self) -> f64 {
-        let sum = |index: usize| f64::from(self.by_kind.values().map(|counts| counts[index]).sum::<u32>());
+        let sum = |index: usize| {
+            f64::from(
+                self.by_kind
+                    .values()
+                    .map(|counts| counts[index])
+                    .sum::<u32>(),
+            )
+        };
         100.0 * sum(1) / sum(0).max(1.0)
     }
 }
@@ -125,7 +152,14 @@ impl fmt::Display for Tally {
             "{statements} statements in {diagnoses} diagnoses; incidents with a false one: {}",
             self.false_statements.len()
         )?;
-        writeln!(f, "true cause first: {right} of {all} diagnoses, of which {open} rightly leave it open")?;
-        write!(f, "true cause first on every node, during and after the incident: {:.1} %", self.percent())
+        writeln!(
+            f,
+            "true cause first: {right} of {all} diagnoses, of which {open} rightly leave it open"
+        )?;
+        write!(
+            f,
+            "true cause first on every node, during and after the incident: {:.1} %",
+            self.percent()
+        )
     }
 }

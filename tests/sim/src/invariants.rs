@@ -77,10 +77,16 @@ const PROPERTIES: [(&str, Property); 18] = [
 /// All violated properties, each with its first violation. Violations that were detected during the run come first.
 pub fn check(history: &History) -> Vec<Violation> {
     let at_once = history.rings.broken.iter().take(BROKEN_MAX);
-    let at_once = at_once.map(|(property, story)| Violation { property, story: story.clone() });
-    let checked = PROPERTIES
-        .iter()
-        .filter_map(|&(property, check)| Some(Violation { property, story: check(history).err()? }));
+    let at_once = at_once.map(|(property, story)| Violation {
+        property,
+        story: story.clone(),
+    });
+    let checked = PROPERTIES.iter().filter_map(|&(property, check)| {
+        Some(Violation {
+            property,
+            story: check(history).err()?,
+        })
+    });
     at_once.chain(checked).collect()
 }
 
@@ -88,9 +94,18 @@ pub fn check(history: &History) -> Vec<Violation> {
 fn excerpt(client: &ClientHistory, index: usize) -> String {
     let start = index.saturating_sub(EXCERPT_BEFORE);
     let mut text = format!("\n  {client}:");
-    for (at, seen) in client.seen.iter().enumerate().skip(start).take(EXCERPT_BEFORE + EXCERPT_AFTER) {
+    for (at, seen) in client
+        .seen
+        .iter()
+        .enumerate()
+        .skip(start)
+        .take(EXCERPT_BEFORE + EXCERPT_AFTER)
+    {
         let mark = if at == index { ">" } else { " " };
-        text += &format!("\n  {mark} {at:5} {} step {} {}", seen.at, seen.step, seen.what);
+        text += &format!(
+            "\n  {mark} {at:5} {} step {} {}",
+            seen.at, seen.step, seen.what
+        );
     }
     text
 }

@@ -35,11 +35,15 @@ impl World {
     pub fn try_until_operational(&mut self) -> Result<Duration, Failed> {
         let start = self.now();
         let bound = self.settle_max() + self.held_off_max() + self.probation_max();
-        self.wait_until("not operational", bound, Self::not_in_rings, |_| Progress::default())?;
+        self.wait_until("not operational", bound, Self::not_in_rings, |_| {
+            Progress::default()
+        })?;
         // A join waits behind all messages that are on their way, so its bound grows with progress.
         let rings = self.rings();
         let bound = self.settle_max();
-        self.wait_until("not operational", bound, Self::not_operational, |world| world.progress(&rings))?;
+        self.wait_until("not operational", bound, Self::not_operational, |world| {
+            world.progress(&rings)
+        })?;
         Ok(self.now().since(start))
     }
 
@@ -48,9 +52,12 @@ impl World {
     pub fn try_until_delivered(&mut self) -> Result<(), Failed> {
         let rings = self.rings();
         let bound = self.settle_max();
-        self.wait_until("not everything is delivered", bound, Self::not_delivered, |world| {
-            world.progress(&rings)
-        })
+        self.wait_until(
+            "not everything is delivered",
+            bound,
+            Self::not_delivered,
+            |world| world.progress(&rings),
+        )
     }
 
     /// Runs until all nodes have quorum and have notified their subscribed clients of it. All nodes must be present.
@@ -61,7 +68,9 @@ impl World {
             return Ok(());
         }
         let bound = self.settle_max();
-        self.wait_until("no quorum", bound, Self::not_quorate, |_| Progress::default())
+        self.wait_until("no quorum", bound, Self::not_quorate, |_| {
+            Progress::default()
+        })
     }
 
     /// Whether rotations are short enough to renew the quorum lease without a break.
@@ -115,14 +124,26 @@ impl World {
     /// (`protocol/src/ring/membership/damping.rs`): 600 ms after the third loss, twice as long after each further one, up to 30 s.
     /// After stalls it is up to five minutes.
     pub(crate) fn held_off_max(&self) -> Duration {
-        if self.repairs.iter().any(|(_, event)| matches!(event, services::event::NodeEvent::Stalled { .. })) {
+        if self
+            .repairs
+            .iter()
+            .any(|(_, event)| matches!(event, services::event::NodeEvent::Stalled { .. }))
+        {
             return HELD_OFF_MOST * 10;
         }
         // The counts outlive the incarnations that saw the losses.
-        let watchers = self.history.clients.values().filter(|client| client.watcher);
+        let watchers = self
+            .history
+            .clients
+            .values()
+            .filter(|client| client.watcher);
         let losses = losses_most(watchers.map(|client| &client.seen[..]));
-        let Some(costly) = losses.checked_sub(HELD_OFF_LOSSES) else { return Duration::ZERO };
-        HELD_OFF_FIRST.saturating_mul(1_u32.checked_shl(costly).unwrap_or(u32::MAX)).min(HELD_OFF_MOST)
+        let Some(costly) = losses.checked_sub(HELD_OFF_LOSSES) else {
+            return Duration::ZERO;
+        };
+        HELD_OFF_FIRST
+            .saturating_mul(1_u32.checked_shl(costly).unwrap_or(u32::MAX))
+            .min(HELD_OFF_MOST)
     }
 
     /// The longest probation of a link that was poor, before a ring relies on it again
@@ -140,8 +161,20 @@ impl World {
     /// rotation, no whole message is delivered for a long time, so fragments count. They count only while the rings are
     /// those at the start of the wait, because a message that restarts in every new ring makes no progress.
     fn progress(&self, rings: &Rings) -> Progress {
-        let events = self.history.clients.values().map(|client| client.seen.len()).sum();
-        Progress { events, frames: if self.rings() == *rings { self.frames_delivered } else { 0 } }
+        let events = self
+            .history
+            .clients
+            .values()
+            .map(|client| client.seen.len())
+            .sum();
+        Progress {
+            events,
+            frames: if self.rings() == *rings {
+                self.frames_delivered
+            } else {
+                0
+            },
+        }
     }
 
     /// Lets the cluster converge: clients stop sending, all nodes are in one ring, and everything is delivered. The
@@ -168,7 +201,9 @@ impl World {
                 break;
             }
             if is_last {
-                return Err(Failed(format!("the ring changed at rest: {rings:?}, {now:?}")));
+                return Err(Failed(format!(
+                    "the ring changed at rest: {rings:?}, {now:?}"
+                )));
             }
             self.try_until_operational()?;
             rings = self.rings();
@@ -182,8 +217,12 @@ impl World {
 
     /// For each node, the last ring that its watching client was notified of.
     pub fn rings(&self) -> Rings {
-        let watchers = self.clients().filter(|client| client.watcher && client.state != State::Gone);
-        watchers.map(|client| (client.node, client.ring.clone())).collect()
+        let watchers = self
+            .clients()
+            .filter(|client| client.watcher && client.state != State::Gone);
+        watchers
+            .map(|client| (client.node, client.ring.clone()))
+            .collect()
     }
 
     /// Sets of running nodes that can exchange datagrams, directly or through other nodes.
@@ -195,7 +234,11 @@ impl World {
         while let Some(first) = left.pop_first() {
             let (mut component, mut border) = (BTreeSet::from([first]), vec![first]);
             while let Some(one) = border.pop() {
-                let near: Vec<usize> = left.iter().copied().filter(|other| self.reach(one, *other)).collect();
+                let near: Vec<usize> = left
+                    .iter()
+                    .copied()
+                    .filter(|other| self.reach(one, *other))
+                    .collect();
                 for other in near {
                     left.remove(&other);
                     component.insert(other);
@@ -211,8 +254,10 @@ impl World {
     pub fn not_in_rings(&self) -> Option<String> {
         let rings = self.rings();
         for component in self.components() {
-            let members: Vec<u32> =
-                component.iter().map(|index| self.nodes()[*index].identity.id.get()).collect();
+            let members: Vec<u32> = component
+                .iter()
+                .map(|index| self.nodes()[*index].identity.id.get())
+                .collect();
             let mut name = None;
             for index in component {
                 let node = &self.nodes()[index];
@@ -221,7 +266,9 @@ impl World {
                     return Some(format!("{who} has no ring yet (ready: {})", node.ready));
                 };
                 if *nodes != members {
-                    return Some(format!("{who} is in ring {ring} of {nodes:?} instead of {members:?}"));
+                    return Some(format!(
+                        "{who} is in ring {ring} of {nodes:?} instead of {members:?}"
+                    ));
                 }
                 if *name.get_or_insert(*ring) != *ring {
                     return Some(format!("{who} is in ring {ring}, others are in another"));
@@ -236,7 +283,12 @@ impl World {
         if let Some(problem) = self.not_in_rings() {
             return Some(problem);
         }
-        for (index, node) in self.nodes().iter().enumerate().filter(|(_, node)| node.is_up()) {
+        for (index, node) in self
+            .nodes()
+            .iter()
+            .enumerate()
+            .filter(|(_, node)| node.is_up())
+        {
             let who = &node.identity.name;
             if !node.is_open() && self.clients().all(|client| client.backlog() == 0) {
                 return Some(format!("{who} lets no client send"));
@@ -244,7 +296,10 @@ impl World {
             let waits = |state| matches!(state, State::New | State::Joining | State::Accepted);
             let mut clients = self.clients().filter(|client| client.node == index);
             if let Some(client) = clients.find(|client| waits(client.state)) {
-                return Some(format!("c{} at {who} is still {:?}", client.id.0, client.state));
+                return Some(format!(
+                    "c{} at {who} is still {:?}",
+                    client.id.0, client.state
+                ));
             }
         }
         None
@@ -257,24 +312,37 @@ impl World {
         };
         for client in self.clients().filter(alive) {
             if client.backlog() > 0 || client.queued_bytes > 0 {
-                return Some(format!("c{} has {} messages to send", client.id.0, client.backlog()));
+                return Some(format!(
+                    "c{} has {} messages to send",
+                    client.id.0,
+                    client.backlog()
+                ));
             }
             if matches!(client.state, State::Departing | State::Leaving) {
                 return Some(format!("c{} has not left yet", client.id.0));
             }
         }
-        self.undelivered().map(|(message, process)| format!("{message} is not delivered to {process}"))
+        self.undelivered()
+            .map(|(message, process)| format!("{message} is not delivered to {process}"))
     }
 
     /// The last message of a connected client that the client itself has not delivered.
     fn undelivered(&self) -> Option<(MessageId, Process)> {
-        for client in self.history.clients.values().filter(|client| client.fate == Fate::Alive) {
+        for client in self
+            .history
+            .clients
+            .values()
+            .filter(|client| client.fate == Fate::Alive)
+        {
             if !self.nodes()[client.node].is_up() {
                 continue;
             }
             let last = client.seen.iter().rev().find_map(|seen| match seen.what {
-                What::Submitted(number) => Some(MessageId { client: client.id, number })
-                    .filter(|message| self.history.accepted(*message).is_some()),
+                What::Submitted(number) => Some(MessageId {
+                    client: client.id,
+                    number,
+                })
+                .filter(|message| self.history.accepted(*message).is_some()),
                 _ => None,
             });
             let Some(last) = last else { continue };

@@ -85,7 +85,8 @@ pub struct Port {
 impl Port {
     /// Queues a datagram behind others that have left at `free`. Returns when it has left, unless it is dropped.
     fn pass(self, free: &mut Instant, at: Instant, len: usize) -> Option<Instant> {
-        let time = |bytes: u64| Duration::from_nanos(bytes * 8 * 1_000_000_000 / self.bits_per_second);
+        let time =
+            |bytes: u64| Duration::from_nanos(bytes * 8 * 1_000_000_000 / self.bits_per_second);
         (free.since(at) <= time(self.queue_bytes)).then(|| {
             *free = at.max(*free) + time(len as u64 + HEADER_BYTES);
             *free
@@ -202,7 +203,11 @@ impl Network {
 
     /// When the queues of all ports are empty.
     pub fn drained_at(&self) -> Instant {
-        self.ports.values().flat_map(|(_, free)| *free).max().unwrap_or(Instant::ZERO)
+        self.ports
+            .values()
+            .flat_map(|(_, free)| *free)
+            .max()
+            .unwrap_or(Instant::ZERO)
     }
 
     /// Changes [`Self::base`].
@@ -290,7 +295,10 @@ impl Network {
             return;
         };
         let mut at = leaves + quality.delay + self.rng.duration(Duration::ZERO..quality.jitter);
-        if let Some((_, late)) = quality.late_above.filter(|&(size, _)| datagram.len() > size) {
+        if let Some((_, late)) = quality
+            .late_above
+            .filter(|&(size, _)| datagram.len() > size)
+        {
             at += late;
         } else if self.rng.chance(quality.reorder) {
             self.counts.reordered += 1;
@@ -304,7 +312,10 @@ impl Network {
         if self.rng.chance(quality.duplicate) {
             self.counts.duplicated += 1;
             let later = at + self.rng.duration(Duration::ZERO..quality.reorder_delay);
-            out.push(Arrival { at: later, datagram: Rc::clone(datagram) });
+            out.push(Arrival {
+                at: later,
+                datagram: Rc::clone(datagram),
+            });
         }
         let datagram = self.damage(quality, datagram);
         out.push(Arrival { at, datagram });
@@ -327,7 +338,13 @@ impl Network {
     }
 
     /// When a datagram has passed one queue of a node's port, unless that is full.
-    fn through_port(&mut self, node: usize, queue: usize, at: Instant, len: usize) -> Option<Instant> {
+    fn through_port(
+        &mut self,
+        node: usize,
+        queue: usize,
+        at: Instant,
+        len: usize,
+    ) -> Option<Instant> {
         match self.ports.get_mut(&node) {
             Some((port, free)) => port.pass(&mut free[queue], at, len),
             None => Some(at),
@@ -336,7 +353,11 @@ impl Network {
 
     /// Keeps a random sample of all datagrams, old and new.
     fn capture(&mut self, from: usize, to: usize, datagram: &Rc<[u8]>) {
-        let captured = Captured { from, to, datagram: Rc::clone(datagram) };
+        let captured = Captured {
+            from,
+            to,
+            datagram: Rc::clone(datagram),
+        };
         if self.captured.len() < CAPTURED_MAX {
             self.captured.push(captured);
         } else if self.rng.chance(CAPTURE_RATE)
@@ -389,7 +410,13 @@ mod tests {
         let mut out = Vec::new();
         for index in 0..count {
             let datagram: Rc<[u8]> = index.to_le_bytes().into();
-            network.send(Instant::from_nanos(index as u64 * 1000), 0, 1, &datagram, &mut out);
+            network.send(
+                Instant::from_nanos(index as u64 * 1000),
+                0,
+                1,
+                &datagram,
+                &mut out,
+            );
         }
         out
     }
@@ -399,26 +426,41 @@ mod tests {
         sorted.sort_by_key(|arrival| arrival.at);
         sorted
             .iter()
-            .map(|arrival| usize::from_le_bytes(arrival.datagram.as_ref().try_into().expect("a usize")))
+            .map(|arrival| {
+                usize::from_le_bytes(arrival.datagram.as_ref().try_into().expect("a usize"))
+            })
             .collect()
     }
 
     #[test]
     fn a_good_path_keeps_everything_in_order() {
-        assert_eq!(order(&arrivals(Quality::default(), 1000)), (0..1000).collect::<Vec<_>>());
+        assert_eq!(
+            order(&arrivals(Quality::default(), 1000)),
+            (0..1000).collect::<Vec<_>>()
+        );
     }
 
     #[test]
     fn loss_and_duplication_come_at_their_rates() {
-        let quality = Quality { loss: 300, duplicate: 0, ..Quality::default() };
+        let quality = Quality {
+            loss: 300,
+            duplicate: 0,
+            ..Quality::default()
+        };
         assert!((600..800).contains(&arrivals(quality, 1000).len()));
-        let quality = Quality { duplicate: 100, ..Quality::default() };
+        let quality = Quality {
+            duplicate: 100,
+            ..Quality::default()
+        };
         assert!((1050..1150).contains(&arrivals(quality, 1000).len()));
     }
 
     #[test]
     fn reordered_datagrams_are_overtaken() {
-        let quality = Quality { reorder: 100, ..Quality::default() };
+        let quality = Quality {
+            reorder: 100,
+            ..Quality::default()
+        };
         let order = order(&arrivals(quality, 1000));
         assert!(!order.is_sorted());
         assert_eq!(order.len(), 1000);

@@ -38,7 +38,9 @@ impl Clock {
         if local == Instant::NEVER {
             return Instant::NEVER;
         }
-        let elapsed = local.as_nanos().saturating_sub((Instant::ZERO + self.offset).as_nanos());
+        let elapsed = local
+            .as_nanos()
+            .saturating_sub((Instant::ZERO + self.offset).as_nanos());
         Instant::from_nanos(scale(elapsed, MILLION, self.rate(), self.rate() - 1))
     }
 
@@ -64,7 +66,10 @@ const MILLION: u64 = 1_000_000;
 
 /// `(nanos * times + more) / parts`. Clocks are read in every turn, and a 128-bit division takes much longer.
 fn scale(nanos: u64, times: u64, parts: u64, more: u64) -> u64 {
-    match nanos.checked_mul(times).and_then(|product| product.checked_add(more)) {
+    match nanos
+        .checked_mul(times)
+        .and_then(|product| product.checked_add(more))
+    {
         Some(product) => product / parts,
         None => {
             let product = u128::from(nanos) * u128::from(times) + u128::from(more);
@@ -312,7 +317,11 @@ impl Node {
 
     /// The current flow control for one client.
     pub fn flow_of(&self, client: ClientId) -> FlowControl {
-        if self.held.contains(&client) { FlowControl::MulticastsHeld } else { self.flow }
+        if self.held.contains(&client) {
+            FlowControl::MulticastsHeld
+        } else {
+            self.flow
+        }
     }
 
     /// Whether no client is held.
@@ -348,7 +357,12 @@ impl Node {
 
     /// Records a notification to [`LISTENER`].
     pub fn hear(&mut self, event: &Event) {
-        if let Event::Quorum(quorum::Event::QuorumNotification { quorate, ring, members }) = event {
+        if let Event::Quorum(quorum::Event::QuorumNotification {
+            quorate,
+            ring,
+            members,
+        }) = event
+        {
             self.quorum_losses += u32::from(self.quorate_view.is_some() && !quorate);
             self.quorate_view = quorate.then(|| (*ring, Arc::clone(members)));
         }
@@ -391,12 +405,18 @@ mod tests {
     #[test]
     fn a_clock_that_is_off_still_wakes_in_time() {
         for drift in [-500, 0, 1, 500] {
-            let clock = Clock { offset: Duration::from_secs(77), drift };
+            let clock = Clock {
+                offset: Duration::from_secs(77),
+                drift,
+            };
             for nanos in [0, 1, 999, 1_000_000_007, 3_600_000_000_123] {
                 let local = Instant::from_nanos(nanos) + clock.offset;
                 let global = clock.global(local);
                 assert!(clock.local(global) >= local);
-                assert!(global == Instant::ZERO || clock.local(global - Duration::from_nanos(2)) < local);
+                assert!(
+                    global == Instant::ZERO
+                        || clock.local(global - Duration::from_nanos(2)) < local
+                );
             }
             assert_eq!(clock.global(Instant::NEVER), Instant::NEVER);
         }
@@ -404,7 +424,10 @@ mod tests {
 
     #[test]
     fn a_clock_jumps_ahead_and_changes_its_rate_without_going_back() {
-        let mut clock = Clock { offset: Duration::from_secs(77), drift: 500 };
+        let mut clock = Clock {
+            offset: Duration::from_secs(77),
+            drift: 500,
+        };
         let now = Instant::ZERO + Duration::from_secs(40);
         let before = clock.local(now);
         clock.change(now, Duration::ZERO, -500);
@@ -412,6 +435,9 @@ mod tests {
         clock.change(now, Duration::from_secs(3), 0);
         assert_eq!(clock.local(now), before + Duration::from_secs(3));
         let later = now + Duration::from_secs(10);
-        assert_eq!(clock.local(later).since(clock.local(now)), Duration::from_secs(10));
+        assert_eq!(
+            clock.local(later).since(clock.local(now)),
+            Duration::from_secs(10)
+        );
     }
 }

@@ -15,13 +15,20 @@ pub const BYTES_MAX: usize = 4 << 20;
 
 /// The payload of message `number` of `client`.
 pub fn payload(client: ClientId, number: u64, len: usize) -> Bytes {
-    assert!(len <= BYTES_MAX, "a payload of {len} bytes is above the simulator's limit");
+    assert!(
+        len <= BYTES_MAX,
+        "a payload of {len} bytes is above the simulator's limit"
+    );
     let mut bytes = Vec::with_capacity(len.max(NAMED_BYTES_MIN));
     bytes.extend_from_slice(&number.to_le_bytes());
     bytes.extend_from_slice(&client.0.to_le_bytes());
     if let Some(rest) = len.checked_sub(NAMED_BYTES_MIN) {
         let start = pool_start(client, number);
-        bytes.extend_from_slice(pool().get(start..start + rest).expect("the pool is large enough"));
+        bytes.extend_from_slice(
+            pool()
+                .get(start..start + rest)
+                .expect("the pool is large enough"),
+        );
     }
     bytes.truncate(len);
     Bytes::from(bytes)
@@ -58,8 +65,13 @@ fn pool_start(client: ClientId, number: u64) -> usize {
 /// The numbers below `end` that a message with this payload can have. Short payloads contain only a part of the number.
 pub fn numbers(payload: &[u8], end: usize) -> impl Iterator<Item = usize> {
     let bytes = payload.get(..size_of::<usize>()).unwrap_or(payload);
-    let known = bytes.iter().rev().fold(0, |number, byte| number << 8 | usize::from(*byte));
-    let step = bytes.iter().try_fold(1_usize, |step, _| step.checked_mul(256));
+    let known = bytes
+        .iter()
+        .rev()
+        .fold(0, |number, byte| number << 8 | usize::from(*byte));
+    let step = bytes
+        .iter()
+        .try_fold(1_usize, |step, _| step.checked_mul(256));
     (known..end).step_by(step.unwrap_or(usize::MAX))
 }
 
@@ -68,7 +80,9 @@ fn pool() -> &'static [u8] {
     static POOL: OnceLock<Vec<u8>> = OnceLock::new();
     POOL.get_or_init(|| {
         let mut rng = Rng::new(0x706f_6f6c);
-        (0..(BYTES_MAX + 0x1_0000) / 8).flat_map(|_| rng.next().to_le_bytes()).collect()
+        (0..(BYTES_MAX + 0x1_0000) / 8)
+            .flat_map(|_| rng.next().to_le_bytes())
+            .collect()
     })
 }
 
@@ -81,7 +95,10 @@ mod tests {
         let numbers = |payload: &[u8], end| numbers(payload, end).collect::<Vec<_>>();
         let one = payload(ClientId(3), 77, 5000);
         let two = payload(ClientId(3), 78, 5000);
-        assert_eq!((numbers(&one, 100), numbers(&two, 100)), (vec![77], vec![78]));
+        assert_eq!(
+            (numbers(&one, 100), numbers(&two, 100)),
+            (vec![77], vec![78])
+        );
         assert_eq!(numbers(&one, 77), [0; 0]);
         assert_ne!(one.slice(16..), two.slice(16..));
         assert_eq!(payload(ClientId(3), 0x0201, 2).as_ref(), [1, 2]);

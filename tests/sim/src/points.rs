@@ -16,7 +16,10 @@ impl Points {
 
     /// Counts `times` occurrences.
     pub fn meet_times(&mut self, name: &'static str, times: u64) {
-        debug_assert!(POINTS.contains(&name), "{name} is missing in the list of points");
+        debug_assert!(
+            POINTS.contains(&name),
+            "{name} is missing in the list of points"
+        );
         if times > 0 {
             *self.0.entry(name).or_default() += times;
         }
@@ -143,8 +146,12 @@ pub const POINTS: [&str; 89] = [
 ];
 
 /// Situations that occur only in runs with long-lasting faults.
-pub const OF_DEGRADATION: [&str; 4] =
-    ["slow disk of a node", "degraded node", "degraded link", "clock stopped"];
+pub const OF_DEGRADATION: [&str; 4] = [
+    "slow disk of a node",
+    "degraded node",
+    "degraded link",
+    "clock stopped",
+];
 
 #[cfg(test)]
 mod tests {

@@ -120,7 +120,13 @@ impl Plan {
         let sealed = !matches!(options.protection, Protection::Cleartext);
         let foreign = sealed && rng.chance(500);
         let (token, netmtu) = (options.timing.token_timeout, options.netmtu);
-        let scope = Scope { nodes, token, busy: case.busy(), sealed, netmtu };
+        let scope = Scope {
+            nodes,
+            token,
+            busy: case.busy(),
+            sealed,
+            netmtu,
+        };
         let mut schedule = schedule::draw(&mut rng, &scope);
         let deaf = deaf(&mut rng, nodes);
         options.quorum = quorum(seed);
@@ -146,14 +152,22 @@ impl Plan {
         }
         if case.degraded && seed % 8 == 2 {
             // Small queues, which are often full.
-            options.queue = QueueLimits { message: 10 << 10, queue: 12 << 10 };
+            options.queue = QueueLimits {
+                message: 10 << 10,
+                queue: 12 << 10,
+            };
             options.reads_on = true;
-            options.workload.iter_mut().for_each(|workload| workload.sizes = Sizes::Small);
+            options
+                .workload
+                .iter_mut()
+                .for_each(|workload| workload.sizes = Sizes::Small);
         }
         if seed % 16 == 11 {
             schedule = schedule::announce(&mut Rng::new(seed ^ 0x7061_7573_6500), schedule);
         }
-        options.links = case.links.map_or(if seed % 5 == 4 { 2 } else { 1 }, usize::from);
+        options.links = case
+            .links
+            .map_or(if seed % 5 == 4 { 2 } else { 1 }, usize::from);
         if options.links > 1 {
             // The generator is separate, so that the plans of all other seeds do not depend on it.
             let mut rng = Rng::new(seed ^ 0x6c69_6e6b_7300);
@@ -161,7 +175,18 @@ impl Plan {
             options.link_priorities = std::array::from_fn(|_| *rng.pick(&[1, 2]));
             schedule::spread(&mut rng, &mut schedule, options.links, case.busy());
         }
-        Self { options, nodes, schedule, degraded, degraded_for, works_on, late, ring_seq, deaf, foreign }
+        Self {
+            options,
+            nodes,
+            schedule,
+            degraded,
+            degraded_for,
+            works_on,
+            late,
+            ring_seq,
+            deaf,
+            foreign,
+        }
     }
 
     /// The part of the plan that a reduced case keeps.
@@ -213,28 +238,58 @@ pub fn run(seed: Seed, case: &Case) -> Outcome {
     let actions = plan.schedule.len() as u64;
     world.plan(plan.schedule);
     world.run_for(case.busy() + plan.degraded_for);
-    let lasts = if case.asymmetry { lasts_although_deaf(&mut world, &plan.deaf) } else { Ok(()) };
+    let lasts = if case.asymmetry {
+        lasts_although_deaf(&mut world, &plan.deaf)
+    } else {
+        Ok(())
+    };
     let before = rings_told(&world);
     restore(&mut world);
     let came_to_rest = world.try_finish().and_then(|()| world.try_until_quorate());
-    let rings_to_rest = rings_told(&world).iter().zip(&before).map(|(after, before)| after - before).max();
+    let rings_to_rest = rings_told(&world)
+        .iter()
+        .zip(&before)
+        .map(|(after, before)| after - before)
+        .max();
     let came_to_rest = came_to_rest.and_then(|()| match workload.filter(|_| plan.works_on) {
         Some(workload) => after::work_on(&mut world, workload),
         None => Ok(()),
     });
     let came_to_rest = came_to_rest.and_then(|()| after::blackout(&mut world));
     let mut violations = invariants::check(&world.history);
-    violations.extend(lasts.err().map(|story| Violation { property: "asymmetry", story }));
+    violations.extend(lasts.err().map(|story| Violation {
+        property: "asymmetry",
+        story,
+    }));
     if let Err(Failed(story)) = came_to_rest {
-        violations.push(Violation { property: "liveness", story });
+        violations.push(Violation {
+            property: "liveness",
+            story,
+        });
     }
-    let counts = Counts { rings_to_rest: rings_to_rest.unwrap_or_default(), actions, ..counts(&world) };
+    let counts = Counts {
+        rings_to_rest: rings_to_rest.unwrap_or_default(),
+        actions,
+        ..counts(&world)
+    };
     if counts.rings_to_rest > RINGS_TO_REST_MAX {
-        let story = format!("{} rings at one node after all faults had ended", counts.rings_to_rest);
-        violations.push(Violation { property: "liveness", story });
+        let story = format!(
+            "{} rings at one node after all faults had ended",
+            counts.rings_to_rest
+        );
+        violations.push(Violation {
+            property: "liveness",
+            story,
+        });
     }
     let points = points(&world, plan.nodes, plan.ring_seq);
-    Outcome { violations, digest: world.history.digest(), counts, points, tally: Tally::default() }
+    Outcome {
+        violations,
+        digest: world.history.digest(),
+        counts,
+        points,
+        tally: Tally::default(),
+    }
 }
 
 /// Draws the options of the cluster and its clients.
@@ -288,7 +343,10 @@ fn options(rng: &mut Rng) -> Options {
     Options {
         arbiters: Vec::new(),
         preferred: None,
-        timing: Timing { heartbeat: heartbeat.min(Duration::from_millis(500)), ..timing },
+        timing: Timing {
+            heartbeat: heartbeat.min(Duration::from_millis(500)),
+            ..timing
+        },
         protection,
         quality,
         // `Plan::new` gives some clusters several links.
@@ -298,7 +356,11 @@ fn options(rng: &mut Rng) -> Options {
         disk: Duration::from_micros(100)..Duration::from_millis(*rng.pick(&[1, 10, 100])),
         queue: QueueLimits::default(),
         reads_on: false,
-        netmtu: *rng.pick(if huge { &[1500, 9000][..] } else { &[576, 1500, 1500, 9000] }),
+        netmtu: *rng.pick(if huge {
+            &[1500, 9000][..]
+        } else {
+            &[576, 1500, 1500, 9000]
+        }),
         window_size: *rng.pick(&[50, 50, 300]),
         max_messages: *rng.pick(if huge { &[17, 17][..] } else { &[5, 17, 17] }),
         idle_rotations: *rng.pick(&[1, 2, 30]),
@@ -332,9 +394,20 @@ fn quorum(seed: u64) -> Option<votes::Options> {
     Some(match rng.below(8) {
         0..4 => return None,
         4 => plain,
-        5 => votes::Options { tie_breaker, ..plain },
-        6 => votes::Options { last_man_standing: true, tie_breaker, ..plain },
-        _ => votes::Options { allow_downscale: true, expected_votes: Some(1), ..plain },
+        5 => votes::Options {
+            tie_breaker,
+            ..plain
+        },
+        6 => votes::Options {
+            last_man_standing: true,
+            tie_breaker,
+            ..plain
+        },
+        _ => votes::Options {
+            allow_downscale: true,
+            expected_votes: Some(1),
+            ..plain
+        },
     })
 }
 
@@ -351,7 +424,10 @@ fn ailment(seed: u64, nodes: usize, busy: Duration, alone: Duration) -> (usize, 
         }],
         _ => degradation.draw(&mut rng, node, nodes, busy + alone),
     };
-    actions.push(Timed { at: busy, action: Action::Heal });
+    actions.push(Timed {
+        at: busy,
+        action: Action::Heal,
+    });
     (node, actions)
 }
 
@@ -360,12 +436,35 @@ fn ailment(seed: u64, nodes: usize, busy: Duration, alone: Duration) -> (usize, 
 fn selective_loss(rng: &mut Rng, node: usize, nodes: usize) -> Action {
     let least = *rng.pick(&[450, 600, 1000]);
     let sized = SelectiveLoss::Sized(least, usize::MAX);
-    let loss = *rng.pick(&[SelectiveLoss::Offloaded, sized, sized, SelectiveLoss::Content]);
-    let (trouble, none) = (Trouble { selective: Some(loss), ..Trouble::default() }, Trouble::default());
+    let loss = *rng.pick(&[
+        SelectiveLoss::Offloaded,
+        sized,
+        sized,
+        SelectiveLoss::Content,
+    ]);
+    let (trouble, none) = (
+        Trouble {
+            selective: Some(loss),
+            ..Trouble::default()
+        },
+        Trouble::default(),
+    );
     match rng.below(3) {
-        0 => Action::Degraded { node, sends: trouble, receives: none },
-        1 => Action::Degraded { node, sends: none, receives: trouble },
-        _ => Action::DegradedPair { one: node, other: (node + 1) % nodes, trouble },
+        0 => Action::Degraded {
+            node,
+            sends: trouble,
+            receives: none,
+        },
+        1 => Action::Degraded {
+            node,
+            sends: none,
+            receives: trouble,
+        },
+        _ => Action::DegradedPair {
+            one: node,
+            other: (node + 1) % nodes,
+            trouble,
+        },
     }
 }
 
@@ -395,14 +494,25 @@ fn lasts_although_deaf(world: &mut World, deaf: &[(usize, usize)]) -> Result<(),
     world.run_for(world.options.timing.settle_max());
     let after = world.rings();
     if before != after {
-        return Err(format!("rings change although the network does not: {before:?}, {after:?}"));
+        return Err(format!(
+            "rings change although the network does not: {before:?}, {after:?}"
+        ));
     }
-    let index = |id: &u32| world.nodes().iter().position(|node| node.identity.id.get() == *id);
+    let index = |id: &u32| {
+        world
+            .nodes()
+            .iter()
+            .position(|node| node.identity.id.get() == *id)
+    };
     for (ring, members) in after.values().flatten() {
         let members: Vec<usize> = members.iter().filter_map(index).collect();
-        let pairs = members.iter().flat_map(|a| members.iter().map(move |b| (*a, *b)));
+        let pairs = members
+            .iter()
+            .flat_map(|a| members.iter().map(move |b| (*a, *b)));
         if let Some((from, to)) = pairs.into_iter().find(|(a, b)| !world.reach(*a, *b)) {
-            return Err(format!("in ring {ring} of {members:?}, {from} does not reach {to}"));
+            return Err(format!(
+                "in ring {ring} of {members:?}, {from} does not reach {to}"
+            ));
         }
     }
     Ok(())
@@ -421,19 +531,33 @@ fn restore(world: &mut World) {
 /// The number of rings that the watching clients of each node were notified of.
 fn rings_told(world: &World) -> Vec<u64> {
     let mut told = vec![0; world.nodes().len()];
-    for client in world.history.clients.values().filter(|client| client.watcher) {
-        let rings = client.seen.iter().filter(|seen| matches!(seen.what, What::Totem { .. }));
+    for client in world
+        .history
+        .clients
+        .values()
+        .filter(|client| client.watcher)
+    {
+        let rings = client
+            .seen
+            .iter()
+            .filter(|seen| matches!(seen.what, What::Totem { .. }));
         told[client.node] += rings.count() as u64;
     }
     told
 }
 
 pub(crate) fn counts(world: &World) -> Counts {
-    let seen = world.history.clients.values().flat_map(|client| &client.seen);
+    let seen = world
+        .history
+        .clients
+        .values()
+        .flat_map(|client| &client.seen);
     Counts {
         time: world.now().since(Instant::ZERO),
         events: world.events(),
-        deliveries: seen.filter(|seen| matches!(seen.what, What::Delivered { .. })).count() as u64,
+        deliveries: seen
+            .filter(|seen| matches!(seen.what, What::Delivered { .. }))
+            .count() as u64,
         memberships: world.history.rings.points.count("installed"),
         rings_to_rest: 0,
         actions: 0,
@@ -464,14 +588,24 @@ fn points(world: &World, nodes: usize, ring_seq: u64) -> Points {
 
 /// The names are a to h, and numbers from n9 on.
 fn name(number: usize) -> String {
-    let letter = u8::try_from(number).ok().filter(|number| *number <= 8).map(|number| b'a' + number - 1);
-    letter.map_or_else(|| format!("n{number}"), |letter| char::from(letter).to_string())
+    let letter = u8::try_from(number)
+        .ok()
+        .filter(|number| *number <= 8)
+        .map(|number| b'a' + number - 1);
+    letter.map_or_else(
+        || format!("n{number}"),
+        |letter| char::from(letter).to_string(),
+    )
 }
 
 /// A node's own first ring, the merges, and an allowance for loss. A higher number means that rings do not settle.
 const RINGS_TO_REST_MAX: u64 = 12;
 /// The modes of clusters with several links. Most clusters have the default one.
-const LINK_MODES: [LinkMode; 4] =
-    [LinkMode::Passive, LinkMode::Passive, LinkMode::Active, LinkMode::RoundRobin];
+const LINK_MODES: [LinkMode; 4] = [
+    LinkMode::Passive,
+    LinkMode::Passive,
+    LinkMode::Active,
+    LinkMode::RoundRobin,
+];
 /// One in this many seeds has more than eight nodes.
 const MANY_NODES_ONE_IN: u64 = 50;

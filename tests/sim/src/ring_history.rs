@@ -144,7 +144,11 @@ impl RingHistory {
 
     /// Records the end of a node.
     pub fn ended(&mut self, node: usize, end: End) {
-        let Some(life) = self.current.remove(&node).and_then(|index| self.lives.get_mut(index)) else {
+        let Some(life) = self
+            .current
+            .remove(&node)
+            .and_then(|index| self.lives.get_mut(index))
+        else {
             return;
         };
         life.ended = true;
@@ -161,12 +165,16 @@ impl RingHistory {
 
     /// The members of a ring that a node has installed.
     pub fn members(&self, ring: RingId) -> &[u32] {
-        self.by_name.get(&ring).map_or(&[], |&index| &self.rings[index].members)
+        self.by_name
+            .get(&ring)
+            .map_or(&[], |&index| &self.rings[index].members)
     }
 
     /// The state of a node's ring; `None` while the node is off.
     pub fn phase(&self, node: usize) -> Option<Phase> {
-        self.lives.get(*self.current.get(&node)?).map(|life| life.phase)
+        self.lives
+            .get(*self.current.get(&node)?)
+            .map(|life| life.phase)
     }
 
     /// The last regular configuration that a running node has installed.
@@ -183,22 +191,43 @@ impl RingHistory {
 
     /// Records and checks a trace event of a node's ring.
     pub fn noted(&mut self, node: usize, step: u64, record: TraceEvent) {
-        let Some(&who) = self.current.get(&node) else { return };
+        let Some(&who) = self.current.get(&node) else {
+            return;
+        };
         match record {
             TraceEvent::Entered(phase) => self.entered(who, phase),
-            TraceEvent::Sequenced { ring, seq, guarantee } => {
+            TraceEvent::Sequenced {
+                ring,
+                seq,
+                guarantee,
+            } => {
                 self.numbered(who, step, ring, seq.0, guarantee);
             }
             TraceEvent::Held { ring, seq } => {
                 let ring = self.ring(ring);
-                self.rings[ring].holdings.entry(who).or_default().insert(seq.0);
+                self.rings[ring]
+                    .holdings
+                    .entry(who)
+                    .or_default()
+                    .insert(seq.0);
             }
-            TraceEvent::Delivered { ring, seq, sender, guarantee } => {
+            TraceEvent::Delivered {
+                ring,
+                seq,
+                sender,
+                guarantee,
+            } => {
                 self.delivered(who, step, ring, seq, sender, guarantee);
             }
             TraceEvent::Configured(configuration) => self.configured(who, step, configuration),
             TraceEvent::TokenTaken { ring, hop } => self.token_taken(who, ring, hop),
-            TraceEvent::TokenVisited { ring, seq, aru, own_aru, stable } => {
+            TraceEvent::TokenVisited {
+                ring,
+                seq,
+                aru,
+                own_aru,
+                stable,
+            } => {
                 self.token_visited(who, ring, [seq, aru, own_aru, stable]);
             }
             TraceEvent::Met(point) => self.points.meet(name(point)),
@@ -249,7 +278,9 @@ impl RingHistory {
             (Phase::Commit, Phase::GatherCommitTokenLost) if second => {
                 "commit token lost in the second rotation"
             }
-            (Phase::Commit, Phase::GatherCommitTokenLost) => "commit token lost in the first rotation",
+            (Phase::Commit, Phase::GatherCommitTokenLost) => {
+                "commit token lost in the first rotation"
+            }
             (Phase::Commit, Phase::GatherJoin) => "join in commit",
             (Phase::Commit, Phase::GatherLeft) => "member gone in commit",
             (Phase::Recovery, Phase::GatherRecoveryTokenLost) => "token lost in recovery",
@@ -268,15 +299,23 @@ impl RingHistory {
         let story = &mut self.rings[index];
         let holding = story.holdings.entry(who).or_default();
         holding.insert(seq);
-        let numbered =
-            Numbered { by: who, step, safe: guarantee == Guarantee::Safe, delivered: holding.delivered };
+        let numbered = Numbered {
+            by: who,
+            step,
+            safe: guarantee == Guarantee::Safe,
+            delivered: holding.delivered,
+        };
         if let Some(before) = story.numbered.insert(seq, numbered) {
-            let story =
-                format!("sequence number {seq} of ring {ring} was given out twice: {before:?}, {numbered:?}");
+            let story = format!(
+                "sequence number {seq} of ring {ring} was given out twice: {before:?}, {numbered:?}"
+            );
             self.broken.push(("B3 one number, one message", story));
         }
         if self.lives[who].regular != Some(index) {
-            let story = format!("{} numbers {seq} in ring {ring} without being in it", self.name(who));
+            let story = format!(
+                "{} numbers {seq} in ring {ring} without being in it",
+                self.name(who)
+            );
             self.broken.push(("B4 membership", story));
         }
     }
@@ -295,21 +334,43 @@ impl RingHistory {
         let holding = self.rings[index].holdings.entry(who).or_default();
         holding.delivered = holding.delivered.max(seq);
         let life = &mut self.lives[who];
-        life.events.push((step, Happened::Delivered { ring: index, seq, sender, safe }));
+        life.events.push((
+            step,
+            Happened::Delivered {
+                ring: index,
+                seq,
+                sender,
+                safe,
+            },
+        ));
         if !safe {
             return;
         }
-        self.points.meet(if life.transitional { "safe in transitional" } else { "safe in regular" });
-        let lacking =
-            self.current.values().map(|&other| (other, &self.lives[other])).find(|(other, life)| {
+        self.points.meet(if life.transitional {
+            "safe in transitional"
+        } else {
+            "safe in regular"
+        });
+        let lacking = self
+            .current
+            .values()
+            .map(|&other| (other, &self.lives[other]))
+            .find(|(other, life)| {
                 let member = self.lives[who].members.contains(&life.id);
                 // An impostor or a new incarnation is not a member.
-                let in_ring = self.rings[index].holdings.contains_key(other) || life.regular == Some(index);
-                member && in_ring && !self.rings[index].holdings.get(other).is_some_and(|h| h.holds(seq))
+                let in_ring =
+                    self.rings[index].holdings.contains_key(other) || life.regular == Some(index);
+                member
+                    && in_ring
+                    && !self.rings[index]
+                        .holdings
+                        .get(other)
+                        .is_some_and(|h| h.holds(seq))
             });
         if let Some((other, _)) = lacking {
             let (who, other) = (self.name(who), self.name(other));
-            let story = format!("{who} delivers safe frame {seq} of ring {ring}, which {other} lacks");
+            let story =
+                format!("{who} delivers safe frame {seq} of ring {ring}, which {other} lacks");
             self.broken.push(("SF1-online stability", story));
         }
     }
@@ -332,10 +393,14 @@ impl RingHistory {
         }
         let life = &mut self.lives[who];
         (life.members, life.transitional) = (members, transitional);
-        life.events.push((step, Happened::Configured(configuration)));
+        life.events
+            .push((step, Happened::Configured(configuration)));
         if !transitional {
-            let rings: BTreeSet<_> =
-                self.current.values().filter_map(|who| self.lives[*who].regular).collect();
+            let rings: BTreeSet<_> = self
+                .current
+                .values()
+                .filter_map(|who| self.lives[*who].regular)
+                .collect();
             match rings.len() {
                 2 => self.points.meet("two rings at once"),
                 3.. => self.points.meet("three rings at once"),
@@ -348,8 +413,11 @@ impl RingHistory {
         let index = self.ring(ring);
         self.lives[who].forming = Some(index);
         if let Some(before) = self.rings[index].taken.insert(hop, who) {
-            let story =
-                format!("token {hop} of ring {ring}: {} and {} took it", self.name(before), self.name(who));
+            let story = format!(
+                "token {hop} of ring {ring}: {} and {} took it",
+                self.name(before),
+                self.name(who)
+            );
             self.broken.push(("U1 one token", story));
         }
         // Old hops cannot return after several rotations.
@@ -363,21 +431,42 @@ impl RingHistory {
         let story = &mut self.rings[index];
         let before = std::mem::replace(&mut story.seq_visited, seq.0);
         if before > seq.0 {
-            let story = format!("ring {ring}: the token's seq went from {before} to {}", seq.0);
+            let story = format!(
+                "ring {ring}: the token's seq went from {before} to {}",
+                seq.0
+            );
             self.broken.push(("U2 seq never falls", story));
         }
         if aru > own_aru {
-            let story = format!("{} passes aru {} on with {} of its own", self.name(who), aru.0, own_aru.0);
-            self.broken.push(("U3 aru is not above any member's", story));
+            let story = format!(
+                "{} passes aru {} on with {} of its own",
+                self.name(who),
+                aru.0,
+                own_aru.0
+            );
+            self.broken
+                .push(("U3 aru is not above any member's", story));
         }
-        let members = self.current.values().filter(|other| self.lives[**other].regular == Some(index));
+        let members = self
+            .current
+            .values()
+            .filter(|other| self.lives[**other].regular == Some(index));
         let arus = members.map(|other| {
-            let aru = self.rings[index].holdings.get(other).map_or(0, |holding| holding.aru);
+            let aru = self.rings[index]
+                .holdings
+                .get(other)
+                .map_or(0, |holding| holding.aru);
             (*other, aru)
         });
-        if let Some((other, aru)) = arus.min_by_key(|(_, aru)| *aru).filter(|(_, aru)| *aru < stable.0) {
+        if let Some((other, aru)) = arus
+            .min_by_key(|(_, aru)| *aru)
+            .filter(|(_, aru)| *aru < stable.0)
+        {
             let (who, other) = (self.name(who), self.name(other));
-            let story = format!("{who} counts {} as stable, {other} holds only {aru}", stable.0);
+            let story = format!(
+                "{who} counts {} as stable, {other} holds only {aru}",
+                stable.0
+            );
             self.broken.push(("U4 stable is everywhere", story));
         }
     }

@@ -19,8 +19,8 @@ use protocol::{
     BootId, Instant, Member, NodeId, RingSeq,
     links::Destination,
     ring::{
-        Boot, Class, Configuration, Guarantee, Output, PeerChange, Phase, Ring, RingSettings, TraceEvent,
-        fixtures,
+        Boot, Class, Configuration, Guarantee, Output, PeerChange, Phase, Ring, RingSettings,
+        TraceEvent, fixtures,
     },
     wire::{Frame, Seq, Token},
 };
@@ -105,21 +105,39 @@ pub struct Case {
 
 impl std::fmt::Debug for Case {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mode = if self.accelerated { "accelerated" } else { "plain" };
-        write!(f, "{} nodes, {mode}, loss {}/1000, seed {}", self.nodes, self.loss, self.seed)
+        let mode = if self.accelerated {
+            "accelerated"
+        } else {
+            "plain"
+        };
+        write!(
+            f,
+            "{} nodes, {mode}, loss {}/1000, seed {}",
+            self.nodes, self.loss, self.seed
+        )
     }
 }
 
 impl Case {
     /// This number of nodes on a network without loss.
     pub fn of(nodes: u32) -> Self {
-        Self { nodes, loss: 0, seed: 1, accelerated: true, is_exact: false, tweak: Rc::new(|_, _| {}) }
+        Self {
+            nodes,
+            loss: 0,
+            seed: 1,
+            accelerated: true,
+            is_exact: false,
+            tweak: Rc::new(|_, _| {}),
+        }
     }
 
     /// Like [`of`](Self::of), but every frame takes exactly [`HOP`] and is handled alone and in no time. Links report no
     /// lost peers unless the test does it.
     pub fn exact(nodes: u32) -> Self {
-        Self { is_exact: true, ..Self::of(nodes) }
+        Self {
+            is_exact: true,
+            ..Self::of(nodes)
+        }
     }
 
     /// Sets the loss, per 1,000 frames.
@@ -154,7 +172,12 @@ impl Case {
 pub fn cases(nodes: impl IntoIterator<Item = u32>) -> impl Iterator<Item = Case> {
     effort::sizes(&Vec::from_iter(nodes))
         .into_iter()
-        .flat_map(|nodes| [false, true].map(|accelerated| Case { accelerated, ..Case::of(nodes) }))
+        .flat_map(|nodes| {
+            [false, true].map(|accelerated| Case {
+                accelerated,
+                ..Case::of(nodes)
+            })
+        })
 }
 
 /// Runs a scenario on rings of 2, 3, 5, 8 and 17 nodes with 0, 1, 10 and 30 % of loss, with one or two seeds each, with
@@ -165,7 +188,11 @@ pub fn matrix(run: impl Fn(Case)) {
 
 /// Like [`matrix`], for scenarios that need at least `nodes_min` nodes.
 pub fn matrix_from(nodes_min: u32, run: impl Fn(Case)) {
-    for case in cases([2, 3, 5, 8, 17].into_iter().filter(|&nodes| nodes >= nodes_min)) {
+    for case in cases(
+        [2, 3, 5, 8, 17]
+            .into_iter()
+            .filter(|&nodes| nodes >= nodes_min),
+    ) {
         for loss in effort::losses(&[0, 10, 100, 300]) {
             for seed in 1..=if loss == 0 { 1 } else { effort::short_or(1, 2) } {
                 run(case.clone().loss(loss).seed(seed));
@@ -246,8 +273,17 @@ impl Rings {
     /// All nodes of this case. They have just started, and their links are up.
     pub fn new(case: &Case) -> Self {
         let mut rng = Rng::new(case.seed);
-        let jitter = if case.is_exact { Duration::ZERO } else { HOP / 4 };
-        let quality = Quality { delay: HOP, jitter, loss: case.loss, ..Quality::default() };
+        let jitter = if case.is_exact {
+            Duration::ZERO
+        } else {
+            HOP / 4
+        };
+        let quality = Quality {
+            delay: HOP,
+            jitter,
+            loss: case.loss,
+            ..Quality::default()
+        };
         let mut rings = Self {
             monitor: Monitor::default(),
             case: case.clone(),
@@ -279,12 +315,22 @@ impl Rings {
     /// Like [`new`](Self::new), after all nodes have formed one ring and no frame is on its way.
     #[track_caller]
     pub fn formed(case: &Case) -> Self {
-        let mut rings = Self::new(&Case { loss: 0, ..case.clone() });
+        let mut rings = Self::new(&Case {
+            loss: 0,
+            ..case.clone()
+        });
         rings.run_for(Duration::from_millis(400));
         for node in 1..=case.nodes {
-            assert_eq!(rings.monitor.members(node), (1..=case.nodes).collect::<Vec<_>>(), "{case:?}");
+            assert_eq!(
+                rings.monitor.members(node),
+                (1..=case.nodes).collect::<Vec<_>>(),
+                "{case:?}"
+            );
         }
-        let quality = Quality { loss: case.loss, ..rings.network.base() };
+        let quality = Quality {
+            loss: case.loss,
+            ..rings.network.base()
+        };
         rings.network.set_base(quality);
         rings.case = case.clone();
         rings
@@ -338,15 +384,30 @@ impl Rings {
     /// Starts an incarnation of a node with this ring sequence on its disk, but reports no links.
     pub fn boot(&mut self, node: u32, ring_seq: RingSeq) -> Member {
         self.boots += 1;
-        let boot =
-            Boot { id: BootId(self.boots), seed: self.rng.next(), entropy: Default::default, ring_seq };
+        let boot = Boot {
+            id: BootId(self.boots),
+            seed: self.rng.next(),
+            entropy: Default::default,
+            ring_seq,
+        };
         let mut ring = Ring::new(self.settings(node), boot, self.now);
         if self.case.is_exact {
             ring.trace().switch_on();
         }
-        let member = Member { node: number(node), boot: boot.id };
+        let member = Member {
+            node: number(node),
+            boot: boot.id,
+        };
         let (inbox, busy_until) = (VecDeque::new(), self.now);
-        let node_value = Node { ring, member, inbox, inbox_bytes: 0, busy_until, work_at: None, phase: None };
+        let node_value = Node {
+            ring,
+            member,
+            inbox,
+            inbox_bytes: 0,
+            busy_until,
+            work_at: None,
+            phase: None,
+        };
         self.nodes.insert(node, node_value);
         self.monitor.started(member);
         member
@@ -357,8 +418,12 @@ impl Rings {
         let member = self.boot(node, ring_seq);
         let peers: Vec<Member> = self.nodes.values().map(|node| node.member).collect();
         for peer in peers.into_iter().filter(|peer| *peer != member) {
-            self.with(node, |ring, now| ring.handle_peer(now, peer, PeerChange::Up));
-            self.with(peer.node.get(), |ring, now| ring.handle_peer(now, member, PeerChange::Up));
+            self.with(node, |ring, now| {
+                ring.handle_peer(now, peer, PeerChange::Up)
+            });
+            self.with(peer.node.get(), |ring, now| {
+                ring.handle_peer(now, member, PeerChange::Up)
+            });
         }
         self.drain(node);
     }
@@ -369,7 +434,12 @@ impl Rings {
         if let Some(gone) = self.nodes.remove(&node) {
             self.monitor.crashed(node);
             if !self.case.is_exact {
-                self.schedule(self.now + DOWN_AFTER, Event::Down { member: gone.member });
+                self.schedule(
+                    self.now + DOWN_AFTER,
+                    Event::Down {
+                        member: gone.member,
+                    },
+                );
             }
         }
     }
@@ -382,7 +452,12 @@ impl Rings {
     /// Passes a frame to a node in the middle of its work: after it has sent this many more frames, and before its
     /// remaining outputs are carried out.
     pub fn interrupt_after_frames(&mut self, node: u32, frames: usize, from: Member, frame: Bytes) {
-        self.interrupt = Some(Interrupt { node, frames, from, frame });
+        self.interrupt = Some(Interrupt {
+            node,
+            frames,
+            from,
+            frame,
+        });
     }
 
     /// Makes the links of `node` report a change of `peer`.
@@ -416,12 +491,20 @@ impl Rings {
         sent.unwrap_or_else(|| panic!("{:?}: node {node} takes no more messages", self.case))
     }
 
-    fn try_send_by(&mut self, program: u64, node: u32, len: usize, guarantee: Guarantee) -> Option<u64> {
+    fn try_send_by(
+        &mut self,
+        program: u64,
+        node: u32,
+        len: usize,
+        guarantee: Guarantee,
+    ) -> Option<u64> {
         let member = self.nodes.get(&node)?.member;
         let (id, body) = self.monitor.message(member, len, guarantee, self.now);
         let mut taken = false;
         self.with(node, |ring, now| {
-            taken = ring.multicast(now, Class::Client, program, guarantee, Bytes::new(), body).is_ok();
+            taken = ring
+                .multicast(now, Class::Client, program, guarantee, Bytes::new(), body)
+                .is_ok();
         });
         if !taken {
             self.monitor.refused(id);
@@ -431,12 +514,21 @@ impl Rings {
 
     /// Bytes of client messages that wait for the token at a node.
     pub fn queued_bytes(&self, node: u32) -> usize {
-        self.nodes.get(&node).map_or(0, |node| node.ring.queued_bytes())
+        self.nodes
+            .get(&node)
+            .map_or(0, |node| node.ring.queued_bytes())
     }
 
     /// Delivers a frame that the test has made.
     pub fn inject(&mut self, from: Member, to: u32, frame: &[u8]) {
-        self.schedule(self.now, Event::Arrive { to, from, frame: frame.into() });
+        self.schedule(
+            self.now,
+            Event::Arrive {
+                to,
+                from,
+                frame: frame.into(),
+            },
+        );
     }
 
     /// The current incarnation of a running node.
@@ -469,12 +561,15 @@ impl Rings {
 
     /// Drops the frames in flight that `is_lost` selects.
     pub fn drop_in_flight(&mut self, is_lost: impl Fn(&[u8]) -> bool) {
-        self.events.retain(|_, event| !matches!(event, Event::Arrive { frame, .. } if is_lost(frame)));
+        self.events
+            .retain(|_, event| !matches!(event, Event::Arrive { frame, .. } if is_lost(frame)));
     }
 
     /// Sets an idle ring to the state after `base` frames. Its token must be in flight.
     pub fn skip_to(&mut self, base: Seq) {
-        self.nodes.values_mut().for_each(|node| fixtures::skip_to(&mut node.ring, base));
+        self.nodes
+            .values_mut()
+            .for_each(|node| fixtures::skip_to(&mut node.ring, base));
         self.monitor.skipped_to(base);
         let mut tokens = 0;
         for event in self.events.values_mut() {
@@ -482,7 +577,12 @@ impl Rings {
                 && let Ok(Frame::Token(token)) = Frame::decode(frame)
             {
                 let mut bytes = BytesMut::new();
-                Token { seq: base, aru: base, ..token }.encode(&mut bytes);
+                Token {
+                    seq: base,
+                    aru: base,
+                    ..token
+                }
+                .encode(&mut bytes);
                 *frame = bytes[..].into();
                 tokens += 1;
             }
@@ -496,15 +596,25 @@ impl Rings {
     }
 
     /// Runs while `goes_on` returns true. Returns the duration, or `None` if `most` has passed.
-    pub fn run_while(&mut self, most: Duration, goes_on: impl Fn(&Self) -> bool) -> Option<Duration> {
+    pub fn run_while(
+        &mut self,
+        most: Duration,
+        goes_on: impl Fn(&Self) -> bool,
+    ) -> Option<Duration> {
         let (start, end) = (self.now, self.now + most);
         loop {
             if !goes_on(self) {
                 return Some(self.now.since(start));
             }
-            let event = self.events.keys().next().map_or(Instant::NEVER, |&(at, _)| at);
+            let event = self
+                .events
+                .keys()
+                .next()
+                .map_or(Instant::NEVER, |&(at, _)| at);
             let timer = self.nodes.iter().filter_map(|(&id, node)| {
-                node.ring.poll_timeout().map(|(at, _)| (at.max(node.busy_until), id))
+                node.ring
+                    .poll_timeout()
+                    .map(|(at, _)| (at.max(node.busy_until), id))
             });
             let (timer, id) = timer.min().unwrap_or((Instant::NEVER, 0));
             if event.min(timer) > end {
@@ -513,7 +623,10 @@ impl Rings {
             }
             self.now = self.now.max(event.min(timer));
             if event <= timer {
-                let (_, event) = self.events.pop_first().expect("its time was just looked at");
+                let (_, event) = self
+                    .events
+                    .pop_first()
+                    .expect("its time was just looked at");
                 self.handle(event);
             } else {
                 self.work(id);
@@ -531,7 +644,11 @@ impl Rings {
             looked.replace(news) == news || !rings.monitor.all_delivered()
         });
         took.unwrap_or_else(|| {
-            panic!("{:?}: not delivered after {most:?}: {}", self.case, self.monitor.not_delivered())
+            panic!(
+                "{:?}: not delivered after {most:?}: {}",
+                self.case,
+                self.monitor.not_delivered()
+            )
         })
     }
 
@@ -541,16 +658,28 @@ impl Rings {
         self.end_fault();
         self.paces.clear();
         self.dying.clear();
-        self.network.heal(Quality { loss: 0, ..self.network.base() });
+        self.network.heal(Quality {
+            loss: 0,
+            ..self.network.base()
+        });
         let running = self.running();
         let one_ring = |rings: &Self| {
-            running.iter().all(|&node| rings.monitor.members(node) == running)
+            running
+                .iter()
+                .all(|&node| rings.monitor.members(node) == running)
                 && rings.nodes.values().all(|node| node.ring.is_operational())
         };
         // A node that does not detect a lost frame takes no action until the token timeout.
         self.run_for(Duration::from_secs(2));
-        let took = self.run_while(SETTLE_MAX, |rings| !one_ring(rings) || !rings.monitor.all_delivered());
-        assert!(took.is_some(), "{:?}: {}", self.case, self.monitor.not_delivered());
+        let took = self.run_while(SETTLE_MAX, |rings| {
+            !one_ring(rings) || !rings.monitor.all_delivered()
+        });
+        assert!(
+            took.is_some(),
+            "{:?}: {}",
+            self.case,
+            self.monitor.not_delivered()
+        );
         self.monitor.check();
     }
 
@@ -579,7 +708,9 @@ impl Rings {
         match event {
             Event::Arrive { to, from, frame } => {
                 let room = self.paces.get(&to).map_or(INBOX_BYTES, |&(_, bytes)| bytes);
-                let Some(node) = self.nodes.get_mut(&to) else { return };
+                let Some(node) = self.nodes.get_mut(&to) else {
+                    return;
+                };
                 if node.inbox_bytes + frame.len() > room {
                     self.monitor.overflowed += 1;
                     return;
@@ -594,7 +725,11 @@ impl Rings {
                 }
             }
             Event::Work { node, boot } => {
-                if self.nodes.get(&node).is_some_and(|node| node.member.boot == boot) {
+                if self
+                    .nodes
+                    .get(&node)
+                    .is_some_and(|node| node.member.boot == boot)
+                {
                     self.work(node);
                 }
             }
@@ -603,9 +738,12 @@ impl Rings {
                 self.schedule(self.now + LOOK_EVERY, Event::Look);
             }
             Event::Down { member } => {
-                self.parted.retain(|&(one, other)| one != member && other != member);
+                self.parted
+                    .retain(|&(one, other)| one != member && other != member);
                 for node in self.running() {
-                    self.with(node, |ring, now| ring.handle_peer(now, member, PeerChange::Down));
+                    self.with(node, |ring, now| {
+                        ring.handle_peer(now, member, PeerChange::Down)
+                    });
                 }
             }
         }
@@ -614,13 +752,18 @@ impl Rings {
     /// Reports peers that were out of reach for [`DOWN_AFTER`], and peers that can be reached again.
     fn look(&mut self) {
         let running = self.running();
-        for (&one, &other) in running.iter().flat_map(|a| running.iter().map(move |b| (a, b))) {
+        for (&one, &other) in running
+            .iter()
+            .flat_map(|a| running.iter().map(move |b| (a, b)))
+        {
             if one >= other {
                 continue;
             }
             // An earlier report may have made a node send the frame after which it crashes.
             let members = [one, other].map(|node| self.nodes.get(&node).map(|node| node.member));
-            let [Some(a), Some(b)] = members else { continue };
+            let [Some(a), Some(b)] = members else {
+                continue;
+            };
             let heard = self.network.passes(one as usize, other as usize)
                 && self.network.passes(other as usize, one as usize);
             if heard {
@@ -638,16 +781,25 @@ impl Rings {
     }
 
     fn report(&mut self, one: Member, other: Member, change: PeerChange) {
-        self.with(one.node.get(), |ring, now| ring.handle_peer(now, other, change));
-        self.with(other.node.get(), |ring, now| ring.handle_peer(now, one, change));
+        self.with(one.node.get(), |ring, now| {
+            ring.handle_peer(now, other, change)
+        });
+        self.with(other.node.get(), |ring, now| {
+            ring.handle_peer(now, one, change)
+        });
     }
 
     /// Passes a batch of pending frames to a node, as the daemon's driver does. The ring handles the token last.
     fn work(&mut self, id: u32) {
-        let (cost, batch_max) =
-            if self.case.is_exact { (Duration::ZERO, 1) } else { (FRAME_COST, BATCH_MAX) };
+        let (cost, batch_max) = if self.case.is_exact {
+            (Duration::ZERO, 1)
+        } else {
+            (FRAME_COST, BATCH_MAX)
+        };
         let pace = self.paces.get(&id).map_or(cost, |&(pace, _)| pace);
-        let Some(node) = self.nodes.get_mut(&id) else { return };
+        let Some(node) = self.nodes.get_mut(&id) else {
+            return;
+        };
         node.work_at = None;
         let count = node.inbox.len().min(batch_max);
         if count == 0 {
@@ -670,7 +822,13 @@ impl Rings {
             && let Some(node) = self.nodes.get_mut(&id)
         {
             node.work_at = Some(at);
-            self.schedule(at, Event::Work { node: id, boot: member.boot });
+            self.schedule(
+                at,
+                Event::Work {
+                    node: id,
+                    boot: member.boot,
+                },
+            );
         }
     }
 
@@ -685,12 +843,18 @@ impl Rings {
 
     fn drain(&mut self, id: u32) {
         loop {
-            let Some(node) = self.nodes.get_mut(&id) else { return };
+            let Some(node) = self.nodes.get_mut(&id) else {
+                return;
+            };
             let member = node.member;
-            let Some(output) = node.ring.poll_output() else { break };
+            let Some(output) = node.ring.poll_output() else {
+                break;
+            };
             match output {
                 Output::StoreRingSeq(seq) => node.ring.handle_stored(self.now, seq),
-                Output::Deliver(delivery) => self.monitor.delivered(self.now, member, &delivery, &self.case),
+                Output::Deliver(delivery) => self
+                    .monitor
+                    .delivered(self.now, member, &delivery, &self.case),
                 Output::Configure(configuration) => {
                     if matches!(configuration, Configuration::Regular { .. }) {
                         node.ring.release_clients(self.now);
@@ -701,7 +865,9 @@ impl Rings {
                 Output::Remedied(_) | Output::Stalled { .. } | Output::Left => {}
                 Output::Send { to, frame, .. } => {
                     if let Some(left) = self.dying.get_mut(&id) {
-                        let Some(less) = left.checked_sub(1) else { return self.crash(id) };
+                        let Some(less) = left.checked_sub(1) else {
+                            return self.crash(id);
+                        };
                         *left = less;
                     }
                     self.transmit(member, to, &frame, frame.len());
@@ -709,7 +875,9 @@ impl Rings {
                 }
             }
         }
-        let Some(node) = self.nodes.get_mut(&id) else { return };
+        let Some(node) = self.nodes.get_mut(&id) else {
+            return;
+        };
         let mut trace = Vec::new();
         node.ring.trace().drain_into(&mut trace);
         for event in trace {
@@ -724,16 +892,24 @@ impl Rings {
 
     /// Delivers the pending interrupt if `id` has now sent enough frames.
     fn interrupted(&mut self, id: u32) {
-        let Some(interrupt) = self.interrupt.as_mut().filter(|interrupt| interrupt.node == id) else {
+        let Some(interrupt) = self
+            .interrupt
+            .as_mut()
+            .filter(|interrupt| interrupt.node == id)
+        else {
             return;
         };
         if let Some(less) = interrupt.frames.checked_sub(1) {
             interrupt.frames = less;
             return;
         }
-        let Some(Interrupt { from, frame, .. }) = self.interrupt.take() else { return };
+        let Some(Interrupt { from, frame, .. }) = self.interrupt.take() else {
+            return;
+        };
         if let Some(node) = self.nodes.get_mut(&id) {
-            node.ring.handle_frame(self.now, from, &frame).expect("the test's frame is well formed");
+            node.ring
+                .handle_frame(self.now, from, &frame)
+                .expect("the test's frame is well formed");
         }
     }
 
@@ -758,11 +934,23 @@ impl Rings {
         let datagram: Rc<[u8]> = bytes.as_ref().into();
         let me = from.node.get();
         let all: BTreeSet<u32> = match to {
-            Destination::All => self.nodes.keys().copied().filter(|&node| node != me).collect(),
+            Destination::All => self
+                .nodes
+                .keys()
+                .copied()
+                .filter(|&node| node != me)
+                .collect(),
             Destination::Node(node) => [node.get()].into(),
         };
         for to in all {
-            let passing = Passing { now: self.now, from: me, to, frame: &frame, len, again };
+            let passing = Passing {
+                now: self.now,
+                from: me,
+                to,
+                frame: &frame,
+                len,
+                again,
+            };
             let more = match (self.fault)(&passing) {
                 Fate::Lose => continue,
                 Fate::Pass => vec![Duration::ZERO],
@@ -771,7 +959,8 @@ impl Rings {
                 Fate::Repeat(late) => std::iter::once(Duration::ZERO).chain(late).collect(),
             };
             let mut arrivals: Vec<Arrival> = Vec::new();
-            self.network.send(self.now, me as usize, to as usize, &datagram, &mut arrivals);
+            self.network
+                .send(self.now, me as usize, to as usize, &datagram, &mut arrivals);
             for arrival in &arrivals {
                 for &late in &more {
                     let frame = Rc::clone(&arrival.datagram);

@@ -15,7 +15,9 @@ impl Rng {
     /// The stream of this seed.
     pub fn new(seed: u64) -> Self {
         let mut mixer = seed;
-        Self { state: std::array::from_fn(|_| protocol::random::next(&mut mixer)) }
+        Self {
+            state: std::array::from_fn(|_| protocol::random::next(&mut mixer)),
+        }
     }
 
     /// Creates an independent stream, so that an additional draw in one place does not change the others.
@@ -24,7 +26,10 @@ impl Rng {
     }
 
     /// The next 64 bits.
-    #[expect(clippy::should_implement_trait, reason = "an endless stream is no iterator here")]
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "an endless stream is no iterator here"
+    )]
     pub fn next(&mut self) -> u64 {
         let [a, b, c, d] = self.state;
         let result = b.wrapping_mul(5).rotate_left(7).wrapping_mul(9);
@@ -59,12 +64,18 @@ impl Rng {
     pub fn duration(&mut self, range: Range<Duration>) -> Duration {
         let width = range.end.saturating_sub(range.start).as_nanos();
         let width = u64::try_from(width).unwrap_or(u64::MAX);
-        if width == 0 { range.start } else { range.start + Duration::from_nanos(self.below(width)) }
+        if width == 0 {
+            range.start
+        } else {
+            range.start + Duration::from_nanos(self.below(width))
+        }
     }
 
     /// A random item. There must be at least one.
     pub fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
-        items.get(self.index(items.len())).expect("an index below the length")
+        items
+            .get(self.index(items.len()))
+            .expect("an index below the length")
     }
 }
 
@@ -75,7 +86,9 @@ mod tests {
     #[test]
     fn the_stream_is_the_published_one() {
         // Reference output of xoshiro256** for the state {1, 2, 3, 4}.
-        let mut rng = Rng { state: [1, 2, 3, 4] };
+        let mut rng = Rng {
+            state: [1, 2, 3, 4],
+        };
         assert_eq!(
             [rng.next(), rng.next(), rng.next(), rng.next()],
             [11520, 0, 1_509_978_240, 1_215_971_899_390_074_240]

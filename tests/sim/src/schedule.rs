@@ -70,7 +70,11 @@ pub enum Action {
     /// Every path has this trouble.
     Everywhere { trouble: Trouble },
     /// One direction has this trouble.
-    Path { from: usize, to: usize, trouble: Trouble },
+    Path {
+        from: usize,
+        to: usize,
+        trouble: Trouble,
+    },
     /// Everything that a node sends has this trouble.
     From { node: usize, trouble: Trouble },
     /// A node's process ends.
@@ -108,15 +112,32 @@ pub enum Action {
     /// A node's writes fail for this time and are repeated; with [`Duration::MAX`], until `Heal`.
     DiskFails { node: usize, duration: Duration },
     /// A node's writes take this long from now on.
-    DiskTakes { node: usize, least: Duration, most: Duration },
+    DiskTakes {
+        node: usize,
+        least: Duration,
+        most: Duration,
+    },
     /// All paths from and to a node have this trouble. `Heal` does not end it.
-    Degraded { node: usize, sends: Trouble, receives: Trouble },
+    Degraded {
+        node: usize,
+        sends: Trouble,
+        receives: Trouble,
+    },
     /// Both directions between two nodes have this trouble. `Heal` does not end it.
-    DegradedPair { one: usize, other: usize, trouble: Trouble },
+    DegradedPair {
+        one: usize,
+        other: usize,
+        trouble: Trouble,
+    },
     /// The action has an effect on this link only. It must be one that acts on paths.
     OnLink { link: usize, action: Box<Action> },
     /// When a node enters a phase, `then` follows after a delay. Each trap is triggered once.
-    Trap { node: usize, phase: Phase, after: Duration, then: Box<Action> },
+    Trap {
+        node: usize,
+        phase: Phase,
+        after: Duration,
+        then: Box<Action>,
+    },
 }
 
 impl Action {
@@ -136,8 +157,14 @@ impl Action {
             Self::From { .. } => "trouble of a sender",
             Self::Crash { .. } => "crash",
             Self::CrashAfter { .. } => "crash in the middle of a turn",
-            Self::CrashAtStore { moment: Moment::BeforeStore, .. } => "crash before a write",
-            Self::CrashAtStore { moment: Moment::AfterStore, .. } => "crash after a write",
+            Self::CrashAtStore {
+                moment: Moment::BeforeStore,
+                ..
+            } => "crash before a write",
+            Self::CrashAtStore {
+                moment: Moment::AfterStore,
+                ..
+            } => "crash after a write",
             Self::Start { .. } => "start",
             Self::Pause { .. } => "pause",
             Self::Stall { .. } => "clock stopped",
@@ -175,10 +202,21 @@ impl Action {
             | Self::Path { .. }
             | Self::From { .. }
             | Self::Degraded { .. }
-            | Self::DegradedPair { .. } => Self::OnLink { link, action: Box::new(self) },
-            Self::Trap { node, phase, after, then } => {
-                Self::Trap { node, phase, after, then: Box::new(then.on_link(link)) }
-            }
+            | Self::DegradedPair { .. } => Self::OnLink {
+                link,
+                action: Box::new(self),
+            },
+            Self::Trap {
+                node,
+                phase,
+                after,
+                then,
+            } => Self::Trap {
+                node,
+                phase,
+                after,
+                then: Box::new(then.on_link(link)),
+            },
             other => other,
         }
     }
@@ -227,12 +265,25 @@ pub fn draw(rng: &mut Rng, scope: &Scope) -> Vec<Timed> {
         }
         // Messages that are on their way during a fault may be lost, so send some around it.
         for _ in 0..rng.below(4) {
-            let at = (at + rng.duration(Duration::ZERO..BURST_LEAD)).saturating_sub(BURST_LEAD * 3 / 4);
-            schedule.push(Timed { at, action: Action::Burst { messages: 1 + rng.index(4) } });
+            let at =
+                (at + rng.duration(Duration::ZERO..BURST_LEAD)).saturating_sub(BURST_LEAD * 3 / 4);
+            schedule.push(Timed {
+                at,
+                action: Action::Burst {
+                    messages: 1 + rng.index(4),
+                },
+            });
         }
-        let kind = if enabled.is_empty() || rng.chance(250) { Kind::Heal } else { *rng.pick(&enabled) };
+        let kind = if enabled.is_empty() || rng.chance(250) {
+            Kind::Heal
+        } else {
+            *rng.pick(&enabled)
+        };
         for (after, action) in kind.draw(rng, scope) {
-            schedule.push(Timed { at: at + after, action });
+            schedule.push(Timed {
+                at: at + after,
+                action,
+            });
         }
     }
     schedule.sort_by_key(|timed| timed.at);
@@ -247,9 +298,14 @@ pub fn announce(rng: &mut Rng, schedule: Vec<Timed>) -> Vec<Timed> {
         if let Action::Pause { node, .. } | Action::Stall { node, .. } = timed.action
             && rng.chance(700)
         {
-            let at = timed.at.saturating_sub(rng.duration(Duration::ZERO..NOTICE_MAX));
+            let at = timed
+                .at
+                .saturating_sub(rng.duration(Duration::ZERO..NOTICE_MAX));
             let seconds = 1 + u32::try_from(rng.below(5)).expect("a few");
-            announced.push(Timed { at, action: Action::Announce { node, seconds } });
+            announced.push(Timed {
+                at,
+                action: Action::Announce { node, seconds },
+            });
         }
     }
     announced.extend(schedule);

@@ -25,20 +25,23 @@ impl SelectiveLoss {
     /// Whether this datagram is lost.
     pub fn hits(self, datagram: &[u8], is_offloaded: impl FnOnce() -> bool) -> bool {
         let is_frame = || {
-            let header = datagram.first_chunk().and_then(|bytes| Header::decode(bytes).ok());
+            let header = datagram
+                .first_chunk()
+                .and_then(|bytes| Header::decode(bytes).ok());
             header.is_some_and(|header| header.class == Class::Frame)
         };
         match self {
             Self::Offloaded => is_offloaded(),
             Self::Sized(least, most) => (least..=most).contains(&datagram.len()) && is_frame(),
-            Self::Content => {
-                datagram.windows(payload::marker().len()).any(|bytes| bytes == payload::marker())
-            }
+            Self::Content => datagram
+                .windows(payload::marker().len())
+                .any(|bytes| bytes == payload::marker()),
             Self::Kind(kind) => {
                 let byte = |at: usize| datagram.get(Header::BYTES + at).copied();
                 let is_first_part =
                     byte(0) == Some(FrameKind::Part as u8) && byte(PART_HEAD_BYTES - 2) == Some(0);
-                is_frame() && byte(if is_first_part { PART_HEAD_BYTES } else { 0 }) == Some(kind as u8)
+                is_frame()
+                    && byte(if is_first_part { PART_HEAD_BYTES } else { 0 }) == Some(kind as u8)
             }
         }
     }

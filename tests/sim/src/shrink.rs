@@ -4,10 +4,22 @@ use crate::case::{Case, Kept};
 
 /// Returns the smallest case found within `runs_max` runs. `fails` returns whether a case still violates the same
 /// property; `actions` is the length of the whole schedule.
-pub fn shrink(case: &Case, actions: usize, runs_max: usize, fails: impl FnMut(&Case) -> bool) -> Case {
-    let mut search = Search { best: case.clone(), left: runs_max, fails };
+pub fn shrink(
+    case: &Case,
+    actions: usize,
+    runs_max: usize,
+    fails: impl FnMut(&Case) -> bool,
+) -> Case {
+    let mut search = Search {
+        best: case.clone(),
+        left: runs_max,
+        fails,
+    };
     search.try_with(|case| case.smooth = true);
-    let all = case.keep.clone().unwrap_or_else(|| Kept((0..actions).collect()));
+    let all = case
+        .keep
+        .clone()
+        .unwrap_or_else(|| Kept((0..actions).collect()));
     if case.administration {
         // Its plans have no clients, and their own length.
         search.drop_actions(&all);
@@ -85,11 +97,18 @@ mod tests {
     fn only_what_is_needed_stays() {
         // Fails with actions 7 and 31, the original network, and at least three nodes.
         let fails = |case: &Case| {
-            let keeps = |number| case.keep.as_ref().is_none_or(|kept| kept.0.contains(&number));
+            let keeps = |number| {
+                case.keep
+                    .as_ref()
+                    .is_none_or(|kept| kept.0.contains(&number))
+            };
             keeps(7) && keeps(31) && !case.smooth && case.first_nodes.is_none_or(|nodes| nodes >= 3)
         };
         let small = shrink(&Case::default(), 80, 1000, fails);
-        assert_eq!(small.to_string(), " --seconds 2 --first-nodes 3 --few-clients --keep 7,31");
+        assert_eq!(
+            small.to_string(),
+            " --seconds 2 --first-nodes 3 --few-clients --keep 7,31"
+        );
     }
 
     #[test]

@@ -60,6 +60,10 @@ pub struct Workload {
 impl Workload {
     /// Draws the guarantee of a message.
     pub fn guarantee(&self, rng: &mut Rng) -> Guarantee {
-        if rng.chance(self.safe) { Guarantee::Safe } else { Guarantee::Agreed }
+        if rng.chance(self.safe) {
+            Guarantee::Safe
+        } else {
+            Guarantee::Agreed
+        }
     }
 }

@@ -69,7 +69,10 @@ impl Seed {
     /// path. A hash of the line number would change with every edit above the test.
     pub fn of_test(path: &str) -> Self {
         let own = crate::digest::digest(path.as_bytes()) >> 16;
-        let value = std::env::var("SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(own);
+        let value = std::env::var("SEED")
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(own);
         let (target, test) = path.split_once("::").unwrap_or((path, ""));
         let test = test.trim_end_matches("::{{closure}}");
         let repeat = format!("SEED={value} cargo test --workspace --test {target} {test}");
@@ -193,7 +196,10 @@ pub struct QueueLimits {
 
 impl Default for QueueLimits {
     fn default() -> Self {
-        Self { message: services::MESSAGE_BYTES_MAX, queue: 4 << 20 }
+        Self {
+            message: services::MESSAGE_BYTES_MAX,
+            queue: 4 << 20,
+        }
     }
 }
 
@@ -205,7 +211,11 @@ enum Event {
     /// A node receives "port unreachable" for an address, with the datagram that it had sent there.
     Unreachable { node: usize, packet: Packet },
     /// A datagram of a node arrives at an arbiter.
-    Claim { node: usize, arbiter: usize, datagram: Rc<[u8]> },
+    Claim {
+        node: usize,
+        arbiter: usize,
+        datagram: Rc<[u8]>,
+    },
     /// A datagram of an arbiter arrives at a node.
     Answer { node: usize, datagram: Rc<[u8]> },
     /// A node processes its inputs.
@@ -221,15 +231,28 @@ enum Event {
     /// A client with a workload creates its next message.
     Compose { client: ClientId },
     /// A client connects to a node.
-    Connect { node: usize, life: u64, group: Box<GroupName>, watcher: bool },
+    Connect {
+        node: usize,
+        life: u64,
+        group: Box<GroupName>,
+        watcher: bool,
+    },
     /// A scheduled action, mostly a fault, is carried out.
     Apply { action: Box<Action> },
     /// A daemon with files begins a job.
-    JobDue { node: usize, life: u64, job: Box<Job> },
+    JobDue {
+        node: usize,
+        life: u64,
+        job: Box<Job>,
+    },
     /// A daemon with files completes its oldest job.
     JobDone { node: usize, life: u64 },
     /// A fault strikes a machine with files.
-    Fault { node: usize, fault: Fault, lasts: Duration },
+    Fault {
+        node: usize,
+        fault: Fault,
+        lasts: Duration,
+    },
     /// That fault ends.
     FaultEnds { node: usize, fault: Fault },
 }
@@ -321,13 +344,19 @@ pub struct World {
 
 impl World {
     /// A cluster of these nodes, all off. Node ids start at one.
-    pub fn with_options<'a>(seed: Seed, names: impl IntoIterator<Item = &'a str>, options: Options) -> Self {
+    pub fn with_options<'a>(
+        seed: Seed,
+        names: impl IntoIterator<Item = &'a str>,
+        options: Options,
+    ) -> Self {
         let mut rng = Rng::new(seed.value);
         // The first network draws from the seed as it did before there were others.
         let (first, mut rest) = (rng.fork(), Rng::new(!seed.value));
         let streams = std::iter::once(first).chain(std::iter::repeat_with(|| rest.fork()));
-        let networks =
-            streams.take(LinkId::COUNT).map(|stream| Network::new(stream, options.quality)).collect();
+        let networks = streams
+            .take(LinkId::COUNT)
+            .map(|stream| Network::new(stream, options.quality))
+            .collect();
         let verbose = std::env::var_os("TRACE").is_some();
         if verbose {
             show_logs();
@@ -383,13 +412,25 @@ impl World {
         let id = NodeId::new(id).expect("node numbers count from one");
         let links = LinkId::all().take(self.options.links);
         let addresses = links.map(|link| (link, address_on(link, index))).collect();
-        let identity = Identity { name: name.to_owned(), id, addresses, expected, key };
+        let identity = Identity {
+            name: name.to_owned(),
+            id,
+            addresses,
+            expected,
+            key,
+        };
         let offset = Duration::from_nanos(self.rng.below(1 << 50));
         let spread = u64::from(self.options.drift.unsigned_abs()) * 2 + 1;
-        let drift = i32::try_from(self.rng.below(spread)).expect("small") - self.options.drift.abs();
+        let drift =
+            i32::try_from(self.rng.below(spread)).expect("small") - self.options.drift.abs();
         let nodeid = id.get();
-        self.history.nodes.push(NodeHistory { name: name.to_owned(), nodeid, lives: Vec::new() });
-        self.nodes.push(Node::new(identity, Clock { offset, drift }));
+        self.history.nodes.push(NodeHistory {
+            name: name.to_owned(),
+            nodeid,
+            lives: Vec::new(),
+        });
+        self.nodes
+            .push(Node::new(identity, Clock { offset, drift }));
         self.register(index);
     }
 
@@ -426,9 +467,13 @@ impl World {
     /// Runs the simulation until `end`.
     pub fn run_until(&mut self, end: Instant) {
         while self.queue.peek().is_some_and(|next| next.at <= end) {
-            let Some(Scheduled { at, slot, .. }) = self.queue.pop() else { break };
+            let Some(Scheduled { at, slot, .. }) = self.queue.pop() else {
+                break;
+            };
             self.look_until(at);
-            let Some(event) = self.pending[slot].take() else { break };
+            let Some(event) = self.pending[slot].take() else {
+                break;
+            };
             self.free.push(slot);
             self.count(at);
             self.now = at;
@@ -450,13 +495,19 @@ impl World {
         // Each node may send to all others at once.
         let crowds = self.nodes.len().div_ceil(CROWD) as u64;
         let most = EVENTS_PER_SECOND_MAX * crowds * crowds;
-        assert!(self.second_events < most, "a packet flood: {most} events within a second");
+        assert!(
+            self.second_events < most,
+            "a packet flood: {most} events within a second"
+        );
     }
 
     /// The index of the node with this name. Fails the test if there is none.
     #[track_caller]
     pub fn index(&self, name: &str) -> usize {
-        let found = self.nodes.iter().position(|node| node.identity.name == name);
+        let found = self
+            .nodes
+            .iter()
+            .position(|node| node.identity.name == name);
         found.unwrap_or_else(|| panic!("{}: there is no node {name}", Location::caller()))
     }
 
@@ -470,9 +521,18 @@ impl World {
     /// Starts a node that is off, as `create` makes it.
     pub fn start_with(&mut self, index: usize, create: impl FnOnce(Boot, Instant) -> Executive) {
         let node = &mut self.nodes[index];
-        assert!(node.executive.is_none(), "{} runs already", node.identity.name);
+        assert!(
+            node.executive.is_none(),
+            "{} runs already",
+            node.identity.name
+        );
         let (id, seed) = (BootId(self.rng.next()), self.rng.next());
-        let boot = Boot { id, seed, entropy: Default::default, ring_seq: node.disk.ring_seq() };
+        let boot = Boot {
+            id,
+            seed,
+            entropy: Default::default,
+            ring_seq: node.disk.ring_seq(),
+        };
         let now = node.clock.local(self.now).max(node.latest);
         node.latest = now;
         let mut executive = create(boot, now);
@@ -493,7 +553,9 @@ impl World {
             self.history.points.meet("restart within the token timeout");
         }
         self.history.node_started(index, id, boot.ring_seq);
-        self.log(index, || format!("starts as {id} with ring sequence {}", boot.ring_seq));
+        self.log(index, || {
+            format!("starts as {id} with ring sequence {}", boot.ring_seq)
+        });
         self.wants_turn(index);
     }
 
@@ -518,7 +580,11 @@ impl World {
         if end == End::Crashed {
             self.send_crash_notice(index, &notice);
         }
-        for client in self.clients.values_mut().filter(|client| client.node == index) {
+        for client in self
+            .clients
+            .values_mut()
+            .filter(|client| client.node == index)
+        {
             if client.state != crate::client::State::Gone {
                 client.state = crate::client::State::Gone;
                 self.history.disconnected(client.id, Fate::NodeEnded);
@@ -600,19 +666,39 @@ impl World {
     pub fn replay(&mut self) {
         let used = self.options.links;
         let link = if used > 1 { self.rng.index(used) } else { 0 };
-        let Some(captured) = self.networks[link].pick_captured() else { return };
+        let Some(captured) = self.networks[link].pick_captured() else {
+            return;
+        };
         let sealed = !matches!(self.options.protection, Protection::Cleartext);
         let elsewhere = sealed && self.rng.chance(200);
-        let to = if elsewhere { self.rng.index(self.nodes.len()) } else { captured.to };
+        let to = if elsewhere {
+            self.rng.index(self.nodes.len())
+        } else {
+            captured.to
+        };
         let link = LinkId::all().nth(link).expect("the number of a link");
-        let Some(address) = self.nodes[captured.from].addresses.on(link) else { return };
+        let Some(address) = self.nodes[captured.from].addresses.on(link) else {
+            return;
+        };
         let source = LinkAddress { link, address };
-        self.schedule(self.now, Event::Arrive { to, packet: Packet { source, datagram: captured.datagram } });
+        self.schedule(
+            self.now,
+            Event::Arrive {
+                to,
+                packet: Packet {
+                    source,
+                    datagram: captured.datagram,
+                },
+            },
+        );
     }
 
     /// Delivers a datagram that the test has made.
     pub fn inject(&mut self, source: impl Into<LinkAddress>, to: usize, bytes: &[u8]) {
-        let packet = Packet { source: source.into(), datagram: bytes.into() };
+        let packet = Packet {
+            source: source.into(),
+            datagram: bytes.into(),
+        };
         self.schedule(self.now, Event::Arrive { to, packet });
     }
 
@@ -624,7 +710,11 @@ impl World {
         } else {
             self.pending[slot] = Some(event);
         }
-        self.queue.push(Scheduled { at: at.max(self.now), number: self.scheduled, slot });
+        self.queue.push(Scheduled {
+            at: at.max(self.now),
+            number: self.scheduled,
+            slot,
+        });
     }
 
     fn handle(&mut self, event: Event) {
@@ -644,7 +734,11 @@ impl World {
                 self.nodes[node].refusals.push(packet);
                 self.wants_turn(node);
             }
-            Event::Claim { node, arbiter, datagram } => self.on_claim(node, arbiter, &datagram),
+            Event::Claim {
+                node,
+                arbiter,
+                datagram,
+            } => self.on_claim(node, arbiter, &datagram),
             Event::Answer { node, datagram } if self.nodes[node].executive.is_some() => {
                 self.nodes[node].arbiter_answers.push(datagram);
                 self.wants_turn(node);
@@ -653,10 +747,17 @@ impl World {
             Event::Wake { node, life } if alive(self, node, life) => self.woken(node),
             Event::Stored { node, life } if alive(self, node, life) => self.stored(node),
             Event::Resume { node, life } if alive(self, node, life) => self.resume(node),
-            Event::Connect { node, life, group, watcher } if alive(self, node, life) => {
+            Event::Connect {
+                node,
+                life,
+                group,
+                watcher,
+            } if alive(self, node, life) => {
                 self.connected(node, *group, watcher);
             }
-            Event::JobDue { node, life, job } if alive(self, node, life) => self.begin_job(node, *job),
+            Event::JobDue { node, life, job } if alive(self, node, life) => {
+                self.begin_job(node, *job)
+            }
             Event::JobDone { node, life } if alive(self, node, life) => self.finish_job(node),
             Event::Fault { node, fault, lasts } => self.begin_fault(node, fault, lasts),
             Event::FaultEnds { node, fault } => self.end_fault(node, fault),
@@ -686,7 +787,9 @@ impl World {
         node.wake_at = None;
         let timeout = node.executive.as_deref().and_then(Executive::poll_timeout);
         match timeout {
-            Some((at, _)) if at > node.clock.local(self.now).max(node.latest) => self.wake(index, at),
+            Some((at, _)) if at > node.clock.local(self.now).max(node.latest) => {
+                self.wake(index, at)
+            }
             Some(_) => self.wants_turn(index),
             None => {}
         }
@@ -694,7 +797,10 @@ impl World {
 
     /// Ends a pause. If a longer pause has started meanwhile, the end of the earlier one is ignored.
     fn resume(&mut self, index: usize) {
-        if self.nodes[index].paused_until.is_some_and(|until| until <= self.now) {
+        if self.nodes[index]
+            .paused_until
+            .is_some_and(|until| until <= self.now)
+        {
             self.nodes[index].paused_until = None;
             self.nodes[index].just_resumed = true;
             self.go_on_with_old_clock(index);
@@ -749,7 +855,12 @@ impl World {
     /// Prints a line if the environment variable `TRACE` is set.
     fn log(&self, index: usize, line: impl FnOnce() -> String) {
         if self.verbose {
-            eprintln!("{} {:>3} {}", self.now, self.nodes[index].identity.name, line());
+            eprintln!(
+                "{} {:>3} {}",
+                self.now,
+                self.nodes[index].identity.name,
+                line()
+            );
         }
     }
 }
@@ -757,7 +868,10 @@ impl World {
 impl Drop for World {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("seed {}, at {}. Repeat: {}", self.seed.value, self.now, self.seed.repeat);
+            eprintln!(
+                "seed {}, at {}. Repeat: {}",
+                self.seed.value, self.now, self.seed.repeat
+            );
         }
     }
 }
@@ -765,7 +879,10 @@ impl Drop for World {
 /// Prints the nodes' log. The simulated nodes have no wall clock, so the spans carry the virtual time.
 fn show_logs() {
     let debug = tracing_subscriber::filter::LevelFilter::DEBUG;
-    let lines = tracing_subscriber::fmt().without_time().with_ansi(false).with_max_level(debug);
+    let lines = tracing_subscriber::fmt()
+        .without_time()
+        .with_ansi(false)
+        .with_max_level(debug);
     // Only the first subscriber in a process can be installed; later calls fail and change nothing.
     drop(lines.with_writer(std::io::stderr).try_init());
 }

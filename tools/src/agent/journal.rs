@@ -22,7 +22,10 @@ pub(super) fn load<T: DeserializeOwned>(path: &str) -> Result<Option<T>, Failure
 }
 
 pub(super) fn store(path: &str, value: &impl Serialize) -> Result<(), Failure> {
-    write(path, &serde_json::to_string_pretty(value).map_err(Failure::new)?)
+    write(
+        path,
+        &serde_json::to_string_pretty(value).map_err(Failure::new)?,
+    )
 }
 
 /// Replaces a file on stable storage. After a failure, it has the old text or the new one.
@@ -42,9 +45,10 @@ pub(super) fn write(path: &str, text: &str) -> Result<(), Failure> {
 /// Removes a file if it exists.
 pub(super) fn remove(path: impl AsRef<Path>) -> Result<(), Failure> {
     match fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(Failure::new(format_args!("cannot remove {}: {error}", path.as_ref().display())))
-        }
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Failure::new(format_args!(
+            "cannot remove {}: {error}",
+            path.as_ref().display()
+        ))),
         _ => Ok(()),
     }
 }

@@ -59,7 +59,9 @@ pub(super) fn run() -> Result<(), Failure> {
 
 fn restart() -> Result<(), Failure> {
     if fs::exists(JOURNAL).unwrap_or(true) {
-        return Err(Failure::new("its previous restart has not ended pacemaker's maintenance yet"));
+        return Err(Failure::new(
+            "its previous restart has not ended pacemaker's maintenance yet",
+        ));
     }
     let daemon = Daemon::default();
     if let Some(objection) = watchdog::objection_to_leaving(&daemon) {
@@ -84,14 +86,23 @@ fn restart() -> Result<(), Failure> {
 
     set_step("waiting for pacemaker to be idle");
     let maintenance = Maintenance::prepare(&format!("node-{}", state.node))?;
-    let mut restart = Restart { maintenance, owes_pacemaker: false };
+    let mut restart = Restart {
+        maintenance,
+        owes_pacemaker: false,
+    };
     journal::store(JOURNAL, &restart)?;
     set_step("beginning pacemaker's maintenance");
     restart.maintenance.begin()?;
     restart.maintenance.save()?;
     // The daemons have checked this, but that may be minutes ago.
-    program::run(&["corosyncctl", "quorum", "what-if", "--lost", &state.node.to_string()])
-        .map_err(|_| Failure::new("the other nodes would now have no quorum without it"))?;
+    program::run(&[
+        "corosyncctl",
+        "quorum",
+        "what-if",
+        "--lost",
+        &state.node.to_string(),
+    ])
+    .map_err(|_| Failure::new("the other nodes would now have no quorum without it"))?;
     restart.owes_pacemaker = true;
     journal::store(JOURNAL, &restart)?;
     set_step("restarting corosync and pacemaker");
@@ -131,7 +142,9 @@ fn finish(mut restart: Restart) -> Result<(), Failure> {
             }
             Ending::WouldHarm(harm) => {
                 if set_step(&format!("in maintenance mode, because {harm}")) {
-                    report_failure(&format!("pacemaker stays in maintenance mode, because {harm}"));
+                    report_failure(&format!(
+                        "pacemaker stays in maintenance mode, because {harm}"
+                    ));
                     say(HOW_TO_END);
                 }
                 thread::sleep(HELD_INTERVAL);
@@ -145,7 +158,8 @@ fn finish(mut restart: Restart) -> Result<(), Failure> {
 /// corosync rejoins after a memory snapshot, whereas this daemon has to become a new incarnation. Under pacemaker, fencing does
 /// that.
 fn start_after_snapshot() -> Result<(), Failure> {
-    let was_restored = COROSYNC.has_failed()? && COROSYNC.property("ExecMainStatus")? == EXIT_RESTORED;
+    let was_restored =
+        COROSYNC.has_failed()? && COROSYNC.property("ExecMainStatus")? == EXIT_RESTORED;
     if was_restored && PACEMAKER.is_inactive()? && SBD.is_inactive()? {
         say("starting the daemon again, because its machine was restored from a memory snapshot");
         program::run(&["systemctl", "start", "--no-block", COROSYNC.0])?;

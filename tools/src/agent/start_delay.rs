@@ -46,5 +46,7 @@ fn has_outlived(unit: Unit<'_>, ended: Duration) -> Result<bool, Failure> {
 
 /// Zero if the event has not happened since the boot.
 fn time_of(unit: Unit<'_>, event: &str) -> Result<Duration, Failure> {
-    Ok(Duration::from_micros(unit.property(event)?.parse().map_err(Failure::new)?))
+    Ok(Duration::from_micros(
+        unit.property(event)?.parse().map_err(Failure::new)?,
+    ))
 }

@@ -45,8 +45,14 @@ pub(super) fn serve() -> Result<(), Failure> {
     for line in requests {
         let request = serde_json::from_str(&line)
             .map_err(|_| Failure::new("this node has another version of the package corosync-rs"));
-        let reply = request.and_then(answer).unwrap_or_else(|failure| Reply::Failed(failure.message));
-        writeln!(io::stdout(), "{}", serde_json::to_string(&reply).map_err(Failure::new)?)?;
+        let reply = request
+            .and_then(answer)
+            .unwrap_or_else(|failure| Reply::Failed(failure.message));
+        writeln!(
+            io::stdout(),
+            "{}",
+            serde_json::to_string(&reply).map_err(Failure::new)?
+        )?;
     }
     Ok(())
 }

@@ -18,7 +18,11 @@ pub(super) const SBD: Unit<'_> = Unit("sbd.service");
 impl Unit<'_> {
     /// A unit that is not installed has the defaults.
     pub(super) fn property(self, name: &str) -> Result<String, Failure> {
-        Ok(run(&["systemctl", "show", "--value", "--property", name, self.0])?.trim().to_owned())
+        Ok(
+            run(&["systemctl", "show", "--value", "--property", name, self.0])?
+                .trim()
+                .to_owned(),
+        )
     }
 
     pub(super) fn is_active(self) -> Result<bool, Failure> {
@@ -36,7 +40,10 @@ impl Unit<'_> {
 
     /// Runs a job such as `stop`, and waits for it as long as the unit allows.
     pub(super) fn job(self, verb: &str) -> Result<(), Failure> {
-        Program::new(&["systemctl", verb, self.0]).within(Duration::ZERO).run().map(drop)
+        Program::new(&["systemctl", verb, self.0])
+            .within(Duration::ZERO)
+            .run()
+            .map(drop)
     }
 
     /// Starts it without waiting: a daemon may wait for its address, and sbd for `SBD_DELAY_START`.

@@ -74,7 +74,9 @@ struct Options {
 }
 
 /// The actions. If several are given, the last one is used.
-const ACTIONS: [&str; 7] = ["status", "nodes", "reload", "reopen", "kill", "address", "shutdown"];
+const ACTIONS: [&str; 7] = [
+    "status", "nodes", "reload", "reopen", "kill", "address", "shutdown",
+];
 
 /// Runs the tool with the arguments of this process.
 pub fn main() -> ExitCode {
@@ -84,14 +86,27 @@ pub fn main() -> ExitCode {
 fn act(options: Options) -> Result<u8, Failure> {
     let daemon = &options.daemon;
     match &options {
-        Options { status: true, brief: true, .. } => brief(daemon, &options),
+        Options {
+            status: true,
+            brief: true,
+            ..
+        } => brief(daemon, &options),
         Options { status: true, .. } => status(daemon, &options),
         Options { nodes: true, .. } => show_nodes(daemon, options.json),
         Options { reload: true, .. } => reload(daemon),
         Options { reopen: true, .. } => reopen(daemon),
-        Options { kill: Some(nodeid), .. } => kill(daemon, nodeid),
-        Options { address: Some(nodeid), .. } => addresses(daemon, nodeid, options.json),
-        Options { shutdown: true, force, .. } => shutdown(daemon, *force),
+        Options {
+            kill: Some(nodeid), ..
+        } => kill(daemon, nodeid),
+        Options {
+            address: Some(nodeid),
+            ..
+        } => addresses(daemon, nodeid, options.json),
+        Options {
+            shutdown: true,
+            force,
+            ..
+        } => shutdown(daemon, *force),
         _ => {
             Options::command().print_help()?;
             Ok(0)
@@ -102,7 +117,9 @@ fn act(options: Options) -> Result<u8, Failure> {
 fn connect(daemon: &Daemon) -> Result<Client, Failure> {
     daemon.cfg().map_err(|error| {
         let number = error.code() as i32;
-        Failure::new(format_args!("Could not initialize corosync configuration API error {number}: {error}"))
+        Failure::new(format_args!(
+            "Could not initialize corosync configuration API error {number}: {error}"
+        ))
     })
 }
 
@@ -110,17 +127,26 @@ fn connect(daemon: &Daemon) -> Result<Client, Failure> {
 fn query_nodes(daemon: &Daemon) -> Result<(u32, String, Vec<Node>), Failure> {
     let cfg = connect(daemon)?;
     let cmap = daemon.cmap().map_err(|error| {
-        Failure::new(format_args!("Could not initialize corosync cmap API error {}", error.code() as i32))
+        Failure::new(format_args!(
+            "Could not initialize corosync cmap API error {}",
+            error.code() as i32
+        ))
     })?;
     let local = cfg.local_get().map_err(|error| {
         let number = error.code() as i32;
-        Failure::new(format_args!("Could not get the local node id, the error is: {number}"))
+        Failure::new(format_args!(
+            "Could not get the local node id, the error is: {number}"
+        ))
     })?;
     let list = |error: Error| {
-        Failure::new(format_args!("Could not get nodelist from cmap. error {}", error.code() as i32))
+        Failure::new(format_args!(
+            "Could not get nodelist from cmap. error {}",
+            error.code() as i32
+        ))
     };
-    let transport =
-        node_list::text(&cmap, "totem.transport").map_err(list)?.unwrap_or_else(|| "knet".to_owned());
+    let transport = node_list::text(&cmap, "totem.transport")
+        .map_err(list)?
+        .unwrap_or_else(|| "knet".to_owned());
     let mut found = Vec::new();
     for nodeid in node_list::nodes(&cmap).map_err(list)?.into_keys() {
         let status = cfg.node_status(nodeid).map_err(|error| {
@@ -129,7 +155,10 @@ fn query_nodes(daemon: &Daemon) -> Result<(u32, String, Vec<Node>), Failure> {
                 "Could not get the node status for nodeid {nodeid}, the error is: {number}"
             ))
         })?;
-        found.push(Node { status, is_local: nodeid == local });
+        found.push(Node {
+            status,
+            is_local: nodeid == local,
+        });
     }
     if found.is_empty() {
         return Err(Failure::new("No nodes found in nodelist"));
@@ -143,7 +172,11 @@ fn status(daemon: &Daemon, options: &Options) -> Result<u8, Failure> {
     let mut out = io::BufWriter::new(io::stdout().lock());
     if options.json {
         let links = link_status::json_links(&nodes, &filter);
-        writeln!(out, "{}", json!({"nodeid": local, "transport": transport, "links": links}))?;
+        writeln!(
+            out,
+            "{}",
+            json!({"nodeid": local, "transport": transport, "links": links})
+        )?;
     } else {
         writeln!(out, "Local node ID {local}, transport {transport}")?;
         link_status::links(&mut out, &nodes, &filter)?;
@@ -158,7 +191,11 @@ fn brief(daemon: &Daemon, options: &Options) -> Result<u8, Failure> {
     let mut out = io::BufWriter::new(io::stdout().lock());
     if options.json {
         let links = link_status::json_brief(&nodes, &filter);
-        writeln!(out, "{}", json!({"nodeid": local, "transport": transport, "links": links}))?;
+        writeln!(
+            out,
+            "{}",
+            json!({"nodeid": local, "transport": transport, "links": links})
+        )?;
     } else {
         writeln!(out, "Local node ID {local}, transport {transport}")?;
         link_status::brief(&mut out, &nodes, &filter)?;
@@ -172,7 +209,11 @@ fn show_nodes(daemon: &Daemon, json: bool) -> Result<u8, Failure> {
     let mut out = io::BufWriter::new(io::stdout().lock());
     if json {
         let nodes = link_status::json_nodes(&nodes);
-        writeln!(out, "{}", json!({"nodeid": local, "transport": transport, "nodes": nodes}))?;
+        writeln!(
+            out,
+            "{}",
+            json!({"nodeid": local, "transport": transport, "nodes": nodes})
+        )?;
     } else {
         writeln!(out, "Local node ID {local}, transport {transport}")?;
         link_status::nodes(&mut out, &nodes)?;
@@ -184,12 +225,18 @@ fn show_nodes(daemon: &Daemon, json: bool) -> Result<u8, Failure> {
 fn addresses(daemon: &Daemon, nodeid: &str, json: bool) -> Result<u8, Failure> {
     let nodeid = number(nodeid)?;
     // As in corosync's tool, an unknown node gives the same error as one without addresses.
-    let addresses = connect(daemon)?
-        .node_addresses(nodeid)
-        .map_err(|_| Failure::new(format_args!("Could not get node address for nodeid {nodeid}")))?;
+    let addresses = connect(daemon)?.node_addresses(nodeid).map_err(|_| {
+        Failure::new(format_args!(
+            "Could not get node address for nodeid {nodeid}"
+        ))
+    })?;
     let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
     if json {
-        writeln!(io::stdout(), "{}", json!({"nodeid": nodeid, "addresses": addresses}))?;
+        writeln!(
+            io::stdout(),
+            "{}",
+            json!({"nodeid": nodeid, "addresses": addresses})
+        )?;
     } else {
         writeln!(io::stdout(), "{}", addresses.join(" "))?;
     }
@@ -202,19 +249,35 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
     cfg.reload().map_err(|error| {
         let refused = failure(daemon, "Could not reload configuration", &error);
         if matches!(error, Error::Service(CsError::Interrupt)) {
-            let message = format!("{}\nOther nodes may have applied it: reload again.", refused.message);
+            let message = format!(
+                "{}\nOther nodes may have applied it: reload again.",
+                refused.message
+            );
             return Failure { message, ..refused };
         }
         if !matches!(error, Error::Service(CsError::InvalidParam)) {
             return refused;
         }
         // Without the reasons, this is the message of corosync's tool.
-        let refusals = daemon.cmap().and_then(|map| last_reload::refusals(&map)).unwrap_or_default();
-        let message = format!("{}\n{}", refused.message, corosync_client::admin::list_rejections(&refusals));
-        Failure { message: message.trim_end().to_owned(), ..refused }
+        let refusals = daemon
+            .cmap()
+            .and_then(|map| last_reload::refusals(&map))
+            .unwrap_or_default();
+        let message = format!(
+            "{}\n{}",
+            refused.message,
+            corosync_client::admin::list_rejections(&refusals)
+        );
+        Failure {
+            message: message.trim_end().to_owned(),
+            ..refused
+        }
     })?;
     // The reload has succeeded, whatever this finds.
-    if let Ok(Some(waiting)) = daemon.cmap().and_then(|map| last_reload::votes_wait_for(&map)) {
+    if let Ok(Some(waiting)) = daemon
+        .cmap()
+        .and_then(|map| last_reload::votes_wait_for(&map))
+    {
         crate::say(&format!("The new votes are not in effect yet: {waiting}"));
     }
     writeln!(io::stdout(), "Done")?;
@@ -232,34 +295,54 @@ fn kill(daemon: &Daemon, nodeid: &str) -> Result<u8, Failure> {
     let nodeid = number(nodeid)?;
     let cfg = connect(daemon)?;
     writeln!(io::stdout(), "Killing node {nodeid}")?;
-    cfg.kill_node(nodeid, "Killed by corosync-cfgtool").map_err(|error| {
-        daemon.failure(format_args!("Could not kill node (error = {})", error.code()), &error)
-    })?;
+    cfg.kill_node(nodeid, "Killed by corosync-cfgtool")
+        .map_err(|error| {
+            daemon.failure(
+                format_args!("Could not kill node (error = {})", error.code()),
+                &error,
+            )
+        })?;
     Ok(0)
 }
 
 fn shutdown(daemon: &Daemon, force: bool) -> Result<u8, Failure> {
     let cfg = connect(daemon)?;
     writeln!(io::stdout(), "Shutting down corosync")?;
-    let how = if force { Shutdown::Regardless } else { Shutdown::Request };
+    let how = if force {
+        Shutdown::Regardless
+    } else {
+        Shutdown::Request
+    };
     match cfg.shutdown(how) {
         // The daemon may exit before its reply arrives.
         Ok(()) | Err(Error::Disconnected) => Ok(0),
         Err(error) => {
-            let dlm = cfg.local_get().ok().and_then(|node| daemon.dlm_use(node).ok()?.objection_to_stop());
-            let why = dlm.map(|objection| format!(": {objection}")).unwrap_or_default();
-            Err(Failure::new(format_args!("Could not shutdown (error = {}){why}", error.code() as i32)))
+            let dlm = cfg
+                .local_get()
+                .ok()
+                .and_then(|node| daemon.dlm_use(node).ok()?.objection_to_stop());
+            let why = dlm
+                .map(|objection| format!(": {objection}"))
+                .unwrap_or_default();
+            Err(Failure::new(format_args!(
+                "Could not shutdown (error = {}){why}",
+                error.code() as i32
+            )))
         }
     }
 }
 
 fn number(text: &str) -> Result<u32, Failure> {
-    crate::positive(text).ok_or_else(|| Failure::new("The nodeid was not valid, try a positive number"))
+    crate::positive(text)
+        .ok_or_else(|| Failure::new("The nodeid was not valid, try a positive number"))
 }
 
 /// The failure of a command whose exit status is the `cs_error_t`, as in corosync's tool.
 fn failure(daemon: &Daemon, what: &str, error: &Error) -> Failure {
     let code = error.code();
     let failure = daemon.failure(format_args!("{what}. Error {code}"), error);
-    Failure { code: u8::try_from(code as i32).unwrap_or(1), ..failure }
+    Failure {
+        code: u8::try_from(code as i32).unwrap_or(1),
+        ..failure
+    }
 }

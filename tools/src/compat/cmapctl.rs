@@ -26,7 +26,11 @@ use crate::{Failure, local_daemon::Daemon};
 ///
 /// Without an action, shows all keys, or all keys that start with one of the given prefixes.
 #[derive(Debug, Parser)]
-#[command(name = "corosync-cmapctl", disable_version_flag = true, allow_negative_numbers = true)]
+#[command(
+    name = "corosync-cmapctl",
+    disable_version_flag = true,
+    allow_negative_numbers = true
+)]
 struct Options {
     /// Show the content of binary values.
     #[arg(short)]
@@ -86,8 +90,16 @@ struct Options {
 }
 
 /// The actions. If several are given, the last one is used.
-const ACTIONS: [&str; 8] =
-    ["get", "set", "delete", "delete_prefix", "track", "track_prefix", "clear", "load"];
+const ACTIONS: [&str; 8] = [
+    "get",
+    "set",
+    "delete",
+    "delete_prefix",
+    "track",
+    "track_prefix",
+    "clear",
+    "load",
+];
 
 /// Runs the tool with the arguments of this process.
 pub fn main() -> ExitCode {
@@ -99,7 +111,11 @@ fn act(options: Options) -> Result<u8, Failure> {
         _ if options.clear.is_some() => MapId::Stats,
         "icmap" | "default" => MapId::Icmap,
         "stats" => MapId::Stats,
-        _ => return Err(Failure::new("invalid map name, must be 'default', 'icmap' or 'stats'")),
+        _ => {
+            return Err(Failure::new(
+                "invalid map name, must be 'default', 'icmap' or 'stats'",
+            ));
+        }
     };
     let needs_names = options.get
         || options.set
@@ -112,18 +128,47 @@ fn act(options: Options) -> Result<u8, Failure> {
     }
     let daemon = &options.daemon;
     let cmap = connect(daemon, map)?;
-    let style = Style { bytes: options.binary, quiet: options.quiet, json: options.json };
+    let style = Style {
+        bytes: options.binary,
+        quiet: options.quiet,
+        json: options.json,
+    };
     match &options {
-        Options { set: true, names, .. } => set(daemon, &cmap, names),
-        Options { get: true, names, .. } => get(&cmap, names, style),
-        Options { delete: true, names, .. } => each(names, |name| delete(&cmap, name)),
-        Options { delete_prefix: true, names, .. } => each(names, |name| delete_prefix(&cmap, name)),
-        Options { track: true, names, .. } => track::run(&cmap, names, track::Of::Keys, style),
-        Options { track_prefix: true, names, .. } => track::run(&cmap, names, track::Of::Prefixes, style),
-        Options { clear: Some(which), .. } => clear(daemon, &cmap, which),
-        Options { load: Some(path), .. } => {
+        Options {
+            set: true, names, ..
+        } => set(daemon, &cmap, names),
+        Options {
+            get: true, names, ..
+        } => get(&cmap, names, style),
+        Options {
+            delete: true,
+            names,
+            ..
+        } => each(names, |name| delete(&cmap, name)),
+        Options {
+            delete_prefix: true,
+            names,
+            ..
+        } => each(names, |name| delete_prefix(&cmap, name)),
+        Options {
+            track: true, names, ..
+        } => track::run(&cmap, names, track::Of::Keys, style),
+        Options {
+            track_prefix: true,
+            names,
+            ..
+        } => track::run(&cmap, names, track::Of::Prefixes, style),
+        Options {
+            clear: Some(which), ..
+        } => clear(daemon, &cmap, which),
+        Options {
+            load: Some(path), ..
+        } => {
             let file = std::fs::File::open(path).map_err(|error| {
-                Failure::new(format_args!("Couldn't open file {}: {error}", path.display()))
+                Failure::new(format_args!(
+                    "Couldn't open file {}: {error}",
+                    path.display()
+                ))
             })?;
             load(daemon, &cmap, io::BufReader::new(file))
         }
@@ -133,7 +178,10 @@ fn act(options: Options) -> Result<u8, Failure> {
 
 fn connect(daemon: &Daemon, map: MapId) -> Result<Client, Failure> {
     let failed = |error: Error| {
-        Failure::new(format_args!("Failed to initialize the cmap API. Error {}: {error}", error.code()))
+        Failure::new(format_args!(
+            "Failed to initialize the cmap API. Error {}: {error}",
+            error.code()
+        ))
     };
     let cmap = daemon.cmap().map_err(failed)?;
     if map != MapId::Icmap {
@@ -150,7 +198,10 @@ fn list(cmap: &Client, prefixes: &[String], style: Style) -> Result<u8, Failure>
     let mut found = false;
     for prefix in if prefixes.is_empty() { &all } else { prefixes } {
         let entries = cmap.entries(prefix).map_err(|error| {
-            Failure::new(format_args!("Failed to iterate over the keys. Error {}: {error}", error.code()))
+            Failure::new(format_args!(
+                "Failed to iterate over the keys. Error {}: {error}",
+                error.code()
+            ))
         })?;
         found |= !entries.is_empty();
         for (key, value) in entries {
@@ -191,15 +242,20 @@ fn put(daemon: &Daemon, cmap: &Client, key: &str, value: Value) -> Result<(), Fa
 
 /// Whether a key comes from the configuration file, so that a reload can change it.
 fn is_configured(key: &str) -> bool {
-    ["logging.", "nodelist.", "quorum.", "totem."].iter().any(|section| key.starts_with(section))
+    ["logging.", "nodelist.", "quorum.", "totem."]
+        .iter()
+        .any(|section| key.starts_with(section))
 }
 
 fn delete(cmap: &Client, key: &str) -> Result<(), Failure> {
-    cmap.delete(key).map_err(|error| failed("Can't delete key", key, &error))
+    cmap.delete(key)
+        .map_err(|error| failed("Can't delete key", key, &error))
 }
 
 fn delete_prefix(cmap: &Client, prefix: &str) -> Result<(), Failure> {
-    let entries = cmap.keys(prefix).map_err(|error| failed("Can't iterate over prefix", prefix, &error))?;
+    let entries = cmap
+        .keys(prefix)
+        .map_err(|error| failed("Can't iterate over prefix", prefix, &error))?;
     for entry in entries {
         match cmap.delete(entry.key.as_str()) {
             // Another client may have deleted the key in the meantime.
@@ -212,7 +268,9 @@ fn delete_prefix(cmap: &Client, prefix: &str) -> Result<(), Failure> {
 
 fn clear(daemon: &Daemon, cmap: &Client, which: &str) -> Result<u8, Failure> {
     if !["knet", "totem", "ipc", "schedmiss", "all"].contains(&which) {
-        return Err(Failure::new("argument to -C should be 'knet', 'totem', 'ipc', 'schedmiss' or 'all'"));
+        return Err(Failure::new(
+            "argument to -C should be 'knet', 'totem', 'ipc', 'schedmiss' or 'all'",
+        ));
     }
     put(daemon, cmap, &format!("stats.clear.{which}"), Value::U32(1)).map(|()| 0)
 }
@@ -221,7 +279,8 @@ fn clear(daemon: &Daemon, cmap: &Client, which: &str) -> Result<u8, Failure> {
 fn load(daemon: &Daemon, cmap: &Client, file: impl BufRead) -> Result<u8, Failure> {
     let mut code = 0;
     for line in file.lines() {
-        let line = line.map_err(|error| Failure::new(format_args!("Couldn't read the file: {error}")))?;
+        let line =
+            line.map_err(|error| Failure::new(format_args!("Couldn't read the file: {error}")))?;
         let result = match batch_file::parse(&line)? {
             batch_file::Line::Nothing => Ok(()),
             batch_file::Line::Set { key, value } => put(daemon, cmap, key, value),

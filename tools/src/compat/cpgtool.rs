@@ -44,7 +44,11 @@ struct Options {
 
 impl Options {
     fn style(&self) -> Style {
-        match self.delimiter.as_ref().and_then(|delimiter| delimiter.chars().next()) {
+        match self
+            .delimiter
+            .as_ref()
+            .and_then(|delimiter| delimiter.chars().next())
+        {
             _ if self.json => Style::Json,
             Some(delimiter) => Style::Delimited(delimiter),
             None => Style::Table,
@@ -58,16 +62,28 @@ pub fn main() -> ExitCode {
 }
 
 fn show(options: Options) -> Result<u8, Failure> {
-    let kind = if options.names { IterationKind::NameOnly } else { IterationKind::All };
+    let kind = if options.names {
+        IterationKind::NameOnly
+    } else {
+        IterationKind::All
+    };
     let entries = list(&options.daemon, kind)?;
-    let names = if options.no_escape { Names::Raw } else { Names::Escaped };
+    let names = if options.no_escape {
+        Names::Raw
+    } else {
+        Names::Escaped
+    };
     let mut out = io::BufWriter::new(io::stdout().lock());
     if options.names {
         let groups: Vec<GroupName> = entries.into_iter().map(|(group, _)| group).collect();
         listing::group_names(&mut out, &groups, options.style(), names)?;
     } else {
         let style = options.style();
-        let addresses = if style == Style::Table { addresses(&options.daemon, &entries) } else { None };
+        let addresses = if style == Style::Table {
+            addresses(&options.daemon, &entries)
+        } else {
+            None
+        };
         listing::members(&mut out, &entries, addresses.as_ref(), style, names)?;
     }
     out.flush()?;
@@ -78,11 +94,16 @@ fn show(options: Options) -> Result<u8, Failure> {
 fn list(daemon: &Daemon, kind: IterationKind) -> Result<Vec<(GroupName, Address)>, Failure> {
     let client = daemon.cpg().map_err(|error| {
         let number = error.code() as i32;
-        Failure::new(format_args!("Could not initialize corosync cpg API error {number}: {error}"))
+        Failure::new(format_args!(
+            "Could not initialize corosync cpg API error {number}: {error}"
+        ))
     })?;
     client.iterate(kind, None).map_err(|error| {
         let number = error.code() as i32;
-        daemon.failure(format_args!("Could not list the groups, error {number}: {error}"), &error)
+        daemon.failure(
+            format_args!("Could not list the groups, error {number}: {error}"),
+            &error,
+        )
     })
 }
 

@@ -21,7 +21,12 @@ use crate::Failure;
 #[command(name = "corosync-keygen", version)]
 struct Options {
     /// The key file to create. An existing file is never overwritten.
-    #[arg(short = 'k', long = "key-file", value_name = "FILE", default_value = "/etc/corosync/authkey")]
+    #[arg(
+        short = 'k',
+        long = "key-file",
+        value_name = "FILE",
+        default_value = "/etc/corosync/authkey"
+    )]
     key_file: PathBuf,
 
     /// Length of the key in bytes, from 128 to 4096.
@@ -73,7 +78,11 @@ pub fn main() -> ExitCode {
         })?;
         // The key exists even if this message cannot be printed.
         let bits = u32::from(options.size) * 8;
-        let _ = writeln!(io::stdout(), "Wrote a new key of {bits} bits to {}.", options.key_file.display());
+        let _ = writeln!(
+            io::stdout(),
+            "Wrote a new key of {bits} bits to {}.",
+            options.key_file.display()
+        );
         Ok(0)
     })
 }
@@ -90,10 +99,17 @@ fn make_key(path: &Path, bytes: usize) -> Result<(), KeygenError> {
 
 /// Creates a new file with mode 0400. Does not follow a symbolic link as the last part of the path.
 fn create(path: &Path) -> Result<File, KeygenError> {
-    let created = OpenOptions::new().write(true).create_new(true).mode(0o400).open(path);
+    let created = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o400)
+        .open(path);
     created.map_err(|cause| match cause.kind() {
         io::ErrorKind::AlreadyExists => KeygenError::Exists(path.to_owned()),
-        _ => KeygenError::Create { path: path.to_owned(), cause },
+        _ => KeygenError::Create {
+            path: path.to_owned(),
+            cause,
+        },
     })
 }
 
@@ -106,5 +122,8 @@ fn write(mut file: File, path: &Path, key: &[u8]) -> Result<(), KeygenError> {
     file.write_all(key)
         .and_then(|()| file.sync_all())
         .and_then(|()| File::open(directory)?.sync_all())
-        .map_err(|cause| KeygenError::Write { path: path.to_owned(), cause })
+        .map_err(|cause| KeygenError::Write {
+            path: path.to_owned(),
+            cause,
+        })
 }

@@ -24,7 +24,10 @@ pub(crate) fn refusals(map: &Client) -> Result<BTreeMap<u32, Vec<String>>, Error
         let node = key.strip_prefix(PREFIX)?.parse().ok()?;
         Some((node, value.as_str()?.lines().map(str::to_owned).collect()))
     };
-    Ok(entries.iter().filter_map(|(key, value)| refusal(key.as_str(), value)).collect())
+    Ok(entries
+        .iter()
+        .filter_map(|(key, value)| refusal(key.as_str(), value))
+        .collect())
 }
 
 /// Waits for the end of a change of the votes, and returns what the votes of the file still wait for, if anything.
@@ -37,7 +40,8 @@ pub(crate) fn votes_wait_for(map: &Client) -> Result<Option<String>, Error> {
     while matches!(map.get("runtime.quorum.changing"), Ok(Value::U8(1))) {
         if Instant::now() >= until {
             return Ok(Some(
-                "the nodes have not stored the new votes yet: see `corosyncctl quorum explain`".to_owned(),
+                "the nodes have not stored the new votes yet: see `corosyncctl quorum explain`"
+                    .to_owned(),
             ));
         }
         thread::sleep(Duration::from_millis(10));

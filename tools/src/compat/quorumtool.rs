@@ -86,7 +86,15 @@ struct Options {
 }
 
 /// The actions. If several are given, the last one is used.
-const ACTIONS: [&str; 7] = ["status", "monitor", "list", "votes", "expected", "forget_device", "version"];
+const ACTIONS: [&str; 7] = [
+    "status",
+    "monitor",
+    "list",
+    "votes",
+    "expected",
+    "forget_device",
+    "version",
+];
 
 /// Exit status of `-s` if there is no quorum.
 const NOT_QUORATE: u8 = 2;
@@ -98,7 +106,11 @@ pub fn main() -> ExitCode {
 
 fn act(options: Options) -> Result<u8, Failure> {
     if options.version {
-        writeln!(io::stdout(), "corosync-quorumtool version: {}", config::COROSYNC_VERSION)?;
+        writeln!(
+            io::stdout(),
+            "corosync-quorumtool version: {}",
+            config::COROSYNC_VERSION
+        )?;
         return Ok(0);
     }
     let style = Style {
@@ -113,20 +125,39 @@ fn act(options: Options) -> Result<u8, Failure> {
     let nodeid = options.nodeid.as_deref().map(nodeid).transpose()?;
     let daemon = &options.daemon;
     let services = Services::connect(daemon)?;
-    let mut out =
-        Printer { services: &services, style, json: options.json, host_names: HostNames::default() };
+    let mut out = Printer {
+        services: &services,
+        style,
+        json: options.json,
+        host_names: HostNames::default(),
+    };
     match &options {
-        Options { expected: Some(_), .. } => {
-            let votequorum = services.votequorum().ok_or_else(|| no_votequorum("expected votes"))?;
-            votequorum.set_expected(expected.unwrap_or_default()).map_err(|error| {
-                daemon.failure(format_args!("Unable to set expected votes: {}", error.code()), &error)
-            })?;
+        Options {
+            expected: Some(_), ..
+        } => {
+            let votequorum = services
+                .votequorum()
+                .ok_or_else(|| no_votequorum("expected votes"))?;
+            votequorum
+                .set_expected(expected.unwrap_or_default())
+                .map_err(|error| {
+                    daemon.failure(
+                        format_args!("Unable to set expected votes: {}", error.code()),
+                        &error,
+                    )
+                })?;
             Ok(0)
         }
-        Options { votes: Some(_), .. } => {
-            set_votes(daemon, &services, nodeid.unwrap_or(services.local), votes.unwrap_or_default())
-        }
-        Options { forget_device: true, .. } => forget_device(daemon, &services),
+        Options { votes: Some(_), .. } => set_votes(
+            daemon,
+            &services,
+            nodeid.unwrap_or(services.local),
+            votes.unwrap_or_default(),
+        ),
+        Options {
+            forget_device: true,
+            ..
+        } => forget_device(daemon, &services),
         Options { monitor: true, .. } => monitor(&services, &mut out),
         Options { list: true, .. } => {
             out.members(services.report()?)?;
@@ -176,7 +207,10 @@ impl Printer<'_> {
     /// output uses only configured names.
     fn name(&mut self, report: &mut Report) {
         if self.style.addresses {
-            report.members.iter_mut().for_each(|member| self.services.resolve(member));
+            report
+                .members
+                .iter_mut()
+                .for_each(|member| self.services.resolve(member));
         }
         if self.json || self.style.addresses {
             return;
@@ -187,19 +221,29 @@ impl Printer<'_> {
             .map(|member| &mut member.node)
             .filter(|node| node.name.is_none())
             .collect();
-        let addresses = nameless.iter().filter_map(|node| node.first_address()).map(str::to_owned);
+        let addresses = nameless
+            .iter()
+            .filter_map(|node| node.first_address())
+            .map(str::to_owned);
         self.host_names.look_up(addresses.collect());
         for node in &mut nameless {
-            let name = node.first_address().and_then(|address| self.host_names.get(address));
+            let name = node
+                .first_address()
+                .and_then(|address| self.host_names.get(address));
             node.name = name.map(str::to_owned);
         }
     }
 }
 
 fn set_votes(daemon: &Daemon, services: &Services, nodeid: u32, votes: u32) -> Result<u8, Failure> {
-    let votequorum = services.votequorum().ok_or_else(|| no_votequorum("node votes"))?;
+    let votequorum = services
+        .votequorum()
+        .ok_or_else(|| no_votequorum("node votes"))?;
     votequorum.set_votes(nodeid, votes).map_err(|error| {
-        let message = format!("Unable to set votes {votes} for nodeid: {nodeid}: {}", error.code());
+        let message = format!(
+            "Unable to set votes {votes} for nodeid: {nodeid}: {}",
+            error.code()
+        );
         daemon.failure(message, &error)
     })?;
     Ok(0)
@@ -207,15 +251,25 @@ fn set_votes(daemon: &Daemon, services: &Services, nodeid: u32, votes: u32) -> R
 
 /// Unregisters the quorum device. Does nothing if none is registered.
 fn forget_device(daemon: &Daemon, services: &Services) -> Result<u8, Failure> {
-    let votequorum = services.votequorum().ok_or_else(|| no_votequorum("the quorum device"))?;
-    let info = votequorum
-        .info(0)
-        .map_err(|error| Failure::new(format_args!("Unable to get quorum device info: {}", error.code())))?;
+    let votequorum = services
+        .votequorum()
+        .ok_or_else(|| no_votequorum("the quorum device"))?;
+    let info = votequorum.info(0).map_err(|error| {
+        Failure::new(format_args!(
+            "Unable to get quorum device info: {}",
+            error.code()
+        ))
+    })?;
     if let Some(name) = info.qdevice_name
-        && info.flags.contains(votequorum::InfoFlags::QDEVICE_REGISTERED)
+        && info
+            .flags
+            .contains(votequorum::InfoFlags::QDEVICE_REGISTERED)
     {
         votequorum.qdevice_unregister(name).map_err(|error| {
-            daemon.failure(format_args!("Unable to unregister quorum device: {}", error.code()), &error)
+            daemon.failure(
+                format_args!("Unable to unregister quorum device: {}", error.code()),
+                &error,
+            )
         })?;
     }
     Ok(0)
@@ -224,32 +278,49 @@ fn forget_device(daemon: &Daemon, services: &Services) -> Result<u8, Failure> {
 /// Prints a report at the start and after each change, until the daemon exits.
 fn monitor(services: &Services, out: &mut Printer<'_>) -> Result<u8, Failure> {
     let quorum = services.quorum();
-    quorum.track_start(quorum::TrackFlags::CHANGES).map_err(|error| {
-        Failure::new(format_args!("Unable to start quorum status tracking: {}", error.code()))
-    })?;
+    quorum
+        .track_start(quorum::TrackFlags::CHANGES)
+        .map_err(|error| {
+            Failure::new(format_args!(
+                "Unable to start quorum status tracking: {}",
+                error.code()
+            ))
+        })?;
     loop {
         let event = quorum.dispatch(None).map_err(|error| {
-            Failure::new(format_args!("Unable to dispatch quorum status: {}", error.code()))
+            Failure::new(format_args!(
+                "Unable to dispatch quorum status: {}",
+                error.code()
+            ))
         })?;
         // After a change of members, the quorum notification comes last. Printing at this event avoids an incomplete
         // report.
-        if let Some(quorum::Event::Quorum { quorate, ring, members }) = event {
+        if let Some(quorum::Event::Quorum {
+            quorate,
+            ring,
+            members,
+        }) = event
+        {
             out.report(services.report_of(quorate, ring, &members)?)?;
         }
     }
 }
 
 fn no_votequorum(what: &str) -> Failure {
-    Failure::new(format_args!("You cannot change {what}, corosync is not using votequorum"))
+    Failure::new(format_args!(
+        "You cannot change {what}, corosync is not using votequorum"
+    ))
 }
 
 fn expected(text: &str) -> Result<u32, Failure> {
-    crate::positive(text)
-        .ok_or_else(|| Failure::new("New expected votes value was not valid, try a positive number"))
+    crate::positive(text).ok_or_else(|| {
+        Failure::new("New expected votes value was not valid, try a positive number")
+    })
 }
 
 fn nodeid(text: &str) -> Result<u32, Failure> {
-    crate::positive(text).ok_or_else(|| Failure::new("The nodeid was not valid, try a positive number"))
+    crate::positive(text)
+        .ok_or_else(|| Failure::new("The nodeid was not valid, try a positive number"))
 }
 
 fn votes(text: &str) -> Result<u32, Failure> {

@@ -38,18 +38,26 @@ pub(super) fn run(name: &str, daemon: &Daemon, as_json: bool) -> Result<Exit, Fa
         if is_damped {
             command::run(daemon, &Command::Admit { node }, "")?;
         }
-        state = command::wait(daemon, REPEAT, |state| state.is_member(node) || !is_reachable(state))?;
+        state = command::wait(daemon, REPEAT, |state| {
+            state.is_member(node) || !is_reachable(state)
+        })?;
         if state.is_member(node) {
-            return Report::new(Outcome::Applied, format!("{label} has joined the ring")).print(as_json);
+            return Report::new(Outcome::Applied, format!("{label} has joined the ring"))
+                .print(as_json);
         }
         if !is_reachable(&state) {
-            let text =
-                format!("{label} is unreachable; the members were asked to admit it as soon as it is back");
+            let text = format!(
+                "{label} is unreachable; the members were asked to admit it as soon as it is back"
+            );
             return Report::new(Outcome::Applied, text).print(as_json);
         }
         is_damped = damping(&state, node).is_some();
     }
-    let state = if is_damped { "is still damped" } else { "is not damped, but has not joined" };
+    let state = if is_damped {
+        "is still damped"
+    } else {
+        "is not damped, but has not joined"
+    };
     Err(Failure::new(format_args!(
         "{label} {state} after {} s: run `corosyncctl doctor`",
         JOIN_MAX.as_secs()

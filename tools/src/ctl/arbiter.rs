@@ -79,13 +79,20 @@ pub(super) fn run(arbiter: &Arbiter, daemon: &Daemon, as_json: bool) -> Result<E
             if !as_json {
                 say(&leave);
                 warn_if_even(all.len());
-                if all.is_empty() && file.state.nodes.len() == 2 && watchdog::diskless_sbd(daemon).is_some() {
+                if all.is_empty()
+                    && file.state.nodes.len() == 2
+                    && watchdog::diskless_sbd(daemon).is_some()
+                {
                     say(
                         "warning: if one node stops now, the other one may lose quorum, and diskless sbd then resets it",
                     );
                 }
             }
-            report(daemon, as_json, &format!("the arbiter {} was removed", removed.addresses[0]))
+            report(
+                daemon,
+                as_json,
+                &format!("the arbiter {} was removed", removed.addresses[0]),
+            )
         }
     }
 }
@@ -104,26 +111,50 @@ pub(super) fn status(arbiter: &admin::Arbiter) -> Span {
 }
 
 fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let device = daemon.admin().node()?.quorum.and_then(|quorum| quorum.device).unwrap_or_default();
-    let keys = File::read(daemon).and_then(|file| Ok((listed(&file)?, file.config()?))).ok();
+    let device = daemon
+        .admin()
+        .node()?
+        .quorum
+        .and_then(|quorum| quorum.device)
+        .unwrap_or_default();
+    let keys = File::read(daemon)
+        .and_then(|file| Ok((listed(&file)?, file.config()?)))
+        .ok();
     let mut rows = vec![heading(&["ADDRESSES", "STATE", "ROUND TRIP", "KEY"])];
     let mut all = Vec::new();
     for arbiter in &device.arbiters {
         let key_id = keys.as_ref().and_then(|(listed, config)| {
-            Some(listed.iter().find(|it| it.addresses == arbiter.addresses)?.key(config).id().to_string())
+            Some(
+                listed
+                    .iter()
+                    .find(|it| it.addresses == arbiter.addresses)?
+                    .key(config)
+                    .id()
+                    .to_string(),
+            )
         });
-        let addresses: Vec<String> = arbiter.addresses.iter().map(SocketAddr::to_string).collect();
+        let addresses: Vec<String> = arbiter
+            .addresses
+            .iter()
+            .map(SocketAddr::to_string)
+            .collect();
         rows.push(vec![
             plain(addresses.join(" ")),
             status(arbiter),
-            plain(arbiter.round_trip_ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms"))),
+            plain(
+                arbiter
+                    .round_trip_ms
+                    .map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms")),
+            ),
             plain(key_id.as_deref().unwrap_or("-")),
         ]);
         all.push(Listed { arbiter, key_id });
     }
     let mut text = Text::default();
     if all.is_empty() {
-        text.line([plain("This cluster has no arbiter. `corosyncctl arbiter add ADDRESS` adds one.")]);
+        text.line([plain(
+            "This cluster has no arbiter. `corosyncctl arbiter add ADDRESS` adds one.",
+        )]);
     } else {
         text.table(rows);
     }
@@ -141,10 +172,20 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     }
     let (mut all, config) = (listed(&file)?, file.config()?);
     if config.executive.links.protection.key().is_none() {
-        return Err(invalid("an arbiter's key is derived from the cluster key, and this cluster has none"));
+        return Err(invalid(
+            "an arbiter's key is derived from the cluster key, and this cluster has none",
+        ));
     }
-    let replaced = options.replace.as_ref().map(|old| find(&all, old)).transpose()?.map(|at| all.remove(at));
-    let mut new = ListedArbiter { salt: [0; 16], addresses: Vec::new() };
+    let replaced = options
+        .replace
+        .as_ref()
+        .map(|old| find(&all, old))
+        .transpose()?
+        .map(|at| all.remove(at));
+    let mut new = ListedArbiter {
+        salt: [0; 16],
+        addresses: Vec::new(),
+    };
     getrandom::fill(&mut new.salt).map_err(Failure::new)?;
     for text in &options.addresses {
         for address in resolve(text)? {
@@ -157,8 +198,13 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     all.push(new.clone());
     store(&mut file, &all)?;
     if let Some(name) = &options.prefer {
-        let nodeid = file.find(name)?.1.ok_or_else(|| invalid(format!("{name} has no nodeid")))?;
-        file.text.set(PREFERRED, &nodeid.to_string()).map_err(refused)?;
+        let nodeid = file
+            .find(name)?
+            .1
+            .ok_or_else(|| invalid(format!("{name} has no nodeid")))?;
+        file.text
+            .set(PREFERRED, &nodeid.to_string())
+            .map_err(refused)?;
     }
     let had_two_node = file.text.get("quorum.two_node").is_some();
     file.text.unset("quorum.two_node").map_err(refused)?;
@@ -172,7 +218,12 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         if had_two_node {
             say("quorum.two_node was removed: one node alone now needs the arbiter's vote.");
         }
-        let votes: u64 = file.text.nodes().iter().map(|node| u64::from(node.votes)).sum();
+        let votes: u64 = file
+            .text
+            .nodes()
+            .iter()
+            .map(|node| u64::from(node.votes))
+            .sum();
         if !votes.is_multiple_of(2) {
             say(
                 "The nodes have an odd number of votes, so there can be no tie. The arbiter gets a vote when that changes.",
@@ -182,7 +233,9 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         if replaced.is_some() && all.len() == 1 || all.len() == 2 {
             say("Until 5 s after the new arbiter has joined, one node alone cannot get the vote.");
         }
-        replaced.iter().for_each(|old| say(&leave_hint(old, &config)));
+        replaced
+            .iter()
+            .for_each(|old| say(&leave_hint(old, &config)));
         say(&format!(
             "Run `corosync-arbiter join` as root on {}, and paste this invitation when it asks. All nodes must reach its UDP \
              port {}.\nThe invitation is a secret, and is for that machine only:",
@@ -195,14 +248,22 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-fn check_address(file: &File, others: &[ListedArbiter], address: SocketAddr) -> Result<(), Failure> {
-    if others.iter().any(|other| other.addresses.contains(&address)) {
+fn check_address(
+    file: &File,
+    others: &[ListedArbiter],
+    address: SocketAddr,
+) -> Result<(), Failure> {
+    if others
+        .iter()
+        .any(|other| other.addresses.contains(&address))
+    {
         return Err(invalid(format!(
             "{address} is already an arbiter. Its invitation cannot be printed again, because two machines must never share a \
              key. If the machine or the invitation was lost, repeat this command with `--replace {address}`"
         )));
     }
-    let is_local = |node: &corosync_client::admin::Node| node.addresses.iter().all(|ip| ip.is_loopback());
+    let is_local =
+        |node: &corosync_client::admin::Node| node.addresses.iter().all(|ip| ip.is_loopback());
     if address.ip().is_loopback() && !file.state.nodes.values().all(is_local) {
         return Err(invalid(format!(
             "{address} is another machine on each node, and two arbiters with one key cause split brain"
@@ -220,7 +281,9 @@ fn check_address(file: &File, others: &[ListedArbiter], address: SocketAddr) -> 
 }
 
 fn listed(file: &File) -> Result<Vec<ListedArbiter>, Failure> {
-    file.text.get(ARBITERS).map_or(Ok(Vec::new()), |text| arbiters::parse(&text).map_err(invalid))
+    file.text.get(ARBITERS).map_or(Ok(Vec::new()), |text| {
+        arbiters::parse(&text).map_err(invalid)
+    })
 }
 
 fn store(file: &mut File, all: &[ListedArbiter]) -> Result<(), Failure> {
@@ -231,14 +294,24 @@ fn store(file: &mut File, all: &[ListedArbiter]) -> Result<(), Failure> {
         return file.text.unset(ARBITERS).map_err(refused);
     }
     let words: Vec<String> = all.iter().map(ToString::to_string).collect();
-    file.text.set(ARBITERS, &words.join(arbiters::SEPARATOR)).map_err(refused)
+    file.text
+        .set(ARBITERS, &words.join(arbiters::SEPARATOR))
+        .map_err(refused)
 }
 
 /// The index of the arbiter with this address or name.
 fn find(all: &[ListedArbiter], text: &str) -> Result<usize, Failure> {
     let addresses = resolve(text)?;
-    let index = all.iter().position(|it| it.addresses.iter().any(|address| addresses.contains(address)));
-    index.ok_or_else(|| invalid(format!("{text} is not an arbiter: `corosyncctl arbiter list` shows all")))
+    let index = all.iter().position(|it| {
+        it.addresses
+            .iter()
+            .any(|address| addresses.contains(address))
+    });
+    index.ok_or_else(|| {
+        invalid(format!(
+            "{text} is not an arbiter: `corosyncctl arbiter list` shows all"
+        ))
+    })
 }
 
 /// At least one address. Of a name, the first of each family: the others may belong to other machines.
@@ -246,15 +319,22 @@ fn resolve(text: &str) -> Result<Vec<SocketAddr>, Failure> {
     if let Some(address) = arbiters::parse_address(text) {
         return Ok(vec![address]);
     }
-    let found = if text.contains(':') { text.to_socket_addrs() } else { (text, PORT).to_socket_addrs() };
-    let mut found: Vec<_> =
-        found.map_err(|error| invalid(format!("cannot resolve {text}: {error}")))?.collect();
+    let found = if text.contains(':') {
+        text.to_socket_addrs()
+    } else {
+        (text, PORT).to_socket_addrs()
+    };
+    let mut found: Vec<_> = found
+        .map_err(|error| invalid(format!("cannot resolve {text}: {error}")))?
+        .collect();
     // Each node would take a loopback address for itself.
     found.retain(|address| !address.ip().is_loopback());
     found.sort_by_key(SocketAddr::is_ipv6);
     found.dedup_by_key(|address| address.is_ipv6());
     if found.is_empty() {
-        return Err(invalid(format!("{text} has no address that other nodes can reach")));
+        return Err(invalid(format!(
+            "{text} has no address that other nodes can reach"
+        )));
     }
     Ok(found)
 }

@@ -60,7 +60,9 @@ pub(super) fn run(bench: &Bench, daemon: &Daemon, as_json: bool) -> Result<Exit,
             "this node has no quorum: nothing is measured; see `corosyncctl quorum explain`",
         ));
     }
-    let progress = Progress { is_shown: !as_json && io::stderr().is_terminal() };
+    let progress = Progress {
+        is_shown: !as_json && io::stderr().is_terminal(),
+    };
     let results = measure(bench, daemon, &state, &progress);
     progress.clear();
     let results = results?;
@@ -88,12 +90,23 @@ fn measure(
     let meter = Meter::start(daemon)?;
     let large = load.stream(LARGE, Instant::now() + large, &guard)?;
     let limit = meter.stop(daemon, &large, bench.share)?;
-    Ok(Results { members: state.view.members.len(), round_trips, small, large, limit })
+    Ok(Results {
+        members: state.view.members.len(),
+        round_trips,
+        small,
+        large,
+        limit,
+    })
 }
 
 /// Maximum bytes in flight: a share of what all nodes together may send in one rotation of the token.
 fn in_flight_max(bench: &Bench, state: &NodeState) -> usize {
-    state.ring.window_frames.saturating_mul(state.ring.frame_bytes).saturating_mul(bench.share as usize) / 100
+    state
+        .ring
+        .window_frames
+        .saturating_mul(state.ring.frame_bytes)
+        .saturating_mul(bench.share as usize)
+        / 100
 }
 
 /// A read-only user cannot send.
@@ -110,7 +123,10 @@ impl Results {
     /// A percentile of the round trips.
     fn round_trip(&self, percent: usize) -> Duration {
         let last = self.round_trips.len().saturating_sub(1);
-        self.round_trips.get(last * percent / 100).copied().unwrap_or_default()
+        self.round_trips
+            .get(last * percent / 100)
+            .copied()
+            .unwrap_or_default()
     }
 
     fn text(&self) -> String {

@@ -43,11 +43,19 @@ pub(super) enum Outcome {
 
 impl Report {
     pub(super) fn new(outcome: Outcome, message: impl Into<String>) -> Self {
-        Self { outcome, message: message.into(), ..Self::default() }
+        Self {
+            outcome,
+            message: message.into(),
+            ..Self::default()
+        }
     }
 
     pub(super) fn print(&self, as_json: bool) -> Result<Exit, Failure> {
-        print(as_json, self, &format!("{}{}\n", list_rejections(&self.rejections), self.message))?;
+        print(
+            as_json,
+            self,
+            &format!("{}{}\n", list_rejections(&self.rejections), self.message),
+        )?;
         Ok(match self.outcome {
             Outcome::Applied | Outcome::Unchanged => Exit::Done,
             Outcome::Rejected => Exit::Config,
@@ -58,20 +66,36 @@ impl Report {
 
 /// Runs a command that either succeeds or is refused. `context` comes before the reason of a refusal.
 pub(super) fn run(daemon: &Daemon, command: &Command, context: &str) -> Result<(), Failure> {
-    daemon.admin().run(command).map_err(|error| failure(daemon, error, context))
+    daemon
+        .admin()
+        .run(command)
+        .map_err(|error| failure(daemon, error, context))
 }
 
 /// A command's error, with the exit status for its kind.
 pub(super) fn failure(daemon: &Daemon, error: ClientError, context: &str) -> Failure {
-    let ClientError::Daemon(Error { kind, message, .. }) = error else { return error.into() };
+    let ClientError::Daemon(Error { kind, message, .. }) = error else {
+        return error.into();
+    };
     match kind {
         ErrorKind::Busy => {
-            let wait = daemon.admin().node().ok().and_then(|state| state.ring.waits_for);
-            let (seconds, reason) =
-                (daemon.timeout().as_secs(), wait.map_or(message, |wait| wait.to_string()));
-            Failure::with_code(format_args!("the daemon is still busy after {seconds} s: {reason}"), BUSY)
+            let wait = daemon
+                .admin()
+                .node()
+                .ok()
+                .and_then(|state| state.ring.waits_for);
+            let (seconds, reason) = (
+                daemon.timeout().as_secs(),
+                wait.map_or(message, |wait| wait.to_string()),
+            );
+            Failure::with_code(
+                format_args!("the daemon is still busy after {seconds} s: {reason}"),
+                BUSY,
+            )
         }
-        ErrorKind::NoQuorum => Failure::with_code(format_args!("{context}{message}"), Exit::NotQuorate as u8),
+        ErrorKind::NoQuorum => {
+            Failure::with_code(format_args!("{context}{message}"), Exit::NotQuorate as u8)
+        }
         _ => Failure::new(format_args!("{context}{message}")),
     }
 }
@@ -85,39 +109,73 @@ pub(super) fn tell_failure(
     as_json: bool,
 ) -> Result<Exit, Failure> {
     let cause = match error {
-        ClientError::Daemon(Error { kind: ErrorKind::Rejected, message, rejections }) => {
-            return Report { rejections, ..Report::new(Outcome::Rejected, format!("{rejected}: {message}")) }
-                .print(as_json);
+        ClientError::Daemon(Error {
+            kind: ErrorKind::Rejected,
+            message,
+            rejections,
+        }) => {
+            return Report {
+                rejections,
+                ..Report::new(Outcome::Rejected, format!("{rejected}: {message}"))
+            }
+            .print(as_json);
         }
-        ClientError::Daemon(Error { kind: ErrorKind::OutcomeUnknown, message, .. }) => message,
+        ClientError::Daemon(Error {
+            kind: ErrorKind::OutcomeUnknown,
+            message,
+            ..
+        }) => message,
         ClientError::Connection(_) => "the daemon has ended the connection".to_owned(),
         ClientError::Timeout(_) => "the daemon has not answered".to_owned(),
         error => return Err(failure(daemon, error, "")),
     };
-    Report::new(Outcome::Unknown, format!("the outcome is unknown, because {cause}; {unknown}"))
-        .print(as_json)
+    Report::new(
+        Outcome::Unknown,
+        format!("the outcome is unknown, because {cause}; {unknown}"),
+    )
+    .print(as_json)
 }
 
 /// Prints that a configuration was applied, and what of it is not in effect yet. `who` needs the restart.
-pub(super) fn tell_applied(daemon: &Daemon, done: &str, who: &str, as_json: bool) -> Result<Exit, Failure> {
+pub(super) fn tell_applied(
+    daemon: &Daemon,
+    done: &str,
+    who: &str,
+    as_json: bool,
+) -> Result<Exit, Failure> {
     const CHANGE_MAX: Duration = Duration::from_secs(10);
-    let is_changing = |state: &NodeState| state.quorum.as_ref().is_some_and(|quorum| quorum.is_changing);
+    let is_changing = |state: &NodeState| {
+        state
+            .quorum
+            .as_ref()
+            .is_some_and(|quorum| quorum.is_changing)
+    };
     let state = wait(daemon, CHANGE_MAX, |state| !is_changing(state))?;
     let unstored = "the nodes have not stored the new votes yet: see `corosyncctl quorum explain`";
-    let votes_wait_for = is_changing(&state).then(|| unstored.to_owned()).or_else(|| state.quorum?.obstacle);
+    let votes_wait_for = is_changing(&state)
+        .then(|| unstored.to_owned())
+        .or_else(|| state.quorum?.obstacle);
     let (waits_for, restart_needed) = (state.removal_waits_for, state.host.config.restart_needed);
     let mut message = done.to_owned();
     if !waits_for.is_empty() {
         message = format!("{message}; {}", super::status::waits_for(&waits_for));
     }
     if !restart_needed.is_empty() {
-        message = format!("{message}; {who} needs a restart for {}", restart_needed.join(", "));
+        message = format!(
+            "{message}; {who} needs a restart for {}",
+            restart_needed.join(", ")
+        );
     }
     if let Some(obstacle) = &votes_wait_for {
         message = format!("{message}\nthe new votes are not in effect yet: {obstacle}");
     }
-    Report { waits_for, restart_needed, votes_wait_for, ..Report::new(Outcome::Applied, message) }
-        .print(as_json)
+    Report {
+        waits_for,
+        restart_needed,
+        votes_wait_for,
+        ..Report::new(Outcome::Applied, message)
+    }
+    .print(as_json)
 }
 
 /// Reloads the configuration on all nodes and waits for the result.
@@ -125,11 +183,26 @@ pub(super) fn reload(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     // A daemon that does not answer at all gets no command, whose outcome would be unknown.
     daemon.admin().node()?;
     if let Err(error) = daemon.admin().run(&Command::Reload) {
-        let unknown = "some nodes may have applied their configuration: run `corosyncctl reload` again";
-        return tell_failure(daemon, error, ("a node rejected its configuration", unknown), as_json);
+        let unknown =
+            "some nodes may have applied their configuration: run `corosyncctl reload` again";
+        return tell_failure(
+            daemon,
+            error,
+            ("a node rejected its configuration", unknown),
+            as_json,
+        );
     }
-    let done = if daemon.admin().node()?.removal_waits_for.is_empty() { "applied" } else { "accepted" };
-    tell_applied(daemon, &format!("all nodes have {done} their configuration"), "this node", as_json)
+    let done = if daemon.admin().node()?.removal_waits_for.is_empty() {
+        "applied"
+    } else {
+        "accepted"
+    };
+    tell_applied(
+        daemon,
+        &format!("all nodes have {done} their configuration"),
+        "this node",
+        as_json,
+    )
 }
 
 /// The node's state as soon as it `is_reached`, or else after the time `limit`.
@@ -153,10 +226,12 @@ pub(super) const LEASES_MAX: Duration = Duration::from_secs(120);
 
 /// Waits until clients are told that this partition has quorum.
 pub(super) fn await_quorum(daemon: &Daemon) -> Result<(), Failure> {
-    if wait(daemon, LEASES_MAX, |state| state.view.is_quorate)?.view.is_quorate {
+    if wait(daemon, LEASES_MAX, |state| state.view.is_quorate)?
+        .view
+        .is_quorate
+    {
         return Ok(());
     }
-    let text =
-        "the change was made, but this partition still has no quorum: see `corosyncctl quorum explain`";
+    let text = "the change was made, but this partition still has no quorum: see `corosyncctl quorum explain`";
     Err(Failure::with_code(text, Exit::NotQuorate as u8))
 }

@@ -87,7 +87,14 @@ pub(super) fn run(config: &Config, daemon: &Daemon, as_json: bool) -> Result<Exi
     let (mut file, force) = match config {
         Config::Show => {
             let File { path, text, .. } = File::read_only(daemon)?;
-            print(as_json, &Shown { file: &path, text: text.as_str() }, text.as_str())?;
+            print(
+                as_json,
+                &Shown {
+                    file: &path,
+                    text: text.as_str(),
+                },
+                text.as_str(),
+            )?;
             return Ok(Exit::Done);
         }
         Config::Get { key } => return get(daemon, key, as_json),
@@ -112,10 +119,17 @@ pub(super) fn run(config: &Config, daemon: &Daemon, as_json: bool) -> Result<Exi
 /// Prints the value in use.
 fn get(daemon: &Daemon, key: &str, as_json: bool) -> Result<Exit, Failure> {
     config::edit::check_key(key).map_err(refused)?;
-    let unset =
-        || Failure::new(format_args!("{key} is not set; corosync.toml(5) describes what applies then"));
+    let unset = || {
+        Failure::new(format_args!(
+            "{key} is not set; corosync.toml(5) describes what applies then"
+        ))
+    };
     let value = daemon.admin().setting(key)?.ok_or_else(unset)?;
-    print(as_json, &Setting { key, value: &value }, &format!("{value}\n"))?;
+    print(
+        as_json,
+        &Setting { key, value: &value },
+        &format!("{value}\n"),
+    )?;
     Ok(Exit::Done)
 }
 
@@ -142,7 +156,9 @@ impl File {
     pub(super) fn read(daemon: &Daemon) -> Result<Self, Failure> {
         let file = Self::read_only(daemon)?;
         // The daemon would refuse, too. But the checks before that fail on the key file, and would blame the configuration.
-        if rustix::fs::access(&file.path, rustix::fs::Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS) {
+        if rustix::fs::access(&file.path, rustix::fs::Access::WRITE_OK)
+            == Err(rustix::io::Errno::ACCESS)
+        {
             return Err(Failure::new("only root may change the configuration"));
         }
         Ok(file)
@@ -150,9 +166,13 @@ impl File {
 
     fn read_only(daemon: &Daemon) -> Result<Self, Failure> {
         let state = daemon.admin().node()?;
-        let (path, version) = (PathBuf::from(&state.host.config.file), state.host.config.version);
-        let text = config::text_of(&path)
-            .map_err(|error| Failure::new(format_args!("cannot read {}: {error}", path.display())))?;
+        let (path, version) = (
+            PathBuf::from(&state.host.config.file),
+            state.host.config.version,
+        );
+        let text = config::text_of(&path).map_err(|error| {
+            Failure::new(format_args!("cannot read {}: {error}", path.display()))
+        })?;
         let text = ConfigText::new(&text, &path).map_err(refused)?;
         if text.version() < version {
             // Editing this text would revert later changes on all nodes, and remove the nodes that it lacks.
@@ -167,19 +187,32 @@ impl File {
                 Exit::Config as u8,
             ));
         }
-        Ok(Self { path, before: text.clone(), text, state, removed: None })
+        Ok(Self {
+            path,
+            before: text.clone(),
+            text,
+            state,
+            removed: None,
+        })
     }
 
     /// The index and id of a node in the list, looked up by name or id.
     pub(super) fn find(&self, name: &str) -> Result<(usize, Option<u32>), Failure> {
         let nodes = self.text.nodes();
         let number = |node: &ListedNode| self.number(node);
-        let by_name = nodes.iter().position(|node| node.name.as_deref() == Some(name));
-        let by_number =
-            || nodes.iter().position(|node| number(node).is_some_and(|nodeid| nodeid.to_string() == name));
-        let index = by_name
-            .or_else(by_number)
-            .ok_or_else(|| Failure::new(format_args!("there is no node {name:?} in the configuration")))?;
+        let by_name = nodes
+            .iter()
+            .position(|node| node.name.as_deref() == Some(name));
+        let by_number = || {
+            nodes
+                .iter()
+                .position(|node| number(node).is_some_and(|nodeid| nodeid.to_string() == name))
+        };
+        let index = by_name.or_else(by_number).ok_or_else(|| {
+            Failure::new(format_args!(
+                "there is no node {name:?} in the configuration"
+            ))
+        })?;
         Ok((index, nodes.get(index).and_then(number)))
     }
 
@@ -188,7 +221,9 @@ impl File {
     pub(super) fn numbered(&mut self, name: &str) -> Result<usize, Failure> {
         let (index, nodeid) = self.find(name)?;
         if let (Some(nodeid), None) = (nodeid, self.text.nodes()[index].nodeid) {
-            self.text.change_node(index, "nodeid", Some(&nodeid.to_string())).map_err(refused)?;
+            self.text
+                .change_node(index, "nodeid", Some(&nodeid.to_string()))
+                .map_err(refused)?;
         }
         Ok(index)
     }
@@ -196,14 +231,20 @@ impl File {
     /// The id of a node. If the file omits it, the daemon has computed it from the address.
     fn number(&self, listed: &ListedNode) -> Option<u32> {
         let computed = || {
-            let resolved =
-                listed.addresses.values().flat_map(|address| (address.as_str(), 0).to_socket_addrs());
+            let resolved = listed
+                .addresses
+                .values()
+                .flat_map(|address| (address.as_str(), 0).to_socket_addrs());
             let addresses: Vec<IpAddr> = resolved.flatten().map(|address| address.ip()).collect();
             let is_same = |node: &Node| {
                 listed.name.is_some() && listed.name == node.name
                     || node.addresses.iter().any(|it| addresses.contains(it))
             };
-            self.state.nodes.iter().find(|(_, node)| is_same(node)).map(|(nodeid, _)| *nodeid)
+            self.state
+                .nodes
+                .iter()
+                .find(|(_, node)| is_same(node))
+                .map(|(nodeid, _)| *nodeid)
         };
         listed.nodeid.or_else(computed)
     }
@@ -211,11 +252,24 @@ impl File {
     /// Why the text would remove a member that the administrator has not named. A node that was removed just now may still be
     /// leaving.
     fn lacking_member(&self, daemon: &Daemon) -> Result<Option<String>, Failure> {
-        let listed: Vec<Option<u32>> =
-            self.text.nodes().iter().map(|node| self.number(node)).chain([self.removed]).collect();
-        let is_lacking = |(id, node): &(&u32, &Node)| !node.is_removed && !listed.contains(&Some(**id));
-        let lacking: Vec<u32> = self.state.nodes.iter().filter(is_lacking).map(|(id, _)| *id).collect();
-        let member = |state: &NodeState| lacking.iter().copied().find(|node| state.is_member(*node));
+        let listed: Vec<Option<u32>> = self
+            .text
+            .nodes()
+            .iter()
+            .map(|node| self.number(node))
+            .chain([self.removed])
+            .collect();
+        let is_lacking =
+            |(id, node): &(&u32, &Node)| !node.is_removed && !listed.contains(&Some(**id));
+        let lacking: Vec<u32> = self
+            .state
+            .nodes
+            .iter()
+            .filter(is_lacking)
+            .map(|(id, _)| *id)
+            .collect();
+        let member =
+            |state: &NodeState| lacking.iter().copied().find(|node| state.is_member(*node));
         let state = command::wait(daemon, LEAVE_MAX, |state| member(state).is_none())?;
         Ok(member(&state).map(|nodeid| {
             format!(
@@ -229,7 +283,8 @@ impl File {
 
     /// Prints what to do if the changes include local settings. Each node would keep its own.
     fn refuse_local(&self, as_json: bool) -> Option<Exit> {
-        let local = Some(self.text.local_differences(&self.before)).filter(|names| !names.is_empty())?;
+        let local =
+            Some(self.text.local_differences(&self.before)).filter(|names| !names.is_empty())?;
         let reason = format!(
             "only root on each machine can change {}, so it is not distributed: nothing has changed. Edit {} on each \
              node, then run `corosyncctl reload`",
@@ -249,15 +304,18 @@ impl File {
         as_json: bool,
     ) -> Result<Option<Exit>, Failure> {
         if self.text == self.before {
-            let text =
-                "the file already has these settings: nothing has changed. To apply it: `corosyncctl reload`";
-            return Report::new(Outcome::Unchanged, text).print(as_json).map(Some);
+            let text = "the file already has these settings: nothing has changed. To apply it: `corosyncctl reload`";
+            return Report::new(Outcome::Unchanged, text)
+                .print(as_json)
+                .map(Some);
         }
         if let Some(reason) = self.lacking_member(daemon)? {
             super::complain(as_json, &reason);
             return Ok(Some(Exit::Config));
         }
-        self.text.raise_version(self.state.host.config.version).map_err(refused)?;
+        self.text
+            .raise_version(self.state.host.config.version)
+            .map_err(refused)?;
         // A text without this node is not valid here. The other nodes check it.
         let stays = self.removed != Some(self.state.node);
         if stays && let Some(exit) = self.check(&self.text, as_json)? {
@@ -267,12 +325,16 @@ impl File {
             return Ok(Some(exit));
         }
         if let Some(objection) = self.objection_of_sbd(daemon) {
-            super::complain(as_json, &format!("nothing has changed, because {objection}"));
+            super::complain(
+                as_json,
+                &format!("nothing has changed, because {objection}"),
+            );
             return Ok(Some(Exit::Config));
         }
-        let result = daemon
-            .admin()
-            .run(&Command::ReplaceConfig { text: self.text.as_str().to_owned(), force: force.is_set });
+        let result = daemon.admin().run(&Command::ReplaceConfig {
+            text: self.text.as_str().to_owned(),
+            force: force.is_set,
+        });
         if result.is_ok() && watchdog::is_proxmox(daemon) {
             say(&format!(
                 "Proxmox would undo this with its next change. Run: cp {} {}",
@@ -315,8 +377,12 @@ impl File {
 
     /// The configuration in use, as this node reads it.
     pub(super) fn config(&self) -> Result<config::Config, Failure> {
-        let problem = |problems: config::Diagnostics| Failure::with_code(problems, Exit::Config as u8);
-        self.before.clone().check_as(self.state.node, self.directory()).map_err(problem)
+        let problem =
+            |problems: config::Diagnostics| Failure::with_code(problems, Exit::Config as u8);
+        self.before
+            .clone()
+            .check_as(self.state.node, self.directory())
+            .map_err(problem)
     }
 
     fn directory(&self) -> &Path {
@@ -331,18 +397,35 @@ impl File {
             Err(problems) => {
                 let message = "the new configuration is not valid: nothing has changed";
                 if as_json {
-                    let rejections =
-                        [(self.state.node, problems.iter().map(ToString::to_string).collect())].into();
-                    Report { rejections, ..Report::new(Outcome::Rejected, message) }.print(true)?;
+                    let rejections = [(
+                        self.state.node,
+                        problems.iter().map(ToString::to_string).collect(),
+                    )]
+                    .into();
+                    Report {
+                        rejections,
+                        ..Report::new(Outcome::Rejected, message)
+                    }
+                    .print(true)?;
                 }
                 say(&format!("{problems}\n{message}"));
                 Ok(Some(Exit::Config))
             }
             Ok(config) => {
                 let known: BTreeSet<String> = check(&self.before)
-                    .map(|config| config.warnings.into_iter().map(|warning| warning.message).collect())
+                    .map(|config| {
+                        config
+                            .warnings
+                            .into_iter()
+                            .map(|warning| warning.message)
+                            .collect()
+                    })
                     .unwrap_or_default();
-                for warning in config.warnings.iter().filter(|warning| !known.contains(&warning.message)) {
+                for warning in config
+                    .warnings
+                    .iter()
+                    .filter(|warning| !known.contains(&warning.message))
+                {
                     say(&warning.to_string());
                 }
                 Ok(None)
@@ -365,7 +448,11 @@ fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
         let text = "this partition has no quorum: start the absent nodes, or if they are certainly powered off, retry with --force";
         return Err(Failure::with_code(text, Exit::NotQuorate as u8));
     }
-    let name = file.path.file_name().and_then(OsStr::to_str).unwrap_or("corosync.toml");
+    let name = file
+        .path
+        .file_name()
+        .and_then(OsStr::to_str)
+        .unwrap_or("corosync.toml");
     let draft = file.path.with_file_name(format!("edit.{name}"));
     let shown = draft.display();
     let failed = |error: io::Error| Failure::new(format_args!("{shown}: {error}"));
@@ -375,8 +462,12 @@ fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
     {
         fs::remove_file(&draft).map_err(failed)?;
     }
-    let mut copy =
-        OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft).map_err(|error| {
+    let mut copy = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&draft)
+        .map_err(|error| {
             if error.kind() == io::ErrorKind::AlreadyExists {
                 return Failure::new(format_args!(
                     "{shown} exists from an earlier or concurrent edit: move it away and try again"
@@ -384,7 +475,9 @@ fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
             }
             failed(error)
         })?;
-    copy.lock().and_then(|()| copy.write_all(file.before.as_str().as_bytes())).map_err(failed)?;
+    copy.lock()
+        .and_then(|()| copy.write_all(file.before.as_str().as_bytes()))
+        .map_err(failed)?;
     let exit = loop {
         run_editor(&draft)?;
         let edited = config::text_of(&draft).map_err(failed)?;
@@ -414,18 +507,30 @@ fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
 }
 
 fn run_editor(draft: &Path) -> Result<(), Failure> {
-    let set = ["VISUAL", "EDITOR"].into_iter().filter_map(env::var_os).find(|editor| !editor.is_empty());
+    let set = ["VISUAL", "EDITOR"]
+        .into_iter()
+        .filter_map(env::var_os)
+        .find(|editor| !editor.is_empty());
     let mut command = set.unwrap_or_else(|| "vi".into());
     command.push(" \"$1\"");
     // The variable may contain options.
-    let status = process::Command::new("sh").arg("-c").arg(&command).arg("sh").arg(draft).status();
+    let status = process::Command::new("sh")
+        .arg("-c")
+        .arg(&command)
+        .arg("sh")
+        .arg(draft)
+        .status();
     match status {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => {
             let _ = fs::remove_file(draft);
-            Err(Failure::new(format_args!("the editor failed ({status}): nothing has changed")))
+            Err(Failure::new(format_args!(
+                "the editor failed ({status}): nothing has changed"
+            )))
         }
-        Err(error) => Err(Failure::new(format_args!("cannot run an editor: {error}; set $EDITOR"))),
+        Err(error) => Err(Failure::new(format_args!(
+            "cannot run an editor: {error}; set $EDITOR"
+        ))),
     }
 }
 

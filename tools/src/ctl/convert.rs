@@ -31,8 +31,8 @@ pub(crate) struct Convert {
 /// Converts a file. The list of differences is printed to standard error, or as JSON together with the new text.
 pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
     let name = options.file.display().to_string();
-    let bytes =
-        fs::read(&options.file).map_err(|error| Failure::new(format_args!("cannot read {name}: {error}")))?;
+    let bytes = fs::read(&options.file)
+        .map_err(|error| Failure::new(format_args!("cannot read {name}: {error}")))?;
     // Comments may have any character set.
     let conversion = match convert(&String::from_utf8_lossy(&bytes), &name) {
         Ok(conversion) => conversion,
@@ -47,8 +47,9 @@ pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
     };
     let mut kept = None;
     if let Some(output) = &options.output {
-        write_new(output, &conversion.text)
-            .map_err(|error| Failure::new(format_args!("cannot write {}: {error}", output.display())))?;
+        write_new(output, &conversion.text).map_err(|error| {
+            Failure::new(format_args!("cannot write {}: {error}", output.display()))
+        })?;
         if options.pointer {
             let left = leave_pointer(&options.file, output).map_err(|error| {
                 // A partial change would be worse than none: the next start would read the new file.
@@ -76,11 +77,17 @@ pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
         None => write!(io::stdout(), "{}", conversion.text)?,
         Some(output) => {
             let name = output.display();
-            writeln!(io::stderr(), "{name} was written; check it on this node with `corosync -t -c {name}`")?;
+            writeln!(
+                io::stderr(),
+                "{name} was written; check it on this node with `corosync -t -c {name}`"
+            )?;
         }
     }
     if let Some(kept) = kept {
-        writeln!(io::stderr(), "{name} now contains only comments; the original is saved as {kept}")?;
+        writeln!(
+            io::stderr(),
+            "{name} now contains only comments; the original is saved as {kept}"
+        )?;
     }
     Ok(Exit::Done)
 }
@@ -88,7 +95,9 @@ pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
 /// Writes a new, complete file, or none. Never overwrites an existing file, which an administrator may have edited.
 fn write_new(path: &Path, text: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
-    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+    let written = file
+        .write_all(text.as_bytes())
+        .and_then(|()| file.sync_all());
     written.inspect_err(|_| {
         // Remove the incomplete file; this process has just created it.
         let _ = fs::remove_file(path);
@@ -105,14 +114,20 @@ fn leave_pointer(old: &Path, new: &Path) -> io::Result<PathBuf> {
     };
     // The daemon uses files ending in `.new` for other purposes.
     let (kept, temporary) = (with(".old"), with(".pointer"));
-    write_new(&temporary, &pointer(&path::absolute(new)?, &path::absolute(&kept)?))?;
+    write_new(
+        &temporary,
+        &pointer(&path::absolute(new)?, &path::absolute(&kept)?),
+    )?;
     let replaced = fs::hard_link(old, &kept).and_then(|()| fs::rename(&temporary, old));
     replaced.map_err(|error| {
         let _ = fs::remove_file(&temporary);
         if error.kind() != io::ErrorKind::AlreadyExists {
             return error;
         }
-        io::Error::other(format!("{} already exists; move that file away", kept.display()))
+        io::Error::other(format!(
+            "{} already exists; move that file away",
+            kept.display()
+        ))
     })?;
     Ok(kept)
 }

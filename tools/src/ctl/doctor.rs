@@ -29,7 +29,11 @@ pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let facts = gather(&daemon.within(ANSWER_SECONDS), Scope::Everything)?;
     let diagnosis = diagnose(&facts);
     let checkup = Checkup {
-        severity: diagnosis.findings.iter().map(|finding| finding.severity).max(),
+        severity: diagnosis
+            .findings
+            .iter()
+            .map(|finding| finding.severity)
+            .max(),
         findings: diagnosis.findings,
         reported: facts
             .members
@@ -39,7 +43,11 @@ pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             .collect(),
         names: diagnosis.names,
     };
-    print(as_json, &checkup, &text(&checkup.findings, &facts).to_string())?;
+    print(
+        as_json,
+        &checkup,
+        &text(&checkup.findings, &facts).to_string(),
+    )?;
     Ok(match checkup.severity {
         None | Some(Severity::Note) => Exit::Done,
         Some(Severity::Warning) => Exit::Warned,
@@ -55,19 +63,38 @@ fn text(findings: &[Finding], facts: &Facts) -> Text {
         text.gap();
     }
     if facts.no_daemon.is_some() {
-        text.line([plain("The other nodes were not checked: run `corosyncctl doctor` on one of them.")]);
+        text.line([plain(
+            "The other nodes were not checked: run `corosyncctl doctor` on one of them.",
+        )]);
         return text;
     }
     let (local, states) = (&facts.members.local, facts.members.states());
-    let mut summary = format!("{} of {} nodes have reported.", states.clone().count(), local.nodes.len());
+    let mut summary = format!(
+        "{} of {} nodes have reported.",
+        states.clone().count(),
+        local.nodes.len()
+    );
     let key_age = states
-        .filter_map(|state| state.host.files.as_ref().filter(|files| !files.has_other_key)?.key_age_s)
+        .filter_map(|state| {
+            state
+                .host
+                .files
+                .as_ref()
+                .filter(|files| !files.has_other_key)?
+                .key_age_s
+        })
         .max();
     if let Some((key, seconds)) = local.host.config.key.as_ref().zip(key_age) {
-        summary += &format!(" Cluster key {key}, changed {} ago.", age(seconds.saturating_mul(1_000)));
+        summary += &format!(
+            " Cluster key {key}, changed {} ago.",
+            age(seconds.saturating_mul(1_000))
+        );
     }
     text.line([plain(summary)]);
-    if findings.iter().all(|finding| finding.severity == Severity::Note) {
+    if findings
+        .iter()
+        .all(|finding| finding.severity == Severity::Note)
+    {
         text.line([Tone::Good.of("No problems found.")]);
     }
     text

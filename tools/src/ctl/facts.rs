@@ -23,7 +23,10 @@ pub(super) enum Scope<'a> {
     /// What this node's daemon has in memory. It answers at once, whatever its ring does.
     Node,
     /// The states and the event logs of all members. Without a daemon, this node's event log in `state_dir`.
-    History { since: Timestamp, state_dir: &'a Path },
+    History {
+        since: Timestamp,
+        state_dir: &'a Path,
+    },
     /// Those, with the disks and files of all members, and pacemaker. Without a daemon, the reasons for that.
     Everything,
 }
@@ -35,8 +38,9 @@ const EVENTS_MS: u64 = 7 * 24 * 3_600 * 1_000;
 const PACEMAKER_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn gather(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure> {
-    let (client, unix_ms) =
-        (daemon.admin(), |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0));
+    let (client, unix_ms) = (daemon.admin(), |time: Timestamp| {
+        u64::try_from(time.as_millisecond()).unwrap_or(0)
+    });
     match scope {
         Scope::Node => Ok(local(client.node()?)),
         Scope::History { since, state_dir } => match client.history(unix_ms(since)) {
@@ -48,24 +52,37 @@ pub(super) fn gather(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure
                         "the daemon does not answer, and {directory} cannot be read: {error}"
                     ))
                 })?;
-                Ok(Facts { no_daemon: Some(no_daemon::listener(daemon)), ..local(state) })
+                Ok(Facts {
+                    no_daemon: Some(no_daemon::listener(daemon)),
+                    ..local(state)
+                })
             }
-            members => Ok(Facts { members: members?, ..Facts::default() }),
+            members => Ok(Facts {
+                members: members?,
+                ..Facts::default()
+            }),
         },
         Scope::Everything => {
             let (until, answer) = (Instant::now() + PACEMAKER_MAX, pacemaker::ask());
             match client.members(Some(unix_ms(Timestamp::now()).saturating_sub(EVENTS_MS))) {
                 Ok(members) => {
-                    let pacemaker = answer.recv_timeout(until.saturating_duration_since(Instant::now()));
+                    let pacemaker =
+                        answer.recv_timeout(until.saturating_duration_since(Instant::now()));
                     let mut sbd_hazards = watchdog::hazards(daemon);
                     sbd_hazards.extend(objection_of_sbd(daemon, &members.local));
-                    Ok(Facts { members, no_daemon: None, pacemaker: pacemaker.ok().flatten(), sbd_hazards })
+                    Ok(Facts {
+                        members,
+                        no_daemon: None,
+                        pacemaker: pacemaker.ok().flatten(),
+                        sbd_hazards,
+                    })
                 }
                 // It runs, and has refused.
                 Err(error @ ClientError::Daemon(_)) => Err(error.into()),
-                Err(error) => {
-                    Ok(Facts { no_daemon: Some(no_daemon::reasons(daemon, &error)), ..Facts::default() })
-                }
+                Err(error) => Ok(Facts {
+                    no_daemon: Some(no_daemon::reasons(daemon, &error)),
+                    ..Facts::default()
+                }),
             }
         }
     }
@@ -73,17 +90,30 @@ pub(super) fn gather(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure
 
 /// If the daemon has started with such a file, sbd does not start, and so neither does pacemaker.
 fn objection_of_sbd(daemon: &Daemon, local: &NodeState) -> Option<String> {
-    watchdog::diskless_sbd(daemon)?.objection_to(&config::load(Path::new(&local.host.config.file)).ok()?)
+    watchdog::diskless_sbd(daemon)?
+        .objection_to(&config::load(Path::new(&local.host.config.file)).ok()?)
 }
 
 fn local(local: NodeState) -> Facts {
-    Facts { members: Members { local, ..Members::default() }, ..Facts::default() }
+    Facts {
+        members: Members {
+            local,
+            ..Members::default()
+        },
+        ..Facts::default()
+    }
 }
 
 /// This node's event log, from its files. Anything but an event is skipped, such as a last line that a crash has truncated.
 fn stored(directory: &Path, since_ms: u64) -> io::Result<NodeState> {
-    let mut paths: Vec<_> = fs::read_dir(directory)?.flatten().map(|entry| entry.path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
+    let mut paths: Vec<_> = fs::read_dir(directory)?
+        .flatten()
+        .map(|entry| entry.path())
+        .collect();
+    paths.retain(|path| {
+        path.extension()
+            .is_some_and(|extension| extension == "jsonl")
+    });
     paths.sort_unstable();
     let mut events = Vec::<Event>::new();
     for path in &paths {
@@ -94,10 +124,15 @@ fn stored(directory: &Path, since_ms: u64) -> io::Result<NodeState> {
                 .filter(|event: &Event| event.node > 0),
         );
     }
-    let is_whole = paths.first().is_none_or(|first| first.file_stem() == Some(OsStr::new("00000001")));
+    let is_whole = paths
+        .first()
+        .is_none_or(|first| first.file_stem() == Some(OsStr::new("00000001")));
     let node = events.last().map_or(0, |event| event.node);
     // Later events may have earlier times, if the clock was set back.
-    let first = events.iter().position(|event| event.time_ms >= since_ms).unwrap_or(events.len());
+    let first = events
+        .iter()
+        .position(|event| event.time_ms >= since_ms)
+        .unwrap_or(events.len());
     Ok(NodeState {
         node,
         events: events.split_off(first),

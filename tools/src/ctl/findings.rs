@@ -13,12 +13,21 @@ pub(super) fn headline(finding: &Finding) -> Vec<Span> {
         Severity::Warning => Tone::Warning,
         Severity::Critical => Tone::Bad,
     };
-    vec![tone.of(format_args!("{:<10}", finding.severity)), plain(&finding.problem)]
+    vec![
+        tone.of(format_args!("{:<10}", finding.severity)),
+        plain(&finding.problem),
+    ]
 }
 
 /// The first lines of the findings that need attention.
 pub(super) fn headlines(findings: &[Finding]) -> Text {
-    Text(findings.iter().filter(|finding| finding.severity > Severity::Note).map(headline).collect())
+    Text(
+        findings
+            .iter()
+            .filter(|finding| finding.severity > Severity::Note)
+            .map(headline)
+            .collect(),
+    )
 }
 
 /// Adds the evidence of a problem, its effects, and its remedy.
@@ -42,8 +51,16 @@ pub(super) fn details<'a>(
 
 /// An event as these nodes have seen it. Without any, it is the line of the local node.
 pub(super) fn event_line(event: &Event, names: &Names, nodes: &[u32]) -> Vec<Span> {
-    let tone = if event.is_warning { Tone::Warning } else { Tone::Plain };
-    let by = if nodes.is_empty() { String::new() } else { format!("{}: ", names.list(nodes)) };
+    let tone = if event.is_warning {
+        Tone::Warning
+    } else {
+        Tone::Plain
+    };
+    let by = if nodes.is_empty() {
+        String::new()
+    } else {
+        format!("{}: ", names.list(nodes))
+    };
     let time = local_time(event.time_ms.cast_signed(), "%H:%M:%S%.3f  ");
     vec![Tone::Faint.of(time), tone.of(by + &event.text)]
 }

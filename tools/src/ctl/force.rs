@@ -13,7 +13,10 @@ pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let is_complete = before.nodes.keys().all(|node| before.is_member(*node));
     if before.view.is_quorate
         && is_complete
-        && before.quorum.as_ref().is_none_or(|quorum| quorum.obstacle.is_none())
+        && before
+            .quorum
+            .as_ref()
+            .is_none_or(|quorum| quorum.obstacle.is_none())
     {
         let text = "all nodes are present and have quorum: nothing has changed";
         return Report::new(Outcome::Unchanged, text).print(as_json);
@@ -22,7 +25,11 @@ pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let forced = |state: &NodeState| state.quorum.as_ref().map(|quorum| quorum.forced);
     let is_forced = |state: &NodeState| forced(state) > forced(&before);
     let is_over = |state: &NodeState| {
-        if is_forced(state) { state.view.is_quorate } else { state.view.ring != before.view.ring }
+        if is_forced(state) {
+            state.view.is_quorate
+        } else {
+            state.view.ring != before.view.ring
+        }
     };
     let after = command::wait(daemon, LEASES_MAX, is_over)?;
     if !is_forced(&after) || !after.view.is_quorate {
@@ -31,7 +38,15 @@ pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             Exit::NotQuorate as u8,
         ));
     }
-    let members = after.view.members.iter().map(|node| after.label(*node)).collect::<Vec<_>>().join(", ");
-    let text = format!("quorum is forced for {members}; other nodes get their votes back when they return");
+    let members = after
+        .view
+        .members
+        .iter()
+        .map(|node| after.label(*node))
+        .collect::<Vec<_>>()
+        .join(", ");
+    let text = format!(
+        "quorum is forced for {members}; other nodes get their votes back when they return"
+    );
     Report::new(Outcome::Applied, text).print(as_json)
 }

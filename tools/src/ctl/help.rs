@@ -5,13 +5,25 @@ use clap::Command;
 
 /// The commands by task.
 const GROUPS: [(&str, &[&str]); 4] = [
-    ("Inspect", &["status", "doctor", "history", "top", "report", "quorum", "bench"]),
-    ("Configure", &["init", "node", "arbiter", "config", "key", "reload"]),
+    (
+        "Inspect",
+        &[
+            "status", "doctor", "history", "top", "report", "quorum", "bench",
+        ],
+    ),
+    (
+        "Configure",
+        &["init", "node", "arbiter", "config", "key", "reload"],
+    ),
     ("Maintain", &["restart", "pause-expected", "lock"]),
-    ("Install and migrate", &["takeover", "convert", "completions"]),
+    (
+        "Install and migrate",
+        &["takeover", "convert", "completions"],
+    ),
 ];
 
-const EXAMPLES: &str = "  corosyncctl init shop                     Create a cluster on this machine
+const EXAMPLES: &str =
+    "  corosyncctl init shop                     Create a cluster on this machine
   corosyncctl node add beta                 Invite a second machine
   corosyncctl history --since '1 hour ago'  Find out why a node was fenced
   corosyncctl quorum what-if --lost beta    Check whether a node may be stopped
@@ -26,8 +38,14 @@ pub(super) fn grouped(command: Command) -> Command {
     let mut groups = String::new();
     for (group, names) in GROUPS {
         groups += &format!("{title}{group}:{title:#}\n");
-        for found in names.iter().filter_map(|name| command.find_subcommand(name)) {
-            let about = found.get_about().map(ToString::to_string).unwrap_or_default();
+        for found in names
+            .iter()
+            .filter_map(|name| command.find_subcommand(name))
+        {
+            let about = found
+                .get_about()
+                .map(ToString::to_string)
+                .unwrap_or_default();
             groups += &format!("  {name}{:<16}{name:#}{about}\n", found.get_name());
         }
         groups.push('\n');
@@ -49,7 +67,10 @@ mod tests {
     #[test]
     fn the_help_lists_every_command_and_fits_a_terminal() {
         let mut command = grouped(Options::command());
-        let all = command.get_subcommands().filter(|found| !found.is_hide_set()).map(Command::get_name);
+        let all = command
+            .get_subcommands()
+            .filter(|found| !found.is_hide_set())
+            .map(Command::get_name);
         let listed = GROUPS.iter().flat_map(|(_, names)| names.iter().copied());
         assert_eq!(all.collect::<BTreeSet<_>>(), listed.collect());
         for line in command.render_help().to_string().lines() {
@@ -60,8 +81,18 @@ mod tests {
     #[test]
     fn the_examples_are_valid_command_lines() {
         for line in EXAMPLES.lines() {
-            let line = line.trim().split("  ").next().expect("a command").replace("'1 hour ago'", "1h");
-            assert!(Options::command().try_get_matches_from(line.split(' ')).is_ok(), "{line}");
+            let line = line
+                .trim()
+                .split("  ")
+                .next()
+                .expect("a command")
+                .replace("'1 hour ago'", "1h");
+            assert!(
+                Options::command()
+                    .try_get_matches_from(line.split(' '))
+                    .is_ok(),
+                "{line}"
+            );
         }
     }
 }

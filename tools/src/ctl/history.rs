@@ -49,15 +49,28 @@ pub(super) struct Period {
 impl Period {
     /// The facts, and their diagnosis with the incidents and events of this period.
     pub(super) fn take(&self, daemon: &Daemon) -> Result<(Facts, Diagnosis), Failure> {
-        let facts = self.gather(daemon, self.since.checked_sub(LEAD_IN).unwrap_or(self.since))?;
+        let facts = self.gather(
+            daemon,
+            self.since.checked_sub(LEAD_IN).unwrap_or(self.since),
+        )?;
         let (mut diagnosis, since) = (diagnose(&facts), self.since.as_millisecond());
-        diagnosis.incidents.retain(|incident| incident.end_ms.is_none_or(|end| end >= since));
-        diagnosis.events.retain(|event| event.time_ms.cast_signed() >= since);
+        diagnosis
+            .incidents
+            .retain(|incident| incident.end_ms.is_none_or(|end| end >= since));
+        diagnosis
+            .events
+            .retain(|event| event.time_ms.cast_signed() >= since);
         Ok((facts, diagnosis))
     }
 
     fn gather(&self, daemon: &Daemon, since: Timestamp) -> Result<Facts, Failure> {
-        gather(daemon, Scope::History { since, state_dir: &self.state_dir })
+        gather(
+            daemon,
+            Scope::History {
+                since,
+                state_dir: &self.state_dir,
+            },
+        )
     }
 }
 
@@ -88,8 +101,14 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
 const FOLLOW_MARGIN: Duration = Duration::from_secs(600);
 
 pub(super) fn run(history: &History, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    if history.until.is_some_and(|until| until < history.period.since) {
-        return Err(Failure::with_code("--until is earlier than --since, which is yesterday by default", 2));
+    if history
+        .until
+        .is_some_and(|until| until < history.period.since)
+    {
+        return Err(Failure::with_code(
+            "--until is earlier than --since, which is yesterday by default",
+            2,
+        ));
     }
     let since = Timestamp::now() - FOLLOW_MARGIN;
     let recent = || {
@@ -103,7 +122,13 @@ pub(super) fn run(history: &History, daemon: &Daemon, as_json: bool) -> Result<E
     };
     // An event between the two queries is shown twice rather than never.
     let known = history.follow.then(recent).transpose()?;
-    let Diagnosis { names, mut incidents, notes, mut events, .. } = history.period.take(daemon)?.1;
+    let Diagnosis {
+        names,
+        mut incidents,
+        notes,
+        mut events,
+        ..
+    } = history.period.take(daemon)?.1;
     let until_ms = history.until.map(Timestamp::as_millisecond);
     if let Some(until) = until_ms {
         // An incident keeps its later effects.
@@ -121,29 +146,53 @@ pub(super) fn run(history: &History, daemon: &Daemon, as_json: bool) -> Result<E
     if !(as_json && history.follow) {
         print(as_json, &timeline, &timeline.text().to_string())?;
     }
-    known.map_or(Ok(Exit::Done), |known: Vec<Event>| follow(&known, recent, &timeline.names, as_json))
+    known.map_or(Ok(Exit::Done), |known: Vec<Event>| {
+        follow(&known, recent, &timeline.names, as_json)
+    })
 }
 
 impl Timeline {
     fn text(&self) -> Text {
         let mut text = Text::default();
         let minute = |time| local_time(time, "%Y-%m-%d %H:%M");
-        let until = self.until_ms.map(|until| format!(" until {}", minute(until)));
+        let until = self
+            .until_ms
+            .map(|until| format!(" until {}", minute(until)));
         let since = minute(self.since_ms) + &until.unwrap_or_default();
         text.line([match self.incidents.len() {
             0 => Tone::Good.of(format_args!("No incidents since {since}.")),
-            number => plain(format_args!("{} since {since}, newest first:", count(number, "incident"))),
+            number => plain(format_args!(
+                "{} since {since}, newest first:",
+                count(number, "incident")
+            )),
         }]);
-        for Incident { start_ms, problem, effects, .. } in self.incidents.iter().take(INCIDENTS_SHOWN) {
-            let tone = if problem.cause.is_planned() { Tone::Strong } else { Tone::Bad };
+        for Incident {
+            start_ms,
+            problem,
+            effects,
+            ..
+        } in self.incidents.iter().take(INCIDENTS_SHOWN)
+        {
+            let tone = if problem.cause.is_planned() {
+                Tone::Strong
+            } else {
+                Tone::Bad
+            };
             let time = local_time(*start_ms, "%Y-%m-%d %H:%M:%S  ");
             text.gap();
             text.line([plain(&time), tone.of(sentence(&problem.text))]);
-            details(&mut text, time.len(), problem, effects.iter().map(|effect| effect.text.as_str()));
+            details(
+                &mut text,
+                time.len(),
+                problem,
+                effects.iter().map(|effect| effect.text.as_str()),
+            );
         }
         text.gap();
         if let Some(more @ 1..) = self.incidents.len().checked_sub(INCIDENTS_SHOWN) {
-            text.line([plain(format_args!("... and {more} older ones; use --json to see all."))]);
+            text.line([plain(format_args!(
+                "... and {more} older ones; use --json to see all."
+            ))]);
         }
         self.notes.iter().for_each(|note| text.line([plain(note)]));
         self.list_events(&mut text);
@@ -156,9 +205,12 @@ impl Timeline {
         let (mut events, mut day) = (self.events.iter().peekable(), String::new());
         while let Some(event) = events.next() {
             let mut nodes = vec![event.node];
-            let is_same =
-                |next: &Event| next.text == event.text && next.time_ms.abs_diff(event.time_ms) <= SAME_MS;
-            while let Some(next) = events.next_if(|next| is_same(next) && !nodes.contains(&next.node)) {
+            let is_same = |next: &Event| {
+                next.text == event.text && next.time_ms.abs_diff(event.time_ms) <= SAME_MS
+            };
+            while let Some(next) =
+                events.next_if(|next| is_same(next) && !nodes.contains(&next.node))
+            {
                 nodes.push(next.node);
             }
             nodes.sort_unstable();
@@ -180,17 +232,26 @@ fn follow(
     names: &Names,
     as_json: bool,
 ) -> Result<Exit, Failure> {
-    let identity = |event: &Event| (event.node, event.run, event.monotonic_ms, event.text.clone());
+    let identity = |event: &Event| {
+        (
+            event.node,
+            event.run,
+            event.monotonic_ms,
+            event.text.clone(),
+        )
+    };
     let (mut known, mut has_failed) = (known.iter().map(identity).collect::<BTreeSet<_>>(), false);
     loop {
         thread::sleep(FOLLOW_INTERVAL);
         // The daemon may be restarting.
-        let mut events = recent().inspect(|_| has_failed = false).unwrap_or_else(|failure| {
-            if !std::mem::replace(&mut has_failed, true) {
-                say(&format!("corosyncctl: {}; trying again", failure.message));
-            }
-            Vec::new()
-        });
+        let mut events = recent()
+            .inspect(|_| has_failed = false)
+            .unwrap_or_else(|failure| {
+                if !std::mem::replace(&mut has_failed, true) {
+                    say(&format!("corosyncctl: {}; trying again", failure.message));
+                }
+                Vec::new()
+            });
         events.retain(|event| known.insert(identity(event)));
         events.sort_by_key(|event| event.time_ms);
         for event in events {
@@ -208,7 +269,13 @@ fn follow(
 /// A text of the diagnosis with a capital letter and a full stop.
 pub(super) fn sentence(text: &str) -> String {
     let mut letters = text.chars();
-    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(['.']).collect()
+    letters
+        .next()
+        .into_iter()
+        .flat_map(char::to_uppercase)
+        .chain(letters)
+        .chain(['.'])
+        .collect()
 }
 
 /// Parses the options `--since` and `--until`.
@@ -246,10 +313,16 @@ mod tests {
         assert_eq!(since("today").as_deref(), Some("2026-11-20T00:00:00Z"));
         assert_eq!(since("90m").as_deref(), Some("2026-11-20T07:00:00Z"));
         assert_eq!(since("2d").as_deref(), Some("2026-11-18T08:30:00Z"));
-        assert_eq!(since("2026-11-19 23:15").as_deref(), Some("2026-11-19T23:15:00Z"));
+        assert_eq!(
+            since("2026-11-19 23:15").as_deref(),
+            Some("2026-11-19T23:15:00Z")
+        );
         assert_eq!(since("1 hour ago").as_deref(), Some("2026-11-20T07:30:00Z"));
         assert_eq!(since("05:40").as_deref(), Some("2026-11-20T05:40:00Z"));
         assert_eq!(since("23:10:05").as_deref(), Some("2026-11-19T23:10:05Z"));
-        assert_eq!(["last week", "5x", "", "2000000000d"].map(since), [None, None, None, None]);
+        assert_eq!(
+            ["last week", "5x", "", "2000000000d"].map(since),
+            [None, None, None, None]
+        );
     }
 }

@@ -51,29 +51,54 @@ const LANE: usize = 64;
 const TICKS: i64 = 6;
 
 pub(super) fn run(report: &Report, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let ((facts, diagnosis), file) = (report.period.take(daemon)?, report.file.display().to_string());
+    let ((facts, diagnosis), file) = (
+        report.period.take(daemon)?,
+        report.file.display().to_string(),
+    );
     let offset = TimeZone::system().to_offset(Timestamp::now());
-    let page =
-        Page { facts: &facts, diagnosis: &diagnosis, since_ms: report.period.since.as_millisecond(), offset };
+    let page = Page {
+        facts: &facts,
+        diagnosis: &diagnosis,
+        since_ms: report.period.since.as_millisecond(),
+        offset,
+    };
     fs::write(&report.file, page.html())
         .map_err(|error| Failure::new(format_args!("cannot write {file}: {error}")))?;
-    let text = format!("wrote {file} with {}\n", count(diagnosis.incidents.len(), "incident"));
-    print(as_json, &Written { file, incidents: &diagnosis.incidents }, &text)?;
+    let text = format!(
+        "wrote {file} with {}\n",
+        count(diagnosis.incidents.len(), "incident")
+    );
+    print(
+        as_json,
+        &Written {
+            file,
+            incidents: &diagnosis.incidents,
+        },
+        &text,
+    )?;
     Ok(Exit::Done)
 }
 
 // Writing to a string cannot fail.
 impl Page<'_> {
     fn html(&self) -> String {
-        let Diagnosis { names, incidents, notes, now_ms, .. } = self.diagnosis;
+        let Diagnosis {
+            names,
+            incidents,
+            notes,
+            now_ms,
+            ..
+        } = self.diagnosis;
         let name = self.facts.members.local.cluster_name.as_deref();
         let title = name.map_or_else(
             || "Cluster history".to_owned(),
             |name| format!("History of cluster {}", escaped(name)),
         );
         let [since, until] = [self.since_ms, *now_ms].map(|time| self.time(time, "%Y-%m-%d %H:%M"));
-        let zone =
-            TimeZone::system().iana_name().map(|name| format!(" ({})", escaped(name))).unwrap_or_default();
+        let zone = TimeZone::system()
+            .iana_name()
+            .map(|name| format!(" ({})", escaped(name)))
+            .unwrap_or_default();
         let legend: String = State::ALL
             .iter()
             .map(|(_, class, words)| format!("<span class=\"{class}\"><i></i>{words}</span>"))
@@ -89,7 +114,10 @@ impl Page<'_> {
             chart = self.chart(),
             legend = legend,
             count = count(incidents.len(), "incident"),
-            incidents = incidents.iter().map(|incident| self.incident(incident)).collect::<String>(),
+            incidents = incidents
+                .iter()
+                .map(|incident| self.incident(incident))
+                .collect::<String>(),
             notes = notes
                 .iter()
                 .map(|note| format!("<p class=\"faint\">{}</p>\n", escaped(note)))
@@ -100,18 +128,31 @@ impl Page<'_> {
 
     fn incident(&self, incident: &Incident) -> String {
         let (problem, start) = (&incident.problem, incident.start_ms);
-        let class = if problem.cause.is_planned() { "stopped" } else { "unplanned" };
-        let (time, end) =
-            (self.time(start, "%Y-%m-%d %H:%M:%S"), incident.end_ms.unwrap_or(self.diagnosis.now_ms));
+        let class = if problem.cause.is_planned() {
+            "stopped"
+        } else {
+            "unplanned"
+        };
+        let (time, end) = (
+            self.time(start, "%Y-%m-%d %H:%M:%S"),
+            incident.end_ms.unwrap_or(self.diagnosis.now_ms),
+        );
         let mut html = format!(
             "<article class=\"{class}\"><p><time>{time}</time> <button data-at=\"{start}\" data-until=\"{end}\">show</button></p>\
              <p><b>{}</b></p>",
             escaped(&sentence(&problem.text))
         );
-        let evidence = problem.evidence.iter().map(|text| ("faint", sentence(text)));
-        let effects = incident.effects.iter().map(|effect| ("effect", sentence(&effect.text)));
-        for (class, text) in
-            evidence.chain(effects).chain(problem.remedy.iter().map(|it| ("remedy", it.text.clone())))
+        let evidence = problem
+            .evidence
+            .iter()
+            .map(|text| ("faint", sentence(text)));
+        let effects = incident
+            .effects
+            .iter()
+            .map(|effect| ("effect", sentence(&effect.text)));
+        for (class, text) in evidence
+            .chain(effects)
+            .chain(problem.remedy.iter().map(|it| ("remedy", it.text.clone())))
         {
             let _ = write!(html, "<p class=\"{class}\">{}</p>", escaped(&text));
         }
@@ -122,25 +163,48 @@ impl Page<'_> {
         let mut html = String::new();
         for event in &self.diagnosis.events {
             let time = self.time(event.time_ms.cast_signed(), "%m-%d %H:%M:%S%.3f");
-            let (node, text) = (escaped(&self.diagnosis.names.label(event.node)), escaped(&event.text));
-            let class = if event.is_warning { " class=\"warning\"" } else { "" };
-            let _ = writeln!(html, "<tr{class}><td>{time}</td><td>{node}</td><td>{text}</td></tr>");
+            let (node, text) = (
+                escaped(&self.diagnosis.names.label(event.node)),
+                escaped(&event.text),
+            );
+            let class = if event.is_warning {
+                " class=\"warning\""
+            } else {
+                ""
+            };
+            let _ = writeln!(
+                html,
+                "<tr{class}><td>{time}</td><td>{node}</td><td>{text}</td></tr>"
+            );
         }
         html
     }
 
     /// The chart spans the events, with a margin on both sides. The script positions the bars and labels the ticks.
     fn chart(&self) -> String {
-        let Diagnosis { events, incidents, names, now_ms, .. } = self.diagnosis;
+        let Diagnosis {
+            events,
+            incidents,
+            names,
+            now_ms,
+            ..
+        } = self.diagnosis;
         let times = events
             .iter()
             .map(|event| event.time_ms.cast_signed())
             .chain(incidents.iter().map(|it| it.start_ms));
-        let (first, last) = times.clone().min().zip(times.max()).unwrap_or((self.since_ms, *now_ms));
+        let (first, last) = times
+            .clone()
+            .min()
+            .zip(times.max())
+            .unwrap_or((self.since_ms, *now_ms));
         let margin = last.saturating_sub(first) / 20 + 1_000;
         let (begin, end) = (first.saturating_sub(margin), last.saturating_add(margin));
         let lanes = lanes::lanes(self.facts, self.diagnosis, begin);
-        let (height, offset) = (lanes.len() * LANE + 28, i64::from(self.offset.seconds()) * 1_000);
+        let (height, offset) = (
+            lanes.len() * LANE + 28,
+            i64::from(self.offset.seconds()) * 1_000,
+        );
         let mut svg = format!(
             "<svg id=\"picture\" height=\"{height}\" data-begin=\"{begin}\" data-end=\"{end}\" data-offset=\"{offset}\">\n"
         );
@@ -151,14 +215,20 @@ impl Page<'_> {
                 "<line x1=\"{x}%\" x2=\"{x}%\" y2=\"100%\"/><text x=\"{x}%\" dx=\"6\" y=\"{y}\" data-tick=\"{x}\"/>"
             );
         }
-        let percent =
-            |time: i64| time.saturating_sub(begin) as f64 * 100.0 / end.saturating_sub(begin) as f64;
+        let percent = |time: i64| {
+            time.saturating_sub(begin) as f64 * 100.0 / end.saturating_sub(begin) as f64
+        };
         for (lane, (node, bars)) in lanes.iter().enumerate() {
             for &Bar { state, from, to } in bars {
-                let Some((_, class, words)) = State::ALL.iter().find(|(other, ..)| *other == state) else {
+                let Some((_, class, words)) = State::ALL.iter().find(|(other, ..)| *other == state)
+                else {
                     continue;
                 };
-                let (y, height) = if state == State::NewRing { (54, 7) } else { (26, 26) };
+                let (y, height) = if state == State::NewRing {
+                    (54, 7)
+                } else {
+                    (26, 26)
+                };
                 let (x, width, y) = (percent(from), percent(to) - percent(from), lane * LANE + y);
                 let [start, stop] = [from, to].map(|time| self.time(time, "%H:%M:%S%.3f"));
                 let _ = writeln!(
@@ -181,7 +251,11 @@ impl Page<'_> {
 
 /// Escapes text from other nodes for HTML.
 fn escaped(text: &str) -> String {
-    printable(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+    printable(text)
+        .replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
+        .replace('"', "&quot;")
 }
 
 #[cfg(test)]

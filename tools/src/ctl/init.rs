@@ -41,7 +41,12 @@ pub(crate) struct Init {
 const DIRECTORY: &str = "/etc/corosync";
 
 /// Programs that read only `corosync.conf`.
-const MANAGERS: [&str; 4] = ["/usr/sbin/pcs", "/usr/bin/pcs", "/usr/sbin/crm", "/usr/bin/crm"];
+const MANAGERS: [&str; 4] = [
+    "/usr/sbin/pcs",
+    "/usr/bin/pcs",
+    "/usr/sbin/crm",
+    "/usr/bin/crm",
+];
 
 /// The beginning of each file: its name, and what a cluster needs besides names and addresses.
 const TOML: [&str; 2] = [
@@ -65,18 +70,31 @@ pub(super) fn run(init: &Init, daemon: &Daemon, as_json: bool) -> Result<Exit, F
         );
         return Err(Failure::with_code(text, Exit::Config as u8));
     }
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let name = init.node_name.clone().unwrap_or_else(|| host.split('.').next().unwrap_or(&host).to_owned());
+    let host = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    let name = init
+        .node_name
+        .clone()
+        .unwrap_or_else(|| host.split('.').next().unwrap_or(&host).to_owned());
     let addresses = if init.addresses.is_empty() {
         vec![own_address(&host)?.to_string()]
     } else {
         init.addresses.clone()
     };
-    let is_managed = init.directory.is_none() && MANAGERS.iter().any(|program| Path::new(program).exists());
-    let file = write(directory, if is_managed { CONF } else { TOML }, init, (&name, &addresses))?;
+    let is_managed =
+        init.directory.is_none() && MANAGERS.iter().any(|program| Path::new(program).exists());
+    let file = write(
+        directory,
+        if is_managed { CONF } else { TOML },
+        init,
+        (&name, &addresses),
+    )?;
 
     if init.directory.is_none() {
-        let failed = |error| Failure::new(format_args!("{} was written, but {error}", file.display()));
+        let failed =
+            |error| Failure::new(format_args!("{} was written, but {error}", file.display()));
         config::selection::select_this_daemon().map_err(failed)?;
     }
     let is_started = init.directory.is_none() && Path::new("/run/systemd/system").exists();
@@ -84,14 +102,21 @@ pub(super) fn run(init: &Init, daemon: &Daemon, as_json: bool) -> Result<Exit, F
         start(daemon, &file)?;
         "It is running. `corosyncctl node add NAME` invites the next node.".to_owned()
     } else {
-        format!("Start its daemon, for example with `corosync -c {}`.", file.display())
+        format!(
+            "Start its daemon, for example with `corosync -c {}`.",
+            file.display()
+        )
     };
     let text = format!(
         "This machine is node 1 {name:?} of the new cluster {:?}, at {}. Its configuration is {}{}.\n{next}\n",
         init.name,
         addresses.join(" and "),
         file.display(),
-        if is_managed { ", because pcs or crmsh is installed" } else { "" },
+        if is_managed {
+            ", because pcs or crmsh is installed"
+        } else {
+            ""
+        },
     );
     print(
         as_json,
@@ -110,20 +135,31 @@ fn write(
 ) -> Result<PathBuf, Failure> {
     let file = directory.join(name);
     let mut text = ConfigText::new(beginning, &file).map_err(refused)?;
-    text.set("totem.cluster_name", &init.name).map_err(refused)?;
+    text.set("totem.cluster_name", &init.name)
+        .map_err(refused)?;
     text.change_node(0, "name", Some(node)).map_err(refused)?;
     for (link, address) in addresses.iter().enumerate() {
-        text.change_node(0, &format!("ring{link}_addr"), Some(address)).map_err(refused)?;
+        text.change_node(0, &format!("ring{link}_addr"), Some(address))
+            .map_err(refused)?;
     }
     if init.directory.is_some() {
         text.use_directory(true).map_err(refused)?;
     }
     let mut key = ClusterKey(vec![0; keyfile::KEY_BYTES].into());
     getrandom::fill(&mut key.0).map_err(Failure::new)?;
-    let unwritten = |error| Failure::new(format_args!("cannot write to {}: {error}", directory.display()));
+    let unwritten = |error| {
+        Failure::new(format_args!(
+            "cannot write to {}: {error}",
+            directory.display()
+        ))
+    };
     fs::create_dir_all(directory).map_err(unwritten)?;
-    if let Err(problems) = text.check_with_key(1, directory, Some(&key)).map_err(unwritten)? {
-        let text = format!("nothing was written, because the configuration would be invalid:\n{problems}");
+    if let Err(problems) = text
+        .check_with_key(1, directory, Some(&key))
+        .map_err(unwritten)?
+    {
+        let text =
+            format!("nothing was written, because the configuration would be invalid:\n{problems}");
         return Err(Failure::with_code(text, Exit::Config as u8));
     }
     keyfile::create(&directory.join(keyfile::NAME), &key, &[]).map_err(unwritten)?;
@@ -133,7 +169,9 @@ fn write(
 
 /// Starts the daemon, in place of one of another cluster, and waits for its quorum.
 fn start(daemon: &Daemon, file: &Path) -> Result<(), Failure> {
-    let status = Command::new("systemctl").args(["restart", "corosync"]).status();
+    let status = Command::new("systemctl")
+        .args(["restart", "corosync"])
+        .status();
     if !status.is_ok_and(|status| status.success()) {
         return Err(Failure::new(format_args!(
             "{} was written, but `systemctl restart corosync` failed: see `journalctl -u corosync`",
@@ -146,14 +184,23 @@ fn start(daemon: &Daemon, file: &Path) -> Result<(), Failure> {
 /// The address at which other machines probably reach this one.
 fn own_address(host: &str) -> Result<IpAddr, Failure> {
     let is_up = |flags: InterfaceFlags| flags.contains(InterfaceFlags::IFF_UP);
-    let own = getifaddrs().map_err(Failure::new)?.filter(|interface| is_up(interface.flags)).filter_map(
-        |interface| {
+    let own = getifaddrs()
+        .map_err(Failure::new)?
+        .filter(|interface| is_up(interface.flags))
+        .filter_map(|interface| {
             let address = interface.address?;
-            let v4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
-            v4.or(address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
-        },
-    );
-    let named = (host, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip());
+            let v4 = address
+                .as_sockaddr_in()
+                .map(|address| IpAddr::V4(address.ip()));
+            v4.or(address
+                .as_sockaddr_in6()
+                .map(|address| IpAddr::V6(address.ip())))
+        });
+    let named = (host, 0)
+        .to_socket_addrs()
+        .into_iter()
+        .flatten()
+        .map(|address| address.ip());
     // Connecting sends nothing, but makes the kernel choose a source address. The destination is one for documentation.
     let routed = UdpSocket::bind("0.0.0.0:0")
         .and_then(|socket| socket.connect("203.0.113.1:9").and(socket.local_addr()));
@@ -170,14 +217,20 @@ fn choose(
         IpAddr::V6(address) => !address.is_loopback() && !address.is_unicast_link_local(),
     };
     let own: Vec<IpAddr> = own.filter(is_usable).collect();
-    match (preferred.find(|address| own.contains(address)), own.as_slice()) {
+    match (
+        preferred.find(|address| own.contains(address)),
+        own.as_slice(),
+    ) {
         (Some(address), _) | (None, &[address]) => Ok(address),
-        (None, []) => {
-            Err(Failure::new("this machine has no network address: configure one, or name 127.0.0.1"))
-        }
+        (None, []) => Err(Failure::new(
+            "this machine has no network address: configure one, or name 127.0.0.1",
+        )),
         (None, _) => Err(Failure::new(format_args!(
             "this machine has several addresses: repeat the command with the one for the cluster after its name ({})",
-            own.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(", ")
+            own.iter()
+                .map(IpAddr::to_string)
+                .collect::<Vec<_>>()
+                .join(", ")
         ))),
     }
 }
@@ -190,13 +243,18 @@ mod tests {
     fn an_address_is_chosen_only_if_something_speaks_for_it() {
         let chosen = |own: &str, preferred: &str| {
             let parse = |list: &str| {
-                list.split_whitespace().map(|address| address.parse().unwrap()).collect::<Vec<_>>()
+                list.split_whitespace()
+                    .map(|address| address.parse().unwrap())
+                    .collect::<Vec<_>>()
             };
             let found = choose(parse(own).into_iter(), parse(preferred).into_iter());
             found.map_or_else(|failure| failure.message, |address| address.to_string())
         };
         // Debian resolves the host name to a loopback address.
-        assert_eq!(chosen("127.0.1.1 10.0.0.1 10.1.0.1", "127.0.1.1 10.9.9.9 10.1.0.1"), "10.1.0.1");
+        assert_eq!(
+            chosen("127.0.1.1 10.0.0.1 10.1.0.1", "127.0.1.1 10.9.9.9 10.1.0.1"),
+            "10.1.0.1"
+        );
         assert_eq!(chosen("127.0.0.1 fe80::1 10.0.0.1", ""), "10.0.0.1");
         assert!(chosen("10.0.0.1 2001:db8::1", "").ends_with("(10.0.0.1, 2001:db8::1)"));
         assert!(chosen("127.0.0.1 ::1", "127.0.0.1").contains("no network address"));
@@ -208,14 +266,26 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             let path = directory.path();
             let (name, directory) = ("shop".to_owned(), Some(path.to_owned()));
-            let init = Init { name, addresses: Vec::new(), node_name: None, directory, force: false };
+            let init = Init {
+                name,
+                addresses: Vec::new(),
+                node_name: None,
+                directory,
+                force: false,
+            };
             let at = |address: &str| write(path, syntax, &init, ("alpha", &[address.to_owned()]));
             assert!(at("0.0.0.0").is_err());
             assert_eq!(fs::read_dir(path).unwrap().count(), 0);
 
             let config = config::load(&at("127.0.0.1").unwrap()).unwrap();
-            assert_eq!((config.cluster.name.as_str(), config.quorum.is_some()), ("shop", true));
-            assert!(matches!(config.executive.links.protection, protocol::crypto::Protection::Aes256Gcm(_)));
+            assert_eq!(
+                (config.cluster.name.as_str(), config.quorum.is_some()),
+                ("shop", true)
+            );
+            assert!(matches!(
+                config.executive.links.protection,
+                protocol::crypto::Protection::Aes256Gcm(_)
+            ));
         }
     }
 }

@@ -48,19 +48,30 @@ pub(super) fn run(key: &Key, daemon: &Daemon, as_json: bool) -> Result<Exit, Fai
         Key::Status => {
             let status = Status::take(daemon)?;
             print(as_json, &status, &status.text())?;
-            Ok(if status.problems.is_empty() { Exit::Done } else { Exit::Config })
+            Ok(if status.problems.is_empty() {
+                Exit::Done
+            } else {
+                Exit::Config
+            })
         }
     }
 }
 
 fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> {
     let admin = daemon.admin();
-    let is_readable = admin.setting("totem.crypto_cipher")?.is_some_and(|cipher| cipher == "none");
+    let is_readable = admin
+        .setting("totem.crypto_cipher")?
+        .is_some_and(|cipher| cipher == "none");
     // A script may come here while the removal of a node is still being settled.
     let until = Instant::now() + daemon.timeout();
     while let Err(error) = admin.run(&Command::RotateKey { force }) {
-        if !matches!(error, ClientError::Daemon(Error { kind: ErrorKind::InProgress, .. }))
-            || Instant::now() >= until
+        if !matches!(
+            error,
+            ClientError::Daemon(Error {
+                kind: ErrorKind::InProgress,
+                ..
+            })
+        ) || Instant::now() >= until
         {
             let unknown = "when the nodes are connected again, they settle on one key by themselves, so do not copy key \
                            files: `corosyncctl key status` shows the keys";
@@ -82,7 +93,11 @@ fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> 
              shut such a machine out, copy a new key file to all nodes over ssh, and run `corosyncctl reload`.",
         );
     }
-    Report::new(Outcome::Applied, "all nodes of the ring use the new cluster key").print(as_json)
+    Report::new(
+        Outcome::Applied,
+        "all nodes of the ring use the new cluster key",
+    )
+    .print(as_json)
 }
 
 /// The keys of the nodes.
@@ -127,22 +142,40 @@ impl Status {
             nodeid,
             label: local.label(nodeid),
             member: local.is_member(nodeid),
-            fingerprint: members.states().find(|state| state.node == nodeid).and_then(key),
+            fingerprint: members
+                .states()
+                .find(|state| state.node == nodeid)
+                .and_then(key),
             rejected_key: match node.rejected.as_ref().map(|rejection| rejection.cause) {
                 Some(Cause::FormerKey) => Some("former"),
                 Some(Cause::OtherKey) => Some("unknown"),
                 _ => None,
             },
         });
-        let path = daemon.admin().setting("totem.keyfile")?.unwrap_or_else(|| keyfile::NAME.to_owned());
-        let file =
-            File::read(Path::new(DIRECTORY).join(path), local.cluster_name.as_deref().unwrap_or_default());
-        let status = Self { fingerprint: key(local), nodes: nodes.collect(), file, problems: Vec::new() };
-        Ok(Self { problems: status.find_problems(), ..status })
+        let path = daemon
+            .admin()
+            .setting("totem.keyfile")?
+            .unwrap_or_else(|| keyfile::NAME.to_owned());
+        let file = File::read(
+            Path::new(DIRECTORY).join(path),
+            local.cluster_name.as_deref().unwrap_or_default(),
+        );
+        let status = Self {
+            fingerprint: key(local),
+            nodes: nodes.collect(),
+            file,
+            problems: Vec::new(),
+        };
+        Ok(Self {
+            problems: status.find_problems(),
+            ..status
+        })
     }
 
     fn find_problems(&self) -> Vec<String> {
-        let Some(own) = &self.fingerprint else { return Vec::new() };
+        let Some(own) = &self.fingerprint else {
+            return Vec::new();
+        };
         let differs = |key: &Option<String>| key.as_ref().is_some_and(|key| key != own);
         let mut problems = Vec::new();
         if self.nodes.iter().any(|node| differs(&node.fingerprint)) {
@@ -152,7 +185,11 @@ impl Status {
                     .to_owned(),
             );
         }
-        for (label, key) in self.nodes.iter().filter_map(|node| Some((&node.label, node.rejected_key?))) {
+        for (label, key) in self
+            .nodes
+            .iter()
+            .filter_map(|node| Some((&node.label, node.rejected_key?)))
+        {
             problems.push(format!(
                 "Packets from the address of {label} use {} {key} cluster key, and are rejected. If you trust that node, copy the \
                  key file of the quorate nodes to the others and run `corosyncctl reload` there; if not, remove it.",
@@ -170,20 +207,41 @@ impl Status {
     }
 
     fn text(&self) -> String {
-        let Some(own) = &self.fingerprint else { return "The cluster has no key.\n".to_owned() };
+        let Some(own) = &self.fingerprint else {
+            return "The cluster has no key.\n".to_owned();
+        };
         let mut out = format!("Key in use: {own}\n");
-        let age =
-            self.file.age_seconds.map(|age| format!(", changed {} ago", words(Duration::from_secs(age))));
-        let error = self.file.error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
+        let age = self
+            .file
+            .age_seconds
+            .map(|age| format!(", changed {} ago", words(Duration::from_secs(age))));
+        let error = self
+            .file
+            .error
+            .as_ref()
+            .map(|error| format!(" ({error})"))
+            .unwrap_or_default();
         // Writing to a string cannot fail.
-        let _ = writeln!(out, "Key file:   {}{}{error}\n", self.file.path.display(), age.unwrap_or_default());
+        let _ = writeln!(
+            out,
+            "Key file:   {}{}{error}\n",
+            self.file.path.display(),
+            age.unwrap_or_default()
+        );
         for node in &self.nodes {
-            let unknown = if node.member { "has not answered" } else { "not in the ring" };
+            let unknown = if node.member {
+                "has not answered"
+            } else {
+                "not in the ring"
+            };
             let _ = writeln!(
                 out,
                 "  {:<28} {}",
                 node.label,
-                node.fingerprint.as_deref().unwrap_or(unknown).escape_debug()
+                node.fingerprint
+                    .as_deref()
+                    .unwrap_or(unknown)
+                    .escape_debug()
             );
         }
         for problem in &self.problems {
@@ -196,12 +254,16 @@ impl Status {
 impl File {
     fn read(path: PathBuf, cluster_name: &str) -> Self {
         let key = keyfile::fingerprint(&path, cluster_name);
-        let changed = path.metadata().and_then(|metadata| metadata.modified()).ok();
+        let changed = path
+            .metadata()
+            .and_then(|metadata| metadata.modified())
+            .ok();
         Self {
             fingerprint: key.as_ref().ok().map(ToString::to_string),
             error: key.err().map(|error| error.to_string()),
-            age_seconds: changed
-                .and_then(|changed| Some(SystemTime::now().duration_since(changed).ok()?.as_secs())),
+            age_seconds: changed.and_then(|changed| {
+                Some(SystemTime::now().duration_since(changed).ok()?.as_secs())
+            }),
             path,
         }
     }
@@ -210,7 +272,12 @@ impl File {
 /// A duration in its largest unit, for example `3 days`.
 pub(crate) fn words(duration: Duration) -> String {
     let seconds = duration.as_secs();
-    let units = [(86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second")];
+    let units = [
+        (86_400, "day"),
+        (3_600, "hour"),
+        (60, "minute"),
+        (1, "second"),
+    ];
     let (count, unit) = units
         .into_iter()
         .map(|(length, unit)| (seconds / length, unit))
@@ -228,7 +295,14 @@ mod tests {
         let words = |seconds| words(Duration::from_secs(seconds));
         assert_eq!(
             [0, 1, 59, 60, 7_199, 7_200].map(words),
-            ["0 seconds", "1 second", "59 seconds", "1 minute", "1 hour", "2 hours"]
+            [
+                "0 seconds",
+                "1 second",
+                "59 seconds",
+                "1 minute",
+                "1 hour",
+                "2 hours"
+            ]
         );
         assert_eq!(words(400 * 86_400), "400 days");
     }

@@ -47,14 +47,20 @@ pub(super) fn run(lock: &Lock, daemon: &Daemon) -> Result<Exit, Failure> {
         Some(front) => hold(lock, daemon, &front)?,
         None => start_holder().map_err(failed)?,
     };
-    if code == 0 { Ok(Exit::Done) } else { Err(Failure::with_code("", code)) }
+    if code == 0 {
+        Ok(Exit::Done)
+    } else {
+        Err(Failure::with_code("", code))
+    }
 }
 
 /// Runs this program again as the holder, and returns its exit status.
 fn start_holder() -> io::Result<u8> {
     let (mut supervisor, mut arguments) = (Supervisor::new()?, env::args_os());
     let mut holder = Command::new("/proc/self/exe");
-    holder.arg0(arguments.next().unwrap_or_default()).args(arguments);
+    holder
+        .arg0(arguments.next().unwrap_or_default())
+        .args(arguments);
     supervisor.spawn(holder.env(FRONT, std::process::id().to_string()))?;
     loop {
         match supervisor.wait(Duration::MAX) {
@@ -74,14 +80,22 @@ fn start_holder() -> io::Result<u8> {
 fn hold(lock: &Lock, daemon: &Daemon, front: &OsStr) -> Result<u8, Failure> {
     set_parent_process_death_signal(Some(ABORT)).map_err(failed)?;
     if getppid().is_none_or(|parent| *front != *parent.as_raw_pid().to_string()) {
-        return Err(failed(io::Error::other(format!("the process in {FRONT} has ended"))));
+        return Err(failed(io::Error::other(format!(
+            "the process in {FRONT} has ended"
+        ))));
     }
     // The library would wait for a daemon that does not run.
     drop(daemon.cpg()?);
     let guard = acquire(lock, daemon).map_err(|error| {
-        let code =
-            if matches!(error, Error::Unavailable(Wait::Quorum)) { Exit::NotQuorate } else { Exit::Failed };
-        Failure::with_code(format_args!("cannot lock {}: {error}", lock.name), code as u8)
+        let code = if matches!(error, Error::Unavailable(Wait::Quorum)) {
+            Exit::NotQuorate
+        } else {
+            Exit::Failed
+        };
+        Failure::with_code(
+            format_args!("cannot lock {}: {error}", lock.name),
+            code as u8,
+        )
     })?;
     let mut supervisor = Supervisor::new().map_err(failed)?;
     let result = supervise(lock, &guard, &mut supervisor);
@@ -120,18 +134,29 @@ fn acquire(Lock { nonblock, name, .. }: &Lock, daemon: &Daemon) -> Result<Guard,
 
 /// Runs the command until it ends or must be killed. Returns its exit status as a shell does.
 fn supervise(lock: &Lock, guard: &Guard, supervisor: &mut Supervisor) -> Result<u8, Failure> {
-    let lost =
-        || Failure::with_code(format_args!("lost the lock {}; the command was stopped", lock.name), LOST);
+    let lost = || {
+        Failure::with_code(
+            format_args!("lost the lock {}; the command was stopped", lock.name),
+            LOST,
+        )
+    };
     let held_at = || Some(now()).filter(|_| guard.is_held());
     let mut last_held = held_at().ok_or_else(lost)?;
     let mut command = Command::new(&lock.command[0]);
     command.args(&lock.command[1..]).env_remove(FRONT);
-    supervisor.spawn(command.env("COROSYNC_LOCK_TOKEN", format!("{:039}", guard.token()))).map_err(
-        |error| {
-            let code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
-            Failure::with_code(format_args!("cannot run {}: {error}", lock.command[0].display()), code)
-        },
-    )?;
+    supervisor
+        .spawn(command.env("COROSYNC_LOCK_TOKEN", format!("{:039}", guard.token())))
+        .map_err(|error| {
+            let code = if error.kind() == io::ErrorKind::NotFound {
+                127
+            } else {
+                126
+            };
+            Failure::with_code(
+                format_args!("cannot run {}: {error}", lock.command[0].display()),
+                code,
+            )
+        })?;
     while let Some(time) = held_at() {
         last_held = time;
         match supervisor.wait(POLL) {
@@ -152,7 +177,10 @@ fn supervise(lock: &Lock, guard: &Guard, supervisor: &mut Supervisor) -> Result<
 }
 
 fn failed(error: impl Into<io::Error>) -> Failure {
-    Failure::new(format_args!("cannot supervise the command: {}", error.into()))
+    Failure::new(format_args!(
+        "cannot supervise the command: {}",
+        error.into()
+    ))
 }
 
 /// Tells the holder the process id of the front.

@@ -106,11 +106,19 @@ const REMOVAL_MAX: Duration = Duration::from_secs(10);
 pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     match node {
         Node::List => list(daemon, as_json),
-        Node::Add { name, addresses, valid } => add(daemon, name, addresses, *valid, as_json),
+        Node::Add {
+            name,
+            addresses,
+            valid,
+        } => add(daemon, name, addresses, *valid, as_json),
         Node::Admit { name } => admit::run(name, daemon, as_json),
         Node::Revoke { name } => revoke(daemon, name, as_json),
         Node::Remove { name, force } => remove(daemon, name, *force, as_json),
-        Node::Move { name, addresses, force } => {
+        Node::Move {
+            name,
+            addresses,
+            force,
+        } => {
             let mut file = File::read(daemon)?;
             let index = file.numbered(name)?;
             file.text.move_node(index, addresses).map_err(refused)?;
@@ -122,12 +130,24 @@ pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, F
                 &format!("{name} now has the address {}", addresses.join(" and ")),
             )
         }
-        Node::Rename { name, new_name, force } => {
+        Node::Rename {
+            name,
+            new_name,
+            force,
+        } => {
             let mut file = File::read(daemon)?;
             let index = file.numbered(name)?;
             config::edit::check_node_name(new_name).map_err(refused)?;
-            file.text.change_node(index, "name", Some(new_name)).map_err(refused)?;
-            finish(file, daemon, *force, as_json, &format!("node {name} was renamed to {new_name}"))
+            file.text
+                .change_node(index, "name", Some(new_name))
+                .map_err(refused)?;
+            finish(
+                file,
+                daemon,
+                *force,
+                as_json,
+                &format!("node {name} was renamed to {new_name}"),
+            )
         }
     }
 }
@@ -151,15 +171,31 @@ fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             plain(node.votes),
             plain(addresses.join(" ")),
         ]);
-        listed.push(Listed { nodeid, name, member, votes: node.votes, addresses: &node.addresses });
+        listed.push(Listed {
+            nodeid,
+            name,
+            member,
+            votes: node.votes,
+            addresses: &node.addresses,
+        });
     }
     let mut text = Text::default();
     text.table(rows);
-    print(as_json, &BTreeMap::from([("nodes", listed)]), &text.to_string())?;
+    print(
+        as_json,
+        &BTreeMap::from([("nodes", listed)]),
+        &text.to_string(),
+    )?;
     Ok(Exit::Done)
 }
 
-fn finish(mut file: File, daemon: &Daemon, force: Force, as_json: bool, done: &str) -> Result<Exit, Failure> {
+fn finish(
+    mut file: File,
+    daemon: &Daemon,
+    force: Force,
+    as_json: bool,
+    done: &str,
+) -> Result<Exit, Failure> {
     match file.distribute(daemon, force, as_json)? {
         Some(exit) => Ok(exit),
         None => report(daemon, as_json, done),
@@ -181,18 +217,34 @@ fn add(
     if let Some((_, Some(nodeid))) = known
         && file.state.is_member(nodeid)
     {
-        return Err(Failure::new(format_args!("{name} is already a member of the cluster")));
+        return Err(Failure::new(format_args!(
+            "{name} is already a member of the cluster"
+        )));
     }
     if !addresses.is_empty()
-        && let Some(exit) = dry_run(&file, known.map(|(index, _)| index), name, addresses, as_json)?
+        && let Some(exit) = dry_run(
+            &file,
+            known.map(|(index, _)| index),
+            name,
+            addresses,
+            as_json,
+        )?
     {
         return Ok(exit);
     }
     let config = file.config()?;
-    let own = config.cluster.local.addresses.iter().map(|(link, address)| (link.get(), address));
+    let own = config
+        .cluster
+        .local
+        .addresses
+        .iter()
+        .map(|(link, address)| (link.get(), address));
     let mut secret = Zeroizing::new([0; 16]);
     getrandom::fill(&mut *secret).map_err(Failure::new)?;
-    let line = InvitationLine { secret: secret.clone(), addresses: own.collect() };
+    let line = InvitationLine {
+        secret: secret.clone(),
+        addresses: own.collect(),
+    };
     let invitation = Invitation {
         seconds,
         secret: InvitationSecret(*secret),
@@ -201,7 +253,11 @@ fn add(
     };
     command::run(daemon, &Command::Invite(invitation), "")?;
     let text = line.to_text();
-    let ports: BTreeSet<u16> = line.addresses.iter().map(|(_, address)| address.port()).collect();
+    let ports: BTreeSet<u16> = line
+        .addresses
+        .iter()
+        .map(|(_, address)| address.port())
+        .collect();
     let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
     let addresses = line.addresses.iter().map(|(_, address)| *address).collect();
     // Scripts and `ssh` need the invitation alone.
@@ -213,7 +269,15 @@ fn add(
             words(seconds)
         ));
     }
-    print(as_json, &Invited { invitation: &text, valid_seconds: seconds, addresses }, &format!("{text}\n"))?;
+    print(
+        as_json,
+        &Invited {
+            invitation: &text,
+            valid_seconds: seconds,
+            addresses,
+        },
+        &format!("{text}\n"),
+    )?;
     Ok(Exit::Done)
 }
 
@@ -230,10 +294,19 @@ fn dry_run(
         Some(index) => text.move_node(index, addresses),
         None => text.add_node(&ListedNode {
             nodeid: Some(
-                text.nodes().iter().filter_map(|node| node.nodeid).max().unwrap_or(0).saturating_add(1),
+                text.nodes()
+                    .iter()
+                    .filter_map(|node| node.nodeid)
+                    .max()
+                    .unwrap_or(0)
+                    .saturating_add(1),
             ),
             name: Some(name.to_owned()),
-            addresses: text.links(None, addresses.len()).into_iter().zip(addresses.iter().cloned()).collect(),
+            addresses: text
+                .links(None, addresses.len())
+                .into_iter()
+                .zip(addresses.iter().cloned())
+                .collect(),
             votes: 1,
         }),
     }
@@ -242,14 +315,27 @@ fn dry_run(
 }
 
 fn revoke(daemon: &Daemon, name: &str, as_json: bool) -> Result<Exit, Failure> {
-    command::run(daemon, &Command::Revoke { name: name.to_owned() }, "")?;
-    Report::new(Outcome::Applied, format!("the invitation for {name} was revoked")).print(as_json)
+    command::run(
+        daemon,
+        &Command::Revoke {
+            name: name.to_owned(),
+        },
+        "",
+    )?;
+    Report::new(
+        Outcome::Applied,
+        format!("the invitation for {name} was revoked"),
+    )
+    .print(as_json)
 }
 
 fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
     let (index, nodeid) = file.find(name)?;
-    let (own, member) = (file.state.node, nodeid.filter(|nodeid| file.state.is_member(*nodeid)));
+    let (own, member) = (
+        file.state.node,
+        nodeid.filter(|nodeid| file.state.is_member(*nodeid)),
+    );
     if member.is_some() && file.state.view.members.len() == 1 {
         return Err(Failure::new(format_args!(
             "{name} is the only member here: stop its daemon instead, with `systemctl disable --now corosync`"
@@ -270,9 +356,17 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
     if let Some(exit) = file.distribute(daemon, force, as_json)? {
         return Ok(exit);
     }
-    let is_listed = |state: &NodeState, nodeid| state.nodes.get(&nodeid).is_some_and(|node| !node.is_removed);
+    let is_listed = |state: &NodeState, nodeid| {
+        state
+            .nodes
+            .get(&nodeid)
+            .is_some_and(|node| !node.is_removed)
+    };
     if let Some(nodeid) = member.filter(|nodeid| *nodeid != own)
-        && is_listed(&command::wait(daemon, REMOVAL_MAX, |state| !is_listed(state, nodeid))?, nodeid)
+        && is_listed(
+            &command::wait(daemon, REMOVAL_MAX, |state| !is_listed(state, nodeid))?,
+            nodeid,
+        )
     {
         return Err(Failure::new(format_args!(
             "node {nodeid} is still running: the new list applies when its daemon has stopped; `corosyncctl status` shows this"
@@ -286,9 +380,14 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
     }
     if member == Some(own) {
         // The local daemon is stopping and no longer responds.
-        return Report::new(Outcome::Applied, "this node was removed from the cluster").print(as_json);
+        return Report::new(Outcome::Applied, "this node was removed from the cluster")
+            .print(as_json);
     }
-    report(daemon, as_json, &format!("{name} was removed from the cluster"))
+    report(
+        daemon,
+        as_json,
+        &format!("{name} was removed from the cluster"),
+    )
 }
 
 /// Parses a time such as `90s`, `10m` or `2h`.
@@ -302,14 +401,24 @@ pub(super) fn seconds(text: &str) -> Result<u32, String> {
         _ => return Err(wrong()),
     };
     let number: u32 = text[..text.len() - 1].parse().map_err(|_| wrong())?;
-    number.checked_mul(unit).filter(|seconds| *seconds > 0).ok_or_else(wrong)
+    number
+        .checked_mul(unit)
+        .filter(|seconds| *seconds > 0)
+        .ok_or_else(wrong)
 }
 
 /// A number of seconds in its largest unit, if it is a multiple of that.
 fn words(seconds: u32) -> String {
-    let units = [(86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second")];
-    let found =
-        units.into_iter().find(|(length, _)| seconds.is_multiple_of(*length)).unwrap_or((1, "second"));
+    let units = [
+        (86_400, "day"),
+        (3_600, "hour"),
+        (60, "minute"),
+        (1, "second"),
+    ];
+    let found = units
+        .into_iter()
+        .find(|(length, _)| seconds.is_multiple_of(*length))
+        .unwrap_or((1, "second"));
     let count = seconds / found.0;
     format!("{count} {}{}", found.1, if count == 1 { "" } else { "s" })
 }
@@ -320,10 +429,16 @@ mod tests {
 
     #[test]
     fn a_time_has_a_number_and_a_unit() {
-        assert_eq!(["90s", "10m", "2h", "1d"].map(seconds), [Ok(90), Ok(600), Ok(7_200), Ok(86_400)]);
+        assert_eq!(
+            ["90s", "10m", "2h", "1d"].map(seconds),
+            [Ok(90), Ok(600), Ok(7_200), Ok(86_400)]
+        );
         for text in ["", "5", "h", "-1h", "0s", "99999999d", "1w", "ü"] {
             assert!(seconds(text).is_err(), "{text}");
         }
-        assert_eq!([90, 600, 3_600, 172_800].map(words), ["90 seconds", "10 minutes", "1 hour", "2 days"]);
+        assert_eq!(
+            [90, 600, 3_600, 172_800].map(words),
+            ["90 seconds", "10 minutes", "1 hour", "2 days"]
+        );
     }
 }

@@ -25,16 +25,29 @@ pub(crate) struct PauseExpected {
 
 pub(super) fn run(pause: &PauseExpected, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let state = daemon.admin().node()?;
-    let named = pause.node.as_deref().map(|name| what_if::find(&state, name)).transpose()?;
+    let named = pause
+        .node
+        .as_deref()
+        .map(|name| what_if::find(&state, name))
+        .transpose()?;
     let (node, seconds) = (named.unwrap_or(state.node), pause.seconds);
     let label = state.label(node);
-    let context = if seconds == 0 { "nothing has changed for" } else { "the others will not wait for" };
+    let context = if seconds == 0 {
+        "nothing has changed for"
+    } else {
+        "the others will not wait for"
+    };
     if seconds > 0
-        && let Some(objection) = watchdog::objection_to_pause(daemon, Duration::from_secs(seconds.into()))
+        && let Some(objection) =
+            watchdog::objection_to_pause(daemon, Duration::from_secs(seconds.into()))
     {
         return Err(Failure::new(format_args!("{context} {label}: {objection}")));
     }
-    command::run(daemon, &Command::ExpectPause { node, seconds }, &format!("{context} {label}: "))?;
+    command::run(
+        daemon,
+        &Command::ExpectPause { node, seconds },
+        &format!("{context} {label}: "),
+    )?;
     let text = match seconds {
         0 => format!("pause cancelled: the other nodes no longer wait for {label}"),
         _ => format!("ready to pause: the other nodes will wait up to {seconds} s for {label}"),
@@ -44,7 +57,11 @@ pub(super) fn run(pause: &PauseExpected, daemon: &Daemon, as_json: bool) -> Resu
 
 /// Parses a time such as `30s` or `2m`, or `0s`.
 fn seconds(text: &str) -> Result<u32, String> {
-    let seconds = if text == "0s" { 0 } else { node::seconds(text)? };
+    let seconds = if text == "0s" {
+        0
+    } else {
+        node::seconds(text)?
+    };
     if seconds > PAUSE_SECONDS_MAX {
         return Err(format!("the maximum is {} minutes", PAUSE_SECONDS_MAX / 60));
     }
@@ -57,9 +74,13 @@ mod tests {
 
     #[test]
     fn times_are_limited_and_zero_revokes() {
-        for (text, expected) in
-            [("0s", Some(0)), ("30s", Some(30)), ("10m", Some(600)), ("601s", None), ("30", None)]
-        {
+        for (text, expected) in [
+            ("0s", Some(0)),
+            ("30s", Some(30)),
+            ("10m", Some(600)),
+            ("601s", None),
+            ("30", None),
+        ] {
             assert_eq!(seconds(text).ok(), expected, "{text}");
         }
     }

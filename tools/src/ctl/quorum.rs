@@ -51,10 +51,28 @@ struct Counted<'a> {
 
 impl<'a> From<&'a Part> for Counted<'a> {
     fn from(Part { members, verdict }: &'a Part) -> Self {
-        let Verdict { reason, expected, total, quorum: needed, device_decides } = *verdict;
-        let (quorate, cause, reason) =
-            (reason.is_quorate(), services::event::verdict(reason), reason.to_string());
-        Self { members, quorate, total, expected, needed, cause, reason, device_decides }
+        let Verdict {
+            reason,
+            expected,
+            total,
+            quorum: needed,
+            device_decides,
+        } = *verdict;
+        let (quorate, cause, reason) = (
+            reason.is_quorate(),
+            services::event::verdict(reason),
+            reason.to_string(),
+        );
+        Self {
+            members,
+            quorate,
+            total,
+            expected,
+            needed,
+            cause,
+            reason,
+            device_decides,
+        }
     }
 }
 
@@ -70,7 +88,11 @@ pub(super) fn explain(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         device_would_suffice: explanation.device_suffices,
     };
     print(as_json, &explained, &explanation_text(&state, &explanation))?;
-    Ok(if explained.quorate { Exit::Done } else { Exit::NotQuorate })
+    Ok(if explained.quorate {
+        Exit::Done
+    } else {
+        Exit::NotQuorate
+    })
 }
 
 pub(super) fn what_if(options: &WhatIf, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
@@ -83,7 +105,11 @@ pub(super) fn what_if(options: &WhatIf, daemon: &Daemon, as_json: bool) -> Resul
         assumptions: &outcome.assumptions,
     };
     print(as_json, &predicted, &outcome_text(&state, &outcome))?;
-    Ok(if predicted.rest.quorate { Exit::Done } else { Exit::NotQuorate })
+    Ok(if predicted.rest.quorate {
+        Exit::Done
+    } else {
+        Exit::NotQuorate
+    })
 }
 
 fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
@@ -98,37 +124,77 @@ fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
     };
     let sets = what_if::voter_sets(state);
     for set in sets.iter().filter(|_| sets.len() > 1) {
-        let nodes: Vec<String> = set.seats().iter().map(|seat| seat.node.to_string()).collect();
-        let voters = format!("quorum is needed among nodes {} ({} votes)", nodes.join(", "), set.expected());
+        let nodes: Vec<String> = set
+            .seats()
+            .iter()
+            .map(|seat| seat.node.to_string())
+            .collect();
+        let voters = format!(
+            "quorum is needed among nodes {} ({} votes)",
+            nodes.join(", "),
+            set.expected()
+        );
         rows.push(field("Voters", plain(voters)));
     }
-    text.table(rows.into_iter().chain([field("Votes", plain(counted(verdict)))]));
+    text.table(
+        rows.into_iter()
+            .chain([field("Votes", plain(counted(verdict)))]),
+    );
     text.gap();
     let mut rows = Vec::new();
     let seats = || sets.iter().flat_map(|set| set.seats());
-    for number in state.nodes.keys().copied().chain(seats().map(|seat| seat.node)).collect::<BTreeSet<_>>() {
+    for number in state
+        .nodes
+        .keys()
+        .copied()
+        .chain(seats().map(|seat| seat.node))
+        .collect::<BTreeSet<_>>()
+    {
         let listed = state.nodes.get(&number).filter(|node| !node.is_removed);
-        let seated = seats().find(|seat| seat.node == number).map(|seat| seat.votes);
+        let seated = seats()
+            .find(|seat| seat.node == number)
+            .map(|seat| seat.votes);
         let votes = seated.or(listed.filter(|_| sets.is_empty()).map(|node| node.votes));
         let presence = match (state.is_member(number), listed.is_some()) {
-            _ if quorum.without_vote.contains(&number) => "present, but its vote does not count yet",
+            _ if quorum.without_vote.contains(&number) => {
+                "present, but its vote does not count yet"
+            }
             (true, _) => "present",
             (false, false) if votes.is_none() => continue,
             (false, false) => "missing; no longer listed, but still a voter",
             (false, true) if votes.is_none() => "missing; becomes a voter when it joins",
             (false, true) => "missing",
         };
-        let tone = if state.is_member(number) { Tone::Plain } else { Tone::Bad };
-        let (label, votes) =
-            (format!("  {}", state.label(number)), count(votes.unwrap_or(0) as usize, "vote"));
+        let tone = if state.is_member(number) {
+            Tone::Plain
+        } else {
+            Tone::Bad
+        };
+        let (label, votes) = (
+            format!("  {}", state.label(number)),
+            count(votes.unwrap_or(0) as usize, "vote"),
+        );
         rows.push(vec![plain(label), plain(votes), tone.of(presence)]);
     }
-    rows.extend(quorum.device.iter().map(|it| vec![plain("  device"), device(it)]));
-    rows.extend(quorum.device.iter().flat_map(arbiters).map(|it| vec![plain("  arbiter"), it]));
+    rows.extend(
+        quorum
+            .device
+            .iter()
+            .map(|it| vec![plain("  device"), device(it)]),
+    );
+    rows.extend(
+        quorum
+            .device
+            .iter()
+            .flat_map(arbiters)
+            .map(|it| vec![plain("  arbiter"), it]),
+    );
     text.table(rows);
     let mut out = text.to_string();
-    let is_pending =
-        matches!(state.ring.waits_for, Some(Wait::Start { .. } | Wait::Device | Wait::Leases { .. }));
+    let is_pending = matches!(
+        state.ring.waits_for,
+        Some(Wait::Start { .. } | Wait::Device | Wait::Leases { .. })
+    );
     if !verdict.is_quorate() || !state.view.is_quorate && !is_pending {
         let _ = writeln!(
             out,
@@ -145,7 +211,12 @@ fn outcome_text(state: &NodeState, outcome: &Outcome) -> String {
     part(&mut out, state, "Remaining nodes", &outcome.rest);
     if let Some(lost) = &outcome.lost {
         out.push('\n');
-        part(&mut out, state, "Lost nodes, if they are only partitioned", lost);
+        part(
+            &mut out,
+            state,
+            "Lost nodes, if they are only partitioned",
+            lost,
+        );
         if outcome.rest.verdict.is_quorate() && lost.verdict.is_quorate() {
             let _ = writeln!(
                 out,
@@ -167,24 +238,46 @@ fn outcome_text(state: &NodeState, outcome: &Outcome) -> String {
 }
 
 fn whose_return(state: &NodeState, explanation: &Explanation) -> String {
-    let mut enough: Vec<String> = explanation.sufficient.iter().map(|node| state.label(*node)).collect();
+    let mut enough: Vec<String> = explanation
+        .sufficient
+        .iter()
+        .map(|node| state.label(*node))
+        .collect();
     if explanation.device_suffices {
         enough.push("the vote of the quorum device".to_owned());
     }
     if !enough.is_empty() {
-        return format!("Any one of these would restore quorum: {}.", enough.join(", or "));
+        return format!(
+            "Any one of these would restore quorum: {}.",
+            enough.join(", or ")
+        );
     }
-    let missing: Vec<String> = explanation.missing.iter().map(|node| state.label(*node)).collect();
+    let missing: Vec<String> = explanation
+        .missing
+        .iter()
+        .map(|node| state.label(*node))
+        .collect();
     if missing.is_empty() {
         return "No configured node is missing.".to_owned();
     }
-    format!("No single node would restore quorum. Missing: {}.", missing.join(", "))
+    format!(
+        "No single node would restore quorum. Missing: {}.",
+        missing.join(", ")
+    )
 }
 
 fn part(out: &mut String, state: &NodeState, title: &str, part: &Part) {
     let names: Vec<String> = part.members.iter().map(|node| state.label(*node)).collect();
     let _ = writeln!(out, "{title}: {}", names.join(", "));
-    line(out, "  Quorate", if part.verdict.is_quorate() { "yes" } else { "no" });
+    line(
+        out,
+        "  Quorate",
+        if part.verdict.is_quorate() {
+            "yes"
+        } else {
+            "no"
+        },
+    );
     line(out, "  Why", &part.verdict.reason.to_string());
     line(out, "  Votes", &counted(part.verdict));
     if part.verdict.device_decides {
@@ -193,7 +286,10 @@ fn part(out: &mut String, state: &NodeState, title: &str, part: &Part) {
 }
 
 fn counted(verdict: Verdict) -> String {
-    format!("{} present, {} expected, {} needed", verdict.total, verdict.expected, verdict.quorum)
+    format!(
+        "{} present, {} expected, {} needed",
+        verdict.total, verdict.expected, verdict.quorum
+    )
 }
 
 /// Adds a line such as `Quorate:   yes`.

@@ -82,15 +82,32 @@ pub(super) fn run(restart: &Restart, daemon: &Daemon, as_json: bool) -> Result<E
     let mut report = Report::default();
     for (index, &nodeid) in order.iter().enumerate() {
         let began = Instant::now();
-        let target = begin(daemon, members, nodeid).map_err(|failure| with_rest(failure, &order[index..]))?;
+        let target = begin(daemon, members, nodeid)
+            .map_err(|failure| with_rest(failure, &order[index..]))?;
         let version = wait(daemon, &target, &order[index..], as_json)?;
         let seconds = began.elapsed().as_secs_f64();
         if !as_json {
-            writeln!(io::stdout(), "{} is back after {seconds:.1} s, with version {version}", target.label)?;
+            writeln!(
+                io::stdout(),
+                "{} is back after {seconds:.1} s, with version {version}",
+                target.label
+            )?;
         }
-        report.restarted.push(Restarted { nodeid, seconds, version });
+        report.restarted.push(Restarted {
+            nodeid,
+            seconds,
+            version,
+        });
     }
-    print(as_json, &report, &format!("{} of {} nodes have restarted\n", order.len(), members.len()))?;
+    print(
+        as_json,
+        &report,
+        &format!(
+            "{} of {} nodes have restarted\n",
+            order.len(),
+            members.len()
+        ),
+    )?;
     Ok(Exit::Done)
 }
 
@@ -99,10 +116,16 @@ fn order(local: &NodeState, names: &[String]) -> Result<Vec<u32>, Failure> {
     let mut order = if names.is_empty() {
         local.view.members.clone()
     } else {
-        names.iter().map(|name| what_if::find(local, name)).collect::<Result<_, _>>()?
+        names
+            .iter()
+            .map(|name| what_if::find(local, name))
+            .collect::<Result<_, _>>()?
     };
     if let Some(absent) = order.iter().find(|node| !local.is_member(**node)) {
-        return Err(Failure::new(format_args!("{} is not in the ring", local.label(*absent))));
+        return Err(Failure::new(format_args!(
+            "{} is not in the ring",
+            local.label(*absent)
+        )));
     }
     order.sort_by_key(|node| *node == local.node);
     Ok(order)
@@ -116,14 +139,19 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
         let all = daemon.admin().members(None)?;
         check(&all.local, members)?;
         let state = state_of(&all, node);
-        let why = match state.zip(state.and_then(files)).map(|(state, files)| (state, files.obstacle())) {
+        let why = match state
+            .zip(state.and_then(files))
+            .map(|(state, files)| (state, files.obstacle()))
+        {
             Some((state, None)) => break state.clone(),
             Some((_, Some(obstacle))) => format!(
                 "it could not rejoin: {}. Fix that first. If only the newly installed release accepts the file, run \
                  `systemctl restart corosync` there",
                 printable(&obstacle)
             ),
-            None => "it has not reported whether it could rejoin: see `corosyncctl doctor`".to_owned(),
+            None => {
+                "it has not reported whether it could rejoin: see `corosyncctl doctor`".to_owned()
+            }
         };
         if Instant::now() >= until {
             return Err(Failure::new(format_args!(
@@ -137,24 +165,40 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
     let local = daemon.admin().node()?;
     check(&local, members)?;
     let label = local.label(node);
-    daemon.admin().run(&Command::Restart { node }).map_err(|error| match error {
-        ClientError::Daemon(Error { kind: ErrorKind::NoQuorum, .. }) => would_end_quorum(&local, node),
-        error => command::failure(daemon, error, &format!("cannot restart {label}: ")),
-    })?;
-    Ok(Target { label, before, local })
+    daemon
+        .admin()
+        .run(&Command::Restart { node })
+        .map_err(|error| match error {
+            ClientError::Daemon(Error {
+                kind: ErrorKind::NoQuorum,
+                ..
+            }) => would_end_quorum(&local, node),
+            error => command::failure(daemon, error, &format!("cannot restart {label}: ")),
+        })?;
+    Ok(Target {
+        label,
+        before,
+        local,
+    })
 }
 
 /// Checks that all members are present, with quorum, and that none is about to be paused.
 fn check(local: &NodeState, members: &[u32]) -> Result<(), Failure> {
     if let Some(missing) = members.iter().find(|member| !local.is_member(**member)) {
         let missing = local.label(*missing);
-        return Err(Failure::new(format_args!("{missing} is no longer in the ring: bring it back first")));
+        return Err(Failure::new(format_args!(
+            "{missing} is no longer in the ring: bring it back first"
+        )));
     }
     if !local.view.is_quorate {
         let text = "there is no quorum: `corosyncctl quorum explain` shows why";
         return Err(Failure::with_code(text, Exit::NotQuorate as u8));
     }
-    if let Some((&awaited, _)) = local.nodes.iter().find(|(_, node)| node.awaited_ms.is_some()) {
+    if let Some((&awaited, _)) = local
+        .nodes
+        .iter()
+        .find(|(_, node)| node.awaited_ms.is_some())
+    {
         return Err(Failure::new(format_args!(
             "a pause of {} was announced, and a restart would cancel it: wait until it is back. If it will not pause, run \
              `corosyncctl pause-expected --node {awaited} --for 0s`",
@@ -166,8 +210,12 @@ fn check(local: &NodeState, members: &[u32]) -> Result<(), Failure> {
 
 /// Explains why the daemons have refused to do without `node`.
 fn would_end_quorum(local: &NodeState, node: u32) -> Failure {
-    let has_device = local.quorum.as_ref().is_some_and(|quorum| quorum.device.is_some());
-    let lacks_device = |other: &&u32| has_device && **other != node && !has_device_vote(local, **other);
+    let has_device = local
+        .quorum
+        .as_ref()
+        .is_some_and(|quorum| quorum.device.is_some());
+    let lacks_device =
+        |other: &&u32| has_device && **other != node && !has_device_vote(local, **other);
     let remedy = if let Some(other) = local.view.members.iter().find(lacks_device) {
         format!(": {}", without_device(local, &local.label(*other)))
     } else if local.nodes.keys().any(|listed| !local.is_member(*listed)) {
@@ -187,35 +235,63 @@ fn would_end_quorum(local: &NodeState, node: u32) -> Failure {
 }
 
 fn without_device(local: &NodeState, label: &str) -> String {
-    let has_arbiters = local.quorum.iter().flat_map(|it| &it.device).any(|it| !it.arbiters.is_empty());
-    let command = if has_arbiters { "corosyncctl arbiter list" } else { "systemctl status corosync-qdevice" };
+    let has_arbiters = local
+        .quorum
+        .iter()
+        .flat_map(|it| &it.device)
+        .any(|it| !it.arbiters.is_empty());
+    let command = if has_arbiters {
+        "corosyncctl arbiter list"
+    } else {
+        "systemctl status corosync-qdevice"
+    };
     format!("the quorum device does not vote for {label}; check `{command}` there")
 }
 
 /// Waits until the first node of `rest` has rejoined. Returns its version.
 fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result<String, Failure> {
-    let (admin, start, label) = (daemon.within(ANSWER_SECONDS).admin(), Instant::now(), &target.label);
+    let (admin, start, label) = (
+        daemon.within(ANSWER_SECONDS).admin(),
+        Instant::now(),
+        &target.label,
+    );
     let earlier = files(&target.before).and_then(|files| files.restart_failure.as_ref());
     let is_under_pacemaker = target.before.is_shutdown_tracked;
     if is_under_pacemaker && !as_json {
-        writeln!(io::stdout(), "{label} restarts with pacemaker, in maintenance mode")?;
+        writeln!(
+            io::stdout(),
+            "{label} restarts with pacemaker, in maintenance mode"
+        )?;
     }
-    let limit = if is_under_pacemaker { BACK_UNDER_PACEMAKER_MAX } else { BACK_MAX };
+    let limit = if is_under_pacemaker {
+        BACK_UNDER_PACEMAKER_MAX
+    } else {
+        BACK_MAX
+    };
     let mut lack = not_rejoined(label);
     while start.elapsed() < limit {
         thread::sleep(POLL_INTERVAL);
         // The local daemon may be busy or down in the meantime.
-        let Ok(all) = admin.members(None) else { continue };
+        let Ok(all) = admin.members(None) else {
+            continue;
+        };
         lack = not_rejoined(label);
         let Some((state, files)) =
             state_of(&all, target.before.node).and_then(|state| Some((state, files(state)?)))
         else {
             continue;
         };
-        if let Some(failure) = files.restart_failure.as_ref().filter(|failure| Some(*failure) != earlier) {
+        if let Some(failure) = files
+            .restart_failure
+            .as_ref()
+            .filter(|failure| Some(*failure) != earlier)
+        {
             let failure = printable(failure);
             return Err(if state.run == target.before.run {
-                with_rest(Failure::new(format_args!("cannot restart {label}: {failure}")), rest)
+                with_rest(
+                    Failure::new(format_args!("cannot restart {label}: {failure}")),
+                    rest,
+                )
             } else {
                 let text = format!("{label} has restarted, but {failure}.\n{HOW_TO_END}");
                 with_rest(Failure::with_code(text, Exit::Unfinished as u8), &rest[1..])
@@ -230,22 +306,44 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
         }
     }
     if is_under_pacemaker {
-        lack += &format!(". `journalctl -u corosync-restart` there shows the progress.\n{HOW_TO_END}");
+        lack +=
+            &format!(". `journalctl -u corosync-restart` there shows the progress.\n{HOW_TO_END}");
     }
-    Err(with_rest(Failure::new(format_args!("after {} s, {lack}", start.elapsed().as_secs())), &rest[1..]))
+    Err(with_rest(
+        Failure::new(format_args!(
+            "after {} s, {lack}",
+            start.elapsed().as_secs()
+        )),
+        &rest[1..],
+    ))
 }
 
 /// What the cluster still lacks after a restart.
-fn missing(all: &Members, Target { label, local: before, .. }: &Target) -> Option<String> {
+fn missing(
+    all: &Members,
+    Target {
+        label,
+        local: before,
+        ..
+    }: &Target,
+) -> Option<String> {
     let (now, members) = (&all.local, &before.view.members);
     // States go through the ring, and only when it is synchronised.
     if !now.view.is_quorate
-        || !members.iter().all(|node| now.is_member(*node) && state_of(all, *node).is_some())
+        || !members
+            .iter()
+            .all(|node| now.is_member(*node) && state_of(all, *node).is_some())
     {
         return Some(not_rejoined(label));
     }
     let lost = |has: fn(&NodeState, u32) -> bool| {
-        Some(now.label(*members.iter().find(|node| has(before, **node) && !has(now, **node))?))
+        Some(
+            now.label(
+                *members
+                    .iter()
+                    .find(|node| has(before, **node) && !has(now, **node))?,
+            ),
+        )
     };
     lost(has_vote)
         .map(|label| format!("{label} has no vote: `corosyncctl quorum explain` there shows why"))
@@ -269,11 +367,17 @@ fn files(state: &NodeState) -> Option<&Files> {
 }
 
 fn has_vote(state: &NodeState, node: u32) -> bool {
-    state.quorum.as_ref().is_some_and(|quorum| !quorum.without_vote.contains(&node))
+    state
+        .quorum
+        .as_ref()
+        .is_some_and(|quorum| !quorum.without_vote.contains(&node))
 }
 
 fn has_device_vote(state: &NodeState, node: u32) -> bool {
-    state.nodes.get(&node).is_some_and(|node| node.has_device_vote)
+    state
+        .nodes
+        .get(&node)
+        .is_some_and(|node| node.has_device_vote)
 }
 
 /// Appends the command that resumes with the remaining nodes.
@@ -282,6 +386,12 @@ fn with_rest(failure: Failure, rest: &[u32]) -> Failure {
         return failure;
     }
     let rest: Vec<String> = rest.iter().map(u32::to_string).collect();
-    let resume = format!("Then continue with the remaining nodes: corosyncctl restart {}", rest.join(" "));
-    Failure { message: format!("{}\n{resume}", failure.message), ..failure }
+    let resume = format!(
+        "Then continue with the remaining nodes: corosyncctl restart {}",
+        rest.join(" ")
+    );
+    Failure {
+        message: format!("{}\n{resume}", failure.message),
+        ..failure
+    }
 }

@@ -25,14 +25,26 @@ pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let mut text = Text::default();
     text.table(summary(&state).into_iter().chain(configuration(&state)));
     text.gap();
-    text.table(state.nodes.iter().flat_map(|(&id, node)| node_rows(&state, id, node)));
+    text.table(
+        state
+            .nodes
+            .iter()
+            .flat_map(|(&id, node)| node_rows(&state, id, node)),
+    );
     let mut problems = headlines(&findings);
     if !problems.0.is_empty() {
         text.gap();
         text.0.append(&mut problems.0);
         text.line([Tone::Faint.of("`corosyncctl doctor` asks all members, and says what to do.")]);
     }
-    print(as_json, &Status { state: &state, findings: &findings }, &text.to_string())?;
+    print(
+        as_json,
+        &Status {
+            state: &state,
+            findings: &findings,
+        },
+        &text.to_string(),
+    )?;
     Ok(exit(state.view.is_quorate))
 }
 
@@ -51,17 +63,31 @@ pub(super) fn field(name: &str, value: Span) -> Vec<Span> {
 /// The ring, quorum, votes and the device.
 pub(super) fn summary(state: &NodeState) -> Vec<Vec<Span>> {
     let mut rows = vec![
-        field("Cluster", plain(state.cluster_name.as_deref().unwrap_or("(no name)"))),
+        field(
+            "Cluster",
+            plain(state.cluster_name.as_deref().unwrap_or("(no name)")),
+        ),
         field("This node", plain(state.label(state.node))),
         field("Ring", ring(state)),
     ];
     rows.extend(verdict_rows(state));
     if let Some(quorum) = &state.quorum {
-        let votes =
-            format!("{} present, {} expected, {} needed", quorum.total, quorum.expected, quorum.needed);
+        let votes = format!(
+            "{} present, {} expected, {} needed",
+            quorum.total, quorum.expected, quorum.needed
+        );
         rows.push(field("Votes", plain(votes)));
-        rows.push(field("Device", quorum.device.as_ref().map_or_else(|| plain("none"), device)));
-        rows.extend(quorum.device.iter().flat_map(arbiters).map(|it| field("Arbiter", it)));
+        rows.push(field(
+            "Device",
+            quorum.device.as_ref().map_or_else(|| plain("none"), device),
+        ));
+        rows.extend(
+            quorum
+                .device
+                .iter()
+                .flat_map(arbiters)
+                .map(|it| field("Arbiter", it)),
+        );
     }
     rows
 }
@@ -75,13 +101,25 @@ pub(super) fn verdict_rows(state: &NodeState) -> Vec<Vec<Span>> {
         (Some(_), false) => Tone::Bad.of("no"),
     };
     let quorum = state.quorum.as_ref();
-    let waiting =
-        |obstacle| field("Waiting", Tone::Warning.of(format_args!("a change of the voters: {obstacle}")));
+    let waiting = |obstacle| {
+        field(
+            "Waiting",
+            Tone::Warning.of(format_args!("a change of the voters: {obstacle}")),
+        )
+    };
     let rows = [
         Some(field("Quorate", quorate)),
-        quorum.and_then(|quorum| quorum.reason.as_ref()).map(|reason| field("Why", plain(reason))),
-        state.ring.waits_for.as_ref().map(|wait| field("Pending", Tone::Warning.of(wait))),
-        quorum.and_then(|quorum| quorum.obstacle.as_ref()).map(waiting),
+        quorum
+            .and_then(|quorum| quorum.reason.as_ref())
+            .map(|reason| field("Why", plain(reason))),
+        state
+            .ring
+            .waits_for
+            .as_ref()
+            .map(|wait| field("Pending", Tone::Warning.of(wait))),
+        quorum
+            .and_then(|quorum| quorum.obstacle.as_ref())
+            .map(waiting),
     ];
     rows.into_iter().flatten().collect()
 }
@@ -91,29 +129,56 @@ fn ring(state: &NodeState) -> Span {
         return Tone::Bad.of("none yet");
     }
     let (members, all) = (state.view.members.len(), state.nodes.len());
-    let formed =
-        state.events.iter().rfind(|event| event.kind == EventKind::Ring && event.ring == state.view.ring);
-    let formed = formed
-        .map(|event| format!(", formed {} ago", age(state.monotonic_ms.saturating_sub(event.monotonic_ms))));
-    let tone = if members < all { Tone::Warning } else { Tone::Plain };
-    tone.of(format_args!("{members} of {}{}", count(all, "node"), formed.unwrap_or_default()))
+    let formed = state
+        .events
+        .iter()
+        .rfind(|event| event.kind == EventKind::Ring && event.ring == state.view.ring);
+    let formed = formed.map(|event| {
+        format!(
+            ", formed {} ago",
+            age(state.monotonic_ms.saturating_sub(event.monotonic_ms))
+        )
+    });
+    let tone = if members < all {
+        Tone::Warning
+    } else {
+        Tone::Plain
+    };
+    tone.of(format_args!(
+        "{members} of {}{}",
+        count(all, "node"),
+        formed.unwrap_or_default()
+    ))
 }
 
 pub(super) fn device(device: &Device) -> Span {
     let (tone, state) = match device {
-        Device { is_alive: false, arbiters, .. } if !arbiters.is_empty() => {
-            (Tone::Bad, "has no vote: too few arbiters answer")
-        }
-        Device { votes: 0, arbiters, .. } if !arbiters.is_empty() => {
-            (Tone::Plain, "not needed, because the nodes cannot tie")
-        }
+        Device {
+            is_alive: false,
+            arbiters,
+            ..
+        } if !arbiters.is_empty() => (Tone::Bad, "has no vote: too few arbiters answer"),
+        Device {
+            votes: 0, arbiters, ..
+        } if !arbiters.is_empty() => (Tone::Plain, "not needed, because the nodes cannot tie"),
         Device { name: None, .. } => (Tone::Bad, "corosync-qdevice is not running on this node"),
-        Device { is_alive: false, .. } => (Tone::Bad, "corosync-qdevice does not respond"),
-        Device { casts_vote: false, .. } => (Tone::Bad, "has no vote for this node"),
+        Device {
+            is_alive: false, ..
+        } => (Tone::Bad, "corosync-qdevice does not respond"),
+        Device {
+            casts_vote: false, ..
+        } => (Tone::Bad, "has no vote for this node"),
         _ => (Tone::Good, "votes for this node"),
     };
-    let model = device.model.as_ref().map(|model| format!("model {model}, ")).unwrap_or_default();
-    tone.of(format_args!("{state} ({model}{})", count(device.votes as usize, "vote")))
+    let model = device
+        .model
+        .as_ref()
+        .map(|model| format!("model {model}, "))
+        .unwrap_or_default();
+    tone.of(format_args!(
+        "{state} ({model}{})",
+        count(device.votes as usize, "vote")
+    ))
 }
 
 /// One line for each arbiter of the device.
@@ -129,11 +194,17 @@ fn configuration(state: &NodeState) -> Vec<Vec<Span>> {
     let config = &state.host.config;
     let mut rows = vec![field("Config", plain(&config.file))];
     if !state.removal_waits_for.is_empty() {
-        rows.push(field("Reload", Tone::Warning.of(waits_for(&state.removal_waits_for))));
+        rows.push(field(
+            "Reload",
+            Tone::Warning.of(waits_for(&state.removal_waits_for)),
+        ));
     }
     if !config.restart_needed.is_empty() {
         let keys = config.restart_needed.join(", ");
-        rows.push(field("Restart", Tone::Warning.of(format_args!("needed on this node for {keys}"))));
+        rows.push(field(
+            "Restart",
+            Tone::Warning.of(format_args!("needed on this node for {keys}")),
+        ));
     }
     rows
 }
@@ -150,38 +221,72 @@ pub(super) fn waits_for(nodes: &[u32]) -> String {
 /// A node, and the links to it.
 fn node_rows(state: &NodeState, id: u32, node: &Node) -> Vec<Vec<Span>> {
     let link = |number: u8, address: Option<std::net::SocketAddr>, state: Span| {
-        let address = address.map(|address| address.ip().to_string()).unwrap_or_default();
+        let address = address
+            .map(|address| address.ip().to_string())
+            .unwrap_or_default();
         vec![plain(format_args!("    link {number} {address}")), state]
     };
-    let mut rows =
-        vec![vec![Tone::Strong.of(format_args!("  {}", state.label(id))), presence(state, id, node)]];
+    let mut rows = vec![vec![
+        Tone::Strong.of(format_args!("  {}", state.label(id))),
+        presence(state, id, node),
+    ]];
     let sockets = state.host.sockets.iter().filter(|_| id == state.node);
     rows.extend(sockets.map(|socket| link(socket.link, socket.address, own_end(state, socket))));
-    rows.extend(node.links.iter().map(|other| link(other.link, other.address, link_state(other))));
+    rows.extend(
+        node.links
+            .iter()
+            .map(|other| link(other.link, other.address, link_state(other))),
+    );
     rows
 }
 
 /// Whether a node is a member, and what is special about it.
 fn presence(state: &NodeState, id: u32, node: &Node) -> Span {
-    let lacks_vote = state.quorum.as_ref().is_some_and(|quorum| quorum.without_vote.contains(&id));
+    let lacks_vote = state
+        .quorum
+        .as_ref()
+        .is_some_and(|quorum| quorum.without_vote.contains(&id));
     let remarks = [
         lacks_vote.then(|| "no vote yet".to_owned()),
-        node.awaited_ms.map(|ms| format!("pause announced: the others wait up to {} s", ms.div_ceil(1_000))),
-        node.damped.map(|damped| format!("flap damping: waits {} s more", damped.wait_ms.div_ceil(1_000))),
-        node.rejected.as_ref().map(|rejected| format!("its packets are dropped: {}", rejected.text)),
+        node.awaited_ms.map(|ms| {
+            format!(
+                "pause announced: the others wait up to {} s",
+                ms.div_ceil(1_000)
+            )
+        }),
+        node.damped.map(|damped| {
+            format!(
+                "flap damping: waits {} s more",
+                damped.wait_ms.div_ceil(1_000)
+            )
+        }),
+        node.rejected
+            .as_ref()
+            .map(|rejected| format!("its packets are dropped: {}", rejected.text)),
     ];
-    let remarks: String = remarks.iter().flatten().map(|remark| format!(", {remark}")).collect();
+    let remarks: String = remarks
+        .iter()
+        .flatten()
+        .map(|remark| format!(", {remark}"))
+        .collect();
     let (tone, word) = match (state.is_member(id), remarks.is_empty()) {
         (true, true) => (Tone::Good, "member"),
         (true, false) => (Tone::Warning, "member"),
         (false, _) => (Tone::Bad, "not in the ring"),
     };
-    tone.of(format_args!("{word}{}{remarks}", if id == state.node { ", this node" } else { "" }))
+    tone.of(format_args!(
+        "{word}{}{remarks}",
+        if id == state.node { ", this node" } else { "" }
+    ))
 }
 
 /// The state of this node's own end of a link.
 pub(super) fn own_end(state: &NodeState, socket: &Socket) -> Span {
-    let local = state.host.network.iter().find(|local| local.link == socket.link);
+    let local = state
+        .host
+        .network
+        .iter()
+        .find(|local| local.link == socket.link);
     let interface = local.and_then(|local| local.interface.as_ref());
     match (local.and_then(|local| local.fault.as_ref()), interface) {
         (Some(fault), Some(interface)) => Tone::Bad.of(format_args!("{interface}: {fault}")),
@@ -208,7 +313,11 @@ fn link_state(link: &Link) -> Span {
         (from > 0 || to > 0).then(|| format!("packet loss {from} % in, {to} % out")),
         (link.quality != Quality::Good).then(|| format!("quality {}", link.quality)),
     ];
-    let tone = if link.quality == Quality::Good { Tone::Plain } else { Tone::Warning };
+    let tone = if link.quality == Quality::Good {
+        Tone::Plain
+    } else {
+        Tone::Warning
+    };
     tone.of(parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
 }
 

@@ -35,7 +35,10 @@ pub(super) struct Text(pub(super) Vec<Vec<Span>>);
 impl Tone {
     /// Control characters become spaces: text from other nodes and from clients must not inject terminal escapes.
     pub(super) fn of(self, text: impl Display) -> Span {
-        Span { text: text.to_string().replace(char::is_control, " "), tone: self }
+        Span {
+            text: text.to_string().replace(char::is_control, " "),
+            tone: self,
+        }
     }
 
     fn style(self) -> Style {
@@ -82,7 +85,11 @@ impl Text {
         for column in 0..rows.iter().map(Vec::len).max().unwrap_or(0) {
             let inner = rows.iter_mut().filter(|row| column + 1 < row.len());
             let cells: Vec<&mut Span> = inner.filter_map(|row| row.get_mut(column)).collect();
-            let width = cells.iter().map(|cell| cell.text.chars().count()).max().unwrap_or(0);
+            let width = cells
+                .iter()
+                .map(|cell| cell.text.chars().count())
+                .max()
+                .unwrap_or(0);
             for cell in cells {
                 cell.text = format!("{:<width$}  ", cell.text);
             }
@@ -93,7 +100,9 @@ impl Text {
     /// Ends each longer line with an ellipsis, if its last span has room for one.
     pub(super) fn clipped(mut self, width: usize) -> Self {
         for line in self.0.iter_mut().filter(|line| length(line) > width) {
-            let Some((last, before)) = line.split_last_mut() else { continue };
+            let Some((last, before)) = line.split_last_mut() else {
+                continue;
+            };
             if let Some(room) = width.checked_sub(length(before) + 3) {
                 last.text = last.text.chars().take(room).chain("...".chars()).collect();
             }
@@ -128,7 +137,9 @@ impl Text {
     pub(super) fn wrapped(&self, width: usize) -> Self {
         let mut text = Self::default();
         for line in &self.0 {
-            let Some((last, before)) = line.split_last().filter(|(_, before)| length(before) <= width / 2)
+            let Some((last, before)) = line
+                .split_last()
+                .filter(|(_, before)| length(before) <= width / 2)
             else {
                 text.line(line.clone());
                 continue;
@@ -152,8 +163,13 @@ impl Text {
 impl Display for Text {
     /// Lines are wrapped for a terminal only, so that `grep` finds whole sentences.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let size = io::stdout().is_terminal().then(terminal::size).and_then(Result::ok);
-        let width = size.map(|(columns, _)| usize::from(columns)).filter(|&columns| columns > 0);
+        let size = io::stdout()
+            .is_terminal()
+            .then(terminal::size)
+            .and_then(Result::ok);
+        let width = size
+            .map(|(columns, _)| usize::from(columns))
+            .filter(|&columns| columns > 0);
         for line in self.wrapped(width.unwrap_or(usize::MAX)).0 {
             for Span { text, tone } in line {
                 write!(f, "{0}{text}{0:#}", tone.style())?;
@@ -173,22 +189,35 @@ mod tests {
     use super::*;
 
     fn lines(text: &Text) -> Vec<String> {
-        text.0.iter().map(|line| line.iter().map(|span| span.text.as_str()).collect()).collect()
+        text.0
+            .iter()
+            .map(|line| line.iter().map(|span| span.text.as_str()).collect())
+            .collect()
     }
 
     #[test]
     fn columns_are_as_wide_as_their_widest_cell_and_lines_end_without_spaces() {
         let mut text = Text::default();
         let row = |cells: &[&str]| cells.iter().map(plain).collect();
-        text.table([heading(&["A", "LONG", "C"]), row(&["one", "1", ""]), row(&["b", "a long remark"])]);
-        assert_eq!(lines(&text), ["A    LONG  C", "one  1", "b    a long remark"]);
+        text.table([
+            heading(&["A", "LONG", "C"]),
+            row(&["one", "1", ""]),
+            row(&["b", "a long remark"]),
+        ]);
+        assert_eq!(
+            lines(&text),
+            ["A    LONG  C", "one  1", "b    a long remark"]
+        );
     }
 
     #[test]
     fn a_long_line_continues_below_its_last_column() {
         let mut text = Text::default();
         text.line([plain("Why: "), plain("one two three four")]);
-        assert_eq!(lines(&text.wrapped(15)), ["Why: one two", "     three four"]);
+        assert_eq!(
+            lines(&text.wrapped(15)),
+            ["Why: one two", "     three four"]
+        );
     }
 
     #[test]

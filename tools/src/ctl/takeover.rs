@@ -50,7 +50,11 @@ pub(crate) fn run(options: &Takeover, as_json: bool) -> Result<Exit, Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::new("only root can run a takeover"));
     }
-    let target = if options.back { Implementation::Corosync } else { Implementation::CorosyncRs };
+    let target = if options.back {
+        Implementation::Corosync
+    } else {
+        Implementation::CorosyncRs
+    };
     let mut cluster = Cluster::connect(Progress::new(as_json))?;
     let Outcome { exit, word, text } = cluster.lead(target, options)?;
     let Cluster { nodes, progress } = cluster;
@@ -71,7 +75,11 @@ struct Outcome {
 
 impl Outcome {
     fn new(exit: Exit, word: &'static str, text: impl Into<String>) -> Self {
-        Self { exit, word, text: text.into() }
+        Self {
+            exit,
+            word,
+            text: text.into(),
+        }
     }
 }
 
@@ -84,7 +92,8 @@ struct Cluster {
 impl Cluster {
     /// Connects to all nodes in the local daemon's node list.
     fn connect(progress: Progress) -> Result<Self, Failure> {
-        let cannot_run = |error: io::Error| Failure::new(format_args!("cannot run sh or ssh: {error}"));
+        let cannot_run =
+            |error: io::Error| Failure::new(format_args!("cannot run sh or ssh: {error}"));
         let mut here = Node::connect(None).map_err(cannot_run)?;
         let hosts = match here.ask(Request::Hosts) {
             Reply::Hosts(hosts) => hosts,
@@ -110,8 +119,15 @@ impl Cluster {
             );
             return Err(Failure::new(text));
         }
-        if states.iter().all(|state| has_joined(&state.reply, target, &self.live())) {
-            return Ok(Outcome::new(Exit::Done, "unchanged", format!("all nodes already run {target}")));
+        if states
+            .iter()
+            .all(|state| has_joined(&state.reply, target, &self.live()))
+        {
+            return Ok(Outcome::new(
+                Exit::Done,
+                "unchanged",
+                format!("all nodes already run {target}"),
+            ));
         }
         if !self.check(target) {
             return Ok(Outcome::new(
@@ -121,9 +137,19 @@ impl Cluster {
             ));
         }
         if options.check {
-            return Ok(Outcome::new(Exit::Done, "possible", format!("all nodes can migrate to {target}")));
+            return Ok(Outcome::new(
+                Exit::Done,
+                "possible",
+                format!("all nodes can migrate to {target}"),
+            ));
         }
-        if !self.order(Request::Begin { target, nodes: self.nodes.len() }, "prepared") {
+        if !self.order(
+            Request::Begin {
+                target,
+                nodes: self.nodes.len(),
+            },
+            "prepared",
+        ) {
             self.ask(Request::Finish);
             return Ok(Outcome::new(
                 Exit::Failed,
@@ -139,8 +165,7 @@ impl Cluster {
         } else if self.switch(before, RETURN_MAX) {
             before
         } else {
-            let text =
-                "the nodes will finish on their own: all will run the same daemon within a few minutes";
+            let text = "the nodes will finish on their own: all will run the same daemon within a few minutes";
             return Ok(Outcome::new(Exit::Unfinished, "unfinished", text));
         };
         if let Err(reason) = self.resume() {
@@ -150,21 +175,29 @@ impl Cluster {
             return Ok(Outcome::new(Exit::Unfinished, "unfinished", text));
         }
         self.order(Request::Finish, "finished");
-        let missing =
-            self.lost().map_or_else(String::new, |names| format!("; {names} will follow when back"));
+        let missing = self.lost().map_or_else(String::new, |names| {
+            format!("; {names} will follow when back")
+        });
         Ok(if daemon != target {
             let text = format!("the migration failed: all nodes run {daemon}, as before{missing}");
             Outcome::new(Exit::Failed, "back", text)
         } else if missing.is_empty() {
             Outcome::new(Exit::Done, "changed", format!("all nodes run {daemon}"))
         } else {
-            Outcome::new(Exit::Unfinished, "changed", format!("the other nodes run {daemon}{missing}"))
+            Outcome::new(
+                Exit::Unfinished,
+                "changed",
+                format!("the other nodes run {daemon}{missing}"),
+            )
         })
     }
 
     /// Whether all nodes can be switched. Reports all findings at once.
     fn check(&mut self, target: Implementation) -> bool {
-        let answers = self.ask(Request::Check { target, nodes: self.nodes.len() });
+        let answers = self.ask(Request::Check {
+            target,
+            nodes: self.nodes.len(),
+        });
         let mut is_possible = self.lost().is_none();
         for (finding, nodes) in merge_findings(&answers) {
             is_possible &= matches!(finding, Finding::Note(_));
@@ -205,8 +238,10 @@ impl Cluster {
     fn resume(&mut self) -> Result<(), String> {
         let deadline = Instant::now() + PACEMAKER_MAX;
         for request in [Request::Resume, Request::Restore] {
-            while let Some(late) =
-                self.ask(request).iter().find(|answer| !matches!(answer.reply, Reply::Done(_)))
+            while let Some(late) = self
+                .ask(request)
+                .iter()
+                .find(|answer| !matches!(answer.reply, Reply::Done(_)))
             {
                 if Instant::now() >= deadline {
                     return Err(format!("of {}: {}", late.node, reason(&late.reply)));
@@ -215,7 +250,12 @@ impl Cluster {
             }
         }
         // Pacemaker waits for a lost node, and the administrator should hear of that soon.
-        let deadline = Instant::now() + if self.lost().is_some() { CONFIRMATION_MAX } else { PACEMAKER_MAX };
+        let deadline = Instant::now()
+            + if self.lost().is_some() {
+                CONFIRMATION_MAX
+            } else {
+                PACEMAKER_MAX
+            };
         loop {
             match self.ask_one(Request::Supervise) {
                 Reply::Done(_) => return Ok(()),
@@ -232,17 +272,26 @@ impl Cluster {
             let answers = self.ask(Request::State);
             let live = self.live();
             let missing = names(&answers, |state| !has_joined(state, daemon, &live));
-            let failed = names(&answers, |state| matches!(state, Reply::State(State::Failed)));
+            let failed = names(&answers, |state| {
+                matches!(state, Reply::State(State::Failed))
+            });
             if missing.is_empty() {
-                self.progress.step(&names(&answers, |_| true), "in one ring, with quorum");
+                self.progress
+                    .step(&names(&answers, |_| true), "in one ring, with quorum");
                 return true;
             }
             if !failed.is_empty() {
-                self.progress.step(&failed, "the daemon failed; \"journalctl -u corosync\" there shows why");
+                self.progress.step(
+                    &failed,
+                    "the daemon failed; \"journalctl -u corosync\" there shows why",
+                );
                 return false;
             }
             if Instant::now() >= deadline {
-                self.progress.step(&missing, "not in a ring with all other nodes, or without quorum");
+                self.progress.step(
+                    &missing,
+                    "not in a ring with all other nodes, or without quorum",
+                );
                 return false;
             }
             thread::sleep(POLL_INTERVAL);
@@ -253,16 +302,24 @@ impl Cluster {
     fn ask(&mut self, request: Request) -> Vec<Answer> {
         let mut live: Vec<&mut Node> = self.nodes.iter_mut().filter(|node| !node.is_lost).collect();
         let replies: Vec<Reply> = thread::scope(|scope| {
-            let threads: Vec<_> =
-                live.iter_mut().map(|node| scope.spawn(move || node.ask(request))).collect();
-            threads.into_iter().map(|thread| thread.join().expect("no question panics")).collect()
+            let threads: Vec<_> = live
+                .iter_mut()
+                .map(|node| scope.spawn(move || node.ask(request)))
+                .collect();
+            threads
+                .into_iter()
+                .map(|thread| thread.join().expect("no question panics"))
+                .collect()
         });
         let mut answers = Vec::new();
         for (node, reply) in live.into_iter().zip(replies) {
             if node.is_lost {
                 self.progress.step(&[&node.name], reason(&reply));
             } else {
-                answers.push(Answer { node: node.name.clone(), reply });
+                answers.push(Answer {
+                    node: node.name.clone(),
+                    reply,
+                });
             }
         }
         answers
@@ -297,13 +354,21 @@ impl Cluster {
     }
 
     fn live(&self) -> BTreeSet<u32> {
-        self.nodes.iter().filter(|node| !node.is_lost).map(|node| node.id).collect()
+        self.nodes
+            .iter()
+            .filter(|node| !node.is_lost)
+            .map(|node| node.id)
+            .collect()
     }
 
     /// The names of the nodes whose connections have ended; `None` if there are none.
     fn lost(&self) -> Option<String> {
-        let names: Vec<&str> =
-            self.nodes.iter().filter(|node| node.is_lost).map(|node| node.name.as_str()).collect();
+        let names: Vec<&str> = self
+            .nodes
+            .iter()
+            .filter(|node| node.is_lost)
+            .map(|node| node.name.as_str())
+            .collect();
         (!names.is_empty()).then(|| names.join(", "))
     }
 }
@@ -317,7 +382,11 @@ struct Answer {
 
 /// The names of the nodes with such a reply.
 fn names(answers: &[Answer], accept: impl Fn(&Reply) -> bool) -> Vec<&str> {
-    answers.iter().filter(|answer| accept(&answer.reply)).map(|answer| answer.node.as_str()).collect()
+    answers
+        .iter()
+        .filter(|answer| accept(&answer.reply))
+        .map(|answer| answer.node.as_str())
+        .collect()
 }
 
 /// Why a request was not carried out.
@@ -331,7 +400,9 @@ fn reason(reply: &Reply) -> &str {
 /// Whether a node has quorum with this daemon, in one ring with all these nodes.
 fn has_joined(state: &Reply, wanted: Implementation, nodes: &BTreeSet<u32>) -> bool {
     match state {
-        Reply::State(State::Quorate { daemon, members }) => *daemon == wanted && members.is_superset(nodes),
+        Reply::State(State::Quorate { daemon, members }) => {
+            *daemon == wanted && members.is_superset(nodes)
+        }
         _ => false,
     }
 }
@@ -342,7 +413,10 @@ fn merge_findings(answers: &[Answer]) -> BTreeMap<Finding, Vec<&str>> {
     let mut checked = 0;
     for Answer { node, reply } in answers {
         let Reply::Findings(findings) = reply else {
-            merged.entry(Finding::Fault(reason(reply).to_owned())).or_default().push(node);
+            merged
+                .entry(Finding::Fault(reason(reply).to_owned()))
+                .or_default()
+                .push(node);
             continue;
         };
         checked += 1;
@@ -350,7 +424,9 @@ fn merge_findings(answers: &[Answer]) -> BTreeMap<Finding, Vec<&str>> {
             merged.entry(finding.clone()).or_default().push(node);
         }
     }
-    merged.retain(|finding, nodes| !matches!(finding, Finding::Shared { .. }) || nodes.len() < checked);
+    merged.retain(|finding, nodes| {
+        !matches!(finding, Finding::Shared { .. }) || nodes.len() < checked
+    });
     merged
 }
 
@@ -360,22 +436,48 @@ mod tests {
 
     #[test]
     fn a_node_has_joined_when_it_has_quorum_and_sees_all_others() {
-        let has_joined = |state| has_joined(&Reply::State(state), Implementation::CorosyncRs, &[1, 2].into());
-        assert!(has_joined(State::Quorate { daemon: Implementation::CorosyncRs, members: [1, 2, 3].into() }));
-        assert!(!has_joined(State::Quorate { daemon: Implementation::Corosync, members: [1, 2, 3].into() }));
-        assert!(!has_joined(State::Quorate { daemon: Implementation::CorosyncRs, members: [1, 3].into() }));
+        let has_joined = |state| {
+            has_joined(
+                &Reply::State(state),
+                Implementation::CorosyncRs,
+                &[1, 2].into(),
+            )
+        };
+        assert!(has_joined(State::Quorate {
+            daemon: Implementation::CorosyncRs,
+            members: [1, 2, 3].into()
+        }));
+        assert!(!has_joined(State::Quorate {
+            daemon: Implementation::Corosync,
+            members: [1, 2, 3].into()
+        }));
+        assert!(!has_joined(State::Quorate {
+            daemon: Implementation::CorosyncRs,
+            members: [1, 3].into()
+        }));
         assert!(!has_joined(State::Waiting));
     }
 
     #[test]
     fn findings_are_shown_once_and_files_must_be_the_same_everywhere() {
-        let shared =
-            |what: &str, value: &str| Finding::Shared { what: what.to_owned(), value: value.to_owned() };
+        let shared = |what: &str, value: &str| Finding::Shared {
+            what: what.to_owned(),
+            value: value.to_owned(),
+        };
         let note = Finding::Note("a note".to_owned());
-        let answer = |node: &str, reply| Answer { node: node.to_owned(), reply };
+        let answer = |node: &str, reply| Answer {
+            node: node.to_owned(),
+            reply,
+        };
         let answers = [
-            answer("one", Reply::Findings(vec![shared("conf", "1"), shared("key", "2"), note.clone()])),
-            answer("two", Reply::Findings(vec![shared("conf", "1"), shared("key", "3"), note.clone()])),
+            answer(
+                "one",
+                Reply::Findings(vec![shared("conf", "1"), shared("key", "2"), note.clone()]),
+            ),
+            answer(
+                "two",
+                Reply::Findings(vec![shared("conf", "1"), shared("key", "3"), note.clone()]),
+            ),
             answer("three", Reply::Failed("no daemon".to_owned())),
         ];
         let expected = [

@@ -9,7 +9,9 @@ use std::{collections::BTreeSet, sync::Arc};
 use clap::Args;
 use corosync_client::admin::{self, NodeState, Quorum, QuorumOption};
 use serde::Serialize;
-use votes::{Device, DiskId, KnownSets, Rules, Seat, Verdict, Version, VoteReport, VoterSet, Wish, evaluate};
+use votes::{
+    Device, DiskId, KnownSets, Rules, Seat, Verdict, Version, VoteReport, VoterSet, Wish, evaluate,
+};
 
 use crate::Failure;
 
@@ -91,7 +93,9 @@ impl Assumption {
     pub(crate) fn sentence(self) -> &'static str {
         match self {
             Self::AtOnce => "everything is lost at the same time, and nothing else changes",
-            Self::Connected => "the remaining nodes can all reach each other, and so can the lost nodes",
+            Self::Connected => {
+                "the remaining nodes can all reach each other, and so can the lost nodes"
+            }
             Self::SameConfiguration => {
                 "nodes that are not members have the same configuration as this node, and their state directories"
             }
@@ -112,15 +116,29 @@ pub(crate) struct Part {
 impl Change {
     /// Finds the nodes that the options name, and checks that they can be lost or come back.
     pub(crate) fn new(state: &NodeState, options: &WhatIf) -> Result<Self, Failure> {
-        let (lost, back) = (find_all(state, &options.lost)?, find_all(state, &options.back)?);
+        let (lost, back) = (
+            find_all(state, &options.lost)?,
+            find_all(state, &options.back)?,
+        );
         if let Some(node) = lost.iter().find(|node| !state.is_member(**node)) {
-            return Err(Failure::new(format_args!("{} is already lost", state.label(*node))));
+            return Err(Failure::new(format_args!(
+                "{} is already lost",
+                state.label(*node)
+            )));
         }
         if let Some(node) = back.iter().find(|node| state.is_member(**node)) {
-            return Err(Failure::new(format_args!("{} is already a member", state.label(*node))));
+            return Err(Failure::new(format_args!(
+                "{} is already a member",
+                state.label(*node)
+            )));
         }
         let device = (options.device_lost || options.device_back).then_some(options.device_back);
-        if device.is_some() && state.quorum.as_ref().is_none_or(|votes| votes.device.is_none()) {
+        if device.is_some()
+            && state
+                .quorum
+                .as_ref()
+                .is_none_or(|votes| votes.device.is_none())
+        {
             return Err(Failure::new("the configuration has no quorum device"));
         }
         Ok(Self { lost, back, device })
@@ -133,22 +151,51 @@ fn find_all(state: &NodeState, names: &[String]) -> Result<BTreeSet<u32>, Failur
 
 /// Finds a node by name, or else by nodeid.
 pub(crate) fn find(state: &NodeState, name: &str) -> Result<u32, Failure> {
-    let by_name = state.nodes.iter().find(|(_, node)| node.name.as_deref() == Some(name));
-    let by_number = || name.parse().ok().filter(|number| state.nodes.contains_key(number));
-    by_name.map(|(number, _)| *number).or_else(by_number).ok_or_else(|| {
-        Failure::new(format_args!("there is no node \"{}\" in the cluster", name.escape_debug()))
-    })
+    let by_name = state
+        .nodes
+        .iter()
+        .find(|(_, node)| node.name.as_deref() == Some(name));
+    let by_number = || {
+        name.parse()
+            .ok()
+            .filter(|number| state.nodes.contains_key(number))
+    };
+    by_name
+        .map(|(number, _)| *number)
+        .or_else(by_number)
+        .ok_or_else(|| {
+            Failure::new(format_args!(
+                "there is no node \"{}\" in the cluster",
+                name.escape_debug()
+            ))
+        })
 }
 
 /// Explains why there is quorum or not.
 pub(crate) fn explain(state: &NodeState) -> Result<Explanation, Failure> {
     let sets = voter_sets(state);
-    let seated = sets.iter().flat_map(|set| set.seats()).filter(|seat| seat.votes > 0).map(|seat| seat.node);
-    let listed = state.nodes.iter().filter(|(_, node)| node.votes > 0).map(|(number, _)| *number);
-    let missing: BTreeSet<u32> = seated.chain(listed).filter(|node| !state.is_member(*node)).collect();
+    let seated = sets
+        .iter()
+        .flat_map(|set| set.seats())
+        .filter(|seat| seat.votes > 0)
+        .map(|seat| seat.node);
+    let listed = state
+        .nodes
+        .iter()
+        .filter(|(_, node)| node.votes > 0)
+        .map(|(number, _)| *number);
+    let missing: BTreeSet<u32> = seated
+        .chain(listed)
+        .filter(|node| !state.is_member(*node))
+        .collect();
     let missing = Vec::from_iter(missing);
     let Some(votes) = &state.quorum else {
-        return Ok(Explanation { verdict: None, missing, sufficient: Vec::new(), device_suffices: false });
+        return Ok(Explanation {
+            verdict: None,
+            missing,
+            sufficient: Vec::new(),
+            device_suffices: false,
+        });
     };
     let polling = Polling::new(state, votes)?;
     let verdict = evaluate(&polling.vote_reports(&state.view.members, None));
@@ -161,15 +208,25 @@ pub(crate) fn explain(state: &NodeState) -> Result<Explanation, Failure> {
         sufficient.extend(missing.iter().copied().filter(would_do));
     }
     let device_suffices = !verdict.is_quorate()
-        && votes.device.as_ref().is_some_and(|device| !device.casts_vote)
+        && votes
+            .device
+            .as_ref()
+            .is_some_and(|device| !device.casts_vote)
         && evaluate(&polling.vote_reports(&state.view.members, Some(true))).is_quorate();
-    Ok(Explanation { verdict: Some(verdict), missing, sufficient, device_suffices })
+    Ok(Explanation {
+        verdict: Some(verdict),
+        missing,
+        sufficient,
+        device_suffices,
+    })
 }
 
 /// Calculates quorum after a change.
 pub(crate) fn what_if(state: &NodeState, change: &Change) -> Result<Outcome, Failure> {
     let Some(votes) = &state.quorum else {
-        return Err(Failure::new("no quorum provider is configured, so every partition counts as quorate"));
+        return Err(Failure::new(
+            "no quorum provider is configured, so every partition counts as quorate",
+        ));
     };
     let polling = Polling::new(state, votes)?;
     let rest: Vec<u32> = state
@@ -200,22 +257,35 @@ pub(crate) fn what_if(state: &NodeState, change: &Change) -> Result<Outcome, Fai
     let lost = (!lost.is_empty()).then(|| part(lost, if casts { Some(false) } else { device }));
     let device_stays = casts && change.device.is_none();
     let assumptions = [
-        (!change.lost.is_empty() || device == Some(false), Assumption::AtOnce),
+        (
+            !change.lost.is_empty() || device == Some(false),
+            Assumption::AtOnce,
+        ),
         (true, Assumption::Connected),
         (!change.back.is_empty(), Assumption::SameConfiguration),
         (true, Assumption::Settled),
         (device_stays, Assumption::DeviceStays),
         (!change.lost.is_empty(), Assumption::Noticed),
     ];
-    let assumptions =
-        assumptions.into_iter().filter(|(is, _)| *is).map(|(_, assumption)| assumption).collect();
-    Ok(Outcome { rest, lost, later, assumptions })
+    let assumptions = assumptions
+        .into_iter()
+        .filter(|(is, _)| *is)
+        .map(|(_, assumption)| assumption)
+        .collect();
+    Ok(Outcome {
+        rest,
+        lost,
+        later,
+        assumptions,
+    })
 }
 
 /// The voter sets in force, ascending.
 pub(crate) fn voter_sets(state: &NodeState) -> Vec<Arc<VoterSet>> {
     let texts = state.quorum.iter().flat_map(|votes| &votes.voter_sets);
-    texts.filter_map(|text| text.parse().ok().map(Arc::new)).collect()
+    texts
+        .filter_map(|text| text.parse().ok().map(Arc::new))
+        .collect()
 }
 
 /// The data from which vote reports are built.
@@ -230,22 +300,41 @@ struct Polling<'a> {
 impl<'a> Polling<'a> {
     fn new(state: &'a NodeState, votes: &'a Quorum) -> Result<Self, Failure> {
         // Before the cluster is founded, the daemon counts by the files.
-        let (files, mut pending): (Vec<_>, Vec<_>) =
-            voter_sets(state).into_iter().partition(|set| set.version == Version::default());
+        let (files, mut pending): (Vec<_>, Vec<_>) = voter_sets(state)
+            .into_iter()
+            .partition(|set| set.version == Version::default());
         let decided = (files.is_empty() && !pending.is_empty()).then(|| pending.remove(0));
-        let seats =
-            state.nodes.iter().map(|(&node, listed)| Seat { node, votes: listed.votes.max(1), disk: None });
+        let seats = state.nodes.iter().map(|(&node, listed)| Seat {
+            node,
+            votes: listed.votes.max(1),
+            disk: None,
+        });
         let device = votes.device.clone().unwrap_or_default();
-        let rules = Rules { device_votes: device.votes, ..Rules::default() };
+        let rules = Rules {
+            device_votes: device.votes,
+            ..Rules::default()
+        };
         let listed = VoterSet::new(seats.collect(), rules)
             .map_err(|error| Failure::new(format_args!("invalid votes: {error}")))?;
-        let file = files.into_iter().next().unwrap_or_else(|| Arc::new(listed.expecting(votes.expected)));
-        Ok(Self { state, votes, device, known: KnownSets { decided, pending }, file })
+        let file = files
+            .into_iter()
+            .next()
+            .unwrap_or_else(|| Arc::new(listed.expecting(votes.expected)));
+        Ok(Self {
+            state,
+            votes,
+            device,
+            known: KnownSets { decided, pending },
+            file,
+        })
     }
 
     /// The vote reports of these nodes. `device` is whether the device votes for them; `None` for its present state.
     fn vote_reports(&self, members: &[u32], device: Option<bool>) -> Vec<VoteReport> {
-        members.iter().map(|node| self.vote_report(*node, device)).collect()
+        members
+            .iter()
+            .map(|node| self.vote_report(*node, device))
+            .collect()
     }
 
     fn vote_report(&self, node: u32, device: Option<bool>) -> VoteReport {
@@ -256,14 +345,20 @@ impl<'a> Polling<'a> {
         let wait_for_all = self.votes.options.contains(&QuorumOption::WaitForAll);
         let has_vote = !self.votes.without_vote.contains(&node);
         let mut sets = self.known.decided.iter().chain(&self.known.pending);
-        let disk = sets.find_map(|set| set.seat(node)?.disk).filter(|_| has_vote);
+        let disk = sets
+            .find_map(|set| set.seat(node)?.disk)
+            .filter(|_| has_vote);
         VoteReport {
             node,
             disk: disk.unwrap_or(DiskId(0)),
             may_found: has_vote,
             is_joining: false,
             known: self.known.clone(),
-            wish: Wish { file: Arc::clone(&self.file), wait_for_all, downscale_floor: None },
+            wish: Wish {
+                file: Arc::clone(&self.file),
+                wait_for_all,
+                downscale_floor: None,
+            },
             is_overridden: false,
             quorate,
             // A node that is not quorate must wait for all nodes again; see votequorum(5).
@@ -275,7 +370,13 @@ impl<'a> Polling<'a> {
                 polled: casts,
                 casts,
                 master_wins: self.device.master_wins,
-                arbiters: self.known.decided.as_ref().unwrap_or(&self.file).rules().arbiters,
+                arbiters: self
+                    .known
+                    .decided
+                    .as_ref()
+                    .unwrap_or(&self.file)
+                    .rules()
+                    .arbiters,
             },
         }
     }
@@ -294,36 +395,73 @@ mod tests {
         let voter_sets = vec![format!("version=0.1{rules} {}", seats.join(" "))];
         NodeState {
             node: 1,
-            view: View { is_quorate: members.len() > seats.len() / 2, ring: None, members: members.to_vec() },
-            nodes: (1..=nodes).map(|node| (node, Node { votes: 1, ..Node::default() })).collect(),
-            quorum: Some(Quorum { voter_sets, options: options.to_vec(), ..Quorum::default() }),
+            view: View {
+                is_quorate: members.len() > seats.len() / 2,
+                ring: None,
+                members: members.to_vec(),
+            },
+            nodes: (1..=nodes)
+                .map(|node| {
+                    (
+                        node,
+                        Node {
+                            votes: 1,
+                            ..Node::default()
+                        },
+                    )
+                })
+                .collect(),
+            quorum: Some(Quorum {
+                voter_sets,
+                options: options.to_vec(),
+                ..Quorum::default()
+            }),
             ..NodeState::default()
         }
     }
 
     fn lose(nodes: &[u32]) -> Change {
-        Change { lost: nodes.iter().copied().collect(), ..Change::default() }
+        Change {
+            lost: nodes.iter().copied().collect(),
+            ..Change::default()
+        }
     }
 
     fn reasons(outcome: &Outcome) -> (Reason, Option<Reason>) {
-        (outcome.rest.verdict.reason, outcome.lost.as_ref().map(|part| part.verdict.reason))
+        (
+            outcome.rest.verdict.reason,
+            outcome.lost.as_ref().map(|part| part.verdict.reason),
+        )
     }
 
     #[test]
     fn a_minority_is_told_whose_return_would_be_enough() {
         let explanation = explain(&cluster(5, &[1, 2], "", &[])).expect("votes that make sense");
-        assert_eq!(explanation.verdict.map(|verdict| verdict.reason), Some(Reason::TooFew { missing: 1 }));
+        assert_eq!(
+            explanation.verdict.map(|verdict| verdict.reason),
+            Some(Reason::TooFew { missing: 1 })
+        );
         assert_eq!(explanation.missing, [3, 4, 5]);
         assert_eq!(explanation.sufficient, [3, 4, 5]);
         let alone = explain(&cluster(5, &[1], "", &[])).expect("votes that make sense");
-        assert_eq!(alone.sufficient, Vec::<u32>::new(), "no single one is enough");
+        assert_eq!(
+            alone.sufficient,
+            Vec::<u32>::new(),
+            "no single one is enough"
+        );
     }
 
     #[test]
     fn a_majority_is_told_who_is_missing_and_needs_no_other_node() {
         let explanation = explain(&cluster(3, &[1, 3], "", &[])).expect("votes that make sense");
-        assert_eq!(explanation.verdict.map(|verdict| verdict.reason), Some(Reason::Majority));
-        assert_eq!((explanation.missing, explanation.sufficient), (vec![2], vec![]));
+        assert_eq!(
+            explanation.verdict.map(|verdict| verdict.reason),
+            Some(Reason::Majority)
+        );
+        assert_eq!(
+            (explanation.missing, explanation.sufficient),
+            (vec![2], vec![])
+        );
     }
 
     #[test]
@@ -338,9 +476,15 @@ mod tests {
     fn of_a_cluster_that_is_split_at_most_one_part_has_quorum() {
         let five = cluster(5, &[1, 2, 3, 4, 5], "", &[]);
         let outcome = what_if(&five, &lose(&[4, 5])).expect("votes that make sense");
-        assert_eq!(reasons(&outcome), (Reason::Majority, Some(Reason::TooFew { missing: 1 })));
+        assert_eq!(
+            reasons(&outcome),
+            (Reason::Majority, Some(Reason::TooFew { missing: 1 }))
+        );
         let outcome = what_if(&five, &lose(&[3, 4, 5])).expect("votes that make sense");
-        assert_eq!(reasons(&outcome), (Reason::TooFew { missing: 1 }, Some(Reason::Majority)));
+        assert_eq!(
+            reasons(&outcome),
+            (Reason::TooFew { missing: 1 }, Some(Reason::Majority))
+        );
     }
 
     #[test]
@@ -348,7 +492,10 @@ mod tests {
         let four = cluster(4, &[1, 2, 3, 4], " tie_breaker=highest", &[]);
         let outcome = what_if(&four, &lose(&[3, 4])).expect("votes that make sense");
         let lost = Reason::TieLost { holder: Some(4) };
-        assert_eq!(reasons(&outcome), (lost, Some(Reason::TieWon { holder: 4 })));
+        assert_eq!(
+            reasons(&outcome),
+            (lost, Some(Reason::TieWon { holder: 4 }))
+        );
     }
 
     #[test]
@@ -369,10 +516,25 @@ mod tests {
         };
         two.quorum.as_mut().expect("a provider").device = Some(device);
         let outcome = what_if(&two, &lose(&[2])).expect("votes that make sense");
-        assert_eq!(reasons(&outcome), (Reason::Majority, Some(Reason::TooFew { missing: 1 })));
-        let without = Change { device: Some(false), ..lose(&[]) };
-        assert!(what_if(&two, &without).expect("votes that make sense").rest.verdict.is_quorate());
-        let neither = Change { device: Some(false), ..lose(&[2]) };
+        assert_eq!(
+            reasons(&outcome),
+            (Reason::Majority, Some(Reason::TooFew { missing: 1 }))
+        );
+        let without = Change {
+            device: Some(false),
+            ..lose(&[])
+        };
+        assert!(
+            what_if(&two, &without)
+                .expect("votes that make sense")
+                .rest
+                .verdict
+                .is_quorate()
+        );
+        let neither = Change {
+            device: Some(false),
+            ..lose(&[2])
+        };
         let outcome = what_if(&two, &neither).expect("votes that make sense");
         assert_eq!(outcome.rest.verdict.reason, Reason::TooFew { missing: 1 });
         assert!(outcome.rest.verdict.device_decides);
@@ -381,7 +543,10 @@ mod tests {
     #[test]
     fn nodes_that_come_back_bring_their_votes() {
         let three = cluster(3, &[1], "", &[]);
-        let change = Change { back: [2].into(), ..Change::default() };
+        let change = Change {
+            back: [2].into(),
+            ..Change::default()
+        };
         let outcome = what_if(&three, &change).expect("votes that make sense");
         assert_eq!(reasons(&outcome), (Reason::Majority, None));
     }
@@ -389,8 +554,14 @@ mod tests {
     #[test]
     fn what_shrinks_later_is_said() {
         let five = cluster(5, &[1, 2, 3, 4, 5], "", &[QuorumOption::LastManStanding]);
-        assert_eq!(what_if(&five, &lose(&[5])).expect("good").later, Some("last_man_standing"));
+        assert_eq!(
+            what_if(&five, &lose(&[5])).expect("good").later,
+            Some("last_man_standing")
+        );
         assert_eq!(what_if(&five, &lose(&[3, 4, 5])).expect("good").later, None);
-        assert!(what_if(&five, &lose(&[1, 2, 3, 4, 5])).is_err(), "no node is left");
+        assert!(
+            what_if(&five, &lose(&[1, 2, 3, 4, 5])).is_err(),
+            "no node is left"
+        );
     }
 }

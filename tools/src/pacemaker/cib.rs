@@ -60,8 +60,8 @@ impl Cib {
     fn parse(text: &str) -> Result<Self, Failure> {
         let document = parse_xml(text)?;
         let root = document.root_element();
-        let version =
-            ["admin_epoch", "epoch", "num_updates"].map(|name| format!("[@{name}='{}']", value(root, name)));
+        let version = ["admin_epoch", "epoch", "num_updates"]
+            .map(|name| format!("[@{name}='{}']", value(root, name)));
         let mut cib = Self {
             version_xpath: format!("/cib{}", version.concat()),
             has_quorum: is_true(value(root, "have-quorum")),
@@ -73,8 +73,11 @@ impl Cib {
                 "cluster_property_set" => cib.add_properties(element),
                 "node_state" => cib.add_node(element, value(root, "dc-uuid")),
                 "ticket_state" => {
-                    let state = element.attributes().map(|it| (it.name().to_owned(), it.value().to_owned()));
-                    cib.tickets.insert(value(element, "id").to_owned(), state.collect());
+                    let state = element
+                        .attributes()
+                        .map(|it| (it.name().to_owned(), it.value().to_owned()));
+                    cib.tickets
+                        .insert(value(element, "id").to_owned(), state.collect());
                 }
                 _ => {}
             }
@@ -104,9 +107,17 @@ impl Cib {
 
     fn add_node(&mut self, state: Node<'_, '_>, controller_id: &str) {
         let name = value(state, "uname").to_owned();
-        let pairs = state.descendants().filter(|element| element.has_tag_name("nvpair"));
-        let mut attributes: Attributes =
-            pairs.map(|pair| (value(pair, "name").to_owned(), value(pair, "value").to_owned())).collect();
+        let pairs = state
+            .descendants()
+            .filter(|element| element.has_tag_name("nvpair"));
+        let mut attributes: Attributes = pairs
+            .map(|pair| {
+                (
+                    value(pair, "name").to_owned(),
+                    value(pair, "value").to_owned(),
+                )
+            })
+            .collect();
         let is_leaving = attributes.get("shutdown").is_some_and(|time| time != "0");
         // Since pacemaker 2.1.7, this is the time at which its controller joined.
         let is_running = !matches!(value(state, "crmd"), "" | "offline" | "0");
@@ -118,8 +129,14 @@ impl Cib {
         if value(state, "id") == controller_id {
             self.controller = Some(name.clone());
         }
-        for resource in state.descendants().filter(|element| element.has_tag_name("lrm_resource")) {
-            self.probed.entry(resource_name(resource).to_owned()).or_default().insert(name.clone());
+        for resource in state
+            .descendants()
+            .filter(|element| element.has_tag_name("lrm_resource"))
+        {
+            self.probed
+                .entry(resource_name(resource).to_owned())
+                .or_default()
+                .insert(name.clone());
         }
         attributes.retain(|name, value| !NOT_KEPT.contains(&name.as_str()) && !value.is_empty());
         self.attributes.insert(name, attributes);
@@ -137,7 +154,9 @@ pub(super) fn value<'a>(element: Node<'a, '_>, name: &str) -> &'a str {
 }
 
 pub(super) fn is_true(value: &str) -> bool {
-    ["true", "on", "yes", "y", "1"].iter().any(|word| word.eq_ignore_ascii_case(value))
+    ["true", "on", "yes", "y", "1"]
+        .iter()
+        .any(|word| word.eq_ignore_ascii_case(value))
 }
 
 #[cfg(test)]
@@ -171,7 +190,10 @@ mod tests {
     #[test]
     fn attributes_are_decoded_and_pacemakers_own_are_left_out() {
         let cib = Cib::parse(TEXT).unwrap();
-        assert_eq!(cib.attributes["alpha"], [("site".to_owned(), "a&b".to_owned())].into());
+        assert_eq!(
+            cib.attributes["alpha"],
+            [("site".to_owned(), "a&b".to_owned())].into()
+        );
         assert_eq!(cib.tickets["site"]["granted"], "true");
     }
 

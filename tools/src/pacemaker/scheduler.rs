@@ -22,7 +22,10 @@ pub(super) fn placement() -> Result<Placement, Failure> {
     let mut placement = Placement::new();
     for resource in parse_xml(&status)?.descendants() {
         if resource.has_tag_name("resource") && value(resource, "failed") != "true" {
-            for node in resource.children().filter(|child| child.has_tag_name("node")) {
+            for node in resource
+                .children()
+                .filter(|child| child.has_tag_name("node"))
+            {
                 placement
                     .entry(resource_name(resource).to_owned())
                     .or_default()
@@ -40,22 +43,42 @@ pub(super) fn resource_name<'a>(resource: Node<'a, '_>) -> &'a str {
 
 /// What would interrupt a service or run it twice after the maintenance, such as `stop db on alpha`.
 pub(super) fn harmful_actions(cib: &Cib, before: &Placement) -> Result<Vec<String>, Failure> {
-    let failed = |error| Failure::new(format_args!("cannot get the scheduler's plan through /run: {error}"));
+    let failed = |error| {
+        Failure::new(format_args!(
+            "cannot get the scheduler's plan through /run: {error}"
+        ))
+    };
     // The plan has the resources' passwords. Only the file's owner can read it.
-    let graph = tempfile::NamedTempFile::with_prefix_in("corosync-maintenance.", "/run").map_err(failed)?;
+    let graph =
+        tempfile::NamedTempFile::with_prefix_in("corosync-maintenance.", "/run").map_err(failed)?;
     let path = graph.path().to_string_lossy();
-    Program::new(&["crm_simulate", "--xml-pipe", "--run", "--quiet", "--save-graph", &path])
-        .input(&cib.without_maintenance)
-        .run()?;
-    harm_in(&fs::read_to_string(graph.path()).map_err(failed)?, before, &cib.probed)
+    Program::new(&[
+        "crm_simulate",
+        "--xml-pipe",
+        "--run",
+        "--quiet",
+        "--save-graph",
+        &path,
+    ])
+    .input(&cib.without_maintenance)
+    .run()?;
+    harm_in(
+        &fs::read_to_string(graph.path()).map_err(failed)?,
+        before,
+        &cib.probed,
+    )
 }
 
 fn harm_in(graph: &str, before: &Placement, probed: &Placement) -> Result<Vec<String>, Failure> {
     let graph = parse_xml(graph)?;
     // The same elements also stand below `trigger`, as the conditions of other actions.
-    let sets = graph.descendants().filter(|element| element.has_tag_name("action_set"));
-    let harm: BTreeSet<String> =
-        sets.flat_map(|set| set.children()).filter_map(|action| harm_of(action, before, probed)).collect();
+    let sets = graph
+        .descendants()
+        .filter(|element| element.has_tag_name("action_set"));
+    let harm: BTreeSet<String> = sets
+        .flat_map(|set| set.children())
+        .filter_map(|action| harm_of(action, before, probed))
+        .collect();
     Ok(Vec::from_iter(harm))
 }
 
@@ -66,7 +89,11 @@ fn harm_of(action: Node<'_, '_>, before: &Placement, probed: &Placement) -> Opti
         "stonith" => {
             let is_unfencing =
                 child("attributes").is_some_and(|it| value(it, "CRM_meta_stonith_action") == "on");
-            return if is_unfencing { None } else { Some(format!("fence {node}")) };
+            return if is_unfencing {
+                None
+            } else {
+                Some(format!("fence {node}"))
+            };
         }
         "start" => "start",
         "promote" => "promote",
@@ -95,8 +122,11 @@ fn objection_to_start(resource: &str, before: &Placement, probed: &Placement) ->
         // With on-fail=stop, only a failed action kept it down, and pacemaker forgets those when it stops.
         return Some("it was stopped or had failed".to_owned());
     };
-    let unprobed =
-        nodes.iter().find(|node| probed.get(resource).is_none_or(|nodes| !nodes.contains(*node)))?;
+    let unprobed = nodes.iter().find(|node| {
+        probed
+            .get(resource)
+            .is_none_or(|nodes| !nodes.contains(*node))
+    })?;
     Some(format!(
         "it may still run on {unprobed}: let enable-startup-probes and resource-discovery allow a probe there"
     ))
@@ -128,10 +158,24 @@ mod tests {
             on_node("on", "alpha"),
             on_node("reboot", "beta"),
         ];
-        let graph = format!("<graph><action_set>{}</action_set></graph>", actions.concat());
+        let graph = format!(
+            "<graph><action_set>{}</action_set></graph>",
+            actions.concat()
+        );
         let harm = harm_in(&graph, &web_on("beta"), &web_on("beta")).unwrap();
-        assert_eq!(harm, ["demote db on alpha", "fence beta", "migrate vm on alpha", "stop ip on alpha"]);
-        assert!(harm_in("", &web_on("beta"), &web_on("beta")).is_err(), "no plan is not an empty plan");
+        assert_eq!(
+            harm,
+            [
+                "demote db on alpha",
+                "fence beta",
+                "migrate vm on alpha",
+                "stop ip on alpha"
+            ]
+        );
+        assert!(
+            harm_in("", &web_on("beta"), &web_on("beta")).is_err(),
+            "no plan is not an empty plan"
+        );
     }
 
     #[test]

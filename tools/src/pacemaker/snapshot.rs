@@ -51,7 +51,9 @@ impl Snapshot {
     pub(super) fn restore_attributes(&self, cib: &Cib) -> Result<(), Failure> {
         // Pacemaker erases a node's attributes when it joins.
         if !cib.online.contains(&self.node) {
-            return Err(Failure::new("pacemaker on this node has not joined the cluster yet"));
+            return Err(Failure::new(
+                "pacemaker on this node has not joined the cluster yet",
+            ));
         }
         if self.boot_id != boot_id() {
             return Ok(());
@@ -59,8 +61,14 @@ impl Snapshot {
         let mut result = Ok(());
         for (name, value) in &self.attributes {
             if !cib.attributes[&self.node].contains_key(name) {
-                run(&["attrd_updater", &format!("--name={name}"), &format!("--update={value}")])?;
-                result = Err(Failure::new(format_args!("the node attribute {name} is not in the CIB yet")));
+                run(&[
+                    "attrd_updater",
+                    &format!("--name={name}"),
+                    &format!("--update={value}"),
+                ])?;
+                result = Err(Failure::new(format_args!(
+                    "the node attribute {name} is not in the CIB yet"
+                )));
             }
         }
         result
@@ -75,8 +83,13 @@ impl Snapshot {
             let present = cib.tickets.get(&ticket.name);
             let mut missing = ticket.state.clone();
             missing.retain(|name, _| present.is_none_or(|state| !state.contains_key(name)));
-            if missing.get("granted").is_some_and(|granted| is_true(granted))
-                && !ticket.is_still_held(Timestamp::now(), holder(&ticket.name, &ticket.state).as_deref())
+            if missing
+                .get("granted")
+                .is_some_and(|granted| is_true(granted))
+                && !ticket.is_still_held(
+                    Timestamp::now(),
+                    holder(&ticket.name, &ticket.state).as_deref(),
+                )
             {
                 say(&format!(
                     "the ticket {} is not granted again: it has expired, or booth does not confirm it",
@@ -86,8 +99,18 @@ impl Snapshot {
             }
             if !missing.is_empty() {
                 missing.insert("id".to_owned(), ticket.name.clone());
-                let xml = format!("<status><tickets><ticket_state{}/></tickets></status>", to_xml(&missing));
-                run(&["cibadmin", "--modify", "--scope", "status", "--xml-text", &xml])?;
+                let xml = format!(
+                    "<status><tickets><ticket_state{}/></tickets></status>",
+                    to_xml(&missing)
+                );
+                run(&[
+                    "cibadmin",
+                    "--modify",
+                    "--scope",
+                    "status",
+                    "--xml-text",
+                    &xml,
+                ])?;
             }
         }
         Ok(())
@@ -101,7 +124,10 @@ impl Ticket {
         if self.holder.is_some() {
             return self.holder.as_deref() == holder;
         }
-        let expires = self.state.get("expires").and_then(|time| time.parse::<i64>().ok());
+        let expires = self
+            .state
+            .get("expires")
+            .and_then(|time| time.parse::<i64>().ok());
         expires.is_none_or(|expires| now.as_second() < expires)
     }
 }
@@ -111,7 +137,10 @@ fn holder(ticket: &str, state: &Attributes) -> Option<String> {
     // Only booth writes this attribute.
     state.get("term")?;
     let instance = state.get("booth-cfg-name").map_or("booth", String::as_str);
-    let list = Program::new(&["booth", "list", "-c", instance]).within(Duration::from_secs(5)).run().ok()?;
+    let list = Program::new(&["booth", "list", "-c", instance])
+        .within(Duration::from_secs(5))
+        .run()
+        .ok()?;
     let start = format!("ticket: {ticket}, leader: ");
     let rest = list.lines().find_map(|line| line.strip_prefix(&start))?;
     rest.split([',', ' ']).next().map(str::to_owned)
@@ -120,7 +149,10 @@ fn holder(ticket: &str, state: &Attributes) -> Option<String> {
 fn to_xml(attributes: &Attributes) -> String {
     let mut xml = String::new();
     for (name, value) in attributes {
-        let value = value.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
+        let value = value
+            .replace('&', "&amp;")
+            .replace('<', "&lt;")
+            .replace('"', "&quot;");
         xml += &format!(r#" {name}="{value}""#);
     }
     xml
@@ -137,14 +169,26 @@ mod tests {
     #[test]
     fn a_ticket_that_may_have_gone_to_another_site_is_not_held() {
         let at = |second| Timestamp::from_second(second).unwrap();
-        let mut ticket = Ticket { name: "site".to_owned(), state: Attributes::new(), holder: None };
-        assert!(ticket.is_still_held(at(500), None), "it was granted by hand");
+        let mut ticket = Ticket {
+            name: "site".to_owned(),
+            state: Attributes::new(),
+            holder: None,
+        };
+        assert!(
+            ticket.is_still_held(at(500), None),
+            "it was granted by hand"
+        );
 
         ticket.state.insert("expires".to_owned(), "100".to_owned());
         assert!(ticket.is_still_held(at(99), None) && !ticket.is_still_held(at(100), None));
 
         ticket.holder = Some("192.0.2.1".to_owned());
-        assert!(ticket.is_still_held(at(500), Some("192.0.2.1")), "booth has renewed it");
-        assert!(!ticket.is_still_held(at(99), Some("192.0.2.2")) && !ticket.is_still_held(at(99), None));
+        assert!(
+            ticket.is_still_held(at(500), Some("192.0.2.1")),
+            "booth has renewed it"
+        );
+        assert!(
+            !ticket.is_still_held(at(99), Some("192.0.2.2")) && !ticket.is_still_held(at(99), None)
+        );
     }
 }

@@ -23,13 +23,19 @@ fn keys_are_listed_and_got() {
     let mut run = |arguments: &[&str]| outcome(&daemon.tool(TOOL, arguments));
     let both = "totem.token (u32) = 1000\ntotem.transport (str) = knet\n".to_owned();
     assert_eq!(run(&["totem."]), (0, both.clone(), String::new()));
-    assert_eq!(run(&["-g", "totem.token", "totem.transport"]), (0, both, String::new()));
+    assert_eq!(
+        run(&["-g", "totem.token", "totem.transport"]),
+        (0, both, String::new())
+    );
     assert_eq!(run(&["-q", "-g", "totem.token"]).1, "1000\n");
     assert_eq!(run(&["nosuch"]), (1, String::new(), String::new()));
     assert_eq!(run(&[]).1.lines().count(), 13);
     let missing = "Can't get key nosuch.key. Error CS_ERR_NOT_EXIST\n".to_owned();
     let found = "totem.token (u32) = 1000\n".to_owned();
-    assert_eq!(run(&["-g", "totem.token", "nosuch.key"]), (1, found, missing));
+    assert_eq!(
+        run(&["-g", "totem.token", "nosuch.key"]),
+        (1, found, missing)
+    );
     assert_eq!(
         run(&["--json", "totem.tok"]).1,
         "{\"key\":\"totem.token\",\"type\":\"u32\",\"value\":1000}\n"
@@ -39,20 +45,33 @@ fn keys_are_listed_and_got() {
 #[test]
 fn keys_are_set_and_deleted() {
     let mut daemon = Daemon::new("cmap_set");
-    let mut run = |arguments: &[&str], input: &[u8]| outcome(&daemon.tool_with(TOOL, arguments, input));
+    let mut run =
+        |arguments: &[&str], input: &[u8]| outcome(&daemon.tool_with(TOOL, arguments, input));
     assert_eq!(run(&["-s", "a.b.i8", "i8", "-5"], b""), quiet());
     assert_eq!(run(&["-s", "a.b.str", "str", "hello world"], b""), quiet());
-    assert_eq!(run(&["-s", "a.b.bin", "bin", "-"], b"a\x01\xffb\\\"c"), quiet());
+    assert_eq!(
+        run(&["-s", "a.b.bin", "bin", "-"], b"a\x01\xffb\\\"c"),
+        quiet()
+    );
     let text = "a.b.bin (bin)\na.b.i8 (i8) = -5\na.b.str (str) = hello world\n";
     assert_eq!(run(&["a.b"], b"").1, text);
-    assert_eq!(run(&["-b", "-g", "a.b.bin"], b"").1, "a.b.bin (bin) = a\\x01\\xFFb\\\\\"c\n");
+    assert_eq!(
+        run(&["-b", "-g", "a.b.bin"], b"").1,
+        "a.b.bin (bin) = a\\x01\\xFFb\\\\\"c\n"
+    );
     assert_eq!(run(&["-d", "a.b.i8"], b""), quiet());
-    assert_eq!(run(&["-d", "a.b.i8"], b""), failure("Can't delete key a.b.i8. Error CS_ERR_NOT_EXIST\n"));
+    assert_eq!(
+        run(&["-d", "a.b.i8"], b""),
+        failure("Can't delete key a.b.i8. Error CS_ERR_NOT_EXIST\n")
+    );
     assert_eq!(run(&["-D", "a.b"], b""), quiet());
     assert_eq!(run(&["-D", "a.b"], b""), quiet());
     assert_eq!(run(&["a.b"], b""), failure(""));
     let access = "Failed to set key internal_configuration.x. Error CS_ERR_ACCESS\n";
-    assert_eq!(run(&["-s", "internal_configuration.x", "u32", "7"], b""), failure(access));
+    assert_eq!(
+        run(&["-s", "internal_configuration.x", "u32", "7"], b""),
+        failure(access)
+    );
     let file = "Failed to set key totem.token. Error CS_ERR_ACCESS\n\
                 Change the configuration file on all nodes instead, and run `corosyncctl reload`\n";
     assert_eq!(run(&["-s", "totem.token", "u32", "7"], b""), failure(file));
@@ -64,14 +83,30 @@ fn what_makes_no_sense_is_said() {
     let cases: [(&[&str], &str); 7] = [
         (&["-g"], "Expected key after options\n"),
         (&["-t"], "Expected key after options\n"),
-        (&["-s", "a.b.x"], "At least 3 parameters are expected for set\n"),
+        (
+            &["-s", "a.b.x"],
+            "At least 3 parameters are expected for set\n",
+        ),
         (&["-s", "a.b.x", "u99", "1"], "Unknown type u99\n"),
-        (&["-s", "a.b.x", "u32", "abc"], "abc is not valid u32 type value\n"),
-        (&["-m", "foo"], "invalid map name, must be 'default', 'icmap' or 'stats'\n"),
-        (&["-C", "foo"], "argument to -C should be 'knet', 'totem', 'ipc', 'schedmiss' or 'all'\n"),
+        (
+            &["-s", "a.b.x", "u32", "abc"],
+            "abc is not valid u32 type value\n",
+        ),
+        (
+            &["-m", "foo"],
+            "invalid map name, must be 'default', 'icmap' or 'stats'\n",
+        ),
+        (
+            &["-C", "foo"],
+            "argument to -C should be 'knet', 'totem', 'ipc', 'schedmiss' or 'all'\n",
+        ),
     ];
     for (arguments, wanted) in cases {
-        assert_eq!(outcome(&daemon.tool(TOOL, arguments)), failure(wanted), "{arguments:?}");
+        assert_eq!(
+            outcome(&daemon.tool(TOOL, arguments)),
+            failure(wanted),
+            "{arguments:?}"
+        );
     }
 }
 
@@ -86,11 +121,19 @@ fn a_file_sets_and_deletes_line_by_line() {
     assert_eq!(outcome(&daemon.tool(TOOL, &["-p", &path])), failure(said));
     assert_eq!(daemon.map.get("x.y"), Some(&Value::U32(5)));
     assert_eq!(daemon.map["x.z"].as_str(), Some("hello"));
-    assert!(!daemon.map.keys().any(|key| key == "totem.token" || key.starts_with("nodelist.")));
+    assert!(
+        !daemon
+            .map
+            .keys()
+            .any(|key| key == "totem.token" || key.starts_with("nodelist."))
+    );
 
     std::io::Write::write_all(&mut file, b"foo\nx.w u8 3\n").expect("written");
     let (code, _, said) = outcome(&daemon.tool(TOOL, &["-p", &path]));
-    assert!(code == 1 && said.ends_with("Both type and value for key foo are required\n"), "{said}");
+    assert!(
+        code == 1 && said.ends_with("Both type and value for key foo are required\n"),
+        "{said}"
+    );
     assert!(!daemon.map.contains_key("x.w"));
 }
 
@@ -104,9 +147,13 @@ fn figures_are_cleared() {
 #[test]
 fn changes_are_shown_until_q_is_typed() {
     let mut daemon = Daemon::new("cmap_track");
-    let wanted = "Type \"q\" to finish\ncreate> tr.one (u32) = 1\ndelete> tr.one (u32) = 1\n".to_owned();
+    let wanted =
+        "Type \"q\" to finish\ncreate> tr.one (u32) = 1\ndelete> tr.one (u32) = 1\n".to_owned();
     for arguments in [["-t", "tr.one"], ["-T", "tr."]] {
-        assert_eq!(outcome(&daemon.tool_with(TOOL, &arguments, b"xq\n")), (0, wanted.clone(), String::new()));
+        assert_eq!(
+            outcome(&daemon.tool_with(TOOL, &arguments, b"xq\n")),
+            (0, wanted.clone(), String::new())
+        );
     }
 }
 
@@ -115,5 +162,8 @@ fn without_a_daemon_the_error_is_corosync_s() {
     let tool = start(TOOL, &["--instance", "no_such_instance"]);
     let (code, text, said) = outcome(&tool.wait_with_output().expect("our child"));
     assert_eq!((code, text.as_str()), (1, ""));
-    assert!(said.starts_with("Failed to initialize the cmap API. Error CS_ERR_LIBRARY"), "{said}");
+    assert!(
+        said.starts_with("Failed to initialize the cmap API. Error CS_ERR_LIBRARY"),
+        "{said}"
+    );
 }

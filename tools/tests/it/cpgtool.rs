@@ -32,7 +32,11 @@ impl Daemon {
         })
         .expect("the name is ours");
         server.set_accepting(accepting);
-        Self { server, instance, rest: VecDeque::new() }
+        Self {
+            server,
+            instance,
+            rest: VecDeque::new(),
+        }
     }
 
     /// Runs the tool and answers its requests until it ends.
@@ -45,12 +49,17 @@ impl Daemon {
     }
 
     fn answer(&mut self, input: Input) {
-        let Input::Request { client, request } = input else { return };
+        let Input::Request { client, request } = input else {
+            return;
+        };
         let reply = match request {
             Request::Cpg(request) => Reply::Cpg(self.cpg(request)),
             Request::Cfg(cfg::Request::GetNodeAddrs { nodeid }) => {
-                let result =
-                    if nodeid == 1 { Ok(vec![[10, 0, 0, 1].into()]) } else { Err(CsError::NotExist) };
+                let result = if nodeid == 1 {
+                    Ok(vec![[10, 0, 0, 1].into()])
+                } else {
+                    Err(CsError::NotExist)
+                };
                 Reply::Cfg(cfg::Reply::GetNodeAddrs(result))
             }
             other => panic!("the tool asked {other:?}"),
@@ -67,7 +76,9 @@ impl Daemon {
             cpg::Request::IterationNext { handle: 7 } => {
                 cpg::Reply::IterationNext(self.rest.pop_front().ok_or(CsError::NoSections))
             }
-            cpg::Request::IterationFinalize { handle: 7 } => cpg::Reply::IterationFinalize(CsError::Ok),
+            cpg::Request::IterationFinalize { handle: 7 } => {
+                cpg::Reply::IterationFinalize(CsError::Ok)
+            }
             other => panic!("the tool asked {other:?}"),
         }
     }
@@ -76,7 +87,14 @@ impl Daemon {
 fn entries(names_only: bool) -> Vec<(GroupName, Address)> {
     let entry = |name: &[u8], nodeid, pid| {
         let (nodeid, pid) = if names_only { (0, 0) } else { (nodeid, pid) };
-        (GroupName::new(name).expect("short"), Address { nodeid, pid, reason: Reason::Undefined })
+        (
+            GroupName::new(name).expect("short"),
+            Address {
+                nodeid,
+                pid,
+                reason: Reason::Undefined,
+            },
+        )
     };
     let mut entries = vec![entry(b"grp", 1, 9000), entry(b"crmd\0", 2, 77)];
     if !names_only {
@@ -89,7 +107,12 @@ const TOOL: &str = env!("CARGO_BIN_EXE_corosync-cpgtool");
 
 /// The output of a successful run.
 fn printed(output: &Output) -> String {
-    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(
+        output.status.code(),
+        Some(0),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout.clone()).expect("escaped")
 }
 
@@ -106,7 +129,10 @@ fn groups_are_listed_in_every_style() {
         "GRP_NAME,PID,NODEID\ngrp,9000,1\ngrp,9001,2\ncrmd\\x00,77,2\n"
     );
     assert_eq!(printed(&daemon.tool(&["-n"])), "grp\ncrmd\\x00\n");
-    assert_eq!(printed(&daemon.tool(&["-n", "-e", "-d", "::"])), "grp:crmd\0:\n");
+    assert_eq!(
+        printed(&daemon.tool(&["-n", "-e", "-d", "::"])),
+        "grp:crmd\0:\n"
+    );
     assert!(printed(&daemon.tool(&["--json"])).starts_with("[{\"group\":\"grp\""));
 }
 
@@ -122,10 +148,15 @@ fn a_daemon_without_the_cfg_service_only_costs_the_addresses() {
 
 #[test]
 fn without_a_daemon_the_error_is_corosync_s() {
-    let output = start(TOOL, &["--instance", "no_such_instance"]).wait_with_output().expect("our child");
+    let output = start(TOOL, &["--instance", "no_such_instance"])
+        .wait_with_output()
+        .expect("our child");
     assert_eq!(output.status.code(), Some(1));
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.starts_with("Could not initialize corosync cpg API error 2: no daemon listens"), "{said}");
+    assert!(
+        said.starts_with("Could not initialize corosync cpg API error 2: no daemon listens"),
+        "{said}"
+    );
     assert_eq!(output.stdout, b"");
 }
 
@@ -134,7 +165,10 @@ fn a_daemon_that_is_not_ready_yet_is_told_apart() {
     let output = Daemon::new("early", false, &[Service::Cpg]).tool(&[]);
     assert_eq!(output.status.code(), Some(1));
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.starts_with("Could not initialize corosync cpg API error 6: "), "{said}");
+    assert!(
+        said.starts_with("Could not initialize corosync cpg API error 6: "),
+        "{said}"
+    );
 }
 
 #[test]

@@ -61,7 +61,11 @@ impl Daemon {
         .expect("the name is ours");
         server.set_accepting(true);
         Self {
-            admin: Members { local: state(1), others: vec![state(2)], missing: Vec::new() },
+            admin: Members {
+                local: state(1),
+                others: vec![state(2)],
+                missing: Vec::new(),
+            },
             outcome: Ok(()),
             served: serve_admin(&instance),
             server,
@@ -81,8 +85,11 @@ impl Daemon {
     pub(crate) fn tool(&mut self, program: &str, arguments: &[&str]) -> Output {
         self.admin.local.view.is_quorate = self.quorate;
         let mut served = self.served.lock().expect("no panic");
-        (served.members, served.outcome, served.map) =
-            (self.admin.clone(), self.outcome.clone().err(), self.map.clone());
+        (served.members, served.outcome, served.map) = (
+            self.admin.clone(),
+            self.outcome.clone().err(),
+            self.map.clone(),
+        );
         drop(served);
         let tool = Running::start(program, &self.instance, arguments);
         self.serve(tool)
@@ -96,7 +103,12 @@ impl Daemon {
     /// Runs a tool with this standard input.
     pub(crate) fn tool_with(&mut self, program: &str, arguments: &[&str], input: &[u8]) -> Output {
         let mut tool = Running::start(program, &self.instance, arguments);
-        tool.child.stdin.take().expect("a pipe").write_all(input).expect("the tool reads");
+        tool.child
+            .stdin
+            .take()
+            .expect("a pipe")
+            .write_all(input)
+            .expect("the tool reads");
         self.serve(tool)
     }
 
@@ -131,9 +143,13 @@ impl Daemon {
 
     fn quorum(&mut self, client: ClientId, request: quorum::Request) -> quorum::Reply {
         match request {
-            quorum::Request::GetQuorate => quorum::Reply::GetQuorate { quorate: self.quorate },
+            quorum::Request::GetQuorate => quorum::Reply::GetQuorate {
+                quorate: self.quorate,
+            },
             quorum::Request::GetType => quorum::Reply::GetType(quorum::QuorumType::Set),
-            quorum::Request::ModelGetType { .. } => quorum::Reply::ModelGetType(Ok(quorum::QuorumType::Set)),
+            quorum::Request::ModelGetType { .. } => {
+                quorum::Reply::ModelGetType(Ok(quorum::QuorumType::Set))
+            }
             quorum::Request::TrackStart { .. } => {
                 let (ring, members) = (RING, [1, 2]);
                 let list = quorum::Event::NodeListNotification {
@@ -160,7 +176,10 @@ impl Daemon {
             self.commands.push(Request::Votequorum(request));
             return votequorum::Reply::Status(self.answer);
         };
-        let device = self.device.clone().filter(|_| nodeid.max(1) == self.device_node);
+        let device = self
+            .device
+            .clone()
+            .filter(|_| nodeid.max(1) == self.device_node);
         let flags = votequorum::InfoFlags::default()
             .with(votequorum::InfoFlags::QUORATE, self.quorate)
             .with(votequorum::InfoFlags::QDEVICE_REGISTERED, device.is_some());
@@ -192,7 +211,10 @@ impl Daemon {
             }
             Request::Set { key, value } => {
                 let (key, value) = (text(&key), value.expect("a value"));
-                if ["internal_configuration.", "totem."].iter().any(|prefix| key.starts_with(prefix)) {
+                if ["internal_configuration.", "totem."]
+                    .iter()
+                    .any(|prefix| key.starts_with(prefix))
+                {
                     return Reply::Set(CsError::Access);
                 }
                 let change = match self.map.insert(key.clone(), value.clone()) {
@@ -212,7 +234,9 @@ impl Daemon {
             Request::IterInit { prefix } => {
                 let prefix = text(&prefix);
                 let keys = self.map.keys().rev().filter(|key| key.starts_with(&prefix));
-                let keys = keys.map(|key| Key::new(key.clone()).expect("a key")).collect();
+                let keys = keys
+                    .map(|key| Key::new(key.clone()).expect("a key"))
+                    .collect();
                 let handle = self.walks.len() as u64 + 1;
                 self.walks.insert((client, handle), keys);
                 Reply::IterInit(Ok(handle))
@@ -221,12 +245,19 @@ impl Daemon {
                 let key = self.walks.get_mut(&(client, handle)).and_then(Vec::pop);
                 Reply::IterNext(key.ok_or(CsError::NoSections).map(|key| {
                     let value = &self.map[key.as_str()];
-                    cmap::Entry { kind: value.kind(), bytes: value.bytes() as u64, key }
+                    cmap::Entry {
+                        kind: value.kind(),
+                        bytes: value.bytes() as u64,
+                        key,
+                    }
                 }))
             }
             Request::IterFinalize { .. } => Reply::IterFinalize(CsError::Ok),
-            Request::TrackAdd { name, track_type, .. } => {
-                self.trackers.push((client, text(&name), track_type & cmap::track::PREFIX != 0));
+            Request::TrackAdd {
+                name, track_type, ..
+            } => {
+                self.trackers
+                    .push((client, text(&name), track_type & cmap::track::PREFIX != 0));
                 // Two changes, so that the tool has something to print.
                 for change in [Change::Added(Value::U32(1)), Change::Deleted(Value::U32(1))] {
                     self.tell("tr.one", &change);
@@ -241,7 +272,11 @@ impl Daemon {
         for (client, name, is_prefix) in &self.trackers {
             if key == name || *is_prefix && key.starts_with(name.as_str()) {
                 let key = Key::new(key.to_owned()).expect("a key");
-                let event = cmap::Event { instance: 0, key, change: change.clone() };
+                let event = cmap::Event {
+                    instance: 0,
+                    key,
+                    change: change.clone(),
+                };
                 self.server.notify(*client, &Event::Cmap(event));
             }
         }
@@ -258,21 +293,36 @@ struct Served {
 }
 
 fn serve_admin(instance: &str) -> Arc<Mutex<Served>> {
-    let address = SocketAddr::from_abstract_name(admin::socket_name(Some(instance))).expect("a short name");
-    let (listener, served) = (UnixListener::bind_addr(&address).expect("the name is ours"), Arc::default());
+    let address =
+        SocketAddr::from_abstract_name(admin::socket_name(Some(instance))).expect("a short name");
+    let (listener, served) = (
+        UnixListener::bind_addr(&address).expect("the name is ours"),
+        Arc::default(),
+    );
     let shared: Arc<Mutex<Served>> = Arc::clone(&served);
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let mut reader = BufReader::new(&stream);
-            let head: String =
-                (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+            let head: String = (&mut reader)
+                .lines()
+                .map_while(Result::ok)
+                .take_while(|line| !line.is_empty())
+                .collect();
             let (mut served, mut status) = (shared.lock().expect("no panic"), "200 OK");
             let body = match head.split(' ').nth(1).unwrap_or_default() {
                 "/v1/node" => serde_json::to_string(&served.members.local),
                 "/v1/commands" => {
-                    let command = serde_json::Deserializer::from_reader(reader).into_iter().next();
-                    served.commands.push(command.expect("a body").expect("a command"));
-                    status = if served.outcome.is_some() { "409 Conflict" } else { status };
+                    let command = serde_json::Deserializer::from_reader(reader)
+                        .into_iter()
+                        .next();
+                    served
+                        .commands
+                        .push(command.expect("a body").expect("a command"));
+                    status = if served.outcome.is_some() {
+                        "409 Conflict"
+                    } else {
+                        status
+                    };
                     serde_json::to_string(&served.outcome)
                 }
                 path => match path.strip_prefix("/v1/config/") {
@@ -280,7 +330,11 @@ fn serve_admin(instance: &str) -> Arc<Mutex<Served>> {
                     None => serde_json::to_string(&served.members),
                 },
             };
-            drop(write!(stream, "HTTP/1.1 {status}\r\n\r\n{}", body.expect("JSON")));
+            drop(write!(
+                stream,
+                "HTTP/1.1 {status}\r\n\r\n{}",
+                body.expect("JSON")
+            ));
         }
     });
     served
@@ -315,7 +369,11 @@ fn state(own: u32) -> NodeState {
         node: own,
         run: own.into(),
         version: "1.0.0".to_owned(),
-        view: admin::View { is_quorate: true, ring: Some(RING), members: vec![1, 2] },
+        view: admin::View {
+            is_quorate: true,
+            ring: Some(RING),
+            members: vec![1, 2],
+        },
         ring: admin::Ring {
             id: Some(RING),
             members: vec![1, 2],
@@ -339,7 +397,11 @@ fn state(own: u32) -> NodeState {
 /// Exit status, standard output and standard error.
 pub(crate) fn outcome(output: &Output) -> (i32, String, String) {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
-    (output.status.code().expect("no signal"), text(&output.stdout), text(&output.stderr))
+    (
+        output.status.code().expect("no signal"),
+        text(&output.stdout),
+        text(&output.stderr),
+    )
 }
 
 /// There are no process groups.
@@ -356,18 +418,27 @@ fn cfg_reply(request: &cfg::Request) -> cfg::Reply {
     let address = |network: u8, nodeid: u32| [10, network, 0, nodeid as u8].into();
     match *request {
         cfg::Request::LocalGet => cfg::Reply::LocalGet { nodeid: 1 },
-        cfg::Request::GetNodeAddrs { nodeid: nodeid @ 1..=3 } => {
-            cfg::Reply::GetNodeAddrs(Ok(vec![address(77, nodeid), address(78, nodeid)]))
-        }
+        cfg::Request::GetNodeAddrs {
+            nodeid: nodeid @ 1..=3,
+        } => cfg::Reply::GetNodeAddrs(Ok(vec![address(77, nodeid), address(78, nodeid)])),
         cfg::Request::GetNodeAddrs { .. } => cfg::Reply::GetNodeAddrs(Err(CsError::NotExist)),
         cfg::Request::NodeStatusGet { nodeid, .. } => {
             let connected = nodeid != 3;
             let link = |network| {
                 let (source, destination) = (address(network, 1), address(network, nodeid));
-                Some(LinkStatus { connected, mtu: 1446, source, destination })
+                Some(LinkStatus {
+                    connected,
+                    mtu: 1446,
+                    source,
+                    destination,
+                })
             };
             let links = vec![link(77), link(78)];
-            cfg::Reply::NodeStatusGet(Ok(NodeStatus { nodeid, reachable: connected, links }))
+            cfg::Reply::NodeStatusGet(Ok(NodeStatus {
+                nodeid,
+                reachable: connected,
+                links,
+            }))
         }
         cfg::Request::RingStatusGet => {
             let interface = |number: u32| Interface {
@@ -389,7 +460,10 @@ fn map() -> BTreeMap<String, Value> {
         ("totem.transport".to_owned(), text("knet")),
     ]);
     for (position, name) in ["alpha", "beta", "gamma"].into_iter().enumerate() {
-        map.insert(format!("nodelist.node.{position}.nodeid"), Value::U32(position as u32 + 1));
+        map.insert(
+            format!("nodelist.node.{position}.nodeid"),
+            Value::U32(position as u32 + 1),
+        );
         map.insert(format!("nodelist.node.{position}.name"), text(name));
         map.insert(
             format!("nodelist.node.{position}.ring0_addr"),

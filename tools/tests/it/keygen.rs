@@ -8,7 +8,10 @@ use std::{
 };
 
 fn keygen(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_corosync-keygen")).args(arguments).output().expect("the tool was built")
+    Command::new(env!("CARGO_BIN_EXE_corosync-keygen"))
+        .args(arguments)
+        .output()
+        .expect("the tool was built")
 }
 
 fn text(path: &Path) -> &str {
@@ -26,7 +29,14 @@ fn a_key_has_256_bytes_that_only_its_owner_reads() {
     for path in [&one, &two] {
         let output = keygen(&["-k", text(path)]);
         assert_eq!(output.status.code(), Some(0), "{}", said(&output));
-        assert_eq!(fs::metadata(path).expect("it was made").permissions().mode() & 0o7777, 0o400);
+        assert_eq!(
+            fs::metadata(path)
+                .expect("it was made")
+                .permissions()
+                .mode()
+                & 0o7777,
+            0o400
+        );
     }
     let (one, two) = (fs::read(one).expect("ours"), fs::read(two).expect("ours"));
     assert_eq!((one.len(), two.len()), (256, 256));
@@ -36,11 +46,33 @@ fn a_key_has_256_bytes_that_only_its_owner_reads() {
 #[test]
 fn the_size_can_be_chosen_within_limits_and_old_options_are_accepted() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    for (size, code) in [("127", 1), ("128", 0), ("4096", 0), ("4097", 1), ("-1", 1), ("x", 1)] {
+    for (size, code) in [
+        ("127", 1),
+        ("128", 0),
+        ("4096", 0),
+        ("4097", 1),
+        ("-1", 1),
+        ("x", 1),
+    ] {
         let path = directory.path().join(format!("key{size}"));
-        let output = keygen(&["-l", "-r", "/dev/urandom", "-s", size, "--key-file", text(&path)]);
-        assert_eq!(output.status.code(), Some(code), "{size}: {}", said(&output));
-        let bytes = fs::metadata(&path).map(|metadata| metadata.len().to_string()).ok();
+        let output = keygen(&[
+            "-l",
+            "-r",
+            "/dev/urandom",
+            "-s",
+            size,
+            "--key-file",
+            text(&path),
+        ]);
+        assert_eq!(
+            output.status.code(),
+            Some(code),
+            "{size}: {}",
+            said(&output)
+        );
+        let bytes = fs::metadata(&path)
+            .map(|metadata| metadata.len().to_string())
+            .ok();
         assert_eq!(bytes.as_deref(), (code == 0).then_some(size));
     }
 }
@@ -52,10 +84,17 @@ fn an_existing_file_is_never_overwritten() {
     fs::write(&path, "precious").expect("ours");
     let output = keygen(&["-k", text(&path)]);
     assert_eq!(output.status.code(), Some(2));
-    assert!(said(&output).contains("already exists and is not overwritten"), "{}", said(&output));
+    assert!(
+        said(&output).contains("already exists and is not overwritten"),
+        "{}",
+        said(&output)
+    );
     assert_eq!(fs::read(&path).expect("still there"), b"precious");
 
-    let (link, target) = (directory.path().join("link"), directory.path().join("target"));
+    let (link, target) = (
+        directory.path().join("link"),
+        directory.path().join("target"),
+    );
     symlink(&target, &link).expect("ours");
     assert_eq!(keygen(&["-k", text(&link)]).status.code(), Some(2));
     assert!(!target.exists(), "a dangling link is not followed");

@@ -9,7 +9,9 @@ use std::{
 };
 
 use config::{edit::ConfigText, invitation::InvitationLine};
-use ipc::admin::{self, Command, Error, ErrorKind, Event, EventKind, Health, Members, NetworkFault, Wait};
+use ipc::admin::{
+    self, Command, Error, ErrorKind, Event, EventKind, Health, Members, NetworkFault, Wait,
+};
 use protocol::arbiter::ArbiterKey;
 use samples::{check_bytes, check_equal, check_words};
 use serde::{Serialize, de::DeserializeOwned};
@@ -31,7 +33,11 @@ fn check_json(name: &str, example: &Value) -> Vec<Value> {
         let sample = serde_json::from_slice(&text).expect("a sample is JSON");
         let (before, now) = (fields(&sample), fields(example));
         let lost: Vec<_> = before.difference(&now).collect();
-        assert!(lost.is_empty(), "{}: removed, renamed or retyped: {lost:#?}", path.display());
+        assert!(
+            lost.is_empty(),
+            "{}: removed, renamed or retyped: {lost:#?}",
+            path.display()
+        );
         sample
     };
     samples::files(&format!("{name}.json"), format!("{example:#}\n").as_bytes())
@@ -52,11 +58,19 @@ fn fields(document: &Value) -> BTreeSet<String> {
             Value::Number(_) => "integer",
             Value::String(_) => "string",
             Value::Array(elements) => {
-                open.extend(elements.iter().map(|element| (format!("{path}[]"), element)));
+                open.extend(
+                    elements
+                        .iter()
+                        .map(|element| (format!("{path}[]"), element)),
+                );
                 "array"
             }
             Value::Object(fields) => {
-                open.extend(fields.iter().map(|(name, value)| (format!("{path}.{name}"), value)));
+                open.extend(
+                    fields
+                        .iter()
+                        .map(|(name, value)| (format!("{path}.{name}"), value)),
+                );
                 "object"
             }
         };
@@ -69,7 +83,9 @@ fn fields(document: &Value) -> BTreeSet<String> {
 fn a_field_may_be_added_but_not_removed_renamed_or_retyped() {
     let sample = fields(&json!({ "nodes": [{ "id": 1, "name": null }] }));
     let is_kept = |now| sample.is_subset(&fields(&now));
-    assert!(is_kept(json!({ "nodes": [{ "id": 7, "name": "a", "votes": 1 }], "more": true })));
+    assert!(is_kept(
+        json!({ "nodes": [{ "id": 7, "name": "a", "votes": 1 }], "more": true })
+    ));
     assert!(!is_kept(json!({ "nodes": [{ "id": 1 }] })));
     assert!(!is_kept(json!({ "members": [{ "id": 1, "name": null }] })));
     for id in [json!("1"), json!(1.5), json!(null), json!([1])] {
@@ -82,26 +98,47 @@ fn a_field_may_be_added_but_not_removed_renamed_or_retyped() {
 fn check_type<T: Debug + DeserializeOwned + Serialize>(name: &str, example: Value) {
     let example: T = from_value(example).expect("the example has this type");
     let shown = format!("{example:#?}");
-    let is_empty = |line: &&str| ["None,", "[],", "{},"].iter().any(|end| line.ends_with(end));
-    assert_eq!(shown.lines().find(is_empty), None, "{name}: a field needs an example");
+    let is_empty = |line: &&str| {
+        ["None,", "[],", "{},"]
+            .iter()
+            .any(|end| line.ends_with(end))
+    };
+    assert_eq!(
+        shown.lines().find(is_empty),
+        None,
+        "{name}: a field needs an example"
+    );
     for sample in check_json(&format!("api/{name}"), &to_value(example).expect("JSON")) {
         let read: T = from_value(sample.clone()).unwrap_or_else(|error| panic!("{name}: {error}"));
-        assert!(contains(&to_value(read).expect("JSON"), &sample), "{name}: a value is lost: {sample}");
+        assert!(
+            contains(&to_value(read).expect("JSON"), &sample),
+            "{name}: a value is lost: {sample}"
+        );
     }
 }
 
 fn contains(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
-        (Value::Object(_), Value::Object(part)) => part.iter().all(|(name, it)| contains(&whole[name], it)),
+        (Value::Object(_), Value::Object(part)) => {
+            part.iter().all(|(name, it)| contains(&whole[name], it))
+        }
         (Value::Array(whole), Value::Array(part)) => {
-            whole.len() == part.len() && whole.iter().zip(part).all(|(whole, part)| contains(whole, part))
+            whole.len() == part.len()
+                && whole
+                    .iter()
+                    .zip(part)
+                    .all(|(whole, part)| contains(whole, part))
         }
         _ => whole == part,
     }
 }
 
 fn full_state() -> Value {
-    let (ring, address, counts) = (json!({ "nodeid": 1, "seq": 2 }), "192.0.2.1:5405", json!({ "name": 1 }));
+    let (ring, address, counts) = (
+        json!({ "nodeid": 1, "seq": 2 }),
+        "192.0.2.1:5405",
+        json!({ "name": 1 }),
+    );
     let link = json!({
         "address": address, "heard_ms_ago": 1, "refused_ms_ago": 2, "rtt_us": 3, "mtu_bytes": 4, "quality": "good",
     });
@@ -151,7 +188,10 @@ fn answers_of_earlier_releases_are_read() {
         json!({ "local": full_state(), "others": [full_state()], "missing": [3] }),
     );
     check_type::<Health>("health", json!({}));
-    check_type::<Error>("error", json!({ "kind": "rejected", "rejections": { "2": ["text"] } }));
+    check_type::<Error>(
+        "error",
+        json!({ "kind": "rejected", "rejections": { "2": ["text"] } }),
+    );
 
     // A new variant does not compile here until it has an example.
     let waits = ["start", "ring", "token", "sync", "device", "leases"];
@@ -162,7 +202,13 @@ fn answers_of_earlier_releases_are_read() {
              | Wait::Device
              | Wait::Leases { .. }
              | Wait::Unknown)| ();
-    let faults = ["interface_down", "no_carrier", "no_address", "no_route", "filtered"];
+    let faults = [
+        "interface_down",
+        "no_carrier",
+        "no_address",
+        "no_route",
+        "filtered",
+    ];
     let _ = |(NetworkFault::InterfaceDown
              | NetworkFault::NoCarrier
              | NetworkFault::NoAddress
@@ -181,7 +227,10 @@ fn answers_of_earlier_releases_are_read() {
     check_words("api/quorum-options", admin::QuorumOption::ALL);
     check_words("api/qualities", admin::Quality::ALL);
     check_words("api/checks", admin::Check::ALL);
-    check_words("json/diagnosis-causes", diagnosis::Cause::ALL.iter().map(|cause| cause.code()));
+    check_words(
+        "json/diagnosis-causes",
+        diagnosis::Cause::ALL.iter().map(|cause| cause.code()),
+    );
 }
 
 #[test]
@@ -207,7 +256,10 @@ fn a_state_with_the_words_and_fields_of_a_later_release_is_read() {
     let mut state = full_state();
     make_later(&mut state);
     let state: admin::NodeState = from_value(state).expect("it is read");
-    assert_eq!((&state.host.network[0].fault, state.name(2)), (&Some(NetworkFault::Unknown), Some("beta")));
+    assert_eq!(
+        (&state.host.network[0].fault, state.name(2)),
+        (&Some(NetworkFault::Unknown), Some("beta"))
+    );
 }
 
 #[test]
@@ -224,17 +276,32 @@ fn commands_of_earlier_releases_are_read() {
         { "command": "force_quorum" },
     ]);
     // The error lists all commands in backticks.
-    let error = from_value::<Command>(json!({ "command": "" })).expect_err("no command").to_string();
+    let error = from_value::<Command>(json!({ "command": "" }))
+        .expect_err("no command")
+        .to_string();
     let all: BTreeSet<&str> = error.split('`').skip(3).step_by(2).collect();
-    let named = commands.as_array().into_iter().flatten().filter_map(|command| command["command"].as_str());
-    assert_eq!(named.collect::<BTreeSet<_>>(), all, "each command needs an example");
+    let named = commands
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|command| command["command"].as_str());
+    assert_eq!(
+        named.collect::<BTreeSet<_>>(),
+        all,
+        "each command needs an example"
+    );
     check_type::<Vec<Command>>("commands", commands);
 }
 
 /// A cluster that has just lost its third node, and has a full disk, a client and an arbiter.
 fn add_troubles(daemon: &mut Daemon) {
-    let time_ms =
-        u64::try_from(SystemTime::UNIX_EPOCH.elapsed().expect("a clock").as_millis()).expect("this era");
+    let time_ms = u64::try_from(
+        SystemTime::UNIX_EPOCH
+            .elapsed()
+            .expect("a clock")
+            .as_millis(),
+    )
+    .expect("this era");
     let Members { local, others, .. } = &mut daemon.admin;
     for state in std::iter::once(local).chain(others) {
         let (node, run, ring) = (state.node, state.run, state.view.ring);
@@ -250,14 +317,24 @@ fn add_troubles(daemon: &mut Daemon) {
             lasted_ms: Some(1_000),
             ..Event::default()
         };
-        let formed =
-            Event { members: vec![1, 2], ..event(9_900, EventKind::Ring, admin::Cause::Unreachable) };
-        state.events = vec![event(10_000, EventKind::PeerDown, admin::Cause::Silent), formed];
+        let formed = Event {
+            members: vec![1, 2],
+            ..event(9_900, EventKind::Ring, admin::Cause::Unreachable)
+        };
+        state.events = vec![
+            event(10_000, EventKind::PeerDown, admin::Cause::Silent),
+            formed,
+        ];
         (state.host.time_ms, state.monotonic_ms) = (time_ms, 100_000);
         state.host.state_error = Some("No space left on device".into());
-        state.host.disk =
-            Some(admin::Disk { error: state.host.state_error.clone(), ..admin::Disk::default() });
-        state.host.files = Some(admin::Files { key_age_s: Some(1), ..admin::Files::default() });
+        state.host.disk = Some(admin::Disk {
+            error: state.host.state_error.clone(),
+            ..admin::Disk::default()
+        });
+        state.host.files = Some(admin::Files {
+            key_age_s: Some(1),
+            ..admin::Files::default()
+        });
         state.host.config.key = Some("0123456789abcdef".into());
         state.host.clients.push(admin::LocalClient::default());
         let arbiter = admin::Arbiter {
@@ -265,7 +342,10 @@ fn add_troubles(daemon: &mut Daemon) {
             addresses: vec![([192, 0, 2, 9], 5403).into()],
             ..admin::Arbiter::default()
         };
-        let device = admin::Device { arbiters: vec![arbiter], ..admin::Device::default() };
+        let device = admin::Device {
+            arbiters: vec![arbiter],
+            ..admin::Device::default()
+        };
         state.quorum.as_mut().expect("there is a provider").device = Some(device);
     }
 }
@@ -277,15 +357,26 @@ fn the_json_of_earlier_releases_is_still_printed() {
     let path = |name| directory.path().join(name).to_string_lossy().into_owned();
     // Otherwise `key status` would read this machine's key.
     assert!(
-        start(env!("CARGO_BIN_EXE_corosync-keygen"), &["-k", &path("authkey")])
-            .wait()
-            .expect("our child")
-            .success()
+        start(
+            env!("CARGO_BIN_EXE_corosync-keygen"),
+            &["-k", &path("authkey")]
+        )
+        .wait()
+        .expect("our child")
+        .success()
     );
-    daemon.map.insert("totem.keyfile".to_owned(), path("authkey").as_str().into());
-    fs::write(path("old.conf"), "totem {\n version: 2\n transport: knet\n token: 900\n}\n").expect("written");
-    let (report, convert) =
-        (format!("report {}", path("report.html")), format!("convert {}", path("old.conf")));
+    daemon
+        .map
+        .insert("totem.keyfile".to_owned(), path("authkey").as_str().into());
+    fs::write(
+        path("old.conf"),
+        "totem {\n version: 2\n transport: knet\n token: 900\n}\n",
+    )
+    .expect("written");
+    let (report, convert) = (
+        format!("report {}", path("report.html")),
+        format!("convert {}", path("old.conf")),
+    );
     let lines = [
         ("status", "status"),
         ("doctor", "doctor"),
@@ -309,7 +400,8 @@ fn the_json_of_earlier_releases_is_still_printed() {
     for (name, line) in lines {
         let arguments: Vec<&str> = line.split(' ').chain(["--json"]).collect();
         let (_, text, said) = outcome(&daemon.tool(TOOL, &arguments));
-        let value: Value = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{line}: {text}{said}"));
+        let value: Value =
+            serde_json::from_str(&text).unwrap_or_else(|_| panic!("{line}: {text}{said}"));
         assert_eq!(
             (&value["format_version"], value["error"].is_string()),
             (&json!(1), name == "error"),
@@ -319,20 +411,56 @@ fn the_json_of_earlier_releases_is_still_printed() {
     }
 
     // These need real daemons or machines, or print no JSON.
-    let without = ["bench", "init", "restart", "takeover", "lock", "completions"];
-    let (_, help, _) = outcome(&start(TOOL, &["--help"]).wait_with_output().expect("our child"));
+    let without = [
+        "bench",
+        "init",
+        "restart",
+        "takeover",
+        "lock",
+        "completions",
+    ];
+    let (_, help, _) = outcome(
+        &start(TOOL, &["--help"])
+            .wait_with_output()
+            .expect("our child"),
+    );
     let groups = help.split("\nOptions:").next().unwrap_or_default();
-    let listed: BTreeSet<&str> =
-        groups.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).collect();
-    let covered = lines.iter().filter_map(|(_, line)| line.split(' ').next()).chain(without);
+    let listed: BTreeSet<&str> = groups
+        .lines()
+        .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
+        .collect();
+    let covered = lines
+        .iter()
+        .filter_map(|(_, line)| line.split(' ').next())
+        .chain(without);
     assert_eq!(listed, covered.collect(), "each command needs an example");
 
     let others = [
-        ("cfgtool-links", env!("CARGO_BIN_EXE_corosync-cfgtool"), &["-s"][..]),
-        ("cfgtool-nodes", env!("CARGO_BIN_EXE_corosync-cfgtool"), &["-n"]),
-        ("cfgtool-addresses", env!("CARGO_BIN_EXE_corosync-cfgtool"), &["-a", "2"]),
-        ("cmapctl", env!("CARGO_BIN_EXE_corosync-cmapctl"), &["totem.tok"]),
-        ("quorumtool", env!("CARGO_BIN_EXE_corosync-quorumtool"), &["-s"]),
+        (
+            "cfgtool-links",
+            env!("CARGO_BIN_EXE_corosync-cfgtool"),
+            &["-s"][..],
+        ),
+        (
+            "cfgtool-nodes",
+            env!("CARGO_BIN_EXE_corosync-cfgtool"),
+            &["-n"],
+        ),
+        (
+            "cfgtool-addresses",
+            env!("CARGO_BIN_EXE_corosync-cfgtool"),
+            &["-a", "2"],
+        ),
+        (
+            "cmapctl",
+            env!("CARGO_BIN_EXE_corosync-cmapctl"),
+            &["totem.tok"],
+        ),
+        (
+            "quorumtool",
+            env!("CARGO_BIN_EXE_corosync-quorumtool"),
+            &["-s"],
+        ),
     ];
     for (name, tool, arguments) in others {
         let (_, text, said) = outcome(&daemon.tool(tool, &[arguments, &["--json"]].concat()));
@@ -346,16 +474,37 @@ fn the_json_of_earlier_releases_is_still_printed() {
 #[test]
 fn invitations_of_earlier_releases_are_read() {
     let addresses = [(0, "192.0.2.1:5405"), (1, "[2001:db8::1]:5406")];
-    let addresses = addresses.map(|(link, address)| (link, address.parse().expect("an address"))).into();
-    let node = InvitationLine { secret: Zeroizing::new([1; 16]), addresses };
+    let addresses = addresses
+        .map(|(link, address)| (link, address.parse().expect("an address")))
+        .into();
+    let node = InvitationLine {
+        secret: Zeroizing::new([1; 16]),
+        addresses,
+    };
     check_bytes("join/invitations", &[], [node.to_text()], |text| {
-        Some(InvitationLine::from_text(str::from_utf8(text).ok()?).ok()?.to_text().into())
+        Some(
+            InvitationLine::from_text(str::from_utf8(text).ok()?)
+                .ok()?
+                .to_text()
+                .into(),
+        )
     });
     // An arbiter's state directory has nothing but these.
     let arbiter = arbiter::Invitation::new("sample", ArbiterKey::new(Zeroizing::new([2; 32])));
-    check_bytes("arbiter/invitations", &[], [arbiter.to_text().as_bytes()], |text| {
-        Some(arbiter::Invitation::from_text(str::from_utf8(text).ok()?).ok()?.to_text().as_bytes().into())
-    });
+    check_bytes(
+        "arbiter/invitations",
+        &[],
+        [arbiter.to_text().as_bytes()],
+        |text| {
+            Some(
+                arbiter::Invitation::from_text(str::from_utf8(text).ok()?)
+                    .ok()?
+                    .to_text()
+                    .as_bytes()
+                    .into(),
+            )
+        },
+    );
 }
 
 /// Nodes compare their files by a hash of this text.
@@ -371,7 +520,10 @@ fn the_shared_settings_of_earlier_releases_are_the_same_text() {
             "totem {\ntoken: 900\nkeyfile: k\n}\nnodelist {\nnode {\nnodeid: 1\nring0_addr: a\n}\n}\n",
         ),
     ];
-    let shared =
-        files.map(|(name, text)| ConfigText::new(text, Path::new(name)).expect("valid").shared_settings());
+    let shared = files.map(|(name, text)| {
+        ConfigText::new(text, Path::new(name))
+            .expect("valid")
+            .shared_settings()
+    });
     check_equal("wire/shared-settings", shared);
 }

@@ -39,7 +39,10 @@ impl Cluster {
         for &node in nodes {
             self.disks += 1;
             let history = self.records.get(&node).cloned().unwrap_or_default();
-            self.nodes.insert(node, NodeVotes::new(file(options, node), history, DiskId(self.disks)));
+            self.nodes.insert(
+                node,
+                NodeVotes::new(file(options, node), history, DiskId(self.disks)),
+            );
             self.write(node);
         }
     }
@@ -53,16 +56,23 @@ impl Cluster {
     fn write(&mut self, node: u32) -> bool {
         let record = self.nodes[&node].stored_votes(ClusterId::default(), Duration::ZERO);
         let has_room = !self.full.contains(&node);
-        self.records.extend(has_room.then_some((node, VoteHistory::Stored(record))));
+        self.records
+            .extend(has_room.then_some((node, VoteHistory::Stored(record))));
         has_room
     }
 
     /// Forms a ring and lets it settle. Returns whether it has quorum.
     fn ring(&mut self, members: &[u32]) -> bool {
         self.ring = members.to_vec();
-        let reports: Vec<VoteReport> = members.iter().map(|node| self.nodes[node].vote_report()).collect();
+        let reports: Vec<VoteReport> = members
+            .iter()
+            .map(|node| self.nodes[node].vote_report())
+            .collect();
         for node in members {
-            self.nodes.get_mut(node).expect("it runs").assemble(reports.clone());
+            self.nodes
+                .get_mut(node)
+                .expect("it runs")
+                .assemble(reports.clone());
         }
         self.store()
     }
@@ -70,25 +80,44 @@ impl Cluster {
     /// The same with the vote of the quorum device.
     fn ring_with_device(&mut self, members: &[u32]) -> bool {
         self.ring(members);
-        self.send(&Change::Device(device(true))).expect("it is taken")
+        self.send(&Change::Device(device(true)))
+            .expect("it is taken")
     }
 
     fn store(&mut self) -> bool {
         let mut announced = Vec::new();
         loop {
-            let writers: Vec<u32> = self.ring.clone().into_iter().filter(|node| self.write(*node)).collect();
-            let proposal = self.state().proposal().filter(|proposal| !announced.contains(*proposal));
-            let Some(proposal) = proposal.cloned() else { return self.state().verdict().is_quorate() };
+            let writers: Vec<u32> = self
+                .ring
+                .clone()
+                .into_iter()
+                .filter(|node| self.write(*node))
+                .collect();
+            let proposal = self
+                .state()
+                .proposal()
+                .filter(|proposal| !announced.contains(*proposal));
+            let Some(proposal) = proposal.cloned() else {
+                return self.state().verdict().is_quorate();
+            };
             for node in writers {
-                self.deliver(node, &Change::Stored(Arc::clone(&proposal))).expect("it is taken");
+                self.deliver(node, &Change::Stored(Arc::clone(&proposal)))
+                    .expect("it is taken");
             }
             announced.push(proposal);
         }
     }
 
     fn deliver(&mut self, sender: u32, change: &Change) -> Result<Verdict, Refusal> {
-        let members = self.nodes.iter_mut().filter(|(node, _)| self.ring.contains(node));
-        deliver(&mut members.map(|(_, votes)| votes).collect::<Vec<_>>(), sender, change)
+        let members = self
+            .nodes
+            .iter_mut()
+            .filter(|(node, _)| self.ring.contains(node));
+        deliver(
+            &mut members.map(|(_, votes)| votes).collect::<Vec<_>>(),
+            sender,
+            change,
+        )
     }
 
     /// The first member sends a change. Returns whether the ring has quorum then.
@@ -99,7 +128,12 @@ impl Cluster {
 
     /// The members that this file lists reload it. Returns whether the ring has quorum then.
     fn reload(&mut self, options: &Options) -> bool {
-        for node in self.ring.clone().into_iter().filter(|node| ids(options).contains(node)) {
+        for node in self
+            .ring
+            .clone()
+            .into_iter()
+            .filter(|node| ids(options).contains(node))
+        {
             let votes = self.nodes.get_mut(&node).expect("it runs");
             let change = votes.wish(&file(options, node));
             votes.reconfigure(file(options, node));
@@ -127,7 +161,10 @@ fn ids(options: &Options) -> Vec<u32> {
 
 /// The same options for these nodes.
 fn listing(nodes: &[u32], options: &Options) -> Options {
-    Options { nodes: nodes.iter().map(|&node| Voter { node, votes: 1 }).collect(), ..options.clone() }
+    Options {
+        nodes: nodes.iter().map(|&node| Voter { node, votes: 1 }).collect(),
+        ..options.clone()
+    }
 }
 
 /// Three nodes, of which one has five votes.
@@ -138,20 +175,29 @@ fn heavy(node: u32) -> Options {
 }
 
 fn pair() -> Options {
-    Options { two_node: true, ..options(2) }
+    Options {
+        two_node: true,
+        ..options(2)
+    }
 }
 
 #[test]
 fn a_listed_node_becomes_a_voter_when_it_is_a_member() {
     let mut cluster = Cluster::of(&options(3));
     assert!(cluster.reload(&options(6)));
-    assert_eq!((cluster.expected(), cluster.waiting()), (3, Some(Obstacle::NotJoined(vec![4, 5, 6]))));
+    assert_eq!(
+        (cluster.expected(), cluster.waiting()),
+        (3, Some(Obstacle::NotJoined(vec![4, 5, 6])))
+    );
     assert!(cluster.ring(&[1, 2]), "a failure is survived as before");
     cluster.start(&[4], &options(6));
     assert!(!cluster.ring(&[3, 4]), "it has no vote yet");
     assert_eq!(cluster.state().tally().without_vote(), [4]);
     assert!(cluster.ring(&[1, 2, 3, 4]));
-    assert_eq!((cluster.expected(), cluster.state().tally().without_vote()), (4, vec![]));
+    assert_eq!(
+        (cluster.expected(), cluster.state().tally().without_vote()),
+        (4, vec![])
+    );
     assert!(cluster.reload(&options(4)));
     assert_eq!(cluster.waiting(), None);
 }
@@ -180,8 +226,14 @@ fn a_single_node_does_not_depend_on_the_device_of_the_pair_that_it_will_be() {
 fn a_file_that_would_end_quorum_waits_and_can_be_taken_back() {
     let mut cluster = Cluster::of(&options(3));
     cluster.ring(&[1, 2]);
-    let obstacle = Some(Obstacle::LosesQuorum { total: 2, quorum: 4 });
-    assert_eq!(cluster.state().obstacle(&settings(&heavy(3)).voter_set), obstacle);
+    let obstacle = Some(Obstacle::LosesQuorum {
+        total: 2,
+        quorum: 4,
+    });
+    assert_eq!(
+        cluster.state().obstacle(&settings(&heavy(3)).voter_set),
+        obstacle
+    );
     assert!(cluster.reload(&heavy(3)));
     assert_eq!((cluster.expected(), cluster.waiting()), (3, obstacle));
     assert!(cluster.reload(&options(3)));
@@ -190,12 +242,19 @@ fn a_file_that_would_end_quorum_waits_and_can_be_taken_back() {
     cluster.reload(&heavy(3));
     cluster.start(&[3], &heavy(3));
     assert!(cluster.ring(&[1, 2, 3]));
-    assert_eq!((cluster.expected(), cluster.waiting()), (7, None), "it applies as soon as it can");
+    assert_eq!(
+        (cluster.expected(), cluster.waiting()),
+        (7, None),
+        "it applies as soon as it can"
+    );
 }
 
 #[test]
 fn a_partition_without_quorum_changes_nothing() {
-    let tie_breaker = |node| Options { tie_breaker: Some(TieBreaker::List([node].into())), ..options(4) };
+    let tie_breaker = |node| Options {
+        tie_breaker: Some(TieBreaker::List([node].into())),
+        ..options(4)
+    };
     let mut cluster = Cluster::of(&options(4));
     for half in [[1, 2], [3, 4]] {
         cluster.ring(&half);
@@ -216,7 +275,10 @@ fn the_stored_voter_set_holds_at_a_start() {
     assert!(cluster.ring(&[1, 2, 3]) && !cluster.ring(&[4, 5]));
     cluster.start(&[3], &shorter);
     assert!(cluster.ring(&[3, 4, 5]));
-    assert!(cluster.ring(&[4, 5]) && !cluster.ring(&[1, 2, 3]), "with quorum, the files are followed");
+    assert!(
+        cluster.ring(&[4, 5]) && !cluster.ring(&[1, 2, 3]),
+        "with quorum, the files are followed"
+    );
 }
 
 #[test]
@@ -224,7 +286,10 @@ fn one_stray_file_changes_nothing() {
     let mut cluster = Cluster::of(&options(3));
     cluster.start(&[1], &heavy(1));
     assert!(cluster.ring(&[1, 2, 3]));
-    assert_eq!((cluster.expected(), cluster.waiting()), (3, Some(Obstacle::FilesDiffer(vec![2, 3]))));
+    assert_eq!(
+        (cluster.expected(), cluster.waiting()),
+        (3, Some(Obstacle::FilesDiffer(vec![2, 3])))
+    );
     // Nor does a file that only lists the node that has it.
     cluster.start(&[1], &options(1));
     assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[2, 3]));
@@ -262,7 +327,10 @@ fn a_proposal_is_in_force_beside_the_old_set_until_enough_disks_have_it() {
     assert_eq!(cluster.waiting(), Some(Obstacle::NotStored(vec![2, 3])));
     assert!(!cluster.ring(&[1]) && !cluster.ring(&[2, 3]) && cluster.ring(&[1, 2]));
     cluster.start(&[2, 3], &heavy(1));
-    assert!(cluster.ring(&[2, 3]) && !cluster.ring(&[1]), "they have forgotten it");
+    assert!(
+        cluster.ring(&[2, 3]) && !cluster.ring(&[1]),
+        "they have forgotten it"
+    );
 
     // One full disk holds up nothing.
     cluster.full = vec![3];
@@ -279,7 +347,10 @@ fn proposals_that_no_disk_stores_do_not_pile_up() {
     for votes in (2..).take(KnownSets::PENDING_MAX) {
         assert_eq!(cluster.send(&with(votes)), Ok(true));
     }
-    assert_eq!(cluster.send(&with(99)), Err(Obstacle::TooManyPending.into()));
+    assert_eq!(
+        cluster.send(&with(99)),
+        Err(Obstacle::TooManyPending.into())
+    );
     cluster.full.clear();
     assert!(cluster.ring(&[1, 2, 3]));
     assert_eq!(cluster.state().known().pending, []);
@@ -290,7 +361,10 @@ fn the_device_is_no_witness() {
     let mut cluster = Cluster::of(&with_device());
     assert!(cluster.ring_with_device(&[1]));
     assert!(cluster.reload(&options(1)), "the survivor keeps quorum");
-    assert_eq!((cluster.expected(), cluster.waiting()), (3, Some(Obstacle::OthersCouldWin(vec![2]))));
+    assert_eq!(
+        (cluster.expected(), cluster.waiting()),
+        (3, Some(Obstacle::OthersCouldWin(vec![2])))
+    );
     assert_eq!(cluster.send(&Change::Force), Ok(true));
     assert_eq!((cluster.expected(), cluster.waiting()), (1, None));
 }
@@ -299,7 +373,10 @@ fn the_device_is_no_witness() {
 fn a_new_device_has_no_votes_in_the_old_voter_set() {
     let mut cluster = Cluster::of(&options(3));
     cluster.ring_with_device(&[3]);
-    assert!(!cluster.reload(&Options { device: Some(DeviceOptions::default()), ..options(3) }));
+    assert!(!cluster.reload(&Options {
+        device: Some(DeviceOptions::default()),
+        ..options(3)
+    }));
 }
 
 #[test]
@@ -315,7 +392,8 @@ fn a_new_state_directory_has_no_vote_until_a_ring_with_quorum_gives_it_one() {
 fn all_nodes_together_have_quorum_with_new_state_directories() {
     for (count, lost) in [(2, &[2][..]), (3, &[1, 2]), (4, &[3, 4])] {
         let mut cluster = Cluster::of(&options(count));
-        lost.iter().for_each(|node| cluster.replace(*node, &options(count)));
+        lost.iter()
+            .for_each(|node| cluster.replace(*node, &options(count)));
         assert!(cluster.ring(&ids(&options(count))), "{count} nodes");
         assert_eq!(cluster.waiting(), None);
     }
@@ -328,7 +406,9 @@ fn new_machines_do_not_revive_the_voter_set_of_a_stale_node() {
     cluster.reload(&options(7));
     cluster.start(&[4, 5, 6, 7], &options(7));
     cluster.ring(&[1, 2, 4, 5, 6, 7]);
-    [1, 2].into_iter().for_each(|node| cluster.replace(node, &options(7)));
+    [1, 2]
+        .into_iter()
+        .for_each(|node| cluster.replace(node, &options(7)));
     assert!(cluster.ring(&[4, 5, 6, 7]) && !cluster.ring(&[1, 2, 3]));
 }
 
@@ -361,7 +441,10 @@ fn an_absent_founder_is_expected_and_votes_once_a_ring_with_quorum_has_seen_it()
     assert_eq!((cluster.expected(), cluster.waiting()), (3, None));
     assert!(!cluster.ring(&[2, 3]));
     cluster.full = vec![1, 2, 3];
-    assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[2, 3]), "even before that is stored");
+    assert!(
+        cluster.ring(&[1, 2, 3]) && cluster.ring(&[2, 3]),
+        "even before that is stored"
+    );
 }
 
 #[test]
@@ -380,7 +463,10 @@ fn only_nodes_that_agree_and_were_in_no_cluster_found_one() {
 fn a_node_that_was_added_founds_no_cluster_by_listing_only_itself() {
     let alone = listing(&[3], &options(3));
     let joined = StoredVotes::joining(ClusterId::default(), DiskId(99));
-    for (history, is_quorate) in [(VoteHistory::Stored(joined), false), (VoteHistory::Unreadable, true)] {
+    for (history, is_quorate) in [
+        (VoteHistory::Stored(joined), false),
+        (VoteHistory::Unreadable, true),
+    ] {
         let mut cluster = Cluster::blank(&options(3));
         cluster.records.insert(3, history);
         cluster.start(&[3], &alone);
@@ -390,10 +476,16 @@ fn a_node_that_was_added_founds_no_cluster_by_listing_only_itself() {
 
 #[test]
 fn force_restores_quorum_in_one_step_and_ends_when_the_nodes_return() {
-    let waits = Options { wait_for_all: Some(true), ..options(5) };
-    for change in
-        [Change::Force, Change::Expected(2), Change::Expected(3), Change::Votes { node: 1, votes: 3 }]
-    {
+    let waits = Options {
+        wait_for_all: Some(true),
+        ..options(5)
+    };
+    for change in [
+        Change::Force,
+        Change::Expected(2),
+        Change::Expected(3),
+        Change::Votes { node: 1, votes: 3 },
+    ] {
         let mut cluster = Cluster::of(&waits);
         assert!(!cluster.ring(&[1, 2]));
         assert_eq!(cluster.send(&change), Ok(true));
@@ -401,10 +493,16 @@ fn force_restores_quorum_in_one_step_and_ends_when_the_nodes_return() {
             assert_eq!(cluster.expected(), expected);
         }
         cluster.start(&[1, 2], &waits);
-        assert!(cluster.ring(&[1, 2]) || change == Change::Expected(3), "{change:?} survives a restart");
+        assert!(
+            cluster.ring(&[1, 2]) || change == Change::Expected(3),
+            "{change:?} survives a restart"
+        );
         assert!(cluster.ring(&[1, 2, 3]));
         assert_eq!(cluster.expected(), 3);
-        assert!(cluster.ring(&[1, 2]) && !cluster.ring(&[3, 4, 5]), "{change:?}");
+        assert!(
+            cluster.ring(&[1, 2]) && !cluster.ring(&[3, 4, 5]),
+            "{change:?}"
+        );
         assert!(cluster.ring(&[1, 2, 3, 4, 5]));
         assert_eq!(cluster.expected(), 5);
     }
@@ -414,7 +512,9 @@ fn force_restores_quorum_in_one_step_and_ends_when_the_nodes_return() {
 fn force_outranks_changes_that_only_the_absent_nodes_know() {
     let mut cluster = Cluster::of(&options(5));
     cluster.ring(&[2, 3, 4, 5]);
-    [6, 7].into_iter().for_each(|expected| assert_eq!(cluster.send(&Change::Expected(expected)), Ok(true)));
+    [6, 7]
+        .into_iter()
+        .for_each(|expected| assert_eq!(cluster.send(&Change::Expected(expected)), Ok(true)));
     cluster.ring(&[1]);
     assert_eq!(cluster.send(&Change::Force), Ok(true));
     assert!(cluster.ring(&[1, 2]));
@@ -426,8 +526,14 @@ fn values_that_would_give_no_quorum_force_nothing() {
     cluster.ring(&[1, 2]);
     let short = |total, quorum| Err(Obstacle::LosesQuorum { total, quorum }.into());
     assert_eq!(cluster.send(&Change::Expected(4)), short(2, 3));
-    assert_eq!(cluster.send(&Change::Votes { node: 1, votes: 2 }), short(3, 4));
-    assert_eq!(cluster.send(&Change::Expected(6)), Err(Obstacle::NoQuorum.into()));
+    assert_eq!(
+        cluster.send(&Change::Votes { node: 1, votes: 2 }),
+        short(3, 4)
+    );
+    assert_eq!(
+        cluster.send(&Change::Expected(6)),
+        Err(Obstacle::NoQuorum.into())
+    );
     assert_eq!(cluster.send(&Change::Expected(5)), Ok(false));
 }
 
@@ -443,7 +549,10 @@ fn a_majority_lowers_the_expected_votes_without_force() {
 #[test]
 fn votes_of_an_operator_last_until_the_next_reload() {
     for tracking in [false, true] {
-        let options = Options { expected_votes_tracking: tracking, ..options(3) };
+        let options = Options {
+            expected_votes_tracking: tracking,
+            ..options(3)
+        };
         let mut cluster = Cluster::of(&options);
         assert_eq!(cluster.send(&Change::Expected(5)), Ok(true));
         cluster.start(&[1, 2], &options);
@@ -451,7 +560,11 @@ fn votes_of_an_operator_last_until_the_next_reload() {
         assert_eq!(cluster.expected(), 5);
         cluster.start(&[1, 2, 3], &options);
         assert!(!cluster.ring(&[1, 2]) && cluster.ring(&[1, 2, 3]));
-        assert_eq!(cluster.expected(), if tracking { 5 } else { 3 }, "all have read their files again");
+        assert_eq!(
+            cluster.expected(),
+            if tracking { 5 } else { 3 },
+            "all have read their files again"
+        );
         assert_eq!(cluster.send(&Change::Expected(4)), Ok(true));
         assert_eq!(cluster.expected(), 4);
         cluster.reload(&options);
@@ -461,7 +574,11 @@ fn votes_of_an_operator_last_until_the_next_reload() {
 
 #[test]
 fn a_reload_takes_no_quorum_from_the_last_men() {
-    let options = Options { last_man_standing: true, expected_votes_tracking: true, ..options(5) };
+    let options = Options {
+        last_man_standing: true,
+        expected_votes_tracking: true,
+        ..options(5)
+    };
     let mut cluster = Cluster::of(&options);
     for members in [&[1, 2, 3][..], &[1, 2]] {
         cluster.ring(members);
@@ -469,7 +586,10 @@ fn a_reload_takes_no_quorum_from_the_last_men() {
     }
     assert!(cluster.reload(&options));
     cluster.start(&[1, 2, 3, 4, 5], &options);
-    assert!(cluster.ring(&[1, 2]) && !cluster.ring(&[3, 4, 5]), "nor does a restart");
+    assert!(
+        cluster.ring(&[1, 2]) && !cluster.ring(&[3, 4, 5]),
+        "nor does a restart"
+    );
     assert!(cluster.ring(&[1, 2, 3]));
     assert_eq!(cluster.expected(), 3);
 }
@@ -489,7 +609,10 @@ fn one_of_a_pair_goes_on_when_the_other_is_taken_from_the_list() {
 
 #[test]
 fn waiting_for_all_does_not_wait_for_nodes_that_no_file_lists() {
-    let old = Options { wait_for_all: Some(true), ..options(5) };
+    let old = Options {
+        wait_for_all: Some(true),
+        ..options(5)
+    };
     let mut cluster = Cluster::of(&old);
     cluster.start(&[3, 4, 5], &old);
     assert!(!cluster.ring(&[3, 4, 5]));
@@ -524,7 +647,10 @@ fn one_of_three_nodes_does_not_remove_the_others() {
 fn the_votes_of_the_device_grow_with_the_nodes_that_have_joined() {
     let mut cluster = Cluster::of(&with_device());
     cluster.ring_with_device(&[1, 2]);
-    cluster.reload(&Options { device: Some(DeviceOptions::default()), ..options(3) });
+    cluster.reload(&Options {
+        device: Some(DeviceOptions::default()),
+        ..options(3)
+    });
     assert!(cluster.ring(&[1, 2]), "without the device");
     assert_eq!(cluster.expected(), 3);
 }
@@ -536,7 +662,10 @@ fn a_survivor_without_votes_can_be_forced() {
     let mut cluster = Cluster::of(&options);
     cluster.ring(&[3]);
     assert_eq!(cluster.send(&Change::Force), Ok(true));
-    assert!(cluster.ring(&[1, 2, 3]) && !cluster.ring(&[3]), "until voters return");
+    assert!(
+        cluster.ring(&[1, 2, 3]) && !cluster.ring(&[3]),
+        "until voters return"
+    );
 }
 
 #[test]
@@ -571,8 +700,14 @@ fn a_node_that_has_missed_a_change_follows_it_although_it_had_quorum() {
 #[test]
 fn a_cluster_is_the_same_until_its_name_or_both_its_key_and_its_nodes_change() {
     let id = |name, key, nodes| ClusterId { name, key, nodes };
-    let same = [id(1, 1, 1), id(1, 2, 1), id(1, 1, 2), id(1, 2, 2), id(2, 1, 1)]
-        .map(|other| id(1, 1, 1).is_same(other));
+    let same = [
+        id(1, 1, 1),
+        id(1, 2, 1),
+        id(1, 1, 2),
+        id(1, 2, 2),
+        id(2, 1, 1),
+    ]
+    .map(|other| id(1, 1, 1).is_same(other));
     assert_eq!(same, [true, true, true, false, false]);
 }
 
@@ -586,30 +721,68 @@ fn a_voter_set_is_read_as_it_is_written() {
         "version=0.1 expected=2 tie_breaker=highest 1:1 2:1",
         "version=0.1 expected=2 tie_breaker=2,1 1:1 2:1",
     ] {
-        assert_eq!(text.parse::<VoterSet>().map(|set| set.to_string()).as_deref(), Ok(text));
+        assert_eq!(
+            text.parse::<VoterSet>()
+                .map(|set| set.to_string())
+                .as_deref(),
+            Ok(text)
+        );
     }
-    for text in
-        ["", "1:1", "version=1 1:1", "version=0.1 1", "version=0.1 1:1:x", "version=0.1 device=-1 1:1"]
-    {
-        assert_eq!(text.parse::<VoterSet>(), Err(VotesError::Malformed), "{text}");
+    for text in [
+        "",
+        "1:1",
+        "version=1 1:1",
+        "version=0.1 1",
+        "version=0.1 1:1:x",
+        "version=0.1 device=-1 1:1",
+    ] {
+        assert_eq!(
+            text.parse::<VoterSet>(),
+            Err(VotesError::Malformed),
+            "{text}"
+        );
     }
-    assert_eq!("version=0.1 1:1 1:2".parse::<VoterSet>(), Err(VotesError::Twice(1)));
+    assert_eq!(
+        "version=0.1 1:1 1:2".parse::<VoterSet>(),
+        Err(VotesError::Twice(1))
+    );
     let with_seats = |count: usize| {
-        let seats: String =
-            (1..=count).flat_map(|node| [" ".to_owned(), node.to_string(), ":1".to_owned()]).collect();
+        let seats: String = (1..=count)
+            .flat_map(|node| [" ".to_owned(), node.to_string(), ":1".to_owned()])
+            .collect();
         format!("version=0.1{seats}").parse::<VoterSet>().err()
     };
-    assert_eq!([with_seats(1_024), with_seats(1_025)], [None, Some(VotesError::TooLarge)]);
+    assert_eq!(
+        [with_seats(1_024), with_seats(1_025)],
+        [None, Some(VotesError::TooLarge)]
+    );
 }
 
 #[test]
 fn a_forced_voter_set_depends_on_no_device_and_no_absent_votes() {
-    let device = Some(DeviceOptions { master_wins: true, ..DeviceOptions::default() });
-    for options in [Options { device, ..options(3) }, Options { expected_votes: Some(5), ..options(3) }] {
+    let device = Some(DeviceOptions {
+        master_wins: true,
+        ..DeviceOptions::default()
+    });
+    for options in [
+        Options {
+            device,
+            ..options(3)
+        },
+        Options {
+            expected_votes: Some(5),
+            ..options(3)
+        },
+    ] {
         let mut cluster = Cluster::of(&options);
         assert!(!cluster.ring(&[1]));
         cluster.deliver(1, &Change::Force).expect("it is taken");
-        let forced = cluster.state().known().decided.as_ref().expect("it is decided");
+        let forced = cluster
+            .state()
+            .known()
+            .decided
+            .as_ref()
+            .expect("it is decided");
         assert_eq!(forced.rules(), &Rules::default());
     }
 }
@@ -619,7 +792,10 @@ fn a_new_ring_alone_changes_no_voter_set() {
     let mut cluster = Cluster::of(&options(3));
     let before = cluster.state().known().clone();
     cluster.ring(&[1, 2]);
-    assert_eq!((cluster.state().known(), cluster.state().members().len()), (&before, 2));
+    assert_eq!(
+        (cluster.state().known(), cluster.state().members().len()),
+        (&before, 2)
+    );
 }
 
 #[test]
@@ -636,22 +812,44 @@ fn a_running_majority_outranks_all_changes_of_a_forced_node() {
     cluster.start(&[1, 2, 3], &options(3));
     cluster.full = vec![1, 2, 3];
     cluster.ring(&[1, 2, 3]);
-    assert_eq!(cluster.state().known().decided.as_ref().map(|set| set.seats().len()), Some(3));
+    assert_eq!(
+        cluster
+            .state()
+            .known()
+            .decided
+            .as_ref()
+            .map(|set| set.seats().len()),
+        Some(3)
+    );
 }
 
 #[test]
 fn a_decision_ends_the_proposals_of_its_version() {
     let set = |text: &str| Arc::new(text.parse::<VoterSet>().expect("valid"));
-    let decided = KnownSets { decided: Some(set("version=0.2 1:1")), pending: Vec::new() };
-    let behind =
-        KnownSets { decided: Some(set("version=0.1 1:1 2:1")), pending: vec![set("version=0.2 2:1")] };
+    let decided = KnownSets {
+        decided: Some(set("version=0.2 1:1")),
+        pending: Vec::new(),
+    };
+    let behind = KnownSets {
+        decided: Some(set("version=0.1 1:1 2:1")),
+        pending: vec![set("version=0.2 2:1")],
+    };
     assert_eq!(KnownSets::union([&decided, &behind].into_iter()), decided);
-    assert_eq!((decided.decided_number(), KnownSets::default().decided_number()), (2, 0));
+    assert_eq!(
+        (
+            decided.decided_number(),
+            KnownSets::default().decided_number()
+        ),
+        (2, 0)
+    );
 }
 
 #[test]
 fn only_a_device_makes_founders_wait_for_more_than_quorum() {
-    for (options, obstacle) in [(with_device(), Some(Obstacle::NotFounded)), (options(2), None)] {
+    for (options, obstacle) in [
+        (with_device(), Some(Obstacle::NotFounded)),
+        (options(2), None),
+    ] {
         let mut cluster = Cluster::blank(&options);
         assert!(!cluster.ring(&[1]));
         assert_eq!(cluster.waiting(), obstacle);
@@ -665,20 +863,35 @@ fn a_file_waits_for_its_own_obstacle_while_another_one_is_not_stored() {
     cluster.full = vec![2];
     cluster.reload(&heavy(1));
     assert_eq!(cluster.waiting(), Some(Obstacle::NotStored(vec![2])));
-    assert!(Obstacle::NotStored(vec![2, 3]).to_string().contains("on nodes 2, 3;"));
+    assert!(
+        Obstacle::NotStored(vec![2, 3])
+            .to_string()
+            .contains("on nodes 2, 3;")
+    );
     cluster.reload(&heavy(3));
-    assert!(matches!(cluster.waiting(), Some(Obstacle::LosesQuorum { .. })));
+    assert!(matches!(
+        cluster.waiting(),
+        Some(Obstacle::LosesQuorum { .. })
+    ));
 }
 
 #[test]
 fn a_node_remembers_its_file_before_the_others_have_heard_of_it() {
     let mut cluster = Cluster::of(&options(3));
-    let (votes, larger) = (cluster.nodes.get_mut(&1).expect("it runs"), file(&options(4), 1));
+    let (votes, larger) = (
+        cluster.nodes.get_mut(&1).expect("it runs"),
+        file(&options(4), 1),
+    );
     let _unsent = votes.wish(&larger);
     votes.reconfigure(larger.clone());
-    cluster.send(&Change::CancelWaitForAll).expect("it is taken");
+    cluster
+        .send(&Change::CancelWaitForAll)
+        .expect("it is taken");
     let votes = &cluster.nodes[&1];
-    assert_eq!((votes.vote_report().wish, votes.settings()), (Wish::of(&larger), &larger));
+    assert_eq!(
+        (votes.vote_report().wish, votes.settings()),
+        (Wish::of(&larger), &larger)
+    );
     assert_eq!(votes.expected_max(), 3);
 }
 
@@ -687,7 +900,9 @@ fn a_node_without_votes_does_not_lack_them() {
     let mut options = options(3);
     options.nodes[2].votes = 0;
     let mut cluster = Cluster::of(&options);
-    [2, 3].into_iter().for_each(|node| cluster.replace(node, &options));
+    [2, 3]
+        .into_iter()
+        .for_each(|node| cluster.replace(node, &options));
     cluster.ring(&[2, 3]);
     let reports = [1, 3].map(|node| cluster.nodes[&node].vote_report());
     assert_eq!(Tally::of(&reports).without_vote(), [0; 0]);
@@ -697,33 +912,70 @@ fn a_node_without_votes_does_not_lack_them() {
 fn a_member_that_had_no_quorum_ends_no_wait_for_all() {
     let mut cluster = Cluster::of(&options(3));
     assert!(!cluster.ring(&[1]));
-    cluster.start(&[2], &Options { wait_for_all: Some(true), ..options(3) });
+    cluster.start(
+        &[2],
+        &Options {
+            wait_for_all: Some(true),
+            ..options(3)
+        },
+    );
     assert!(!cluster.ring(&[1, 2]));
 }
 
 #[test]
 fn a_special_reason_is_given_before_a_plain_majority() {
-    let mut cluster = Cluster::of(&Options { tie_breaker: Some(TieBreaker::Lowest), ..options(4) });
+    let mut cluster = Cluster::of(&Options {
+        tie_breaker: Some(TieBreaker::Lowest),
+        ..options(4)
+    });
     cluster.ring(&[1, 2]);
     cluster.full = vec![1, 2];
     cluster.reload(&options(3));
-    assert_eq!(cluster.state().verdict().reason, Reason::TieWon { holder: 1 });
+    assert_eq!(
+        cluster.state().verdict().reason,
+        Reason::TieWon { holder: 1 }
+    );
 }
 
 #[test]
 fn the_longest_voter_set_fits_its_limit() {
-    let nodes = || (0..).map(|index| u32::MAX - index).take(VoterSet::VOTERS_MAX);
-    let seats = nodes().map(|node| Seat { node, votes: 2_000_000, disk: Some(DiskId(u64::MAX)) }).collect();
-    let rules = Rules { tie_breaker: Some(TieBreaker::List(nodes().collect())), ..Rules::default() };
-    let bytes = VoterSet::new(seats, rules).expect("valid").to_string().len();
-    assert!((bytes..bytes * 11 / 10).contains(&VoterSet::TEXT_BYTES_MAX), "{bytes}");
+    let nodes = || {
+        (0..)
+            .map(|index| u32::MAX - index)
+            .take(VoterSet::VOTERS_MAX)
+    };
+    let seats = nodes()
+        .map(|node| Seat {
+            node,
+            votes: 2_000_000,
+            disk: Some(DiskId(u64::MAX)),
+        })
+        .collect();
+    let rules = Rules {
+        tie_breaker: Some(TieBreaker::List(nodes().collect())),
+        ..Rules::default()
+    };
+    let bytes = VoterSet::new(seats, rules)
+        .expect("valid")
+        .to_string()
+        .len();
+    assert!(
+        (bytes..bytes * 11 / 10).contains(&VoterSet::TEXT_BYTES_MAX),
+        "{bytes}"
+    );
 }
 
 #[test]
 fn exactly_half_of_the_votes_or_of_the_nodes_may_remove_the_others() {
     for (votes, staying) in [(&[3, 1, 1, 1][..], &[1][..]), (&[1, 1, 3, 3], &[1, 2])] {
-        let nodes = (1..).zip(votes).map(|(node, &votes)| Voter { node, votes }).collect();
-        let mut cluster = Cluster::of(&Options { nodes, ..options(4) });
+        let nodes = (1..)
+            .zip(votes)
+            .map(|(node, &votes)| Voter { node, votes })
+            .collect();
+        let mut cluster = Cluster::of(&Options {
+            nodes,
+            ..options(4)
+        });
         cluster.reload(&listing(staying, &options(4)));
         assert!(cluster.ring(staying), "{votes:?}");
     }
@@ -732,29 +984,45 @@ fn exactly_half_of_the_votes_or_of_the_nodes_may_remove_the_others() {
 #[test]
 fn a_file_whose_nodes_are_all_there_has_its_own_rules() {
     let mut cluster = Cluster::of(&options(2));
-    cluster.reload(&Options { two_node: true, ..options(2) });
+    cluster.reload(&Options {
+        two_node: true,
+        ..options(2)
+    });
     assert!(cluster.ring(&[1]));
 }
 
 #[test]
 fn a_device_without_votes_is_no_master() {
     let mut cluster = Cluster::of(&options(3));
-    cluster.send(&Change::Device(Device { master_wins: true, ..device(true) })).expect("it is taken");
+    cluster
+        .send(&Change::Device(Device {
+            master_wins: true,
+            ..device(true)
+        }))
+        .expect("it is taken");
     assert!(!cluster.state().tally().sets()[0].rules().master_wins);
 }
 
 #[test]
 fn a_node_without_votes_breaks_no_tie() {
-    let set: VoterSet = "version=0.1 tie_breaker=lowest 1:0 2:1 3:1".parse().expect("valid");
+    let set: VoterSet = "version=0.1 tie_breaker=lowest 1:0 2:1 3:1"
+        .parse()
+        .expect("valid");
     assert_eq!(set.tie_breaker_node(), Some(2));
 }
 
 #[test]
 fn nodes_that_leave_together_stop_at_the_floor() {
-    let options = Options { allow_downscale: true, expected_votes: Some(4), ..options(5) };
+    let options = Options {
+        allow_downscale: true,
+        expected_votes: Some(4),
+        ..options(5)
+    };
     let mut cluster = Cluster::of(&options);
     for node in [4, 5] {
-        cluster.deliver(node, &Change::Leaving).expect("it is taken");
+        cluster
+            .deliver(node, &Change::Leaving)
+            .expect("it is taken");
     }
     cluster.store();
     assert_eq!(cluster.expected(), 4);

@@ -34,7 +34,9 @@ impl Lock {
 
     fn acquire(&self, timeout: f64) -> PyResult<Call> {
         let timeout = duration(timeout)?;
-        Ok(self.request(move |lock| timeout.map_or_else(|| lock.lock(), |timeout| lock.lock_within(timeout))))
+        Ok(self.request(move |lock| {
+            timeout.map_or_else(|| lock.lock(), |timeout| lock.lock_within(timeout))
+        }))
     }
 
     fn try_acquire(&self) -> Call {
@@ -58,7 +60,12 @@ impl Lock {
         let slot = Arc::clone(&self.0);
         self.0.call(|lock| {
             let guard = ask(lock);
-            async move { guard.await.map(|guard| Guard { token: guard.token(), slot: slot.adopt(guard) }) }
+            async move {
+                guard.await.map(|guard| Guard {
+                    token: guard.token(),
+                    slot: slot.adopt(guard),
+                })
+            }
         })
     }
 }

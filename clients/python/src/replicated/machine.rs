@@ -39,7 +39,8 @@ impl Replicated {
         timeout: f64,
     ) -> PyResult<Self> {
         let machine = Machine(Arc::new(Mutex::new(Some(machine))));
-        let replica = replicated::Replicated::open_with(name, machine.clone(), &options(instance, timeout)?);
+        let replica =
+            replicated::Replicated::open_with(name, machine.clone(), &options(instance, timeout)?);
         Ok(Self {
             slot: Slot::new(replica.map_err(|error| refused(py, error))?),
             machine,
@@ -57,9 +58,13 @@ impl Replicated {
 
     fn read(&self, read: Py<PyAny>) -> Call {
         self.slot.call(|replica| {
-            let result =
-                replica.read(move |machine| machine.enter(|object| read.call1(object.py(), (object,))));
-            async { result.await?.ok_or_else(|| Error::Failed("the replica is closed".to_owned())) }
+            let result = replica
+                .read(move |machine| machine.enter(|object| read.call1(object.py(), (object,))));
+            async {
+                result
+                    .await?
+                    .ok_or_else(|| Error::Failed("the replica is closed".to_owned()))
+            }
         })
     }
 
@@ -84,14 +89,19 @@ impl Replicated {
 
 impl Machine {
     fn enter<T>(&self, act: impl FnOnce(&Bound<'_, PyAny>) -> T) -> Option<T> {
-        lock(&self.0).as_ref().map(|object| Python::attach(|py| act(object.bind(py))))
+        lock(&self.0)
+            .as_ref()
+            .map(|object| Python::attach(|py| act(object.bind(py))))
     }
 
     /// After an exception, the state may be half changed. So this prints the traceback, and ends the replica as a panic does.
     fn run<T>(&self, act: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<T>) -> T {
-        let result = self
-            .enter(|object| act(object).map_err(|error| error.write_unraisable(object.py(), Some(object))));
-        result.and_then(Result::ok).unwrap_or_else(|| resume_unwind(Box::new(())))
+        let result = self.enter(|object| {
+            act(object).map_err(|error| error.write_unraisable(object.py(), Some(object)))
+        });
+        result
+            .and_then(Result::ok)
+            .unwrap_or_else(|| resume_unwind(Box::new(())))
     }
 }
 
@@ -100,27 +110,46 @@ impl StateMachine for Machine {
     type Output = ByteBuf;
 
     fn apply(&mut self, command: ByteBuf) -> ByteBuf {
-        self.run(|object| encode(&object.call_method1("apply", (Json(command).to_python(object.py())?,))?))
+        self.run(|object| {
+            encode(&object.call_method1("apply", (Json(command).to_python(object.py())?,))?)
+        })
     }
 
     fn snapshot(&self) -> Snapshot {
-        self.run(|object| Ok(object.call_method0("snapshot")?.extract::<&[u8]>()?.to_vec().into()))
+        self.run(|object| {
+            Ok(object
+                .call_method0("snapshot")?
+                .extract::<&[u8]>()?
+                .to_vec()
+                .into())
+        })
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
-        self.run(|object| object.call_method1("restore", (PyBytes::new(object.py(), snapshot),)).map(drop));
+        self.run(|object| {
+            object
+                .call_method1("restore", (PyBytes::new(object.py(), snapshot),))
+                .map(drop)
+        });
         Ok(())
     }
 }
 
 fn encode(value: &Bound<'_, PyAny>) -> PyResult<ByteBuf> {
-    let text: String = value.py().import("json")?.call_method1("dumps", (value,))?.extract()?;
+    let text: String = value
+        .py()
+        .import("json")?
+        .call_method1("dumps", (value,))?
+        .extract()?;
     Ok(text.into_bytes().into())
 }
 
 impl ToPython for Json {
     fn to_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        Ok(py.import("json")?.call_method1("loads", (PyBytes::new(py, &self.0),))?.unbind())
+        Ok(py
+            .import("json")?
+            .call_method1("loads", (PyBytes::new(py, &self.0),))?
+            .unbind())
     }
 }
 

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use corosync_client::replicated::{self, Change};
-use pyo3::{IntoPyObjectExt as _, exceptions::PyStopAsyncIteration, prelude::*, types::IntoPyDict as _};
+use pyo3::{
+    IntoPyObjectExt as _, exceptions::PyStopAsyncIteration, prelude::*, types::IntoPyDict as _,
+};
 
 use super::{Close as _, Slot, options, reason, refused};
 use crate::{
@@ -49,8 +51,13 @@ impl Map {
 
     #[pyo3(signature = (key, expected, new))]
     fn compare_and_set(&self, key: &[u8], expected: Option<&[u8]>, new: Option<&[u8]>) -> Call {
-        let (key, expected, new) = (key.to_vec(), expected.map(<[u8]>::to_vec), new.map(<[u8]>::to_vec));
-        self.0.call(move |map| map.compare_and_set(key, expected.as_deref(), new.as_deref()))
+        let (key, expected, new) = (
+            key.to_vec(),
+            expected.map(<[u8]>::to_vec),
+            new.map(<[u8]>::to_vec),
+        );
+        self.0
+            .call(move |map| map.compare_and_set(key, expected.as_deref(), new.as_deref()))
     }
 
     fn watch(&self, prefix: &[u8]) -> Call {
@@ -83,7 +90,13 @@ impl Watch {
     fn __anext__(&self) -> Call {
         let next = Arc::clone(&self.0).run(replicated::Watch::next);
         Call::new(async {
-            next.await.map_err(|fault| if matches!(fault, Fault::Closed) { Fault::End } else { fault })
+            next.await.map_err(|fault| {
+                if matches!(fault, Fault::Closed) {
+                    Fault::End
+                } else {
+                    fault
+                }
+            })
         })
     }
 
@@ -120,7 +133,9 @@ impl ToPython for Vec<(Vec<u8>, Vec<u8>)> {
 impl ToPython for Change {
     fn to_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         match self {
-            Self::Reset(items) => instance!(py, "corosync.replicated", "Reset", (items.to_python(py)?,)),
+            Self::Reset(items) => {
+                instance!(py, "corosync.replicated", "Reset", (items.to_python(py)?,))
+            }
             Self::Put(key, value) => instance!(py, "corosync.replicated", "Put", (key, value)),
             Self::Delete(key) => instance!(py, "corosync.replicated", "Delete", (key,)),
         }

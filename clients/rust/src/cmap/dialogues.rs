@@ -20,7 +20,13 @@ pub(super) struct Keys {
 
 impl Keys {
     pub(super) fn new(prefix: &str) -> Self {
-        Self { request: Request::IterInit { prefix: prefix.into() }, entries: Vec::new(), outcome: Ok(()) }
+        Self {
+            request: Request::IterInit {
+                prefix: prefix.into(),
+            },
+            entries: Vec::new(),
+            outcome: Ok(()),
+        }
     }
 
     fn go_on(&mut self, reply: Reply) -> Result<Step<Vec<Entry>>, CsError> {
@@ -34,13 +40,17 @@ impl Keys {
                 Ok(Step::Again)
             }
             (&Request::IterNext { handle }, Reply::IterNext(Err(code))) => {
-                self.outcome = if code == CsError::NoSections { Ok(()) } else { Err(code) };
+                self.outcome = if code == CsError::NoSections {
+                    Ok(())
+                } else {
+                    Err(code)
+                };
                 self.request = Request::IterFinalize { handle };
                 Ok(Step::Again)
             }
-            (Request::IterFinalize { .. }, Reply::IterFinalize(_)) => {
-                self.outcome.map(|()| Step::Done(std::mem::take(&mut self.entries)))
-            }
+            (Request::IterFinalize { .. }, Reply::IterFinalize(_)) => self
+                .outcome
+                .map(|()| Step::Done(std::mem::take(&mut self.entries))),
             _ => Err(CsError::Library),
         }
     }
@@ -70,13 +80,20 @@ pub(super) struct Entries {
 
 impl Entries {
     pub(super) fn new(prefix: &str) -> Self {
-        Self { keys: Keys::new(prefix), left: Vec::new(), current: None, entries: Vec::new() }
+        Self {
+            keys: Keys::new(prefix),
+            left: Vec::new(),
+            current: None,
+            entries: Vec::new(),
+        }
     }
 
     fn go_on(&mut self, reply: Reply) -> Result<Step<Vec<(Key, Value)>>, CsError> {
         match self.current.take() {
             None => match self.keys.go_on(reply)? {
-                Step::Done(keys) => self.left = keys.into_iter().rev().map(|entry| entry.key).collect(),
+                Step::Done(keys) => {
+                    self.left = keys.into_iter().rev().map(|entry| entry.key).collect()
+                }
                 Step::Again => return Ok(Step::Again),
                 Step::Later => return Ok(Step::Later),
             },
@@ -90,8 +107,13 @@ impl Entries {
                 _ => return Err(CsError::Library),
             },
         }
-        let Some(key) = self.left.pop() else { return Ok(Step::Done(std::mem::take(&mut self.entries))) };
-        let request = Request::Get { key: (&key).into(), room: ROOM };
+        let Some(key) = self.left.pop() else {
+            return Ok(Step::Done(std::mem::take(&mut self.entries)));
+        };
+        let request = Request::Get {
+            key: (&key).into(),
+            room: ROOM,
+        };
         self.current = Some((key, request));
         Ok(Step::Again)
     }
@@ -101,7 +123,9 @@ impl Dialogue<Cmap> for Entries {
     type Output = Vec<(Key, Value)>;
 
     fn request(&self) -> &Request {
-        self.current.as_ref().map_or(self.keys.request(), |(_, request)| request)
+        self.current
+            .as_ref()
+            .map_or(self.keys.request(), |(_, request)| request)
     }
 
     fn handle_reply(&mut self, reply: Result<Reply, CsError>) -> Result<Step<Self::Output>, Error> {

@@ -5,7 +5,9 @@ use ipc::{
     client::Urgency,
     message::{
         CsError,
-        cpg::{ATOMIC_MESSAGE_BYTES_MAX, Address, Fragment, GroupName, IterationKind, Reply, Request},
+        cpg::{
+            ATOMIC_MESSAGE_BYTES_MAX, Address, Fragment, GroupName, IterationKind, Reply, Request,
+        },
     },
 };
 
@@ -25,8 +27,15 @@ pub(super) struct Iterate {
 impl Iterate {
     pub(super) fn new(kind: IterationKind, group: Option<GroupName>) -> Self {
         let group = group.or_else(|| GroupName::new(b""));
-        let request = Request::IterationInitialize { group, kind: Some(kind) };
-        Self { request, entries: Vec::new(), outcome: Ok(()) }
+        let request = Request::IterationInitialize {
+            group,
+            kind: Some(kind),
+        };
+        Self {
+            request,
+            entries: Vec::new(),
+            outcome: Ok(()),
+        }
     }
 }
 
@@ -38,24 +47,30 @@ impl Dialogue<Cpg> for Iterate {
     }
 
     fn handle_reply(&mut self, reply: Result<Reply, CsError>) -> Result<Step<Self::Output>, Error> {
-        step(reply.and_then(|reply| match (&self.request, reply) {
-            (Request::IterationInitialize { .. }, Reply::IterationInitialize(handle)) => {
-                self.request = Request::IterationNext { handle: handle? };
-                Ok(Step::Again)
+        step(reply.and_then(|reply| {
+            match (&self.request, reply) {
+                (Request::IterationInitialize { .. }, Reply::IterationInitialize(handle)) => {
+                    self.request = Request::IterationNext { handle: handle? };
+                    Ok(Step::Again)
+                }
+                (Request::IterationNext { .. }, Reply::IterationNext(Ok(entry))) => {
+                    self.entries.push(entry);
+                    Ok(Step::Again)
+                }
+                (&Request::IterationNext { handle }, Reply::IterationNext(Err(code))) => {
+                    self.outcome = if code == CsError::NoSections {
+                        Ok(())
+                    } else {
+                        Err(code)
+                    };
+                    self.request = Request::IterationFinalize { handle };
+                    Ok(Step::Again)
+                }
+                (Request::IterationFinalize { .. }, Reply::IterationFinalize(_)) => self
+                    .outcome
+                    .map(|()| Step::Done(std::mem::take(&mut self.entries))),
+                _ => Err(CsError::Library),
             }
-            (Request::IterationNext { .. }, Reply::IterationNext(Ok(entry))) => {
-                self.entries.push(entry);
-                Ok(Step::Again)
-            }
-            (&Request::IterationNext { handle }, Reply::IterationNext(Err(code))) => {
-                self.outcome = if code == CsError::NoSections { Ok(()) } else { Err(code) };
-                self.request = Request::IterationFinalize { handle };
-                Ok(Step::Again)
-            }
-            (Request::IterationFinalize { .. }, Reply::IterationFinalize(_)) => {
-                self.outcome.map(|()| Step::Done(std::mem::take(&mut self.entries)))
-            }
-            _ => Err(CsError::Library),
         }))
     }
 }
@@ -73,10 +88,19 @@ pub(super) struct Fragments {
 impl Fragments {
     /// For messages larger than [`ATOMIC_MESSAGE_BYTES_MAX`].
     pub(super) fn new(guarantee: Guarantee, message: Bytes) -> Result<Self, Error> {
-        let too_big = |_| Error::TooBig { bytes: message.len(), max: u32::MAX as usize };
+        let too_big = |_| Error::TooBig {
+            bytes: message.len(),
+            max: u32::MAX as usize,
+        };
         let message_bytes = u32::try_from(message.len()).map_err(too_big)?;
         let request = fragment(guarantee, &message, message_bytes, 0);
-        Ok(Self { guarantee, message, message_bytes, start: 0, request })
+        Ok(Self {
+            guarantee,
+            message,
+            message_bytes,
+            start: 0,
+            request,
+        })
     }
 
     fn go_to(&mut self, start: usize) {

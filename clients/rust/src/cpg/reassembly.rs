@@ -24,18 +24,48 @@ impl Reassembly {
     /// Stores fragments. Returns complete messages and all other events.
     pub(super) fn handle(&mut self, event: cpg::Event) -> Option<Event> {
         match event {
-            cpg::Event::PartialDeliver { group, nodeid, pid, message_bytes, kind, fragment } => {
+            cpg::Event::PartialDeliver {
+                group,
+                nodeid,
+                pid,
+                message_bytes,
+                kind,
+                fragment,
+            } => {
                 let message = self.add((nodeid, pid), message_bytes as usize, kind, &fragment)?;
-                Some(Event::Deliver { group, nodeid, pid, message })
+                Some(Event::Deliver {
+                    group,
+                    nodeid,
+                    pid,
+                    message,
+                })
             }
-            cpg::Event::Deliver { group, nodeid, pid, message } => {
-                Some(Event::Deliver { group, nodeid, pid, message })
-            }
-            cpg::Event::ConfigurationChange { group, members, joined, left } => {
+            cpg::Event::Deliver {
+                group,
+                nodeid,
+                pid,
+                message,
+            } => Some(Event::Deliver {
+                group,
+                nodeid,
+                pid,
+                message,
+            }),
+            cpg::Event::ConfigurationChange {
+                group,
+                members,
+                joined,
+                left,
+            } => {
                 for gone in &left {
                     self.messages.remove(&(gone.nodeid, gone.pid));
                 }
-                Some(Event::ConfigurationChange { group, members, joined, left })
+                Some(Event::ConfigurationChange {
+                    group,
+                    members,
+                    joined,
+                    left,
+                })
             }
             cpg::Event::TotemConfigurationChange { ring, members } => {
                 Some(Event::TotemConfigurationChange { ring, members })
@@ -45,9 +75,21 @@ impl Reassembly {
 
     /// Adds a fragment. Returns the message if it is complete. A sender that was interrupted starts again with a first
     /// fragment.
-    fn add(&mut self, sender: (u32, u32), bytes: usize, kind: Fragment, fragment: &[u8]) -> Option<Bytes> {
+    fn add(
+        &mut self,
+        sender: (u32, u32),
+        bytes: usize,
+        kind: Fragment,
+        fragment: &[u8],
+    ) -> Option<Bytes> {
         if kind == Fragment::First {
-            self.messages.insert(sender, Message { bytes, data: Vec::new() });
+            self.messages.insert(
+                sender,
+                Message {
+                    bytes,
+                    data: Vec::new(),
+                },
+            );
         }
         // Without a first fragment, this client joined in the middle of the message.
         let message = self.messages.get_mut(&sender)?;
@@ -76,7 +118,10 @@ mod tests {
         assert_eq!(reassembly.add(SENDER, 5, Fragment::First, b"ab"), None);
         assert_eq!(reassembly.add((2, 9), 9, Fragment::First, b"xy"), None);
         assert_eq!(reassembly.add(SENDER, 5, Fragment::Continued, b"cd"), None);
-        assert_eq!(reassembly.add(SENDER, 5, Fragment::Last, b"e").as_deref(), Some(&b"abcde"[..]));
+        assert_eq!(
+            reassembly.add(SENDER, 5, Fragment::Last, b"e").as_deref(),
+            Some(&b"abcde"[..])
+        );
         assert_eq!(reassembly.add((2, 9), 9, Fragment::Last, b"z"), None);
     }
 

@@ -120,7 +120,11 @@ impl<T> Receiver<T> {
             if !mailbox.items.is_empty() || mailbox.is_closed {
                 return Poll::Ready(mailbox.items.pop_front());
             }
-            if !mailbox.wakers.iter().any(|waker| waker.will_wake(context.waker())) {
+            if !mailbox
+                .wakers
+                .iter()
+                .any(|waker| waker.will_wake(context.waker()))
+            {
                 // Calls that were dropped leave their wakers. Those that still wait register again.
                 let stale = if mailbox.wakers.len() < WAKERS_MAX {
                     Vec::new()

@@ -61,23 +61,42 @@ struct Inbox<S> {
 }
 
 impl<S: Served> Handle<S> {
-    pub(super) fn open(kind: &str, name: &str, options: &Options, mut served: S) -> Result<Arc<Self>, Error> {
+    pub(super) fn open(
+        kind: &str,
+        name: &str,
+        options: &Options,
+        mut served: S,
+    ) -> Result<Arc<Self>, Error> {
         let group = GroupName::new(format!("{kind}/{name}").as_bytes())
             .filter(|_| (1..=NAME_BYTES_MAX).contains(&name.len()));
         let group = group.ok_or_else(|| {
-            Error::Invalid(format!("a name has 1 to {NAME_BYTES_MAX} bytes, not {}", name.len()))
+            Error::Invalid(format!(
+                "a name has 1 to {NAME_BYTES_MAX} bytes, not {}",
+                name.len()
+            ))
         })?;
-        let doorbell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map_err(system)?;
-        let inbox = Mutex::new(Inbox { jobs: Vec::new(), waits_for: Some(Wait::Daemon), end: None });
+        let doorbell =
+            eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map_err(system)?;
+        let inbox = Mutex::new(Inbox {
+            jobs: Vec::new(),
+            waits_for: Some(Wait::Daemon),
+            end: None,
+        });
         let shared = Arc::new(Shared { inbox, doorbell });
         let (running, ended) = mpsc::channel();
         let instance = options.instance.clone();
-        let mut driver =
-            Driver { shared: Arc::clone(&shared), instance, group, link: None, connecting: None };
+        let mut driver = Driver {
+            shared: Arc::clone(&shared),
+            instance,
+            group,
+            link: None,
+            connecting: None,
+        };
         let work = move || {
             let result = catch_unwind(AssertUnwindSafe(|| driver.run(&mut served)));
-            let result =
-                result.unwrap_or_else(|_| Err(Error::Failed("the state machine has panicked".to_owned())));
+            let result = result.unwrap_or_else(|_| {
+                Err(Error::Failed("the state machine has panicked".to_owned()))
+            });
             let mut inbox = lock(&driver.shared.inbox);
             inbox.end = result.err().or(inbox.end.take());
             let jobs = std::mem::take(&mut inbox.jobs);
@@ -85,7 +104,10 @@ impl<S: Served> Handle<S> {
             // This fails the open calls.
             drop((jobs, driver, served, running));
         };
-        thread::Builder::new().name(format!("corosync-{kind}")).spawn(work).map_err(system)?;
+        thread::Builder::new()
+            .name(format!("corosync-{kind}"))
+            .spawn(work)
+            .map_err(system)?;
         Ok(Arc::new(Self {
             shared,
             process: std::process::id(),
@@ -199,7 +221,10 @@ impl<S: Served> Driver<S> {
             served.finish();
             if is_closed {
                 // The leave follows the messages.
-                return Ok(self.link.as_ref().map_or(Ok(()), |link| link.member.leave(self.group))?);
+                return Ok(self
+                    .link
+                    .as_ref()
+                    .map_or(Ok(()), |link| link.member.leave(self.group))?);
             }
             self.sleep(sleep)?;
         }
@@ -209,7 +234,8 @@ impl<S: Served> Driver<S> {
     fn connect(&mut self) -> Result<(), Error> {
         if self.link.is_none() && self.connecting.is_none() {
             let (sender, receiver) = mpsc::channel();
-            let (shared, instance, group) = (Arc::clone(&self.shared), self.instance.clone(), self.group);
+            let (shared, instance, group) =
+                (Arc::clone(&self.shared), self.instance.clone(), self.group);
             let work = move || {
                 let link = Link::open(instance.as_deref(), group);
                 if link.as_ref().is_err_and(crate::Error::is_transient) {
@@ -221,7 +247,11 @@ impl<S: Served> Driver<S> {
             thread::Builder::new().spawn(work).map_err(system)?;
             self.connecting = Some(receiver);
         }
-        let Some(link) = self.connecting.as_ref().and_then(|receiver| receiver.try_recv().ok()) else {
+        let Some(link) = self
+            .connecting
+            .as_ref()
+            .and_then(|receiver| receiver.try_recv().ok())
+        else {
             return Ok(());
         };
         self.connecting = None;
@@ -247,7 +277,9 @@ impl<S: Served> Driver<S> {
         };
         let mut count = 0;
         while count < EVENTS_PER_TURN {
-            let Some(event) = link.member.dispatch(Some(Duration::ZERO))? else { break };
+            let Some(event) = link.member.dispatch(Some(Duration::ZERO))? else {
+                break;
+            };
             participant.handle_event(now(), event)?;
             count += 1;
         }
@@ -272,7 +304,9 @@ impl<S: Served> Driver<S> {
     fn sleep(&self, time: Duration) -> Result<(), Error> {
         let mut polled = vec![PollFd::new(&self.shared.doorbell, PollFlags::IN)];
         polled.extend(
-            self.link.as_ref().map(|link| PollFd::from_borrowed_fd(link.member.as_fd(), PollFlags::IN)),
+            self.link
+                .as_ref()
+                .map(|link| PollFd::from_borrowed_fd(link.member.as_fd(), PollFlags::IN)),
         );
         // The timeout of `poll` does not count a suspend.
         let time = Timespec::try_from(time.min(SLEEP_MAX)).unwrap_or_default();
@@ -293,11 +327,20 @@ impl Link {
         let member = cpg::Client::connect(instance)?;
         let status = Connection::open(crate::instance(instance).as_deref(), Service::Cpg)?;
         member.join_with(group, JOIN_INITIAL_TOTEM_CONF)?;
-        Ok(Self { member, status, is_asking: false, must_ask: false, held: None })
+        Ok(Self {
+            member,
+            status,
+            is_asking: false,
+            must_ask: false,
+            held: None,
+        })
     }
 
     fn send(&mut self, participant: &mut dyn Participant) -> Result<(), crate::Error> {
-        while let Some((guarantee, message)) = self.held.take().or_else(|| participant.group().poll_message())
+        while let Some((guarantee, message)) = self
+            .held
+            .take()
+            .or_else(|| participant.group().poll_message())
         {
             match self.member.try_multicast(guarantee, &message) {
                 Err(crate::Error::WouldBlock) => {
@@ -315,7 +358,12 @@ impl Link {
         let request = Request::GroupStatus { group: Some(group) };
         let mut patience = Duration::ZERO;
         if self.must_ask
-            && self.status.requests.try_send(&request, Urgency::Other).map_err(client)? == Sent::Yes
+            && self
+                .status
+                .requests
+                .try_send(&request, Urgency::Other)
+                .map_err(client)?
+                == Sent::Yes
         {
             // A reply wakes no descriptor, and it usually comes at once.
             (self.must_ask, self.is_asking, patience) = (false, true, RETRY);
@@ -323,7 +371,9 @@ impl Link {
         if !self.is_asking {
             return Ok(false);
         }
-        let Some(reply) = self.status.replies.wait(patience).map_err(client)? else { return Ok(false) };
+        let Some(reply) = self.status.replies.wait(patience).map_err(client)? else {
+            return Ok(false);
+        };
         self.is_asking = false;
         // This connection is told of each ring, too.
         while self.status.events.try_next().map_err(client)?.is_some() {}
@@ -333,7 +383,11 @@ impl Link {
                 participant.group().handle_status(status);
             }
             message::Reply::Refused(CsError::TryAgain) => self.must_ask = true,
-            _ => return Err(Error::Failed("the daemon has no quorum provider, or is too old".to_owned())),
+            _ => {
+                return Err(Error::Failed(
+                    "the daemon has no quorum provider, or is too old".to_owned(),
+                ));
+            }
         }
         Ok(true)
     }

@@ -60,7 +60,10 @@ impl Lock {
     /// # Errors
     /// As [`Self::open`].
     pub fn open_with(name: &str, options: &Options) -> Result<Self, Error> {
-        Ok(Self { handle: Handle::open("lock", name, options, Server::default())?, requests: Arc::default() })
+        Ok(Self {
+            handle: Handle::open("lock", name, options, Server::default())?,
+            requests: Arc::default(),
+        })
     }
 
     /// Waits for the lock without limit. Dropping the call leaves the queue. A request keeps its position through membership
@@ -89,11 +92,25 @@ impl Lock {
         let mut requests = lock(&self.requests);
         *requests += 1;
         let (id, lease, (held, lost)) = (*requests, Arc::<Lease>::default(), channel());
-        let mut guard =
-            Guard { handle: Arc::clone(&self.handle), id, token: 0, lease: Arc::clone(&lease), lost };
+        let mut guard = Guard {
+            handle: Arc::clone(&self.handle),
+            id,
+            token: 0,
+            lease: Arc::clone(&lease),
+            lost,
+        };
         let acquired = self.handle.call(move |server, now, result| {
-            server.contender.request(id, now.saturating_add(timeout), is_try);
-            server.open.insert(id, OpenRequest { result, lease, _held: held });
+            server
+                .contender
+                .request(id, now.saturating_add(timeout), is_try);
+            server.open.insert(
+                id,
+                OpenRequest {
+                    result,
+                    lease,
+                    _held: held,
+                },
+            );
         });
         Call::new(async move {
             guard.set_token(acquired.await?);
@@ -149,7 +166,9 @@ impl std::fmt::Debug for Lock {
 
 impl std::fmt::Debug for Guard {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Guard").field("token", &self.token).finish_non_exhaustive()
+        f.debug_struct("Guard")
+            .field("token", &self.token)
+            .finish_non_exhaustive()
     }
 }
 
@@ -191,10 +210,12 @@ impl Served for Server {
     fn finish(&mut self) {
         while let Some(event) = self.contender.poll_event() {
             match event {
-                LockEvent::Acquired { id, token, until } => self.open.get(&id).into_iter().for_each(|open| {
-                    *lock(&open.lease) = until;
-                    open.result.send(Ok(token));
-                }),
+                LockEvent::Acquired { id, token, until } => {
+                    self.open.get(&id).into_iter().for_each(|open| {
+                        *lock(&open.lease) = until;
+                        open.result.send(Ok(token));
+                    })
+                }
                 LockEvent::Renewed(id, until) => {
                     if self.open.get(&id).is_some_and(|open| !open.renew(until)) {
                         self.contender.give_up(now(), id);
@@ -202,7 +223,10 @@ impl Served for Server {
                 }
                 LockEvent::Lost(id) => drop(self.open.remove(&id)),
                 LockEvent::Failed(id, error) => {
-                    self.open.remove(&id).into_iter().for_each(|open| open.result.send(Err(error.clone())));
+                    self.open
+                        .remove(&id)
+                        .into_iter()
+                        .for_each(|open| open.result.send(Err(error.clone())));
                 }
             }
         }

@@ -94,23 +94,34 @@ impl<M: StateMachine> Replicated<M> {
         Self::open_as("replicated", name, machine, options)
     }
 
-    pub(super) fn open_as(kind: &str, name: &str, machine: M, options: &Options) -> Result<Self, Error> {
+    pub(super) fn open_as(
+        kind: &str,
+        name: &str,
+        machine: M,
+        options: &Options,
+    ) -> Result<Self, Error> {
         let id = RandomState::new().hash_one((std::process::id(), super::driver::now()));
-        let server = Server { replica: Replica::new(id, machine), calls: 0, open: BTreeMap::new() };
+        let server = Server {
+            replica: Replica::new(id, machine),
+            calls: 0,
+            open: BTreeMap::new(),
+        };
         Handle::open(kind, name, options, server).map(Self)
     }
 
     /// Applies a command on all replicas, and returns its output. It has at most [`COMMAND_BYTES_MAX`] when it is encoded.
     pub fn apply(&self, command: M::Command) -> Call<M::Output> {
-        let command =
-            postcard::to_stdvec(&command).map_err(|error| format!("cannot encode the command: {error}"));
+        let command = postcard::to_stdvec(&command)
+            .map_err(|error| format!("cannot encode the command: {error}"));
         let command = command.and_then(|command| match command.len() {
             // Some types can only be encoded, and such a command would end all replicas.
             0..=COMMAND_BYTES_MAX => match postcard::from_bytes::<M::Command>(&command) {
                 Ok(_) => Ok(command),
                 Err(error) => Err(format!("cannot decode the command: {error}")),
             },
-            bytes => Err(format!("command of {bytes} bytes, more than {COMMAND_BYTES_MAX}")),
+            bytes => Err(format!(
+                "command of {bytes} bytes, more than {COMMAND_BYTES_MAX}"
+            )),
         });
         match command {
             Ok(command) => self.submit(Some(command), false, |_, output| {
@@ -149,16 +160,22 @@ impl<M: StateMachine> Replicated<M> {
         let timeout = self.0.timeout;
         self.0.call(move |server, now: Duration, sender| {
             server.calls += 1;
-            server.replica.submit(server.calls, command, now.saturating_add(timeout));
+            server
+                .replica
+                .submit(server.calls, command, now.saturating_add(timeout));
             if is_forced {
                 server.replica.force();
             }
             let finish = move |machine: &mut M, outcome: Outcome| {
                 // A read cannot change the state, so its panic need not end the replica.
-                match std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| finish(machine, outcome?))) {
+                match std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+                    finish(machine, outcome?)
+                })) {
                     Ok(result) => sender.send(result),
                     Err(_) => {
-                        sender.send(Err(Error::Invalid("the closure of a read has panicked".to_owned())));
+                        sender.send(Err(Error::Invalid(
+                            "the closure of a read has panicked".to_owned(),
+                        )));
                     }
                 }
             };

@@ -58,7 +58,8 @@ impl Map {
     /// The value of a key.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Call<Option<Vec<u8>>> {
         let key = key.as_ref().to_vec();
-        self.0.read(move |state| state.get(&key).map(<[u8]>::to_vec))
+        self.0
+            .read(move |state| state.get(&key).map(<[u8]>::to_vec))
     }
 
     /// All keys that begin with `prefix`, sorted, with their values.
@@ -69,7 +70,9 @@ impl Map {
 
     /// Sets a key to a value.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Call<()> {
-        let call = self.0.apply(MapCommand::Set(bytes(key), Some(bytes(value))));
+        let call = self
+            .0
+            .apply(MapCommand::Set(bytes(key), Some(bytes(value))));
         Call::new(async { call.await.map(drop) })
     }
 
@@ -85,7 +88,11 @@ impl Map {
         expected: Option<&[u8]>,
         new: Option<&[u8]>,
     ) -> Call<bool> {
-        self.0.apply(MapCommand::CompareAndSet(bytes(key), expected.map(bytes), new.map(bytes)))
+        self.0.apply(MapCommand::CompareAndSet(
+            bytes(key),
+            expected.map(bytes),
+            new.map(bytes),
+        ))
     }
 
     /// Watches the keys that begin with `prefix`.
@@ -93,7 +100,11 @@ impl Map {
         let (prefix, (sender, changes), map) = (prefix.as_ref().to_vec(), channel(), self.clone());
         let added = self.0.submit(None, false, |state, _| {
             sender.send(Change::Reset(state.list(&prefix)));
-            state.watchers.push(Watcher { prefix, sender, bytes: 0 });
+            state.watchers.push(Watcher {
+                prefix,
+                sender,
+                bytes: 0,
+            });
             Ok(())
         });
         Call::new(async { added.await.map(|()| Watch { map, changes }) })
@@ -159,7 +170,9 @@ impl MapState {
             let from = shard.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
             from.take_while(|(key, _)| key.starts_with(prefix))
         });
-        let mut entries: Vec<_> = entries.map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
+        let mut entries: Vec<_> = entries
+            .map(|(key, value)| (key.to_vec(), value.to_vec()))
+            .collect();
         entries.sort_unstable();
         entries
     }
@@ -173,9 +186,15 @@ impl MapState {
         };
         let mut watchers = std::mem::take(&mut self.watchers);
         watchers.retain(|watcher| watcher.sender.has_receiver());
-        for Watcher { prefix, sender, bytes } in watchers.iter_mut().filter(|w| key.starts_with(&w.prefix)) {
+        for Watcher {
+            prefix,
+            sender,
+            bytes,
+        } in watchers.iter_mut().filter(|w| key.starts_with(&w.prefix))
+        {
             let unread = sender.len();
-            *bytes = if unread == 0 { 0 } else { *bytes } + key.len() + value.map_or(0, <[u8]>::len);
+            *bytes =
+                if unread == 0 { 0 } else { *bytes } + key.len() + value.map_or(0, <[u8]>::len);
             match value {
                 None if before.is_none() => {}
                 _ if unread >= CHANGES_MAX || *bytes > CHANGE_BYTES_MAX => {
@@ -193,7 +212,10 @@ impl MapState {
 
 impl Default for MapState {
     fn default() -> Self {
-        Self { shards: vec![Arc::default(); SHARDS], watchers: Vec::new() }
+        Self {
+            shards: vec![Arc::default(); SHARDS],
+            watchers: Vec::new(),
+        }
     }
 }
 
@@ -223,7 +245,10 @@ impl StateMachine for MapState {
             postcard::to_io(&entry, part).expect("a vector takes all bytes")
         };
         Snapshot::from_parts(
-            self.shards.clone().into_iter().map(move |shard| shard.iter().fold(Vec::new(), encode)),
+            self.shards
+                .clone()
+                .into_iter()
+                .map(move |shard| shard.iter().fold(Vec::new(), encode)),
         )
     }
 
@@ -261,8 +286,11 @@ mod tests {
     use super::*;
 
     fn drain(changes: &Receiver<Change>, count: usize) -> Vec<Change> {
-        let next = |changes: Receiver<Change>| Call::new(async { Ok(changes.receive().await) }).wait();
-        (0..count).filter_map(|_| next(changes.clone()).ok().flatten()).collect()
+        let next =
+            |changes: Receiver<Change>| Call::new(async { Ok(changes.receive().await) }).wait();
+        (0..count)
+            .filter_map(|_| next(changes.clone()).ok().flatten())
+            .collect()
     }
 
     fn entry(key: &str, value: &str) -> (Vec<u8>, Vec<u8>) {
@@ -271,16 +299,26 @@ mod tests {
 
     #[test]
     fn a_snapshot_has_the_state_of_its_moment_and_resets_the_watchers() {
-        let (mut state, mut other, (sender, changes)) = (MapState::default(), MapState::default(), channel());
+        let (mut state, mut other, (sender, changes)) =
+            (MapState::default(), MapState::default(), channel());
         other.set(b"a/old", Some(b"0"));
-        other.watchers.push(Watcher { prefix: b"a/".to_vec(), sender, bytes: 0 });
+        other.watchers.push(Watcher {
+            prefix: b"a/".to_vec(),
+            sender,
+            bytes: 0,
+        });
         state.set(b"a/2", Some(b""));
         state.set(b"a/1", Some(b"1"));
         state.set(b"b", Some(b"3"));
         let snapshot = state.snapshot();
         state.set(b"a/1", None);
-        other.restore(&snapshot.flatten().collect::<Vec<_>>()).expect("a whole snapshot");
-        assert_eq!(drain(&changes, 1), [Change::Reset(vec![entry("a/1", "1"), entry("a/2", "")])]);
+        other
+            .restore(&snapshot.flatten().collect::<Vec<_>>())
+            .expect("a whole snapshot");
+        assert_eq!(
+            drain(&changes, 1),
+            [Change::Reset(vec![entry("a/1", "1"), entry("a/2", "")])]
+        );
         assert_eq!(other.get(b"b"), Some(&b"3"[..]));
         assert!(other.restore(&[5, 1]).is_err());
     }
@@ -288,26 +326,40 @@ mod tests {
     #[test]
     fn a_watcher_that_does_not_read_gets_a_reset_in_place_of_its_changes() {
         let (mut state, (sender, changes)) = (MapState::default(), channel());
-        state.watchers.push(Watcher { prefix: Vec::new(), sender, bytes: 0 });
+        state.watchers.push(Watcher {
+            prefix: Vec::new(),
+            sender,
+            bytes: 0,
+        });
         for count in 0..=CHANGES_MAX {
             state.set(b"k", Some(count.to_string().as_bytes()));
         }
         state.set(b"absent", None);
         state.set(b"k", None);
         drop(state);
-        assert_eq!(drain(&changes, 3), [Change::Reset(vec![entry("k", "4096")]), Change::Delete("k".into())]);
+        assert_eq!(
+            drain(&changes, 3),
+            [
+                Change::Reset(vec![entry("k", "4096")]),
+                Change::Delete("k".into())
+            ]
+        );
     }
 
     #[test]
     fn commands_and_snapshots_of_earlier_releases_are_read() {
-        let encode = |command: MapCommand| postcard::to_stdvec(&command).expect("it has only bytes");
+        let encode =
+            |command: MapCommand| postcard::to_stdvec(&command).expect("it has only bytes");
         let commands = [
             MapCommand::Set(bytes("key"), Some(bytes("value"))),
             MapCommand::CompareAndSet(bytes("key"), Some(bytes("expected")), None),
         ];
-        samples::check_bytes("clients/map-commands", &[0], commands.map(encode), |bytes| {
-            postcard::from_bytes(bytes).ok().map(encode)
-        });
+        samples::check_bytes(
+            "clients/map-commands",
+            &[0],
+            commands.map(encode),
+            |bytes| postcard::from_bytes(bytes).ok().map(encode),
+        );
         let mut state = MapState::default();
         state.set(b"key", Some(b"value"));
         samples::check_bytes(
@@ -325,7 +377,11 @@ mod tests {
     #[test]
     fn large_changes_that_are_not_read_are_replaced_earlier() {
         let (mut state, (sender, _changes)) = (MapState::default(), channel());
-        state.watchers.push(Watcher { prefix: Vec::new(), sender, bytes: 0 });
+        state.watchers.push(Watcher {
+            prefix: Vec::new(),
+            sender,
+            bytes: 0,
+        });
         for _ in 0..64 {
             state.set(b"k", Some(&vec![0; 1 << 20]));
         }

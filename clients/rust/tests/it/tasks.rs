@@ -20,14 +20,23 @@ fn group() -> GroupName {
 }
 
 async fn joined(instance: &str) -> (AsyncClient, Events) {
-    let (client, mut events) = AsyncClient::connect(Some(instance)).await.expect("it listens");
+    let (client, mut events) = AsyncClient::connect(Some(instance))
+        .await
+        .expect("it listens");
     client.join(group()).await.expect("a fresh client joins");
-    assert!(matches!(next(&mut events).await, Event::ConfigurationChange { .. }));
+    assert!(matches!(
+        next(&mut events).await,
+        Event::ConfigurationChange { .. }
+    ));
     (client, events)
 }
 
 async fn next(events: &mut Events) -> Event {
-    timeout(SOON, events.next()).await.expect("in time").expect("not over").expect("alive")
+    timeout(SOON, events.next())
+        .await
+        .expect("in time")
+        .expect("not over")
+        .expect("alive")
 }
 
 async fn message(events: &mut Events) -> Vec<u8> {
@@ -38,7 +47,9 @@ async fn message(events: &mut Events) -> Vec<u8> {
 }
 
 fn run(act: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
     runtime.expect("a runtime").block_on(act);
 }
 
@@ -50,15 +61,24 @@ fn a_task_joins_sends_receives_and_leaves() {
             let daemon = Daemon::start(settings(&instance, transport));
             let (client, mut events) = joined(&instance).await;
             assert_eq!(client.local_get().await.expect("an answer"), 1);
-            client.multicast(Guarantee::Safe, &b"hello"[..]).await.expect("sent");
+            client
+                .multicast(Guarantee::Safe, &b"hello"[..])
+                .await
+                .expect("sent");
             assert_eq!(message(&mut events).await, b"hello");
             let large = vec![7; 3 * ATOMIC_MESSAGE_BYTES_MAX];
             if transport == Transport::SharedMemory {
-                client.multicast(Guarantee::Agreed, large.clone()).await.expect("sent");
+                client
+                    .multicast(Guarantee::Agreed, large.clone())
+                    .await
+                    .expect("sent");
                 assert!(message(&mut events).await == large);
             }
             client.leave(group()).await.expect("left");
-            assert!(matches!(next(&mut events).await, Event::ConfigurationChange { .. }));
+            assert!(matches!(
+                next(&mut events).await,
+                Event::ConfigurationChange { .. }
+            ));
             client.finalize().await.expect("an answer");
             let last = timeout(SOON, events.next()).await.expect("in time");
             assert!(matches!(last, Some(Err(Error::Disconnected))), "{last:?}");
@@ -81,7 +101,8 @@ fn a_multicast_waits_for_flow_control_and_is_not_sent_when_dropped() {
             assert!(futures_poll_once(dropped.as_mut()).await.is_none());
         }
         let sender = client.clone();
-        let later = tokio::spawn(async move { sender.multicast(Guarantee::Agreed, &b"later"[..]).await });
+        let later =
+            tokio::spawn(async move { sender.multicast(Guarantee::Agreed, &b"later"[..]).await });
         tokio::task::yield_now().await;
         daemon.with(|server| server.set_flow_control(0));
         later.await.expect("no panic").expect("sent in the end");
@@ -103,14 +124,22 @@ fn a_task_that_sends_before_it_reads_loses_nothing() {
     // The daemon delays the messages of a client that does not read. So the waiting multicasts must store the events.
     run(async {
         let instance = instance("task eager");
-        let limits = Limits { event_queue_bytes_max: 4_000_000, ..Limits::default() };
-        let _daemon =
-            Daemon::start(ServerSettings { limits, ..settings(&instance, Transport::SharedMemory) });
+        let limits = Limits {
+            event_queue_bytes_max: 4_000_000,
+            ..Limits::default()
+        };
+        let _daemon = Daemon::start(ServerSettings {
+            limits,
+            ..settings(&instance, Transport::SharedMemory)
+        });
         let (client, mut events) = joined(&instance).await;
         for number in 0..200_u32 {
             let mut large = vec![0; 100_000];
             large[..4].copy_from_slice(&number.to_le_bytes());
-            timeout(SOON, client.multicast(Guarantee::Agreed, large)).await.expect("in time").expect("sent");
+            timeout(SOON, client.multicast(Guarantee::Agreed, large))
+                .await
+                .expect("in time")
+                .expect("sent");
         }
         for number in 0..200_u32 {
             assert_eq!(message(&mut events).await[..4], number.to_le_bytes());
@@ -141,7 +170,10 @@ fn calls_of_one_task_do_not_take_events_from_another() {
                 sent.await.expect("sent");
             }
         }
-        timeout(SOON, reader).await.expect("in time").expect("all came in order");
+        timeout(SOON, reader)
+            .await
+            .expect("in time")
+            .expect("all came in order");
     });
 }
 
@@ -169,24 +201,37 @@ fn the_end_of_the_daemon_ends_the_events_and_a_new_session_begins() {
             let instance = instance("task end");
             let daemon = Daemon::start(settings(&instance, transport));
             let (client, mut events) = joined(&instance).await;
-            client.multicast(Guarantee::Agreed, &b"last words"[..]).await.expect("sent");
+            client
+                .multicast(Guarantee::Agreed, &b"last words"[..])
+                .await
+                .expect("sent");
             assert_eq!(message(&mut events).await, b"last words");
             drop(daemon);
             let last = timeout(SOON, events.next()).await.expect("in time");
             assert!(matches!(last, Some(Err(Error::Disconnected))), "{last:?}");
             assert!(events.next().await.is_none());
             assert!(matches!(client.local_get().await, Err(Error::Disconnected)));
-            assert!(matches!(client.multicast(Guarantee::Agreed, &b"x"[..]).await, Err(Error::Disconnected)));
+            assert!(matches!(
+                client.multicast(Guarantee::Agreed, &b"x"[..]).await,
+                Err(Error::Disconnected)
+            ));
 
             let again = tokio::spawn({
                 let instance = instance.clone();
                 async move {
-                    Backoff::default().run_async(|| AsyncClient::connect(Some(&instance))).await.map(drop)
+                    Backoff::default()
+                        .run_async(|| AsyncClient::connect(Some(&instance)))
+                        .await
+                        .map(drop)
                 }
             });
             tokio::task::yield_now().await;
             let _daemon = Daemon::start(settings(&instance, transport));
-            timeout(SOON, again).await.expect("in time").expect("no panic").expect("connected");
+            timeout(SOON, again)
+                .await
+                .expect("in time")
+                .expect("no panic")
+                .expect("connected");
         }
     });
 }

@@ -15,7 +15,9 @@ fn threads_share_a_client_and_every_event_is_read_once() {
     let instance = instance("threads");
     let _daemon = Daemon::start(settings(&instance, Transport::SharedMemory));
     let client = Client::connect(Some(&instance)).expect("it listens");
-    client.join(GroupName::new(b"g").expect("short")).expect("joined");
+    client
+        .join(GroupName::new(b"g").expect("short"))
+        .expect("joined");
     let (senders, each) = (4_u32, 500_u32);
     let mut seen: Vec<u32> = thread::scope(|scope| {
         for sender in 0..senders {
@@ -34,9 +36,14 @@ fn threads_share_a_client_and_every_event_is_read_once() {
         let reader = scope.spawn(|| {
             let mut seen = Vec::new();
             while seen.len() < (senders * each) as usize {
-                let event = client.dispatch(Some(Duration::from_secs(20))).expect("alive").expect("in time");
+                let event = client
+                    .dispatch(Some(Duration::from_secs(20)))
+                    .expect("alive")
+                    .expect("in time");
                 if let Event::Deliver { message, .. } = event {
-                    seen.push(u32::from_le_bytes(message[..].try_into().expect("four bytes")));
+                    seen.push(u32::from_le_bytes(
+                        message[..].try_into().expect("four bytes"),
+                    ));
                 }
             }
             seen
@@ -44,7 +51,11 @@ fn threads_share_a_client_and_every_event_is_read_once() {
         reader.join().expect("no panic")
     });
     for sender in 0..senders {
-        let of_it: Vec<u32> = seen.iter().copied().filter(|number| number / each == sender).collect();
+        let of_it: Vec<u32> = seen
+            .iter()
+            .copied()
+            .filter(|number| number / each == sender)
+            .collect();
         assert!(of_it.is_sorted(), "a thread's messages keep their order");
     }
     seen.sort_unstable();

@@ -33,19 +33,41 @@ impl Host {
             let _ = begin.send(applicant.name.clone());
             let _ = delayed.recv();
             let key = Some(ClusterKey(vec![7; 32].into()));
-            Ok(Welcome { nodeid: 4, is_conf: false, text: String::new(), key, pending_key: Vec::new() })
+            Ok(Welcome {
+                nodeid: 4,
+                is_conf: false,
+                text: String::new(),
+                key,
+                pending_key: Vec::new(),
+            })
         };
         let inviter = Inviter::new(Box::new(enlist), done);
         tokio::spawn(inviter.clone().run(queue));
         let address = reserved.local_addr().unwrap();
-        Self { inviter, address, _reserved: reserved, requests, outcomes, begun, delay: Some(delay) }
+        Self {
+            inviter,
+            address,
+            _reserved: reserved,
+            requests,
+            outcomes,
+            begun,
+            delay: Some(delay),
+        }
     }
 
     /// Returns the message of a refusal; it is empty after a success.
     async fn ask(&mut self, seconds: u32, secret: u8, name: &str) -> String {
         let (secret, name) = (InvitationSecret([secret; 16]), name.to_owned());
-        let invitation = Invitation { seconds, secret, name, addresses: Vec::new() };
-        self.requests.send((CommandId(1), invitation, vec![self.address])).await.unwrap();
+        let invitation = Invitation {
+            seconds,
+            secret,
+            name,
+            addresses: Vec::new(),
+        };
+        self.requests
+            .send((CommandId(1), invitation, vec![self.address]))
+            .await
+            .unwrap();
         match self.outcomes.recv().await.unwrap() {
             InvitationOutcome::Reply(_, outcome) => outcome.err().unwrap_or_default().message,
             InvitationOutcome::Alarm(alarm) => panic!("{alarm:?}"),
@@ -64,7 +86,11 @@ impl Host {
             End::Revoked => assert_eq!(self.ask(0, 0, "delta").await, ""),
             End::Replaced => assert_eq!(self.ask(3_600, 2, "delta").await, ""),
             End::Expired => {
-                self.inviter.ledger().issued.values_mut().for_each(|it| it.until = Instant::now());
+                self.inviter
+                    .ledger()
+                    .issued
+                    .values_mut()
+                    .for_each(|it| it.until = Instant::now());
             }
         }
     }
@@ -80,13 +106,22 @@ impl Host {
     async fn send(&self, from: u8, hello: &[u8]) -> Option<(TcpStream, [u8; REPLY_BYTES])> {
         let (mut stream, mut reply) = (self.connect(from).await.unwrap(), [0; REPLY_BYTES]);
         stream.write_all(hello).await.unwrap();
-        stream.read_exact(&mut reply).await.ok().map(|_| (stream, reply))
+        stream
+            .read_exact(&mut reply)
+            .await
+            .ok()
+            .map(|_| (stream, reply))
     }
 
     async fn greet(&self, from: u8, secret: u8) -> Option<Greeted> {
         let (greeting, hello) = Credential::new(&[secret; 16]).hello(&ephemeral().unwrap());
         let (stream, reply) = self.send(from, &hello).await?;
-        Some(Greeted { stream, greeting, hello, reply })
+        Some(Greeted {
+            stream,
+            greeting,
+            hello,
+            reply,
+        })
     }
 }
 
@@ -125,13 +160,20 @@ async fn an_invitation_is_renewed_and_revoked_and_the_port_closes() {
     host.end(End::Revoked).await;
     // The second answer comes after the first turn of the listener's loop has ended.
     assert!(host.ask(0, 0, "delta").await.contains("no open invitation"));
-    assert!(host.connect(2).await.is_err(), "no port is open without an invitation");
+    assert!(
+        host.connect(2).await.is_err(),
+        "no port is open without an invitation"
+    );
 
     for number in (0..).take(OPEN_MAX) {
         assert_eq!(host.ask(3_600, number, &number.to_string()).await, "");
     }
     assert!(host.ask(3_600, 99, "one more").await.contains("too many"));
-    assert!(host.ask(3_600, 99, "two\nlines").await.contains("not a valid"));
+    assert!(
+        host.ask(3_600, 99, "two\nlines")
+            .await
+            .contains("not a valid")
+    );
 }
 
 #[tokio::test]
@@ -141,7 +183,14 @@ async fn an_invitation_that_ends_after_the_handshake_changes_nothing() {
         host.delay = None;
         let machine = host.greet(2, 1).await.unwrap();
         host.end(how).await;
-        assert!(machine.finish().await.unwrap_err().contains("expired, or was revoked"), "{how:?}");
+        assert!(
+            machine
+                .finish()
+                .await
+                .unwrap_err()
+                .contains("expired, or was revoked"),
+            "{how:?}"
+        );
         assert!(host.begun.is_empty(), "{how:?}");
     }
 }
@@ -155,29 +204,47 @@ async fn an_invitation_that_ends_while_the_list_changes_releases_no_key() {
         // This would never return if it waited for the admission.
         host.end(how).await;
         host.delay = None;
-        assert!(answer.await.unwrap().unwrap_err().contains("did not get the cluster key"), "{how:?}");
+        assert!(
+            answer
+                .await
+                .unwrap()
+                .unwrap_err()
+                .contains("did not get the cluster key"),
+            "{how:?}"
+        );
     }
 }
 
 #[tokio::test]
 async fn the_second_of_two_simultaneous_users_raises_an_alarm_that_names_the_first() {
     let mut host = Host::with_invitation().await;
-    let (first, second) = (host.greet(2, 1).await.unwrap(), host.greet(3, 1).await.unwrap());
+    let (first, second) = (
+        host.greet(2, 1).await.unwrap(),
+        host.greet(3, 1).await.unwrap(),
+    );
     let first = tokio::spawn(first.finish());
     host.begun.recv().await.unwrap();
     let second = tokio::spawn(second.finish());
     host.delay = None;
     assert!(first.await.unwrap().unwrap().key.is_some());
     let told = second.await.unwrap().unwrap_err();
-    assert!(told.contains("from 127.0.0.2 at 20") && told.contains("again from 127.0.0.3"), "{told}");
-    let Ok(InvitationOutcome::Alarm(alarm)) = host.outcomes.try_recv() else { panic!("no alarm") };
+    assert!(
+        told.contains("from 127.0.0.2 at 20") && told.contains("again from 127.0.0.3"),
+        "{told}"
+    );
+    let Ok(InvitationOutcome::Alarm(alarm)) = host.outcomes.try_recv() else {
+        panic!("no alarm")
+    };
     assert_eq!(alarm.facts().text, told);
     assert!(host.begun.is_empty());
 
     // Neither a revocation nor a new invitation hides the first use.
     assert!(host.ask(0, 0, "delta").await.contains("already used"));
     host.end(End::Replaced).await;
-    assert_eq!(host.greet(3, 1).await.unwrap().finish().await.unwrap_err(), told);
+    assert_eq!(
+        host.greet(3, 1).await.unwrap().finish().await.unwrap_err(),
+        told
+    );
 }
 
 #[tokio::test]
@@ -185,13 +252,21 @@ async fn a_hello_alone_uses_nothing_and_a_replayed_one_gets_no_reply() {
     let mut host = Host::with_invitation().await;
     host.delay = None;
     let mut abandoned = host.greet(2, 1).await.unwrap();
-    abandoned.stream.write_all(&[0; REQUEST_BYTES]).await.unwrap();
+    abandoned
+        .stream
+        .write_all(&[0; REQUEST_BYTES])
+        .await
+        .unwrap();
     assert_eq!(abandoned.stream.read(&mut [0]).await.unwrap(), 0);
     assert!(host.send(3, &abandoned.hello).await.is_none());
 
     let machine = host.greet(2, 1).await.unwrap();
     let hello = machine.hello.clone();
-    assert_ne!(machine.reply[..32], abandoned.reply[..32], "each handshake has its own ephemeral key");
+    assert_ne!(
+        machine.reply[..32],
+        abandoned.reply[..32],
+        "each handshake has its own ephemeral key"
+    );
     assert!(machine.finish().await.is_ok());
     assert!(host.send(3, &hello).await.is_none());
     assert!(host.greet(3, 1).await.is_some() && host.greet(3, 2).await.is_none());
@@ -210,6 +285,12 @@ async fn strangers_displace_each_other_and_not_a_machine_with_an_invitation() {
     }
     assert!(host.greet(2, 1).await.is_some());
     assert!(machine.finish().await.is_ok());
-    let closed = timeout(MESSAGE_MAX / 2, strangers[0].read(&mut [0])).await.map(Result::unwrap);
-    assert_eq!(closed, Ok(0), "the oldest one was closed long before its deadline");
+    let closed = timeout(MESSAGE_MAX / 2, strangers[0].read(&mut [0]))
+        .await
+        .map(Result::unwrap);
+    assert_eq!(
+        closed,
+        Ok(0),
+        "the oldest one was closed long before its deadline"
+    );
 }

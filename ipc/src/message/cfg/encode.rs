@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use super::{
-    ADDRESS_BYTES, Event, INTERFACES_MAX, Interface, LinkStatus, NodeStatus, Reply, Request, beginning,
-    family, id, kill_node, ring_status,
+    ADDRESS_BYTES, Event, INTERFACES_MAX, Interface, LinkStatus, NodeStatus, Reply, Request,
+    beginning, family, id, kill_node, ring_status,
 };
 use crate::message::{
     CsError, Encode, RESPONSE_HEADER_BYTES, Sink, bare,
@@ -43,7 +43,10 @@ impl Encode for Request {
             Self::ReloadConfig => put_bare(id::RELOAD_CONFIG, sink),
             Self::ReopenLogFiles => put_bare(id::REOPEN_LOG_FILES, sink),
             Self::NodeStatusGet { nodeid, version } => {
-                Fixed::<32>::request(id::NODE_STATUS_GET, 32).u32(16, *nodeid).u32(24, *version).put(sink);
+                Fixed::<32>::request(id::NODE_STATUS_GET, 32)
+                    .u32(16, *nodeid)
+                    .u32(24, *version)
+                    .put(sink);
             }
             Self::TrackStart { flags } => put_number(id::TRACK_START, (*flags).into(), sink),
             Self::TrackStop => put_bare(id::TRACK_STOP, sink),
@@ -80,7 +83,9 @@ impl Encode for Event {
 
     fn encode(&self, sink: &mut impl Sink) {
         let Self::ShutdownTest { flags } = self;
-        Fixed::<32>::response(id::EVENT_SHUTDOWN_TEST, 32, CsError::Ok).u32(24, *flags).put(sink);
+        Fixed::<32>::response(id::EVENT_SHUTDOWN_TEST, 32, CsError::Ok)
+            .u32(24, *flags)
+            .put(sink);
     }
 }
 
@@ -105,14 +110,18 @@ impl Encode for Reply {
                     .u32(24, family)
                     .u32(28, length(addresses.len()))
                     .put(sink);
-                addresses.iter().for_each(|address| put_address(*address, sink));
+                addresses
+                    .iter()
+                    .for_each(|address| put_address(*address, sink));
             }
             // The library reads family and count even if there is an error. They must be 0.
             Self::GetNodeAddrs(Err(error)) => {
                 Fixed::<32>::response(id::REPLY_GET_NODE_ADDRS, bytes, *error).put(sink);
             }
             Self::LocalGet { nodeid } => {
-                Fixed::<32>::response(id::REPLY_LOCAL_GET, bytes, CsError::Ok).u32(24, *nodeid).put(sink);
+                Fixed::<32>::response(id::REPLY_LOCAL_GET, bytes, CsError::Ok)
+                    .u32(24, *nodeid)
+                    .put(sink);
             }
             Self::NodeStatusGet(Ok(status)) => put_node_status(status, sink),
             // If the version differs, the library replaces this error by its own.
@@ -129,9 +138,18 @@ impl Encode for Reply {
 /// A message has one family for all its addresses: the family of the first. The list ends before the first address
 /// of the other family.
 fn one_family(addresses: &[IpAddr]) -> (u32, &[IpAddr]) {
-    let Some(first) = addresses.first() else { return (0, addresses) };
-    let same = addresses.iter().take_while(|address| address.is_ipv4() == first.is_ipv4()).count();
-    let family = if first.is_ipv4() { family::IPV4 } else { family::IPV6 };
+    let Some(first) = addresses.first() else {
+        return (0, addresses);
+    };
+    let same = addresses
+        .iter()
+        .take_while(|address| address.is_ipv4() == first.is_ipv4())
+        .count();
+    let family = if first.is_ipv4() {
+        family::IPV4
+    } else {
+        family::IPV6
+    };
     (family, addresses.get(..same).unwrap_or(addresses))
 }
 
@@ -151,8 +169,14 @@ fn put_ring_status(interfaces: &[Interface], sink: &mut impl Sink) {
         .u32(24, length(interfaces.len()));
     for (index, interface) in interfaces.iter().enumerate() {
         fixed = fixed
-            .bytes(NAMES + index * NAME_BYTES, text(&interface.name, NAME_BYTES))
-            .bytes(STATUSES + index * STATUS_BYTES, text(&interface.status, STATUS_BYTES));
+            .bytes(
+                NAMES + index * NAME_BYTES,
+                text(&interface.name, NAME_BYTES),
+            )
+            .bytes(
+                STATUSES + index * STATUS_BYTES,
+                text(&interface.status, STATUS_BYTES),
+            );
     }
     fixed.put(sink);
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::{
-    Change, Entry, Event, Found, GET_REPLY_BYTES, Key, Kind, NAME_FIELD_BYTES, NOTIFY_BYTES, Name, Reply,
-    Request, SET_BYTES, Value, id, track,
+    Change, Entry, Event, Found, GET_REPLY_BYTES, Key, Kind, NAME_FIELD_BYTES, NOTIFY_BYTES, Name,
+    Reply, Request, SET_BYTES, Value, id, track,
 };
 use crate::message::{CsError, Incoming, MessageError, fields::Fields};
 
@@ -13,18 +13,32 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
     let fields = Fields::new(message);
     let request = match fields.id {
         id::SET => set_in(fields)?,
-        id::DELETE => Request::Delete { key: map_name_in(fields.need(280)?, 16) },
+        id::DELETE => Request::Delete {
+            key: map_name_in(fields.need(280)?, 16),
+        },
         id::GET => {
             let fields = fields.need(288)?;
-            Request::Get { key: map_name_in(fields, 16), room: fields.u64(280) }
+            Request::Get {
+                key: map_name_in(fields, 16),
+                room: fields.u64(280),
+            }
         }
         id::ADJUST_INT => {
             let fields = fields.need(288)?;
-            Request::AdjustInt { key: map_name_in(fields, 16), step: fields.i32(280) }
+            Request::AdjustInt {
+                key: map_name_in(fields, 16),
+                step: fields.i32(280),
+            }
         }
-        id::ITER_INIT => Request::IterInit { prefix: map_name_in(fields.need(280)?, 16) },
-        id::ITER_NEXT => Request::IterNext { handle: fields.need(24)?.u64(16) },
-        id::ITER_FINALIZE => Request::IterFinalize { handle: fields.need(24)?.u64(16) },
+        id::ITER_INIT => Request::IterInit {
+            prefix: map_name_in(fields.need(280)?, 16),
+        },
+        id::ITER_NEXT => Request::IterNext {
+            handle: fields.need(24)?.u64(16),
+        },
+        id::ITER_FINALIZE => Request::IterFinalize {
+            handle: fields.need(24)?.u64(16),
+        },
         id::TRACK_ADD => {
             let fields = fields.need(296)?;
             Request::TrackAdd {
@@ -33,15 +47,22 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
                 instance: fields.u64(288),
             }
         }
-        id::TRACK_DELETE => Request::TrackDelete { handle: fields.need(24)?.u64(16) },
-        id::SET_CURRENT_MAP => Request::SetCurrentMap { map: fields.need(24)?.i32(16) },
+        id::TRACK_DELETE => Request::TrackDelete {
+            handle: fields.need(24)?.u64(16),
+        },
+        id::SET_CURRENT_MAP => Request::SetCurrentMap {
+            map: fields.need(24)?.i32(16),
+        },
         _ => return Ok(Incoming::Request(crate::message::Request::Unknown)),
     };
     Ok(Incoming::Request(crate::message::Request::Cmap(request)))
 }
 
 /// Decodes the reply to `request`. The caller has checked the size.
-pub(in crate::message) fn decode_reply(request: &Request, message: &Bytes) -> Result<Reply, MessageError> {
+pub(in crate::message) fn decode_reply(
+    request: &Request,
+    message: &Bytes,
+) -> Result<Reply, MessageError> {
     let fields = Fields::new(message).need(24)?;
     let error = fields.error()?;
     let handle = || match error {
@@ -94,21 +115,31 @@ fn set_in(fields: Fields<'_>) -> Result<Request, MessageError> {
     let fields = fields.need(SET_BYTES)?;
     let bytes = usize::try_from(fields.u64(280)).unwrap_or(usize::MAX);
     let data = fields.slice(SET_BYTES, bytes)?;
-    Ok(Request::Set { key: map_name_in(fields, 16), value: Value::decode(fields.u8(288), &data) })
+    Ok(Request::Set {
+        key: map_name_in(fields, 16),
+        value: Value::decode(fields.u8(288), &data),
+    })
 }
 
 fn found_in(fields: Fields<'_>, room: u64) -> Result<Found, MessageError> {
     let fields = fields.need(GET_REPLY_BYTES)?;
     let (bytes, kind) = (fields.u64(24), fields.u8(32));
     if room == 0 {
-        return Ok(Found::Size { kind: kind_in(fields, kind)?, bytes });
+        return Ok(Found::Size {
+            kind: kind_in(fields, kind)?,
+            bytes,
+        });
     }
     value_in(fields, kind, GET_REPLY_BYTES, bytes).map(Found::Value)
 }
 
 fn entry_in(fields: Fields<'_>) -> Result<Entry, MessageError> {
     let fields = fields.need(304)?;
-    Ok(Entry { key: key_in(fields, 24)?, bytes: fields.u64(288), kind: kind_in(fields, fields.u8(296))? })
+    Ok(Entry {
+        key: key_in(fields, 24)?,
+        bytes: fields.u64(288),
+        kind: kind_in(fields, fields.u8(296))?,
+    })
 }
 
 fn notification_in(fields: Fields<'_>) -> Result<Event, MessageError> {
@@ -116,21 +147,36 @@ fn notification_in(fields: Fields<'_>) -> Result<Event, MessageError> {
     let (new_bytes, old_bytes) = (fields.u64(320), fields.u64(328));
     let new = || value_in(fields, fields.u8(304), NOTIFY_BYTES, new_bytes);
     let old = || {
-        let offset = usize::try_from(new_bytes).unwrap_or(usize::MAX).saturating_add(NOTIFY_BYTES);
+        let offset = usize::try_from(new_bytes)
+            .unwrap_or(usize::MAX)
+            .saturating_add(NOTIFY_BYTES);
         value_in(fields, fields.u8(312), offset, old_bytes)
     };
     let change = match fields.i32(296) {
         track::ADD => Change::Added(new()?),
-        track::MODIFY => Change::Modified { old: old()?, new: new()? },
+        track::MODIFY => Change::Modified {
+            old: old()?,
+            new: new()?,
+        },
         track::DELETE => Change::Deleted(old()?),
         _ => return Err(invalid_in(fields, "event", fields.u32(296))),
     };
-    Ok(Event { instance: fields.u64(24), key: key_in(fields, 32)?, change })
+    Ok(Event {
+        instance: fields.u64(24),
+        key: key_in(fields, 32)?,
+        change,
+    })
 }
 
-fn value_in(fields: Fields<'_>, kind: u8, offset: usize, bytes: u64) -> Result<Value, MessageError> {
+fn value_in(
+    fields: Fields<'_>,
+    kind: u8,
+    offset: usize,
+    bytes: u64,
+) -> Result<Value, MessageError> {
     let data = fields.slice(offset, usize::try_from(bytes).unwrap_or(usize::MAX))?;
-    Value::decode_put(kind, &data).map_err(|_| invalid_in(fields, "type of values", u32::from(kind)))
+    Value::decode_put(kind, &data)
+        .map_err(|_| invalid_in(fields, "type of values", u32::from(kind)))
 }
 
 fn kind_in(fields: Fields<'_>, number: u8) -> Result<Kind, MessageError> {
@@ -138,5 +184,9 @@ fn kind_in(fields: Fields<'_>, number: u8) -> Result<Kind, MessageError> {
 }
 
 fn invalid_in(fields: Fields<'_>, field: &'static str, value: u32) -> MessageError {
-    MessageError::Value { id: fields.id, field, value }
+    MessageError::Value {
+        id: fields.id,
+        field,
+        value,
+    }
 }

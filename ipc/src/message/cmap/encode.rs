@@ -1,8 +1,8 @@
 //! Encoding of cmap messages.
 
 use super::{
-    Entry, Event, Found, GET_REPLY_BYTES, NAME_FIELD_BYTES, NOTIFY_BYTES, Name, Reply, Request, SET_BYTES,
-    Value, id,
+    Entry, Event, Found, GET_REPLY_BYTES, NAME_FIELD_BYTES, NOTIFY_BYTES, Name, Reply, Request,
+    SET_BYTES, Value, id,
 };
 use crate::message::{CsError, Encode, RESPONSE_HEADER_BYTES, Sink, bare, layout::Fixed};
 
@@ -37,10 +37,15 @@ impl Encode for Request {
                 }
             }
             Self::Delete { key } => {
-                Fixed::<280>::request(id::DELETE, bytes).map_name(16, key.as_bytes()).put(sink);
+                Fixed::<280>::request(id::DELETE, bytes)
+                    .map_name(16, key.as_bytes())
+                    .put(sink);
             }
             Self::Get { key, room } => {
-                Fixed::<288>::request(id::GET, bytes).map_name(16, key.as_bytes()).u64(280, *room).put(sink);
+                Fixed::<288>::request(id::GET, bytes)
+                    .map_name(16, key.as_bytes())
+                    .u64(280, *room)
+                    .put(sink);
             }
             Self::AdjustInt { key, step } => {
                 Fixed::<288>::request(id::ADJUST_INT, bytes)
@@ -49,18 +54,26 @@ impl Encode for Request {
                     .put(sink);
             }
             Self::IterInit { prefix } => {
-                Fixed::<280>::request(id::ITER_INIT, bytes).map_name(16, prefix.as_bytes()).put(sink);
+                Fixed::<280>::request(id::ITER_INIT, bytes)
+                    .map_name(16, prefix.as_bytes())
+                    .put(sink);
             }
             Self::IterNext { handle: number } => handle(id::ITER_NEXT, *number).put(sink),
             Self::IterFinalize { handle: number } => handle(id::ITER_FINALIZE, *number).put(sink),
-            Self::TrackAdd { name, track_type, instance } => Fixed::<296>::request(id::TRACK_ADD, bytes)
+            Self::TrackAdd {
+                name,
+                track_type,
+                instance,
+            } => Fixed::<296>::request(id::TRACK_ADD, bytes)
                 .map_name(16, name.as_bytes())
                 .i32(280, *track_type)
                 .u64(288, *instance)
                 .put(sink),
             Self::TrackDelete { handle: number } => handle(id::TRACK_DELETE, *number).put(sink),
             Self::SetCurrentMap { map } => {
-                Fixed::<24>::request(id::SET_CURRENT_MAP, bytes).i32(16, *map).put(sink);
+                Fixed::<24>::request(id::SET_CURRENT_MAP, bytes)
+                    .i32(16, *map)
+                    .put(sink);
             }
         }
     }
@@ -83,7 +96,8 @@ impl Encode for Reply {
 
     fn encode(&self, sink: &mut impl Sink) {
         let handle = |id, result: &Result<u64, CsError>| {
-            let (error, handle) = result.map_or_else(|error| (error, 0), |handle| (CsError::Ok, handle));
+            let (error, handle) =
+                result.map_or_else(|error| (error, 0), |handle| (CsError::Ok, handle));
             Fixed::<32>::response(id, 32, error).u64(24, handle)
         };
         match self {
@@ -105,10 +119,16 @@ fn put_found(bytes: usize, result: &Result<Found, CsError>, sink: &mut impl Sink
     let fixed = |error| Fixed::<GET_REPLY_BYTES>::response(id::GET, bytes, error);
     match result {
         Ok(Found::Size { kind, bytes }) => {
-            fixed(CsError::Ok).u64(24, *bytes).bytes(32, &[*kind as u8]).put(sink);
+            fixed(CsError::Ok)
+                .u64(24, *bytes)
+                .bytes(32, &[*kind as u8])
+                .put(sink);
         }
         Ok(Found::Value(value)) => {
-            fixed(CsError::Ok).u64(24, value.bytes() as u64).bytes(32, &[value.kind() as u8]).put(sink);
+            fixed(CsError::Ok)
+                .u64(24, value.bytes() as u64)
+                .bytes(32, &[value.kind() as u8])
+                .put(sink);
             value.put(sink);
         }
         Err(error) => fixed(*error).put(sink),
@@ -134,7 +154,11 @@ impl Encode for Event {
     }
 
     fn encode(&self, sink: &mut impl Sink) {
-        let Self { instance, key, change } = self;
+        let Self {
+            instance,
+            key,
+            change,
+        } = self;
         let kind = |value: Option<&Value>| value.map_or(0, |value| value.kind() as u8);
         let bytes = |value: Option<&Value>| value.map_or(0, Value::bytes) as u64;
         Fixed::<NOTIFY_BYTES>::response(id::EVENT_NOTIFY, self.encoded_bytes(), CsError::Ok)
@@ -146,7 +170,10 @@ impl Encode for Event {
             .u64(320, bytes(change.new_value()))
             .u64(328, bytes(change.old_value()))
             .put(sink);
-        for value in [change.new_value(), change.old_value()].into_iter().flatten() {
+        for value in [change.new_value(), change.old_value()]
+            .into_iter()
+            .flatten()
+        {
             value.put(sink);
         }
     }

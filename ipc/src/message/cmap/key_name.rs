@@ -49,7 +49,10 @@ impl Key {
     /// # Panics
     /// If the name is not a valid key. In a constant, this is a compile error.
     pub const fn constant(name: &'static str) -> Self {
-        assert!(check(name.as_bytes()).is_ok(), "the name is not a valid key");
+        assert!(
+            check(name.as_bytes()).is_ok(),
+            "the name is not a valid key"
+        );
         Self(Cow::Borrowed(name))
     }
 
@@ -66,7 +69,8 @@ const fn check(name: &[u8]) -> Result<(), KeyError> {
     let mut position = 0;
     while position < name.len() {
         let byte = name[position];
-        if !matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b'/' | b':') {
+        if !matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b'/' | b':')
+        {
             return Err(KeyError::Byte { byte, position });
         }
         position += 1;
@@ -117,7 +121,9 @@ impl Name {
     /// The name is not a valid key.
     pub fn key(&self) -> Result<Key, KeyError> {
         check(&self.0)?;
-        Ok(Key(Cow::Owned(self.0.iter().copied().map(char::from).collect())))
+        Ok(Key(Cow::Owned(
+            self.0.iter().copied().map(char::from).collect(),
+        )))
     }
 
     /// The name as text. `None` if it is not UTF-8, and thus neither a key nor a prefix of one.

@@ -191,7 +191,9 @@ impl Value {
         /// Truncates the sum to the type. In two's complement the lower bytes are correct without the upper ones.
         macro_rules! wrap {
             ($value:expr, $number:ty) => {{
-                let sum = i64::from(*$value).wrapping_add(i64::from(step)).to_le_bytes();
+                let sum = i64::from(*$value)
+                    .wrapping_add(i64::from(step))
+                    .to_le_bytes();
                 <$number>::from_le_bytes(*sum.first_chunk()?)
             }};
         }
@@ -320,14 +322,20 @@ impl Text {
     /// The text up to its first zero, truncated to [`Value::BYTES_MAX`] bytes.
     pub fn new(text: impl Into<Bytes>) -> Self {
         let mut bytes = text.into();
-        let end = bytes.iter().position(|&byte| byte == 0).unwrap_or(bytes.len());
+        let end = bytes
+            .iter()
+            .position(|&byte| byte == 0)
+            .unwrap_or(bytes.len());
         bytes.truncate(end.min(Value::BYTES_MAX));
         Self(bytes)
     }
 
     /// A string with or without its terminating zero. `None` if there are bytes after the zero.
     fn of(bytes: &[u8]) -> Option<Self> {
-        let end = bytes.iter().position(|&byte| byte == 0).unwrap_or(bytes.len());
+        let end = bytes
+            .iter()
+            .position(|&byte| byte == 0)
+            .unwrap_or(bytes.len());
         let text = bytes.get(..end)?;
         (bytes.len() <= end + 1).then(|| Self(Bytes::copy_from_slice(text)))
     }

@@ -1,7 +1,8 @@
 //! Encoding of cpg messages.
 
 use super::{
-    Address, Event, GroupName, LongEvent, MEMBERS_MAX, MEMBERSHIP_ADDRESSES_MAX, Reply, Request, ZeroCopy, id,
+    Address, Event, GroupName, LongEvent, MEMBERS_MAX, MEMBERSHIP_ADDRESSES_MAX, Reply, Request,
+    ZeroCopy, id,
 };
 use crate::message::{
     CsError, Encode, RESPONSE_HEADER_BYTES, Sink, bare,
@@ -33,7 +34,9 @@ impl Encode for Reply {
             Self::Leave(error) => bare(1, *error).put(sink),
             Self::MembershipGet(addresses) => {
                 let addresses = first(addresses, MEMBERSHIP_ADDRESSES_MAX);
-                Fixed::<32>::response(3, bytes, CsError::Ok).u32(24, length(addresses.len())).put(sink);
+                Fixed::<32>::response(3, bytes, CsError::Ok)
+                    .u32(24, length(addresses.len()))
+                    .put(sink);
                 put_addresses(sink, addresses);
                 // The library copies `count` entries out of an array that must have its full size.
                 for _ in addresses.len()..MEMBERSHIP_ADDRESSES_MAX {
@@ -41,17 +44,24 @@ impl Encode for Reply {
                 }
             }
             Self::LocalGet { nodeid } => {
-                Fixed::<32>::response(7, bytes, CsError::Ok).u32(24, *nodeid).put(sink);
+                Fixed::<32>::response(7, bytes, CsError::Ok)
+                    .u32(24, *nodeid)
+                    .put(sink);
             }
             Self::IterationInitialize(result) => {
-                let (error, handle) = result.map_or_else(|error| (error, 0), |handle| (CsError::Ok, handle));
-                Fixed::<32>::response(9, bytes, error).u64(24, handle).put(sink);
+                let (error, handle) =
+                    result.map_or_else(|error| (error, 0), |handle| (CsError::Ok, handle));
+                Fixed::<32>::response(9, bytes, error)
+                    .u64(24, handle)
+                    .put(sink);
             }
-            Self::IterationNext(Ok((group, address))) => Fixed::<168>::response(10, bytes, CsError::Ok)
-                .group_name(24, group.as_bytes())
-                .u32(160, address.nodeid)
-                .u32(164, address.pid)
-                .put(sink),
+            Self::IterationNext(Ok((group, address))) => {
+                Fixed::<168>::response(10, bytes, CsError::Ok)
+                    .group_name(24, group.as_bytes())
+                    .u32(160, address.nodeid)
+                    .u32(164, address.pid)
+                    .put(sink)
+            }
             Self::IterationNext(Err(error)) => Fixed::<168>::response(10, bytes, *error).put(sink),
             Self::IterationFinalize(error) => bare(11, *error).put(sink),
             Self::Finalize(error) => bare(12, *error).put(sink),
@@ -59,25 +69,27 @@ impl Encode for Reply {
             Self::ZeroCopyExecute(error) => bare(2, *error).put(sink),
             Self::PartialMulticast(error) => bare(18, *error).put(sink),
             Self::GroupStatus(Err(error)) => bare(id::GROUP_STATUS, *error).put(sink),
-            Self::GroupStatus(Ok(status)) => Fixed::<96>::response(id::GROUP_STATUS, bytes, CsError::Ok)
-                .u32(24, status.ring.nodeid)
-                .u64(32, status.ring.seq)
-                .u64(40, status.position)
-                .u64(48, status.quorate_since.unwrap_or_default())
-                .u64(56, status.stable_ms)
-                .u64(64, status.quiet_ms)
-                .u64(72, status.voter_set)
-                .u32(80, status.votes)
-                .u32(84, status.blocking_votes)
-                .bytes(
-                    88,
-                    &[
-                        status.quorate_since.is_some().into(),
-                        status.is_complete.into(),
-                        status.may_be_behind.into(),
-                    ],
-                )
-                .put(sink),
+            Self::GroupStatus(Ok(status)) => {
+                Fixed::<96>::response(id::GROUP_STATUS, bytes, CsError::Ok)
+                    .u32(24, status.ring.nodeid)
+                    .u64(32, status.ring.seq)
+                    .u64(40, status.position)
+                    .u64(48, status.quorate_since.unwrap_or_default())
+                    .u64(56, status.stable_ms)
+                    .u64(64, status.quiet_ms)
+                    .u64(72, status.voter_set)
+                    .u32(80, status.votes)
+                    .u32(84, status.blocking_votes)
+                    .bytes(
+                        88,
+                        &[
+                            status.quorate_since.is_some().into(),
+                            status.is_complete.into(),
+                            status.may_be_behind.into(),
+                        ],
+                    )
+                    .put(sink)
+            }
         }
     }
 }
@@ -87,11 +99,18 @@ impl Encode for Event {
         match self {
             Self::Deliver { message, .. } => 184 + message.len(),
             Self::PartialDeliver { fragment, .. } => 200 + fragment.len(),
-            Self::ConfigurationChange { members, joined, left, .. } => {
+            Self::ConfigurationChange {
+                members,
+                joined,
+                left,
+                ..
+            } => {
                 let entries = [members, joined, left].map(|list| first(list, MEMBERS_MAX).len());
                 184 + entries.iter().sum::<usize>() * Address::BYTES
             }
-            Self::TotemConfigurationChange { members, .. } => 48 + first(members, MEMBERS_MAX).len() * 4,
+            Self::TotemConfigurationChange { members, .. } => {
+                48 + first(members, MEMBERS_MAX).len() * 4
+            }
         }
     }
 
@@ -106,7 +125,11 @@ impl Encode for LongEvent {
     }
 
     fn encode(&self, sink: &mut impl Sink) {
-        encode_before(&self.event, self.encoded_bytes() - self.event.encoded_bytes(), sink);
+        encode_before(
+            &self.event,
+            self.encoded_bytes() - self.event.encoded_bytes(),
+            sink,
+        );
         self.rest.iter().for_each(|piece| sink.put(piece));
     }
 }
@@ -115,7 +138,12 @@ impl Encode for LongEvent {
 fn encode_before(event: &Event, more: usize, sink: &mut impl Sink) {
     let bytes = event.encoded_bytes() + more;
     match event {
-        Event::Deliver { group, nodeid, pid, message } => {
+        Event::Deliver {
+            group,
+            nodeid,
+            pid,
+            message,
+        } => {
             Fixed::<184>::response(id::EVENT_DELIVER, bytes, CsError::Ok)
                 .group_name(24, group.as_bytes())
                 .u32(160, length(message.len() + more))
@@ -124,7 +152,14 @@ fn encode_before(event: &Event, more: usize, sink: &mut impl Sink) {
                 .put(sink);
             sink.put(message);
         }
-        Event::PartialDeliver { group, nodeid, pid, message_bytes, kind, fragment } => {
+        Event::PartialDeliver {
+            group,
+            nodeid,
+            pid,
+            message_bytes,
+            kind,
+            fragment,
+        } => {
             Fixed::<200>::response(id::EVENT_PARTIAL_DELIVER, bytes, CsError::Ok)
                 .group_name(24, group.as_bytes())
                 .u32(160, *message_bytes)
@@ -135,8 +170,14 @@ fn encode_before(event: &Event, more: usize, sink: &mut impl Sink) {
                 .put(sink);
             sink.put(fragment);
         }
-        Event::ConfigurationChange { group, members, joined, left } => {
-            let [members, joined, left] = [members, joined, left].map(|list| first(list, MEMBERS_MAX));
+        Event::ConfigurationChange {
+            group,
+            members,
+            joined,
+            left,
+        } => {
+            let [members, joined, left] =
+                [members, joined, left].map(|list| first(list, MEMBERS_MAX));
             Fixed::<184>::response(id::EVENT_CONFIGURATION_CHANGE, bytes, CsError::Ok)
                 .group_name(24, group.as_bytes())
                 .u32(160, length(members.len()))
@@ -185,18 +226,26 @@ impl Encode for Request {
         let bytes = self.encoded_bytes();
         match self {
             Self::Join { group, pid, flags } => {
-                group_request::<168>(id::JOIN, group.as_ref()).u32(152, *pid).u32(160, *flags).put(sink);
+                group_request::<168>(id::JOIN, group.as_ref())
+                    .u32(152, *pid)
+                    .u32(160, *flags)
+                    .put(sink);
             }
             Self::Leave { group, pid } => {
-                group_request::<160>(id::LEAVE, group.as_ref()).u32(152, *pid).put(sink);
+                group_request::<160>(id::LEAVE, group.as_ref())
+                    .u32(152, *pid)
+                    .put(sink);
             }
-            Self::Multicast { guarantee, message } | Self::ZeroCopyExecute { guarantee, message } => {
+            Self::Multicast { guarantee, message }
+            | Self::ZeroCopyExecute { guarantee, message } => {
                 Self::put_multicast(*guarantee, message, sink);
             }
             Self::MembershipGet { group } => {
                 group_request::<152>(id::MEMBERSHIP_GET, group.as_ref()).put(sink);
             }
-            Self::GroupStatus { group } => group_request::<152>(id::GROUP_STATUS, group.as_ref()).put(sink),
+            Self::GroupStatus { group } => {
+                group_request::<152>(id::GROUP_STATUS, group.as_ref()).put(sink)
+            }
             Self::LocalGet => Fixed::<16>::request(id::LOCAL_GET, bytes).put(sink),
             Self::IterationInitialize { group, kind } => {
                 group_request::<160>(id::ITERATION_INITIALIZE, group.as_ref())
@@ -204,13 +253,22 @@ impl Encode for Request {
                     .put(sink);
             }
             Self::IterationNext { handle } => {
-                Fixed::<24>::request(id::ITERATION_NEXT, bytes).u64(16, *handle).put(sink);
+                Fixed::<24>::request(id::ITERATION_NEXT, bytes)
+                    .u64(16, *handle)
+                    .put(sink);
             }
             Self::IterationFinalize { handle } => {
-                Fixed::<24>::request(id::ITERATION_FINALIZE, bytes).u64(16, *handle).put(sink);
+                Fixed::<24>::request(id::ITERATION_FINALIZE, bytes)
+                    .u64(16, *handle)
+                    .put(sink);
             }
             Self::Finalize => Fixed::<16>::request(id::FINALIZE, bytes).put(sink),
-            Self::PartialMulticast { guarantee, message_bytes, kind, fragment } => {
+            Self::PartialMulticast {
+                guarantee,
+                message_bytes,
+                kind,
+                fragment,
+            } => {
                 Fixed::<56>::request(id::PARTIAL_MULTICAST, bytes)
                     .u32(24, *guarantee)
                     .u32(32, *message_bytes)
@@ -235,15 +293,21 @@ impl Encode for ZeroCopy {
     fn encode(&self, sink: &mut impl Sink) {
         let bytes = self.encoded_bytes();
         match self {
-            Self::Allocate { map_bytes, path } => Fixed::<152>::request(id::ZERO_COPY_ALLOCATE, bytes)
-                .u64(16, *map_bytes)
-                .bytes(24, first(path, 127))
-                .put(sink),
+            Self::Allocate { map_bytes, path } => {
+                Fixed::<152>::request(id::ZERO_COPY_ALLOCATE, bytes)
+                    .u64(16, *map_bytes)
+                    .bytes(24, first(path, 127))
+                    .put(sink)
+            }
             Self::Free { token } => {
-                Fixed::<32>::request(id::ZERO_COPY_FREE, bytes).u64(24, *token).put(sink);
+                Fixed::<32>::request(id::ZERO_COPY_FREE, bytes)
+                    .u64(24, *token)
+                    .put(sink);
             }
             Self::Execute { token } => {
-                Fixed::<24>::request(id::ZERO_COPY_EXECUTE, bytes).u64(16, *token).put(sink);
+                Fixed::<24>::request(id::ZERO_COPY_EXECUTE, bytes)
+                    .u64(16, *token)
+                    .put(sink);
             }
         }
     }

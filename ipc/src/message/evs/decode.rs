@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::{
-    Configuration, ConfigurationKind, Event, Group, LIST_SLOTS, MEMBERS_MAX, Reply, Request, configuration,
-    id, membership,
+    Configuration, ConfigurationKind, Event, Group, LIST_SLOTS, MEMBERS_MAX, Reply, Request,
+    configuration, id, membership,
 };
 use crate::message::{Incoming, MessageError, fields::Fields};
 
@@ -14,11 +14,15 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
     let request = match fields.id {
         id::JOIN => {
             let fields = fields.need(32)?;
-            Request::Join { groups: groups_in(fields, 32, fields.u64(24))? }
+            Request::Join {
+                groups: groups_in(fields, 32, fields.u64(24))?,
+            }
         }
         id::LEAVE => {
             let fields = fields.need(32)?;
-            Request::Leave { groups: groups_in(fields, 32, fields.u64(24))? }
+            Request::Leave {
+                groups: groups_in(fields, 32, fields.u64(24))?,
+            }
         }
         id::MULTICAST_JOINED => {
             let fields = fields.need(40)?;
@@ -31,7 +35,11 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
             let fields = fields.need(48)?;
             let groups = groups_in(fields, 48, fields.u64(40))?;
             let message = fields.slice(48 + groups.len() * Group::BYTES, count(fields.u64(32)))?;
-            Request::MulticastGroups { guarantee: fields.u32(24), groups, message }
+            Request::MulticastGroups {
+                guarantee: fields.u32(24),
+                groups,
+                message,
+            }
         }
         id::MEMBERSHIP_GET => Request::MembershipGet,
         _ => return Ok(Incoming::Request(crate::message::Request::Unknown)),
@@ -40,7 +48,10 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
 }
 
 /// Decodes the reply to `request`. The caller has checked the size.
-pub(in crate::message) fn decode_reply(request: &Request, message: &Bytes) -> Result<Reply, MessageError> {
+pub(in crate::message) fn decode_reply(
+    request: &Request,
+    message: &Bytes,
+) -> Result<Reply, MessageError> {
     let fields = Fields::new(message).need(24)?;
     let error = fields.error()?;
     Ok(match request {
@@ -65,7 +76,10 @@ pub(in crate::message) fn decode_event(message: &Bytes) -> Result<Event, Message
         id::EVENT_DELIVER => {
             let fields = fields.need(40)?;
             let message = fields.slice(40, count(fields.u64(32)))?;
-            Ok(Event::Deliver { nodeid: fields.u32(24), message })
+            Ok(Event::Deliver {
+                nodeid: fields.u32(24),
+                message,
+            })
         }
         id::EVENT_CONFIGURATION => {
             configuration_in(fields.need(configuration::BYTES)?).map(Event::Configuration)
@@ -87,14 +101,22 @@ fn nodes_in(fields: Fields<'_>, offset: usize, entries: u64) -> Result<Vec<u32>,
         Ok(entries) if entries as usize <= LIST_SLOTS => fields.u32s(offset, entries),
         _ => {
             let value = u32::try_from(entries).unwrap_or(u32::MAX);
-            Err(MessageError::Value { id: fields.id, field: "count of nodes", value })
+            Err(MessageError::Value {
+                id: fields.id,
+                field: "count of nodes",
+                value,
+            })
         }
     }
 }
 
 fn configuration_in(fields: Fields<'_>) -> Result<Configuration, MessageError> {
     let [members, left, joined] = [0, 1, 2].map(|list: usize| {
-        nodes_in(fields, configuration::LISTS[list], fields.u64(configuration::COUNTS[list]))
+        nodes_in(
+            fields,
+            configuration::LISTS[list],
+            fields.u64(configuration::COUNTS[list]),
+        )
     });
     let joined = joined?;
     // If the list uses the last 4 entries, there is no room for the ring id: this daemon does not send it.
@@ -104,7 +126,13 @@ fn configuration_in(fields: Fields<'_>) -> Result<Configuration, MessageError> {
         let kind = ConfigurationKind::from_number(fields.u32(configuration::KIND));
         (kind, fields.ring(configuration::RING))
     };
-    Ok(Configuration { kind, ring, members: members?, left: left?, joined })
+    Ok(Configuration {
+        kind,
+        ring,
+        members: members?,
+        left: left?,
+        joined,
+    })
 }
 
 /// A 64-bit length as `usize`. A length that does not fit becomes `usize::MAX`, which no message can have.

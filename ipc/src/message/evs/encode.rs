@@ -1,6 +1,8 @@
 //! Encoding of evs messages.
 
-use super::{Configuration, Event, Group, MEMBERS_MAX, Reply, Request, configuration, id, membership};
+use super::{
+    Configuration, Event, Group, MEMBERS_MAX, Reply, Request, configuration, id, membership,
+};
 use crate::message::{
     CsError, Encode, RESPONSE_HEADER_BYTES, Sink, bare,
     layout::{Fixed, length},
@@ -9,9 +11,10 @@ use crate::message::{
 impl Encode for Reply {
     fn encoded_bytes(&self) -> usize {
         match self {
-            Self::Join(_) | Self::Leave(_) | Self::MulticastJoined(_) | Self::MulticastGroups(_) => {
-                RESPONSE_HEADER_BYTES
-            }
+            Self::Join(_)
+            | Self::Leave(_)
+            | Self::MulticastJoined(_)
+            | Self::MulticastGroups(_) => RESPONSE_HEADER_BYTES,
             Self::MembershipGet { .. } => membership::BYTES,
         }
     }
@@ -54,14 +57,29 @@ impl Encode for Event {
                     .put(sink);
                 sink.put(message);
             }
-            Self::Configuration(Configuration { kind, ring, members, left, joined }) => {
+            Self::Configuration(Configuration {
+                kind,
+                ring,
+                members,
+                left,
+                joined,
+            }) => {
                 const BYTES: usize = configuration::BYTES;
-                let mut fixed = Fixed::<BYTES>::response(id::EVENT_CONFIGURATION, BYTES, CsError::Ok)
-                    .u32(configuration::KIND, *kind as u32);
+                let mut fixed =
+                    Fixed::<BYTES>::response(id::EVENT_CONFIGURATION, BYTES, CsError::Ok)
+                        .u32(configuration::KIND, *kind as u32);
                 for (list, nodes) in [members, left, joined].into_iter().enumerate() {
-                    fixed = with_nodes(fixed, configuration::LISTS[list], configuration::COUNTS[list], nodes);
+                    fixed = with_nodes(
+                        fixed,
+                        configuration::LISTS[list],
+                        configuration::COUNTS[list],
+                        nodes,
+                    );
                 }
-                fixed.u32(configuration::RING, ring.nodeid).u64(configuration::RING + 8, ring.seq).put(sink);
+                fixed
+                    .u32(configuration::RING, ring.nodeid)
+                    .u64(configuration::RING + 8, ring.seq)
+                    .put(sink);
             }
         }
     }
@@ -85,10 +103,12 @@ impl Encode for Request {
     fn encoded_bytes(&self) -> usize {
         match self {
             Self::Join { groups } | Self::Leave { groups } => groups_bytes(groups),
-            Self::MulticastJoined { message, .. } => Multicast::joined(0, &[message]).encoded_bytes(),
-            Self::MulticastGroups { groups, message, .. } => {
-                Multicast::to(0, groups, &[message]).encoded_bytes()
+            Self::MulticastJoined { message, .. } => {
+                Multicast::joined(0, &[message]).encoded_bytes()
             }
+            Self::MulticastGroups {
+                groups, message, ..
+            } => Multicast::to(0, groups, &[message]).encoded_bytes(),
             Self::MembershipGet => 16,
         }
     }
@@ -100,7 +120,11 @@ impl Encode for Request {
             Self::MulticastJoined { guarantee, message } => {
                 Multicast::joined(*guarantee, &[message]).encode(sink);
             }
-            Self::MulticastGroups { guarantee, groups, message } => {
+            Self::MulticastGroups {
+                guarantee,
+                groups,
+                message,
+            } => {
                 Multicast::to(*guarantee, groups, &[message]).encode(sink);
             }
             Self::MembershipGet => Fixed::<16>::request(id::MEMBERSHIP_GET, 16).put(sink),
@@ -120,30 +144,44 @@ pub struct Multicast<'a> {
 impl<'a> Multicast<'a> {
     /// Sends to all groups that the connection has joined. The message is the concatenation of all pieces.
     pub fn joined(guarantee: u32, pieces: &'a [&'a [u8]]) -> Self {
-        Self { guarantee, groups: None, pieces }
+        Self {
+            guarantee,
+            groups: None,
+            pieces,
+        }
     }
 
     /// Sends to these groups. The message is the concatenation of all pieces.
     pub fn to(guarantee: u32, groups: &'a [Group], pieces: &'a [&'a [u8]]) -> Self {
-        Self { guarantee, groups: Some(groups), pieces }
+        Self {
+            guarantee,
+            groups: Some(groups),
+            pieces,
+        }
     }
 
     /// Length of the payload in bytes.
     pub fn payload_bytes(&self) -> usize {
-        self.pieces.iter().fold(0, |sum: usize, piece| sum.saturating_add(piece.len()))
+        self.pieces
+            .iter()
+            .fold(0, |sum: usize, piece| sum.saturating_add(piece.len()))
     }
 }
 
 impl Encode for Multicast<'_> {
     fn encoded_bytes(&self) -> usize {
-        let head = self.groups.map_or(40, |groups| 48 + groups.len() * Group::BYTES);
+        let head = self
+            .groups
+            .map_or(40, |groups| 48 + groups.len() * Group::BYTES);
         self.payload_bytes().saturating_add(head)
     }
 
     fn encode(&self, sink: &mut impl Sink) {
         let (bytes, payload) = (self.encoded_bytes(), self.payload_bytes() as u64);
         match self.groups {
-            None => head::<40>(id::MULTICAST_JOINED, bytes, self.guarantee).u64(32, payload).put(sink),
+            None => head::<40>(id::MULTICAST_JOINED, bytes, self.guarantee)
+                .u64(32, payload)
+                .put(sink),
             Some(groups) => {
                 head::<48>(id::MULTICAST_GROUPS, bytes, self.guarantee)
                     .u64(32, payload)
@@ -165,6 +203,8 @@ fn groups_bytes(groups: &[Group]) -> usize {
 }
 
 fn put_groups(id: i32, groups: &[Group], sink: &mut impl Sink) {
-    Fixed::<32>::request(id, groups_bytes(groups)).u64(24, u64::from(length(groups.len()))).put(sink);
+    Fixed::<32>::request(id, groups_bytes(groups))
+        .u64(24, u64::from(length(groups.len())))
+        .put(sink);
     groups.iter().for_each(|group| sink.put(&group.0));
 }

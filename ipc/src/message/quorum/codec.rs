@@ -28,21 +28,30 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
     let fields = Fields::new(message);
     let request = match fields.id {
         id::GET_QUORATE => Request::GetQuorate,
-        id::TRACK_START => Request::TrackStart { flags: TrackFlags(fields.need(24)?.u32(16)) },
+        id::TRACK_START => Request::TrackStart {
+            flags: TrackFlags(fields.need(24)?.u32(16)),
+        },
         id::TRACK_STOP => Request::TrackStop,
         id::GET_TYPE => Request::GetType,
-        id::MODEL_GET_TYPE => Request::ModelGetType { model: fields.need(24)?.u32(16) },
+        id::MODEL_GET_TYPE => Request::ModelGetType {
+            model: fields.need(24)?.u32(16),
+        },
         _ => return Ok(Incoming::Request(crate::message::Request::Unknown)),
     };
     Ok(Incoming::Request(crate::message::Request::Quorum(request)))
 }
 
 /// Decodes the reply to `request`. The caller has checked the size.
-pub(in crate::message) fn decode_reply(request: &Request, message: &Bytes) -> Result<Reply, MessageError> {
+pub(in crate::message) fn decode_reply(
+    request: &Request,
+    message: &Bytes,
+) -> Result<Reply, MessageError> {
     let fields = Fields::new(message).need(RESPONSE_HEADER_BYTES)?;
     let error = fields.error()?;
     Ok(match request {
-        Request::GetQuorate => Reply::GetQuorate { quorate: fields.need(32)?.u32(24) != 0 },
+        Request::GetQuorate => Reply::GetQuorate {
+            quorate: fields.need(32)?.u32(24) != 0,
+        },
         Request::TrackStart { .. } => Reply::TrackStart(error),
         Request::TrackStop => Reply::TrackStop(error),
         Request::GetType => Reply::GetType(quorum_type(fields)?),
@@ -57,7 +66,11 @@ fn quorum_type(fields: Fields<'_>) -> Result<QuorumType, MessageError> {
     match fields.need(32)?.u32(24) {
         0 => Ok(QuorumType::Free),
         1 => Ok(QuorumType::Set),
-        value => Err(MessageError::Value { id: fields.id, field: "quorum type", value }),
+        value => Err(MessageError::Value {
+            id: fields.id,
+            field: "quorum type",
+            value,
+        }),
     }
 }
 
@@ -88,7 +101,12 @@ pub(in crate::message) fn decode_event(message: &Bytes) -> Result<Event, Message
             let offset = LISTS_NODE_LIST + 4 * members.len();
             let joined: Arc<[u32]> = list(offset, fields.u32(48))?;
             let left = list(offset + 4 * joined.len(), fields.u32(56))?;
-            Ok(Event::NodeListNotification { ring: fields.ring(24), members, joined, left })
+            Ok(Event::NodeListNotification {
+                ring: fields.ring(24),
+                members,
+                joined,
+                left,
+            })
         }
         id => Err(MessageError::UnknownId { id }),
     }
@@ -145,16 +163,23 @@ impl Encode for Event {
         match self {
             Self::Notification { members, .. } => LIST_V0 + TAIL.len() + 4 * members.len(),
             Self::QuorumNotification { members, .. } => LIST_V1 + TAIL.len() + 4 * members.len(),
-            Self::NodeListNotification { members, joined, left, .. } => {
-                LISTS_NODE_LIST + TAIL.len() + 4 * (members.len() + joined.len() + left.len())
-            }
+            Self::NodeListNotification {
+                members,
+                joined,
+                left,
+                ..
+            } => LISTS_NODE_LIST + TAIL.len() + 4 * (members.len() + joined.len() + left.len()),
         }
     }
 
     fn encode(&self, sink: &mut impl Sink) {
         let bytes = self.encoded_bytes();
         match self {
-            Self::Notification { quorate, ring_seq, members } => {
+            Self::Notification {
+                quorate,
+                ring_seq,
+                members,
+            } => {
                 Fixed::<LIST_V0>::response(id::EVENT_NOTIFICATION, bytes, CsError::Ok)
                     .u32(24, (*quorate).into())
                     .u64(32, *ring_seq)
@@ -162,7 +187,11 @@ impl Encode for Event {
                     .put(sink);
                 put_list(members, sink);
             }
-            Self::QuorumNotification { quorate, ring, members } => {
+            Self::QuorumNotification {
+                quorate,
+                ring,
+                members,
+            } => {
                 Fixed::<LIST_V1>::response(id::EVENT_QUORUM, bytes, CsError::Ok)
                     .u32(24, (*quorate).into())
                     .u32(32, ring.nodeid)
@@ -171,7 +200,12 @@ impl Encode for Event {
                     .put(sink);
                 put_list(members, sink);
             }
-            Self::NodeListNotification { ring, members, joined, left } => {
+            Self::NodeListNotification {
+                ring,
+                members,
+                joined,
+                left,
+            } => {
                 Fixed::<LISTS_NODE_LIST>::response(id::EVENT_NODE_LIST, bytes, CsError::Ok)
                     .u32(24, ring.nodeid)
                     .u64(32, ring.seq)

@@ -22,7 +22,9 @@ fn decoded(bytes: Vec<u8>) -> Result<Incoming, MessageError> {
 
 const REQUESTS: [Request; 5] = [
     Request::GetQuorate,
-    Request::TrackStart { flags: TrackFlags(3) },
+    Request::TrackStart {
+        flags: TrackFlags(3),
+    },
     Request::TrackStop,
     Request::GetType,
     Request::ModelGetType { model: 1 },
@@ -47,21 +49,36 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
 #[test]
 fn an_id_that_the_service_does_not_have_is_unknown_and_a_short_request_is_refused() {
     for id in [5, 99, u32::MAX] {
-        assert_eq!(decoded(fixture(0, id, 16, &[])), Ok(Incoming::Request(message::Request::Unknown)));
+        assert_eq!(
+            decoded(fixture(0, id, 16, &[])),
+            Ok(Incoming::Request(message::Request::Unknown))
+        );
     }
     for id in [1, 4] {
-        assert!(matches!(decoded(fixture(0, id, 16, &[])), Err(MessageError::Truncated { need: 24, .. })));
+        assert!(matches!(
+            decoded(fixture(0, id, 16, &[])),
+            Err(MessageError::Truncated { need: 24, .. })
+        ));
     }
 }
 
 #[test]
 fn replies_have_corosyncs_ids_and_sizes() {
     let cases = [
-        (Reply::GetQuorate { quorate: true }, response(0, 32, 1, &[(24, 1)])),
+        (
+            Reply::GetQuorate { quorate: true },
+            response(0, 32, 1, &[(24, 1)]),
+        ),
         (Reply::TrackStart(CsError::Exist), response(1, 24, 14, &[])),
         (Reply::TrackStop(CsError::Ok), response(2, 24, 1, &[])),
-        (Reply::GetType(QuorumType::Set), response(4, 32, 1, &[(24, 1)])),
-        (Reply::ModelGetType(Ok(QuorumType::Free)), response(5, 32, 1, &[])),
+        (
+            Reply::GetType(QuorumType::Set),
+            response(4, 32, 1, &[(24, 1)]),
+        ),
+        (
+            Reply::ModelGetType(Ok(QuorumType::Free)),
+            response(5, 32, 1, &[]),
+        ),
     ];
     for (request, (reply, bytes)) in REQUESTS.into_iter().zip(cases) {
         assert_eq!(encoded(&reply), bytes);
@@ -83,14 +100,25 @@ fn a_refusal_is_told_from_every_answer() {
 
 #[test]
 fn the_lists_of_events_begin_in_the_padding_of_their_structures() {
-    let ring = RingId { nodeid: 1, seq: 0xd };
+    let ring = RingId {
+        nodeid: 1,
+        seq: 0xd,
+    };
     let cases = [
         (
-            Event::Notification { quorate: true, ring_seq: 0xd, members: [1, 2].into() },
+            Event::Notification {
+                quorate: true,
+                ring_seq: 0xd,
+                members: [1, 2].into(),
+            },
             response(3, 56, 1, &[(24, 1), (32, 0xd), (40, 2), (44, 1), (48, 2)]),
         ),
         (
-            Event::QuorumNotification { quorate: false, ring, members: [1].into() },
+            Event::QuorumNotification {
+                quorate: false,
+                ring,
+                members: [1].into(),
+            },
             response(6, 60, 1, &[(32, 1), (40, 0xd), (48, 1), (52, 1)]),
         ),
         (
@@ -104,7 +132,17 @@ fn the_lists_of_events_begin_in_the_padding_of_their_structures() {
                 7,
                 80,
                 1,
-                &[(24, 1), (32, 0xd), (40, 2), (48, 1), (56, 1), (60, 1), (64, 3), (68, 3), (72, 2)],
+                &[
+                    (24, 1),
+                    (32, 0xd),
+                    (40, 2),
+                    (48, 1),
+                    (56, 1),
+                    (60, 1),
+                    (64, 3),
+                    (68, 3),
+                    (72, 2),
+                ],
             ),
         ),
     ];
@@ -117,20 +155,39 @@ fn the_lists_of_events_begin_in_the_padding_of_their_structures() {
 
 #[test]
 fn events_whose_lists_end_too_early_are_errors() {
-    for (id, bytes, count) in [(3, 56, 40), (6, 64, 48), (7, 72, 40), (7, 72, 48), (7, 72, 56)] {
+    for (id, bytes, count) in [
+        (3, 56, 40),
+        (6, 64, 48),
+        (7, 72, 40),
+        (7, 72, 48),
+        (7, 72, 56),
+    ] {
         for many in [4, u32::MAX] {
             let data = response(id, bytes, 1, &[(count, many)]);
             let decoded = message::Event::decode(Service::Quorum, data.into());
-            assert!(matches!(decoded, Err(MessageError::Truncated { .. })), "{id} {count}: {decoded:?}");
+            assert!(
+                matches!(decoded, Err(MessageError::Truncated { .. })),
+                "{id} {count}: {decoded:?}"
+            );
         }
     }
 }
 
 #[test]
 fn flags_say_what_is_told_when() {
-    let cases = [(0, false, false), (1, true, false), (2, true, true), (3, true, true), (4, false, true)];
+    let cases = [
+        (0, false, false),
+        (1, true, false),
+        (2, true, true),
+        (3, true, true),
+        (4, false, true),
+    ];
     for (flags, current, changes) in cases {
         let flags = TrackFlags(flags);
-        assert_eq!((flags.wants_current(), flags.wants_changes()), (current, changes), "{flags:?}");
+        assert_eq!(
+            (flags.wants_current(), flags.wants_changes()),
+            (current, changes),
+            "{flags:?}"
+        );
     }
 }

@@ -28,29 +28,47 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
     let fields = Fields::new(message);
     let name = |bytes| Ok(device_in(fields.need(bytes)?, NAME));
     let request = match fields.id {
-        id::GET_INFO => Request::GetInfo { nodeid: fields.need(24)?.u32(16) },
-        id::SET_EXPECTED => Request::SetExpected { expected_votes: fields.need(24)?.u32(16) },
+        id::GET_INFO => Request::GetInfo {
+            nodeid: fields.need(24)?.u32(16),
+        },
+        id::SET_EXPECTED => Request::SetExpected {
+            expected_votes: fields.need(24)?.u32(16),
+        },
         id::SET_VOTES => {
             let fields = fields.need(24)?;
-            Request::SetVotes { votes: fields.u32(16), nodeid: fields.u32(20) }
+            Request::SetVotes {
+                votes: fields.u32(16),
+                nodeid: fields.u32(20),
+            }
         }
         id::TRACK_START => {
             let fields = fields.need(32)?;
-            Request::TrackStart { context: fields.u64(16), flags: TrackFlags(fields.u32(24)) }
+            Request::TrackStart {
+                context: fields.u64(16),
+                flags: TrackFlags(fields.u32(24)),
+            }
         }
         id::TRACK_STOP => Request::TrackStop,
         id::QDEVICE_REGISTER => Request::QdeviceRegister { name: name(272)? },
         id::QDEVICE_UNREGISTER => Request::QdeviceUnregister { name: name(272)? },
-        id::QDEVICE_UPDATE => Request::QdeviceUpdate { old: name(528)?, new: device_in(fields, NEW_NAME) },
-        id::QDEVICE_POLL => {
-            Request::QdevicePoll { name: name(296)?, cast_vote: fields.i32(272) != 0, ring: fields.ring(280) }
-        }
-        id::QDEVICE_MASTER_WINS => {
-            Request::QdeviceMasterWins { name: name(280)?, allow: fields.u32(272) != 0 }
-        }
+        id::QDEVICE_UPDATE => Request::QdeviceUpdate {
+            old: name(528)?,
+            new: device_in(fields, NEW_NAME),
+        },
+        id::QDEVICE_POLL => Request::QdevicePoll {
+            name: name(296)?,
+            cast_vote: fields.i32(272) != 0,
+            ring: fields.ring(280),
+        },
+        id::QDEVICE_MASTER_WINS => Request::QdeviceMasterWins {
+            name: name(280)?,
+            allow: fields.u32(272) != 0,
+        },
         _ => return Ok(Incoming::Request(crate::message::Request::Unknown)),
     };
-    Ok(Incoming::Request(crate::message::Request::Votequorum(request)))
+    Ok(Incoming::Request(crate::message::Request::Votequorum(
+        request,
+    )))
 }
 
 /// A device's name. `None` if it is invalid or not terminated within its field.
@@ -61,7 +79,10 @@ fn device_in(fields: Fields<'_>, offset: usize) -> Option<DeviceName> {
 }
 
 /// Decodes the reply to `request`. The caller has checked the size.
-pub(in crate::message) fn decode_reply(request: &Request, message: &Bytes) -> Result<Reply, MessageError> {
+pub(in crate::message) fn decode_reply(
+    request: &Request,
+    message: &Bytes,
+) -> Result<Reply, MessageError> {
     let fields = Fields::new(message).need(RESPONSE_HEADER_BYTES)?;
     let error = fields.error()?;
     Ok(match (request, error) {
@@ -89,7 +110,11 @@ fn info(fields: Fields<'_>) -> Result<Info, MessageError> {
 
 fn state(fields: Fields<'_>, offset: usize) -> Result<NodeState, MessageError> {
     let value = fields.u32(offset);
-    NodeState::from_number(value).ok_or(MessageError::Value { id: fields.id, field: "node state", value })
+    NodeState::from_number(value).ok_or(MessageError::Value {
+        id: fields.id,
+        field: "node state",
+        value,
+    })
 }
 
 /// Decodes an event. The caller has checked the size.
@@ -101,18 +126,37 @@ pub(in crate::message) fn decode_event(message: &Bytes) -> Result<Event, Message
             let count = usize::try_from(fields.u32(40)).unwrap_or(usize::MAX);
             let end = count.saturating_mul(8).saturating_add(QUORUM_BYTES);
             fields.need(end)?;
-            let node = |at| Ok(Node { nodeid: fields.u32(at), state: state(fields, at + 4)? });
-            let nodes = (QUORUM_BYTES..end).step_by(8).map(node).collect::<Result<Arc<_>, _>>()?;
-            Ok(Event::Quorum { quorate: fields.u32(24) != 0, context: fields.u64(32), nodes })
+            let node = |at| {
+                Ok(Node {
+                    nodeid: fields.u32(at),
+                    state: state(fields, at + 4)?,
+                })
+            };
+            let nodes = (QUORUM_BYTES..end)
+                .step_by(8)
+                .map(node)
+                .collect::<Result<Arc<_>, _>>()?;
+            Ok(Event::Quorum {
+                quorate: fields.u32(24) != 0,
+                context: fields.u64(32),
+                nodes,
+            })
         }
         id::EVENT_EXPECTED_VOTES => {
             let fields = fields.need(EXPECTED_VOTES_BYTES)?;
-            Ok(Event::ExpectedVotes { context: fields.u64(24), expected_votes: fields.u32(32) })
+            Ok(Event::ExpectedVotes {
+                context: fields.u64(24),
+                expected_votes: fields.u32(32),
+            })
         }
         id::EVENT_NODE_LIST => {
             let fields = fields.need(NODE_LIST_BYTES)?;
             let members = fields.u32s(NODE_LIST_BYTES, fields.u32(48))?.into();
-            Ok(Event::NodeList { context: fields.u64(24), ring: fields.ring(32), members })
+            Ok(Event::NodeList {
+                context: fields.u64(24),
+                ring: fields.ring(32),
+                members,
+            })
         }
         id => Err(MessageError::UnknownId { id }),
     }
@@ -134,38 +178,58 @@ impl Encode for Request {
     fn encode(&self, sink: &mut impl Sink) {
         match self {
             Self::GetInfo { nodeid } => {
-                Fixed::<24>::request(id::GET_INFO, 24).u32(16, *nodeid).put(sink);
+                Fixed::<24>::request(id::GET_INFO, 24)
+                    .u32(16, *nodeid)
+                    .put(sink);
             }
             Self::SetExpected { expected_votes } => {
-                Fixed::<24>::request(id::SET_EXPECTED, 24).u32(16, *expected_votes).put(sink);
+                Fixed::<24>::request(id::SET_EXPECTED, 24)
+                    .u32(16, *expected_votes)
+                    .put(sink);
             }
             Self::SetVotes { nodeid, votes } => {
-                Fixed::<24>::request(id::SET_VOTES, 24).u32(16, *votes).u32(20, *nodeid).put(sink);
+                Fixed::<24>::request(id::SET_VOTES, 24)
+                    .u32(16, *votes)
+                    .u32(20, *nodeid)
+                    .put(sink);
             }
             Self::TrackStart { context, flags } => {
-                Fixed::<32>::request(id::TRACK_START, 32).u64(16, *context).u32(24, flags.0).put(sink);
+                Fixed::<32>::request(id::TRACK_START, 32)
+                    .u64(16, *context)
+                    .u32(24, flags.0)
+                    .put(sink);
             }
             Self::TrackStop => Fixed::<16>::request(id::TRACK_STOP, 16).put(sink),
             Self::QdeviceRegister { name } => {
-                Fixed::<272>::request(id::QDEVICE_REGISTER, 272).bytes(NAME, bytes(name)).put(sink);
+                Fixed::<272>::request(id::QDEVICE_REGISTER, 272)
+                    .bytes(NAME, bytes(name))
+                    .put(sink);
             }
             Self::QdeviceUnregister { name } => {
-                Fixed::<272>::request(id::QDEVICE_UNREGISTER, 272).bytes(NAME, bytes(name)).put(sink);
+                Fixed::<272>::request(id::QDEVICE_UNREGISTER, 272)
+                    .bytes(NAME, bytes(name))
+                    .put(sink);
             }
             Self::QdeviceUpdate { old, new } => Fixed::<528>::request(id::QDEVICE_UPDATE, 528)
                 .bytes(NAME, bytes(old))
                 .bytes(NEW_NAME, bytes(new))
                 .put(sink),
-            Self::QdevicePoll { name, cast_vote, ring } => Fixed::<296>::request(id::QDEVICE_POLL, 296)
+            Self::QdevicePoll {
+                name,
+                cast_vote,
+                ring,
+            } => Fixed::<296>::request(id::QDEVICE_POLL, 296)
                 .bytes(NAME, bytes(name))
                 .u32(272, (*cast_vote).into())
                 .u32(280, ring.nodeid)
                 .u64(288, ring.seq)
                 .put(sink),
-            Self::QdeviceMasterWins { name, allow } => Fixed::<280>::request(id::QDEVICE_MASTER_WINS, 280)
-                .bytes(NAME, bytes(name))
-                .u32(272, (*allow).into())
-                .put(sink),
+            Self::QdeviceMasterWins { name, allow } => {
+                Fixed::<280>::request(id::QDEVICE_MASTER_WINS, 280)
+                    .bytes(NAME, bytes(name))
+                    .u32(272, (*allow).into())
+                    .put(sink)
+            }
         }
     }
 }
@@ -220,7 +284,11 @@ impl Encode for Event {
     fn encode(&self, sink: &mut impl Sink) {
         let bytes = self.encoded_bytes();
         match self {
-            Self::Quorum { quorate, context, nodes } => {
+            Self::Quorum {
+                quorate,
+                context,
+                nodes,
+            } => {
                 Fixed::<QUORUM_BYTES>::response(id::EVENT_QUORUM, bytes, CsError::Ok)
                     .u32(24, (*quorate).into())
                     .u64(32, *context)
@@ -231,20 +299,33 @@ impl Encode for Event {
                     sink.put(&(node.state as u32).to_ne_bytes());
                 }
             }
-            Self::ExpectedVotes { context, expected_votes } => {
-                Fixed::<EXPECTED_VOTES_BYTES>::response(id::EVENT_EXPECTED_VOTES, bytes, CsError::Ok)
-                    .u64(24, *context)
-                    .u32(32, *expected_votes)
-                    .put(sink);
+            Self::ExpectedVotes {
+                context,
+                expected_votes,
+            } => {
+                Fixed::<EXPECTED_VOTES_BYTES>::response(
+                    id::EVENT_EXPECTED_VOTES,
+                    bytes,
+                    CsError::Ok,
+                )
+                .u64(24, *context)
+                .u32(32, *expected_votes)
+                .put(sink);
             }
-            Self::NodeList { context, ring, members } => {
+            Self::NodeList {
+                context,
+                ring,
+                members,
+            } => {
                 Fixed::<NODE_LIST_BYTES>::response(id::EVENT_NODE_LIST, bytes, CsError::Ok)
                     .u64(24, *context)
                     .u32(32, ring.nodeid)
                     .u64(40, ring.seq)
                     .u32(48, length(members.len()))
                     .put(sink);
-                members.iter().for_each(|node| sink.put(&node.to_ne_bytes()));
+                members
+                    .iter()
+                    .for_each(|node| sink.put(&node.to_ne_bytes()));
             }
         }
     }

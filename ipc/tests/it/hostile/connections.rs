@@ -20,7 +20,10 @@ use super::*;
 
 #[test]
 fn clients_without_a_valid_hello_get_nothing() {
-    let limits = Limits { handshake_timeout: Duration::from_secs(1), ..Limits::default() };
+    let limits = Limits {
+        handshake_timeout: Duration::from_secs(1),
+        ..Limits::default()
+    };
     let (_daemon, instance, good) = world("handshake", limits);
     let mut silent = Raw::dial(&instance);
     let mut slow = Raw::dial(&instance);
@@ -30,7 +33,10 @@ fn clients_without_a_valid_hello_get_nothing() {
     for stream in [&mut silent, &mut slow, &mut wrong] {
         let mut rest = Vec::new();
         let closed = stream.read_to_end(&mut rest);
-        assert!(closed.is_ok() || closed.is_err_and(|e| e.kind() == std::io::ErrorKind::ConnectionReset));
+        assert!(
+            closed.is_ok()
+                || closed.is_err_and(|e| e.kind() == std::io::ErrorKind::ConnectionReset)
+        );
         assert_eq!(rest, b"", "no answer");
     }
     works(&good);
@@ -38,7 +44,10 @@ fn clients_without_a_valid_hello_get_nothing() {
 
 #[test]
 fn a_hello_may_come_in_pieces_but_not_ask_for_more_than_there_is() {
-    let limits = Limits { handshake_timeout: Duration::from_secs(60), ..Limits::default() };
+    let limits = Limits {
+        handshake_timeout: Duration::from_secs(60),
+        ..Limits::default()
+    };
     let (daemon, instance, good) = world("pieces", limits);
     let huge = Raw::greet(Raw::dial(&instance), &Raw::hello(u32::MAX));
     assert_eq!(huge.welcome[16..20], (-90_i32).to_le_bytes(), "EMSGSIZE");
@@ -62,18 +71,25 @@ fn leftovers_of_dead_daemons_are_removed_and_nothing_else() {
     let pid = dead.id();
     dead.wait().expect("it ends");
     let directory = |pid: u32, tail: &str| PathBuf::from(format!("/dev/shm/qb-{pid}-1-1-{tail}"));
-    let (stale, foreign, alive) =
-        (directory(pid, "aaaaaa"), directory(pid, "bbbbbb"), directory(std::process::id(), "cccccc"));
+    let (stale, foreign, alive) = (
+        directory(pid, "aaaaaa"),
+        directory(pid, "bbbbbb"),
+        directory(std::process::id(), "cccccc"),
+    );
     fs::create_dir(&alive).expect("made");
     // The servers of other tests remove leftovers, too, and a directory without files at once. So it gets its name
     // last.
     let unnamed = PathBuf::from(format!("/dev/shm/{}", instance("unnamed")));
-    for (made, file) in [(&stale, "qb-request-cpg-header"), (&foreign, "qb-request-other-header")] {
+    for (made, file) in [
+        (&stale, "qb-request-cpg-header"),
+        (&foreign, "qb-request-other-header"),
+    ] {
         fs::create_dir(&unnamed).expect("made");
         fs::write(unnamed.join(file), b"x").expect("written");
         fs::rename(&unnamed, made).expect("renamed");
     }
-    let _server = Server::bind(settings(&instance("leftovers"), Transport::SharedMemory)).expect("free");
+    let _server =
+        Server::bind(settings(&instance("leftovers"), Transport::SharedMemory)).expect("free");
     wait_until("the removal", || !stale.exists());
     let found = [&stale, &foreign, &alive].map(|made| made.exists());
     for made in [&stale, &foreign, &alive] {
@@ -88,11 +104,15 @@ fn descriptors_and_files_are_back_after_many_clients() {
         without_seals();
         let (daemon, instance, good) = world("churn", Limits::default());
         let prefix = format!("qb-{}-", std::process::id());
-        let place = format!("/dev/shm/corosync-{0}/{0}", rustix::process::geteuid().as_raw());
+        let place = format!(
+            "/dev/shm/corosync-{0}/{0}",
+            rustix::process::geteuid().as_raw()
+        );
         let used = || {
             let descriptors = fs::read_dir("/proc/self/fd").expect("there").count();
             let directories = fs::read_dir(&place).into_iter().flatten().flatten();
-            let own = directories.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
+            let own = directories
+                .filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
             (descriptors, own.count())
         };
         works(&good);
@@ -103,7 +123,11 @@ fn descriptors_and_files_are_back_after_many_clients() {
                 0 => bad.stream.shutdown(Shutdown::Both).expect("open"),
                 1 => bad.open(Ring::Request, "header").set_len(0).expect("cut"),
                 2 => bad.put(Ring::Request, "header", SEMAPHORE, 5),
-                _ => bad.request(&Request::Join { group: Some(group()), pid: 7, flags: 0 }),
+                _ => bad.request(&Request::Join {
+                    group: Some(group()),
+                    pid: 7,
+                    flags: 0,
+                }),
             }
             let _ = bad.stream.write_all(&[0]);
             drop(bad);
@@ -119,24 +143,34 @@ fn descriptors_and_files_are_back_after_many_clients() {
 
 #[test]
 fn without_descriptors_clients_wait_and_are_served_afterwards() {
-    alone("without_descriptors_clients_wait_and_are_served_afterwards", || {
-        let instance = instance("descriptors");
-        let _daemon = Daemon::start(settings(&instance, Transport::SharedMemory));
-        let socket = || rustix::net::socket(AddressFamily::UNIX, SocketType::STREAM, None);
-        let sockets: Vec<_> = (0..20).map(|_| socket().expect("a socket")).collect();
-        let limit = getrlimit(Resource::Nofile);
-        let used = fs::read_dir("/proc/self/fd").expect("there").count() as u64;
-        setrlimit(Resource::Nofile, Rlimit { current: Some(used + 3), maximum: limit.maximum })
+    alone(
+        "without_descriptors_clients_wait_and_are_served_afterwards",
+        || {
+            let instance = instance("descriptors");
+            let _daemon = Daemon::start(settings(&instance, Transport::SharedMemory));
+            let socket = || rustix::net::socket(AddressFamily::UNIX, SocketType::STREAM, None);
+            let sockets: Vec<_> = (0..20).map(|_| socket().expect("a socket")).collect();
+            let limit = getrlimit(Resource::Nofile);
+            let used = fs::read_dir("/proc/self/fd").expect("there").count() as u64;
+            setrlimit(
+                Resource::Nofile,
+                Rlimit {
+                    current: Some(used + 3),
+                    maximum: limit.maximum,
+                },
+            )
             .expect("less");
-        for socket in &sockets {
-            rustix::net::connect(socket, &address(&format!("{instance}-cpg"))).expect("it listens");
-        }
-        setrlimit(Resource::Nofile, limit).expect("as before");
-        for socket in sockets {
-            let raw = Raw::greet(UnixStream::from(socket), &Raw::hello(1_048_576));
-            assert_eq!(raw.welcome[16..20], [0; 4], "accepted");
-        }
-    });
+            for socket in &sockets {
+                rustix::net::connect(socket, &address(&format!("{instance}-cpg")))
+                    .expect("it listens");
+            }
+            setrlimit(Resource::Nofile, limit).expect("as before");
+            for socket in sockets {
+                let raw = Raw::greet(UnixStream::from(socket), &Raw::hello(1_048_576));
+                assert_eq!(raw.welcome[16..20], [0; 4], "accepted");
+            }
+        },
+    );
 }
 
 #[test]
@@ -152,7 +186,8 @@ fn a_flood_of_connects_costs_a_tenth_of_a_cpu_and_keeps_nobody_out() {
         // As libqb's clients do, without waiting for room in the queue.
         let dial = || {
             let flags = SocketFlags::NONBLOCK;
-            let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+            let socket =
+                rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
             rustix::net::connect(&socket, &address).map(|()| socket)
         };
         let (stop, ready) = (AtomicBool::new(false), std::sync::Barrier::new(3));
@@ -197,24 +232,47 @@ fn a_flood_of_connects_costs_a_tenth_of_a_cpu_and_keeps_nobody_out() {
             std::thread::sleep(Duration::from_secs(1));
             let (used, elapsed) = (acceptor_time() - before, start.elapsed());
             stop.store(true, Ordering::Relaxed);
-            let connected = floods.map(|flood| flood.join().expect("no panic")).iter().sum::<u64>();
-            println!("{connected} connections; root was refused {refused} times; {used:?} in {elapsed:?}");
-            println!("clients that wait connected in {:?}", waits.expect("accepted"));
-            assert!(used < elapsed / 10 + Duration::from_millis(30), "{used:?} in {elapsed:?}");
+            let connected = floods
+                .map(|flood| flood.join().expect("no panic"))
+                .iter()
+                .sum::<u64>();
+            println!(
+                "{connected} connections; root was refused {refused} times; {used:?} in {elapsed:?}"
+            );
+            println!(
+                "clients that wait connected in {:?}",
+                waits.expect("accepted")
+            );
+            assert!(
+                used < elapsed / 10 + Duration::from_millis(30),
+                "{used:?} in {elapsed:?}"
+            );
         });
     });
 }
 
 /// The CPU time of the only thread of this process that accepts connections.
 fn acceptor_time() -> Duration {
-    let tasks = fs::read_dir("/proc/self/task").expect("there").flatten().map(|task| task.path());
-    let is_acceptor =
-        |task: &PathBuf| fs::read_to_string(task.join("comm")).is_ok_and(|name| name == "acceptor\n");
+    let tasks = fs::read_dir("/proc/self/task")
+        .expect("there")
+        .flatten()
+        .map(|task| task.path());
+    let is_acceptor = |task: &PathBuf| {
+        fs::read_to_string(task.join("comm")).is_ok_and(|name| name == "acceptor\n")
+    };
     let task = tasks.into_iter().find(is_acceptor).expect("it runs");
     let stat = fs::read_to_string(task.join("stat")).expect("it runs");
     // Time in user mode and in the kernel: fields 14 and 15. The name before them ends with the last parenthesis.
-    let fields = stat.rsplit(')').next().expect("fields").split_whitespace().skip(11).take(2);
-    let ticks = fields.map(|field| field.parse::<u64>().expect("a number")).sum::<u64>();
+    let fields = stat
+        .rsplit(')')
+        .next()
+        .expect("fields")
+        .split_whitespace()
+        .skip(11)
+        .take(2);
+    let ticks = fields
+        .map(|field| field.parse::<u64>().expect("a number"))
+        .sum::<u64>();
     Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())
 }
 
@@ -229,7 +287,11 @@ fn files_are_in_a_memory_file_system_of_their_own_where_there_is_one() {
         command.args(["--mount", "sh", "-c", MOUNT]);
         command
     };
-    if !in_mounts().arg("true").status().is_ok_and(|status| status.success()) {
+    if !in_mounts()
+        .arg("true")
+        .status()
+        .is_ok_and(|status| status.success())
+    {
         return println!("skipped: needs root and unshare");
     }
     let mut command = in_mounts();
@@ -237,7 +299,11 @@ fn files_are_in_a_memory_file_system_of_their_own_where_there_is_one() {
     run_alone(command, TEST, || {
         let (_daemon, instance, good) = world("private", Limits::default());
         let raw = Raw::greet(Raw::dial(&instance), &Raw::hello(1_048_576));
-        assert!(raw.directory().starts_with("/run/corosync/ipc"), "{}", raw.directory().display());
+        assert!(
+            raw.directory().starts_with("/run/corosync/ipc"),
+            "{}",
+            raw.directory().display()
+        );
         works(&good);
     });
 }
@@ -249,12 +315,19 @@ fn a_second_daemon_of_the_same_name_does_not_start() {
     let second = Server::bind(settings(&instance, Transport::SharedMemory));
     assert!(matches!(second, Err(ipc::server::BindError::InUse { .. })));
     drop(second);
-    assert!(matches!(Client::connect(Some("no-such-instance")), Err(Error::NotRunning(_))));
+    assert!(matches!(
+        Client::connect(Some("no-such-instance")),
+        Err(Error::NotRunning(_))
+    ));
 }
 
 /// Runs a test in its own process, so that no other test opens descriptors.
 fn alone(test: &str, body: impl FnOnce()) {
-    run_alone(Command::new(std::env::current_exe().expect("a path")), test, body);
+    run_alone(
+        Command::new(std::env::current_exe().expect("a path")),
+        test,
+        body,
+    );
 }
 
 /// The same with this command, which runs the program of the tests.
@@ -264,11 +337,21 @@ fn run_alone(mut command: Command, test: &str, body: impl FnOnce()) {
         return body();
     }
     let output = command
-        .args(["--exact", &format!("hostile::connections::{test}"), "--nocapture"])
+        .args([
+            "--exact",
+            &format!("hostile::connections::{test}"),
+            "--nocapture",
+        ])
         .env(INSIDE, "1")
         .output()
         .expect("it runs");
     // Without the indentation, `tests/run` would count the result of this test twice.
-    String::from_utf8_lossy(&output.stdout).lines().for_each(|line| println!("    {line}"));
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout)
+        .lines()
+        .for_each(|line| println!("    {line}"));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }

@@ -36,18 +36,60 @@ fn rubbish_in_the_request_ring_ends_the_connection() {
         })
     };
     let cases: Vec<(Abuse, GoneCause)> = vec![
-        (number("data", 0, 17), RingError::Length { bytes: 17, max: 16 }.into()),
-        (number("data", 0, u32::MAX), RingError::Length { bytes: u32::MAX, max: 16 }.into()),
-        (number("data", 4, 0xA110_CED0), RingError::Magic { magic: 0xA110_CED0 }.into()),
+        (
+            number("data", 0, 17),
+            RingError::Length { bytes: 17, max: 16 }.into(),
+        ),
+        (
+            number("data", 0, u32::MAX),
+            RingError::Length {
+                bytes: u32::MAX,
+                max: 16,
+            }
+            .into(),
+        ),
+        (
+            number("data", 4, 0xA110_CED0),
+            RingError::Magic { magic: 0xA110_CED0 }.into(),
+        ),
         (
             number("header", WRITE_INDEX, ring_words()),
-            RingError::Index { index: ring_words(), words: ring_words() }.into(),
+            RingError::Index {
+                index: ring_words(),
+                words: ring_words(),
+            }
+            .into(),
         ),
-        (number("header", WRITE_INDEX, 1), RingError::Length { bytes: 16, max: 0 }.into()),
-        (message(wrong_size), MessageError::Size { size: 17, have: 16 }.into()),
-        (message(negative), MessageError::Size { size: -1, have: 16 }.into()),
-        (message(vec![1; 15]), MessageError::Truncated { id: 0, need: 16, have: 15 }.into()),
-        (message(Vec::new()), MessageError::Truncated { id: 0, need: 16, have: 0 }.into()),
+        (
+            number("header", WRITE_INDEX, 1),
+            RingError::Length { bytes: 16, max: 0 }.into(),
+        ),
+        (
+            message(wrong_size),
+            MessageError::Size { size: 17, have: 16 }.into(),
+        ),
+        (
+            message(negative),
+            MessageError::Size { size: -1, have: 16 }.into(),
+        ),
+        (
+            message(vec![1; 15]),
+            MessageError::Truncated {
+                id: 0,
+                need: 16,
+                have: 15,
+            }
+            .into(),
+        ),
+        (
+            message(Vec::new()),
+            MessageError::Truncated {
+                id: 0,
+                need: 16,
+                have: 0,
+            }
+            .into(),
+        ),
         (
             // The semaphore counts more chunks than there are.
             Box::new(|raw: &mut Raw| {
@@ -72,9 +114,19 @@ fn rubbish_in_the_request_ring_ends_the_connection() {
 fn a_message_too_large_for_its_event_ends_the_connection() {
     let (daemon, instance, good) = world("oversize", Limits::default());
     let mut bad = Raw::connect(&instance);
-    bad.request(&Request::Multicast { guarantee: 2, message: vec![7; 1_047_553].into() });
+    bad.request(&Request::Multicast {
+        guarantee: 2,
+        message: vec![7; 1_047_553].into(),
+    });
     let max = ipc::message::cpg::ATOMIC_MESSAGE_BYTES_MAX;
-    assert_eq!(daemon.gone(), MessageError::TooBig { bytes: 1_047_553, max }.into());
+    assert_eq!(
+        daemon.gone(),
+        MessageError::TooBig {
+            bytes: 1_047_553,
+            max
+        }
+        .into()
+    );
     assert!(bad.is_cut_off());
     works(&good);
 }
@@ -99,7 +151,11 @@ fn files_that_are_cut_end_the_connection_and_not_the_daemon() {
         (Ring::Event, "data", page),
     ] {
         let mut bad = Raw::connect(&instance);
-        bad.request(&Request::Join { group: Some(group()), pid: 7, flags: 0 });
+        bad.request(&Request::Join {
+            group: Some(group()),
+            pid: 7,
+            flags: 0,
+        });
         // When the correct client has received the event, the same event for this client was sent too.
         good.dispatch(SOON).expect("alive").expect("the join");
         bad.open(ring, file).set_len(bytes).expect("cut");
@@ -111,7 +167,9 @@ fn files_that_are_cut_end_the_connection_and_not_the_daemon() {
                 bad.ring();
             }
             Ring::Response => bad.second_request(44, &local_get()),
-            Ring::Event => good.multicast(Guarantee::Agreed, &[1; 100_000]).expect("sent"),
+            Ring::Event => good
+                .multicast(Guarantee::Agreed, &[1; 100_000])
+                .expect("sent"),
         }
         assert_eq!(daemon.gone(), RingError::Truncated.into());
         assert!(bad.is_cut_off());
@@ -132,7 +190,14 @@ fn indexes_of_the_rings_that_we_write_are_checked() {
     let mut bad = Raw::connect(&instance);
     bad.put(Ring::Response, "header", READ_INDEX, ring_words());
     bad.request(&Request::LocalGet);
-    assert_eq!(daemon.gone(), RingError::Index { index: ring_words(), words: ring_words() }.into());
+    assert_eq!(
+        daemon.gone(),
+        RingError::Index {
+            index: ring_words(),
+            words: ring_words()
+        }
+        .into()
+    );
     assert!(bad.is_cut_off());
     works(&good);
 }
@@ -144,11 +209,17 @@ fn reference_counts_and_sizes_in_shared_memory_are_not_believed() {
     for ring in [Ring::Request, Ring::Response, Ring::Event] {
         odd.put(ring, "header", REF_COUNT, 0);
         odd.put(ring, "header", 8, 0);
-        odd.open(ring, "header").write_all_at(b"/etc/passwd\0", 12).expect("written");
+        odd.open(ring, "header")
+            .write_all_at(b"/etc/passwd\0", 12)
+            .expect("written");
     }
     odd.request(&Request::LocalGet);
     works(&good);
-    assert_eq!(odd.number(Ring::Response, "header", SEMAPHORE), 1, "answered");
+    assert_eq!(
+        odd.number(Ring::Response, "header", SEMAPHORE),
+        1,
+        "answered"
+    );
     drop(odd);
     assert!(Path::new("/etc/passwd").exists());
     works(&good);
@@ -175,11 +246,19 @@ fn doorbells_and_chunks_may_come_apart() {
 fn half_a_message_of_a_client_that_died_is_not_delivered() {
     let (daemon, instance, good) = world("half", Limits::default());
     let mut bad = Raw::connect(&instance);
-    bad.request(&Request::Join { group: Some(group()), pid: 7, flags: 0 });
+    bad.request(&Request::Join {
+        group: Some(group()),
+        pid: 7,
+        flags: 0,
+    });
     good.dispatch(SOON).expect("alive").expect("the join");
     // The chunk is reserved and filled, but neither committed nor counted.
     let mut bytes = Vec::new();
-    Request::Multicast { guarantee: 2, message: vec![9; 100].into() }.encode(&mut bytes);
+    Request::Multicast {
+        guarantee: 2,
+        message: vec![9; 100].into(),
+    }
+    .encode(&mut bytes);
     let data = bad.open(Ring::Request, "data");
     data.write_all_at(&bytes, 44 * 4 + 8).expect("written");
     bad.put(Ring::Request, "data", 44 * 4 + 4, 0xA110_CED0);
@@ -198,7 +277,12 @@ fn half_a_message_of_a_client_that_died_is_not_delivered() {
 #[test]
 fn zero_copy_buffers_are_files_of_the_client_and_nothing_else() {
     let (_daemon, instance, good) = world("zero copy", Limits::default());
-    let name = |tail: &str| format!("/dev/shm/corosync_zerocopy-test{}-{tail}", std::process::id());
+    let name = |tail: &str| {
+        format!(
+            "/dev/shm/corosync_zerocopy-test{}-{tail}",
+            std::process::id()
+        )
+    };
     let canary = tempfile::NamedTempFile::new().expect("a file");
     fs::write(canary.path(), [1; 4096]).expect("written");
     let link = name("link");
@@ -217,11 +301,26 @@ fn zero_copy_buffers_are_files_of_the_client_and_nothing_else() {
     let outside = canary.path().to_str().expect("text").to_owned();
     let climbing = format!("/dev/shm/corosync_zerocopy-/../..{outside}");
 
-    for path in [link.clone(), fifo.clone(), short.clone(), outside, climbing, name("none"), String::new()] {
+    for path in [
+        link.clone(),
+        fifo.clone(),
+        short.clone(),
+        outside,
+        climbing,
+        name("none"),
+        String::new(),
+    ] {
         let mut bad = Raw::connect(&instance);
-        bad.request(&ZeroCopy::Allocate { map_bytes: 4096, path: path.clone().into() });
+        bad.request(&ZeroCopy::Allocate {
+            map_bytes: 4096,
+            path: path.clone().into(),
+        });
         bad.wait_replies(1);
-        assert_ne!(bad.number(Ring::Response, "data", 8 + 16), CsError::Ok as u32, "{path}");
+        assert_ne!(
+            bad.number(Ring::Response, "data", 8 + 16),
+            CsError::Ok as u32,
+            "{path}"
+        );
     }
     assert_eq!(fs::read(canary.path()).expect("there"), [1; 4096]);
     for leftover in [link, fifo] {
@@ -233,13 +332,19 @@ fn zero_copy_buffers_are_files_of_the_client_and_nothing_else() {
     let mut bad = Raw::connect(&instance);
     bad.request(&ZeroCopy::Execute { token: 0xDEAD_BEEF });
     bad.wait_replies(1);
-    assert_eq!(bad.number(Ring::Response, "data", 8 + 16), CsError::InvalidParam as u32);
+    assert_eq!(
+        bad.number(Ring::Response, "data", 8 + 16),
+        CsError::InvalidParam as u32
+    );
 
     let path = name("cut");
     let file = File::create_new(&path).expect("a file");
     file.set_len(4096).expect("room");
     let mut bad = Raw::connect(&instance);
-    bad.request(&ZeroCopy::Allocate { map_bytes: 4096, path: path.clone().into() });
+    bad.request(&ZeroCopy::Allocate {
+        map_bytes: 4096,
+        path: path.clone().into(),
+    });
     bad.wait_replies(1);
     assert!(!Path::new(&path).exists(), "unlinked");
     file.set_len(20).expect("cut");
@@ -247,8 +352,15 @@ fn zero_copy_buffers_are_files_of_the_client_and_nothing_else() {
     ZeroCopy::Execute { token: 1 }.encode(&mut bytes);
     bad.second_request(40, &bytes);
     bad.wait_replies(2);
-    assert_eq!(bad.number(Ring::Response, "data", 32 + 8), 2, "the answer to an execution");
-    assert_ne!(bad.number(Ring::Response, "data", 32 + 8 + 16), CsError::Ok as u32);
+    assert_eq!(
+        bad.number(Ring::Response, "data", 32 + 8),
+        2,
+        "the answer to an execution"
+    );
+    assert_ne!(
+        bad.number(Ring::Response, "data", 32 + 8 + 16),
+        CsError::Ok as u32
+    );
     works(&good);
 }
 
@@ -260,22 +372,34 @@ fn a_control_file_that_is_cut_ends_a_connection_over_sockets() {
     let good = Client::connect(Some(&instance)).expect("it listens");
     let bad = Raw::greet(Raw::dial(&instance), &Raw::hello(1_048_576));
     let text = |offset: usize| {
-        let bytes = bad.welcome[offset..].iter().copied().take_while(|byte| *byte != 0);
+        let bytes = bad.welcome[offset..]
+            .iter()
+            .copied()
+            .take_while(|byte| *byte != 0);
         String::from_utf8(bytes.collect()).expect("a path")
     };
-    let control = File::options().write(true).open(text(40)).expect("it is ours");
+    let control = File::options()
+        .write(true)
+        .open(text(40))
+        .expect("it is ours");
     let sockets = ["response", "event"].map(|name| {
-        let socket = rustix::net::socket(AddressFamily::UNIX, SocketType::DGRAM, None).expect("a socket");
+        let socket =
+            rustix::net::socket(AddressFamily::UNIX, SocketType::DGRAM, None).expect("a socket");
         rustix::net::bind(&socket, &address(&format!("{}-{name}", text(4136)))).expect("free");
         socket
     });
-    wait_until("the server serves both", || daemon.with(|server| server.connections()) == 2);
+    wait_until("the server serves both", || {
+        daemon.with(|server| server.connections()) == 2
+    });
     control.set_len(0).expect("cut");
     daemon.with(|server| server.set_flow_control(2));
     daemon.with(|server| server.set_flow_control(0));
     assert_eq!(good.local_get().expect("an answer"), 1);
     drop((bad, sockets));
-    assert!(matches!(daemon.gone(), GoneCause::Closed | GoneCause::Ring(RingError::Truncated)));
+    assert!(matches!(
+        daemon.gone(),
+        GoneCause::Closed | GoneCause::Ring(RingError::Truncated)
+    ));
     assert_eq!(good.local_get().expect("an answer"), 1);
 }
 
@@ -299,11 +423,18 @@ fn the_size_and_the_memory_of_files_are_fixed_while_a_client_is_served() {
         return println!("skipped: needs Linux 6.0 and CAP_LINUX_IMMUTABLE");
     }
     let bad = Raw::connect(&instance);
-    for (ring, file) in [(Ring::Request, "header"), (Ring::Request, "data"), (Ring::Event, "data")] {
+    for (ring, file) in [
+        (Ring::Request, "header"),
+        (Ring::Request, "data"),
+        (Ring::Event, "data"),
+    ] {
         let file = bad.open(ring, file);
         let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         assert_eq!(fallocate(file, hole, 0, 4096), Err(Errno::PERM));
-        assert_eq!(fallocate(file, FallocateFlags::empty(), 0, 1 << 31), Err(Errno::PERM));
+        assert_eq!(
+            fallocate(file, FallocateFlags::empty(), 0, 1 << 31),
+            Err(Errno::PERM)
+        );
         assert_eq!(rustix::fs::ftruncate(file, 1 << 31), Err(Errno::PERM));
         assert_eq!(rustix::fs::ftruncate(file, 0), Err(Errno::PERM));
     }

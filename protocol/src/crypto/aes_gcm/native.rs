@@ -31,14 +31,26 @@ impl Aead for Aes256Gcm {
 
     fn seal(&self, nonce: [u8; 12], associated: &[u8], text: &mut [u8]) -> [u8; TAG_BYTES] {
         let nonce = Nonce::assume_unique_for_key(nonce);
-        let tag = self.0.seal_in_place_separate_tag(nonce, Aad::from(associated), text);
+        let tag = self
+            .0
+            .seal_in_place_separate_tag(nonce, Aad::from(associated), text);
         let tag = tag.expect("a datagram is far below GCM's 64 GiB");
-        *tag.as_ref().first_chunk().expect("a tag of GCM has 16 bytes")
+        *tag.as_ref()
+            .first_chunk()
+            .expect("a tag of GCM has 16 bytes")
     }
 
-    fn open(&self, nonce: [u8; 12], associated: &[u8], text: &mut [u8], tag: &[u8; TAG_BYTES]) -> bool {
+    fn open(
+        &self,
+        nonce: [u8; 12],
+        associated: &[u8],
+        text: &mut [u8],
+        tag: &[u8; TAG_BYTES],
+    ) -> bool {
         let nonce = Nonce::assume_unique_for_key(nonce);
-        self.0.open_in_place_separate_tag(nonce, Aad::from(associated), Tag::from(*tag), text, 0..).is_ok()
+        self.0
+            .open_in_place_separate_tag(nonce, Aad::from(associated), Tag::from(*tag), text, 0..)
+            .is_ok()
     }
 }
 

@@ -22,7 +22,15 @@ impl Aead for Aes256Gcm {
             .into()
     }
 
-    fn open(&self, nonce: [u8; 12], associated: &[u8], text: &mut [u8], tag: &[u8; TAG_BYTES]) -> bool {
-        self.0.decrypt_inout_detached(&Array(nonce), associated, text.into(), &Array(*tag)).is_ok()
+    fn open(
+        &self,
+        nonce: [u8; 12],
+        associated: &[u8],
+        text: &mut [u8],
+        tag: &[u8; TAG_BYTES],
+    ) -> bool {
+        self.0
+            .decrypt_inout_detached(&Array(nonce), associated, text.into(), &Array(*tag))
+            .is_ok()
     }
 }

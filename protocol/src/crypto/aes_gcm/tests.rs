@@ -40,7 +40,10 @@ fn check_vectors<A: Aead>() {
         let nonce = *nonce.first_chunk().unwrap();
         let mut bytes = text.clone();
         let made = cipher.seal(nonce, &associated, &mut bytes);
-        assert_eq!((bytes.as_slice(), made.as_slice()), (sealed.as_slice(), tag.as_slice()));
+        assert_eq!(
+            (bytes.as_slice(), made.as_slice()),
+            (sealed.as_slice(), tag.as_slice())
+        );
         assert!(cipher.open(nonce, &associated, &mut bytes, &made));
         assert_eq!(bytes, text);
     }
@@ -96,7 +99,10 @@ mod native {
         changed[bit / 8] ^= 1 << (bit % 8);
         let (associated, rest) = changed.split_at_mut(associated.len());
         let (text, changed_tag) = rest.split_last_chunk_mut::<TAG_BYTES>().unwrap();
-        assert!(!opener.open(nonce, associated, text, changed_tag), "bit {bit} was changed");
+        assert!(
+            !opener.open(nonce, associated, text, changed_tag),
+            "bit {bit} was changed"
+        );
         (sealed, tag)
     }
 

@@ -20,8 +20,8 @@ use zeroize::Zeroizing;
 use crate::crypto::aes_gcm::native;
 use crate::{
     crypto::{
-        Class, ClusterKey, ClusterSecret, OVERHEAD_BYTES, Opener, Protection, Salt, SealBuffer, Sealed,
-        Sealer, TAG_BYTES,
+        Class, ClusterKey, ClusterSecret, OVERHEAD_BYTES, Opener, Protection, Salt, SealBuffer,
+        Sealed, Sealer, TAG_BYTES,
         aes_gcm::{Aead, portable},
     },
     identity::{BootId, Member, NodeId},
@@ -39,10 +39,22 @@ fn sealing_speed() {
         println!("frames of {bytes} bytes:");
         #[cfg(feature = "native-cipher")]
         measure("native cipher", &mut Bare::<native::Aes256Gcm>::new(bytes));
-        measure("portable cipher", &mut Bare::<portable::Aes256Gcm>::new(bytes));
-        measure("datagrams, AES-256-GCM", &mut Whole::new(&Protection::Aes256Gcm(key.clone()), bytes));
-        measure("datagrams, HMAC-SHA256", &mut Whole::new(&Protection::HmacSha256(key.clone()), bytes));
-        measure("datagrams, cleartext", &mut Whole::new(&Protection::Cleartext, bytes));
+        measure(
+            "portable cipher",
+            &mut Bare::<portable::Aes256Gcm>::new(bytes),
+        );
+        measure(
+            "datagrams, AES-256-GCM",
+            &mut Whole::new(&Protection::Aes256Gcm(key.clone()), bytes),
+        );
+        measure(
+            "datagrams, HMAC-SHA256",
+            &mut Whole::new(&Protection::HmacSha256(key.clone()), bytes),
+        );
+        measure(
+            "datagrams, cleartext",
+            &mut Whole::new(&Protection::Cleartext, bytes),
+        );
     }
 }
 
@@ -78,7 +90,10 @@ impl<A: Aead> Bare<A> {
     const ASSOCIATED: [u8; 40] = [3; 40];
 
     fn new(bytes: usize) -> Self {
-        Self { cipher: A::new(&[1; 32]), frames: vec![(vec![2; bytes], [0; TAG_BYTES]); FRAMES] }
+        Self {
+            cipher: A::new(&[1; 32]),
+            frames: vec![(vec![2; bytes], [0; TAG_BYTES]); FRAMES],
+        }
     }
 }
 
@@ -108,11 +123,20 @@ struct Whole {
 impl Whole {
     fn new(protection: &Protection, bytes: usize) -> Self {
         let cluster = ClusterSecret::new(protection, "alpha");
-        let sender = Member { node: NodeId::new(1).unwrap(), boot: BootId(1) };
+        let sender = Member {
+            node: NodeId::new(1).unwrap(),
+            boot: BootId(1),
+        };
         let mut sealer = Sealer::new(&cluster, sender, super::keys(&cluster, 1));
         sealer.skip_to(1);
         let opener = Opener::after(sender, 0, Some(super::keys(&cluster, 1)));
-        Self { cluster, sealer, opener, frame: vec![2; bytes], batch: SealBuffer::default() }
+        Self {
+            cluster,
+            sealer,
+            opener,
+            frame: vec![2; bytes],
+            batch: SealBuffer::default(),
+        }
     }
 }
 
@@ -122,13 +146,22 @@ impl Work for Whole {
         for _ in 0..FRAMES {
             self.batch.lay_out(Class::Frame, None, &self.frame);
         }
-        self.sealer.seal(Salt(5), &mut self.batch, |_| &self.cluster);
+        self.sealer
+            .seal(Salt(5), &mut self.batch, |_| &self.cluster);
     }
 
     fn open(&mut self) {
         let me = NodeId::new(2).unwrap();
-        for datagram in self.batch.bytes.chunks_exact_mut(self.frame.len() + OVERHEAD_BYTES) {
-            black_box(self.opener.open(Sealed::parse(datagram).unwrap(), me).unwrap());
+        for datagram in self
+            .batch
+            .bytes
+            .chunks_exact_mut(self.frame.len() + OVERHEAD_BYTES)
+        {
+            black_box(
+                self.opener
+                    .open(Sealed::parse(datagram).unwrap(), me)
+                    .unwrap(),
+            );
         }
     }
 }

@@ -50,7 +50,10 @@ impl FairQueue {
 
     pub(super) fn push(&mut self, client: u64, message: Queued) {
         self.bytes += message.len();
-        let queue = self.queues.entry(client).or_insert_with(|| self.spare.pop().unwrap_or_default());
+        let queue = self
+            .queues
+            .entry(client)
+            .or_insert_with(|| self.spare.pop().unwrap_or_default());
         if queue.messages.is_empty() {
             self.turns.push_back(client);
         }
@@ -60,7 +63,10 @@ impl FairQueue {
     /// The queue whose first message is sent next. `room`: bytes in an empty frame. There must be a message.
     pub(super) fn choose(&mut self, room: usize) -> &mut Queue {
         let client = loop {
-            let client = *self.turns.front().expect("the program that may send a large message has turns");
+            let client = *self
+                .turns
+                .front()
+                .expect("the program that may send a large message has turns");
             let entry_bytes = WHOLE_HEAD_BYTES + self.queues.get(&client).map_or(0, Queue::left);
             if self.turn_bytes > 0 && self.turn_bytes + entry_bytes > room {
                 self.turns.rotate_left(1);
@@ -71,7 +77,9 @@ impl FairQueue {
                 self.turns.pop_front();
             }
         };
-        self.queues.get_mut(&client).expect("a program has turns while it has messages")
+        self.queues
+            .get_mut(&client)
+            .expect("a program has turns while it has messages")
     }
 
     /// Whether this client may send its large message now. If not, it waits behind the others.
@@ -85,8 +93,12 @@ impl FairQueue {
     /// The next bytes of the chosen message were sequenced.
     pub(super) fn advance(&mut self, bytes: usize) {
         self.turn_bytes += WHOLE_HEAD_BYTES + bytes;
-        let Some(&client) = self.turns.front() else { return };
-        let Some(queue) = self.queues.get_mut(&client) else { return };
+        let Some(&client) = self.turns.front() else {
+            return;
+        };
+        let Some(queue) = self.queues.get_mut(&client) else {
+            return;
+        };
         let before = queue.bytes;
         if !queue.advance(bytes) {
             return;
@@ -112,7 +124,11 @@ impl FairQueue {
 
     /// The configuration has changed: a message that is half sent starts again.
     pub(super) fn restart(&mut self) {
-        if let Some(queue) = self.large.front().and_then(|client| self.queues.get_mut(client)) {
+        if let Some(queue) = self
+            .large
+            .front()
+            .and_then(|client| self.queues.get_mut(client))
+        {
             queue.offset = 0;
         }
     }

@@ -32,5 +32,8 @@ fn another_member_is_missed_in_the_usual_time_and_then_the_awaited_one_at_once()
     let now = world.now;
     world.host(1).links.handle_rotation(now, None);
     world.run(ms(1));
-    assert_eq!(world.host(1).take_events(), [down(member(3, 3), DownCause::Silent)]);
+    assert_eq!(
+        world.host(1).take_events(),
+        [down(member(3, 3), DownCause::Silent)]
+    );
 }

@@ -26,8 +26,11 @@ fn chat(world: &mut World, byte: u8) {
 /// Sets the memory of node 1 back.
 fn set_back(world: &mut World, snapshot: World) {
     let index = world.index(1);
-    world.hosts[index] =
-        snapshot.hosts.into_iter().find(|host| host.member == member(1, 1)).expect("it is there");
+    world.hosts[index] = snapshot
+        .hosts
+        .into_iter()
+        .find(|host| host.member == member(1, 1))
+        .expect("it is there");
 }
 
 #[test]
@@ -41,11 +44,17 @@ fn a_memory_that_is_set_back_twenty_times_repeats_numbers_but_no_nonce_and_shows
             let world = &mut lives[usize::from(byte == 0x33)];
             world.captured.clear();
             (0..40).for_each(|_| chat(world, byte));
-            let own = world.captured.iter().filter(|packet| packet.from == home(1));
-            own.map(|packet| (header(packet).number, packet.bytes.clone())).collect::<BTreeMap<_, _>>()
+            let own = world
+                .captured
+                .iter()
+                .filter(|packet| packet.from == home(1));
+            own.map(|packet| (header(packet).number, packet.bytes.clone()))
+                .collect::<BTreeMap<_, _>>()
         });
         for (number, bytes) in &sent[0] {
-            let Some(other) = sent[1].get(number) else { continue };
+            let Some(other) = sent[1].get(number) else {
+                continue;
+            };
             repeated += 1;
             let salts = [bytes, other].map(|bytes| bytes[28..36].to_vec());
             assert_ne!(salts[0], salts[1], "packet {number}");
@@ -72,7 +81,11 @@ fn a_node_that_is_set_back_while_its_peers_hear_it_ends_at_once() {
     set_back(&mut world, busy(ms(300)));
     world.run(ms(200));
     assert_eq!(world.host(1).take_events(), [LinkEvent::Cloned]);
-    assert_eq!(world.host(1).links.poll_timeout(), None, "it sends nothing more");
+    assert_eq!(
+        world.host(1).links.poll_timeout(),
+        None,
+        "it sends nothing more"
+    );
     for boot in [2, 3] {
         assert_eq!(world.host(boot).take_events(), [], "the others go on");
     }
@@ -93,7 +106,10 @@ fn a_node_that_is_set_back_after_it_was_lost_learns_it_from_its_first_peer() {
     world.run(ms(1_500));
     assert!(world.host(1).take_events().contains(&LinkEvent::Cloned));
     for boot in [2, 3] {
-        assert_eq!(world.host(boot).take_events(), [down(member(1, 1), DownCause::Silent)]);
+        assert_eq!(
+            world.host(boot).take_events(),
+            [down(member(1, 1), DownCause::Silent)]
+        );
         assert_eq!(world.host(boot).session_of(1), None);
     }
 }

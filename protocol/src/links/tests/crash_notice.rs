@@ -9,7 +9,10 @@ const ELSEWHERE: ([u8; 4], u16) = ([10, 0, 0, 2], 40_000);
 fn notice_of(world: &mut World, boot: u64) -> Vec<u8> {
     let salt = Salt(u64::MAX - boot);
     let notice = world.host(boot).links.crash_notice(salt);
-    assert!(!world.host(boot).links.wants_crash_notice(), "one is enough");
+    assert!(
+        !world.host(boot).links.wants_crash_notice(),
+        "one is enough"
+    );
     notice.datagram
 }
 
@@ -26,12 +29,20 @@ fn a_notice_ends_the_session_at_once_and_only_once() {
     let mut world = World::together(3);
     let host = &mut world.host(2).links;
     assert!(host.wants_crash_notice(), "a node that starts has none");
-    let to: Vec<_> = host.crash_notice(Salt(1)).to.iter().map(|to| to.address).collect();
+    let to: Vec<_> = host
+        .crash_notice(Salt(1))
+        .to
+        .iter()
+        .map(|to| to.address)
+        .collect();
     assert_eq!(to, [home(1), home(3)]);
     let notice = notice_of(&mut world, 2);
     let dead = world.kill(2).member;
     for survivor in [1, 3] {
-        assert_eq!(deliver(&mut world, &notice, survivor), [down(dead, DownCause::Crashed)]);
+        assert_eq!(
+            deliver(&mut world, &notice, survivor),
+            [down(dead, DownCause::Crashed)]
+        );
         assert_eq!(deliver(&mut world, &notice, survivor), [], "a copy");
     }
 }
@@ -41,7 +52,10 @@ fn a_notice_of_a_daemon_that_lives_costs_a_moment_and_no_more() {
     let mut world = World::together(2);
     let notice = notice_of(&mut world, 2);
     let alive = member(2, 2);
-    assert_eq!(deliver(&mut world, &notice, 1), [down(alive, DownCause::Crashed), LinkEvent::PeerUp(alive)]);
+    assert_eq!(
+        deliver(&mut world, &notice, 1),
+        [down(alive, DownCause::Crashed), LinkEvent::PeerUp(alive)]
+    );
     for _ in 0..3 {
         assert_eq!(deliver(&mut world, &notice, 1), [], "a replay");
     }
@@ -54,7 +68,10 @@ fn a_notice_says_nothing_about_the_next_incarnation() {
     world.kill(2);
     world.start(2, 2, 12);
     world.run(ms(200));
-    assert_eq!(world.host(1).take_events().last(), Some(&LinkEvent::PeerUp(member(2, 12))));
+    assert_eq!(
+        world.host(1).take_events().last(),
+        Some(&LinkEvent::PeerUp(member(2, 12)))
+    );
     assert_eq!(deliver(&mut world, &notice, 1), []);
 }
 
@@ -70,11 +87,16 @@ fn a_notice_stays_good_however_much_is_sent_after_it() {
     for _ in 0..70_000 {
         world.send(2, Destination::All, b"");
     }
-    let last = outgoing(&mut world.host(2).links, home(2)).pop().expect("some were sent");
+    let last = outgoing(&mut world.host(2).links, home(2))
+        .pop()
+        .expect("some were sent");
     let now = world.now;
     world.host(1).handle(now, home(2), &last.bytes);
     let dead = world.kill(2).member;
-    assert_eq!(deliver(&mut world, &notice, 1), [down(dead, DownCause::Crashed)]);
+    assert_eq!(
+        deliver(&mut world, &notice, 1),
+        [down(dead, DownCause::Crashed)]
+    );
 }
 
 #[test]

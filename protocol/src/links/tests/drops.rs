@@ -9,7 +9,12 @@ use super::{
 use crate::crypto::{ClusterSecret, HeaderError, OpenError, SenderKeys, replay::ReplayError};
 
 /// A datagram as `sender` would seal it with these settings.
-pub(super) fn forge(settings: &LinkSettings, sender: Member, class: Class, frame: &[u8]) -> Vec<u8> {
+pub(super) fn forge(
+    settings: &LinkSettings,
+    sender: Member,
+    class: Class,
+    frame: &[u8],
+) -> Vec<u8> {
     let cluster = ClusterSecret::new(&settings.protection, &settings.cluster_name);
     sealer(&cluster, sender).seal_alone(&cluster, Salt(0), class, None, frame)
 }
@@ -17,21 +22,39 @@ pub(super) fn forge(settings: &LinkSettings, sender: Member, class: Class, frame
 /// The same with another key, under the name of the right one.
 pub(super) fn forge_without_key(sender: Member, frame: &[u8]) -> Vec<u8> {
     let ours = settings(2, 2);
-    let mut datagram =
-        forge(&LinkSettings { protection: protection(8), ..ours.clone() }, sender, Class::Link, frame);
+    let mut datagram = forge(
+        &LinkSettings {
+            protection: protection(8),
+            ..ours.clone()
+        },
+        sender,
+        Class::Link,
+        frame,
+    );
     datagram[5..8].copy_from_slice(&ours.cluster_secret().id().0);
     datagram
 }
 
 /// Its sender key has the number that a node begins with, but is another one.
 pub(super) fn sealer(cluster: &ClusterSecret, sender: Member) -> Sealer {
-    Sealer::new(cluster, sender, SenderKeys::new(cluster.suite(), 2, Default::default()))
+    Sealer::new(
+        cluster,
+        sender,
+        SenderKeys::new(cluster.suite(), 2, Default::default()),
+    )
 }
 
 pub(super) fn hello() -> [u8; LinkFrame::BYTES] {
     let (challenge, tally) = (Challenge(5), Tally::default());
-    LinkFrame { kind: Kind::Hello, avoided: 0, versions: Versions::OURS, challenge, tally, sender_key: 2 }
-        .encode()
+    LinkFrame {
+        kind: Kind::Hello,
+        avoided: 0,
+        versions: Versions::OURS,
+        challenge,
+        tally,
+        sender_key: 2,
+    }
+    .encode()
 }
 
 /// Passes a datagram to node 1 of two that are up. Returns the reason of the drop and the number of datagrams in
@@ -41,12 +64,20 @@ fn drop_at(world: &mut World, source: SocketAddr, datagram: &[u8]) -> (DatagramE
     let host = world.host(1);
     host.errors.clear();
     host.handle(now, source, datagram);
-    let [error] = host.errors[..] else { panic!("{:?}", host.errors) };
+    let [error] = host.errors[..] else {
+        panic!("{:?}", host.errors)
+    };
     (error, outgoing(&mut host.links, home(1)).len())
 }
 
 /// Name of the case, source address, datagram, reason of the drop, and the counter that grows.
-type Case = (&'static str, SocketAddr, Vec<u8>, DatagramError, fn(&mut Drops) -> &mut u64);
+type Case = (
+    &'static str,
+    SocketAddr,
+    Vec<u8>,
+    DatagramError,
+    fn(&mut Drops) -> &mut u64,
+);
 
 #[test]
 fn each_reason_is_told_and_counted_and_nothing_is_answered() {
@@ -60,51 +91,105 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
         datagram[at] = byte;
         datagram
     };
-    let other_name = LinkSettings { cluster_name: "beta".to_owned(), ..ours.clone() };
+    let other_name = LinkSettings {
+        cluster_name: "beta".to_owned(),
+        ..ours.clone()
+    };
     let hmac = Protection::HmacSha256(ClusterKey(Zeroizing::new(vec![7; 32])));
-    let other_suite = LinkSettings { protection: hmac, ..ours.clone() };
-    let cleartext = LinkSettings { protection: Protection::Cleartext, ..ours.clone() };
+    let other_suite = LinkSettings {
+        protection: hmac,
+        ..ours.clone()
+    };
+    let cleartext = LinkSettings {
+        protection: Protection::Cleartext,
+        ..ours.clone()
+    };
     let tag = |name: &str| ClusterSecret::new(&Protection::Cleartext, name).tag();
     let aes = crate::crypto::Suite::Aes256Gcm;
-    let highest = world.host(1).links.peers[0].session.opener.as_ref().unwrap().highest();
+    let highest = world.host(1).links.peers[0]
+        .session
+        .opener
+        .as_ref()
+        .unwrap()
+        .highest();
     let mut expected = Drops::default();
 
     let cases: Vec<Case> = vec![
-        ("nothing", home(2), vec![], HeaderError::TooShort { have: 0 }.into(), |d| &mut d.too_short),
-        ("half", home(2), good[..40].to_vec(), HeaderError::TooShort { have: 40 }.into(), |d| {
-            &mut d.too_short
-        }),
-        ("noise", home(2), vec![0xff; 72], HeaderError::Version { version: 15 }.into(), |d| &mut d.header),
+        (
+            "nothing",
+            home(2),
+            vec![],
+            HeaderError::TooShort { have: 0 }.into(),
+            |d| &mut d.too_short,
+        ),
+        (
+            "half",
+            home(2),
+            good[..40].to_vec(),
+            HeaderError::TooShort { have: 40 }.into(),
+            |d| &mut d.too_short,
+        ),
+        (
+            "noise",
+            home(2),
+            vec![0xff; 72],
+            HeaderError::Version { version: 15 }.into(),
+            |d| &mut d.header,
+        ),
         (
             "another cluster",
             home(2),
             forge(&other_name, outsider, Class::Link, &hello()),
-            DatagramError::OtherCluster { ours: tag("alpha"), theirs: tag("beta") },
+            DatagramError::OtherCluster {
+                ours: tag("alpha"),
+                theirs: tag("beta"),
+            },
             |d| &mut d.other_cluster,
         ),
         (
             "another suite",
             home(2),
             forge(&other_suite, outsider, Class::Link, &hello()),
-            DatagramError::OtherSuite { node: two, ours: aes, theirs: other_suite.protection.suite() },
+            DatagramError::OtherSuite {
+                node: two,
+                ours: aes,
+                theirs: other_suite.protection.suite(),
+            },
             |d| &mut d.other_suite,
         ),
         (
             "no protection",
             home(2),
             forge(&cleartext, outsider, Class::Link, &hello()),
-            DatagramError::OtherSuite { node: two, ours: aes, theirs: cleartext.protection.suite() },
+            DatagramError::OtherSuite {
+                node: two,
+                ours: aes,
+                theirs: cleartext.protection.suite(),
+            },
             |d| &mut d.other_suite,
         ),
-        ("name of the key", home(2), with(5, 1), DatagramError::OtherKey { node: two }, |d| &mut d.other_key),
-        ("unknown node", home(2), with(11, 9), DatagramError::UnknownSender { node: node(9) }, |d| {
-            &mut d.unknown_sender
-        }),
+        (
+            "name of the key",
+            home(2),
+            with(5, 1),
+            DatagramError::OtherKey { node: two },
+            |d| &mut d.other_key,
+        ),
+        (
+            "unknown node",
+            home(2),
+            with(11, 9),
+            DatagramError::UnknownSender { node: node(9) },
+            |d| &mut d.unknown_sender,
+        ),
         (
             "another address",
             home(3),
             forge_without_key(outsider, &hello()),
-            DatagramError::UnlistedSource { node: two, source_address: home(3) },
+            DatagramError::UnlistedSource {
+                node: two,
+                source_address: home(3),
+            },
             |d| &mut d.unlisted_source,
         ),
         (
@@ -118,21 +203,30 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
             "length",
             home(2),
             forge(&ours, outsider, Class::Link, &[1; 43]),
-            DatagramError::LinkFrame { node: two, cause: LinkFrameError::Length { have: 43 } },
+            DatagramError::LinkFrame {
+                node: two,
+                cause: LinkFrameError::Length { have: 43 },
+            },
             |d| &mut d.link_frame,
         ),
         (
             "kind",
             home(2),
             forge(&ours, outsider, Class::Link, &[10; 44]),
-            DatagramError::LinkFrame { node: two, cause: LinkFrameError::Kind { kind: 10 } },
+            DatagramError::LinkFrame {
+                node: two,
+                cause: LinkFrameError::Kind { kind: 10 },
+            },
             |d| &mut d.link_frame,
         ),
         (
             "another key",
             home(2),
             forge_without_key(outsider, &hello()),
-            DatagramError::Open { node: two, cause: OpenError::Forged },
+            DatagramError::Open {
+                node: two,
+                cause: OpenError::Forged,
+            },
             |d| &mut d.forged,
         ),
         (
@@ -143,7 +237,10 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
                 datagram[27] = 200;
                 datagram
             },
-            DatagramError::Open { node: two, cause: OpenError::Forged },
+            DatagramError::Open {
+                node: two,
+                cause: OpenError::Forged,
+            },
             |d| &mut d.forged,
         ),
         (
@@ -156,7 +253,11 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
             },
             DatagramError::Open {
                 node: two,
-                cause: ReplayError::FarAhead { number: 1 << 56, highest }.into(),
+                cause: ReplayError::FarAhead {
+                    number: 1 << 56,
+                    highest,
+                }
+                .into(),
             },
             |d| &mut d.far_ahead,
         ),
@@ -164,7 +265,10 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
             "too old",
             home(2),
             forge(&ours, member(2, 2), Class::Frame, b"data"),
-            DatagramError::Open { node: two, cause: ReplayError::TooOld { number: 0, highest }.into() },
+            DatagramError::Open {
+                node: two,
+                cause: ReplayError::TooOld { number: 0, highest }.into(),
+            },
             |d| &mut d.too_old,
         ),
         (
@@ -175,7 +279,10 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
                 outsider,
                 Class::Link,
                 &LinkFrame {
-                    kind: Kind::Pong(Echo { session: BootId(1), challenge: Challenge(0) }),
+                    kind: Kind::Pong(Echo {
+                        session: BootId(1),
+                        challenge: Challenge(0),
+                    }),
                     avoided: 0,
                     versions: Versions::OURS,
                     challenge: Challenge(5),
@@ -189,7 +296,11 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
         ),
     ];
     for (name, source, datagram, reason, counter) in cases {
-        assert_eq!(drop_at(&mut world, source, &datagram), (reason, 0), "{name}");
+        assert_eq!(
+            drop_at(&mut world, source, &datagram),
+            (reason, 0),
+            "{name}"
+        );
         *counter(&mut expected) += 1;
         assert_eq!(world.host(1).links.stats().dropped, expected, "{name}");
     }
@@ -204,7 +315,11 @@ fn a_flood_with_a_peers_address_costs_no_attempts_and_does_not_hurt_the_peer() {
     for boot in 0..10_000 {
         let mut datagram = forge_without_key(member(2, 1_000 + boot), &hello());
         let host = world.host(1);
-        assert!(host.links.handle_datagram(now, home(2).into(), &mut datagram).is_err());
+        assert!(
+            host.links
+                .handle_datagram(now, home(2).into(), &mut datagram)
+                .is_err()
+        );
         assert!(host.links.transmits().is_empty());
     }
     let dropped = world.host(1).links.stats().dropped;
@@ -224,7 +339,11 @@ fn a_flood_from_nowhere_is_hardly_looked_at() {
     for port in 1..10_000 {
         let source = SocketAddr::new(home(9).ip(), port);
         let host = world.host(1);
-        assert!(host.links.handle_datagram(now, source.into(), &mut recorded.clone()).is_err());
+        assert!(
+            host.links
+                .handle_datagram(now, source.into(), &mut recorded.clone())
+                .is_err()
+        );
         answers += outgoing(&mut host.links, home(1)).len();
     }
     assert_eq!(answers, 100);
@@ -238,7 +357,10 @@ fn one_node_with_a_wrong_key_stays_alone_and_does_not_disturb() {
         world.kill(u64::from(id));
         world.start(id, 3, u64::from(id) * 10);
     }
-    let wrong = LinkSettings { protection: protection(8), ..settings(3, 3) };
+    let wrong = LinkSettings {
+        protection: protection(8),
+        ..settings(3, 3)
+    };
     world.start_with(wrong, 3, home(3));
     world.run(ms(3_000));
     assert_eq!(world.host(3).events, []);
@@ -253,8 +375,14 @@ fn any_link_frame() -> impl Strategy<Value = LinkFrame> {
     // Most sessions and challenges are valid.
     let now = 3_600_060_000_000_u64;
     let session = prop_oneof![Just(1_u64), any::<u64>()];
-    let echo = (session, prop_oneof![now - 100_000_000..now + 10, any::<u64>()])
-        .prop_map(|(session, challenge)| Echo { session: BootId(session), challenge: Challenge(challenge) });
+    let echo = (
+        session,
+        prop_oneof![now - 100_000_000..now + 10, any::<u64>()],
+    )
+        .prop_map(|(session, challenge)| Echo {
+            session: BootId(session),
+            challenge: Challenge(challenge),
+        });
     let numbers = (any::<u8>(), any::<u64>(), any::<[u32; 3]>());
     (0..7, echo, numbers).prop_map(|(kind, echo, (avoided, challenge, tally))| LinkFrame {
         kind: match kind {
@@ -269,7 +397,11 @@ fn any_link_frame() -> impl Strategy<Value = LinkFrame> {
         avoided,
         versions: Versions::OURS,
         challenge: Challenge(challenge),
-        tally: Tally { sent: tally[0], seen: tally[1], received: tally[2] },
+        tally: Tally {
+            sent: tally[0],
+            seen: tally[1],
+            received: tally[2],
+        },
         sender_key: tally[0],
     })
 }
@@ -318,22 +450,45 @@ proptest! {
 /// Nodes 2 and 3 are behind one router, which forwards a port to each and changes the source port of their datagrams.
 #[test]
 fn nodes_that_share_an_address_are_accepted_from_any_port_and_answered_at_their_own() {
-    let address = |id: u32| if id == 3 { SocketAddr::new(home(2).ip(), 5415) } else { home(id) };
+    let address = |id: u32| {
+        if id == 3 {
+            SocketAddr::new(home(2).ip(), 5415)
+        } else {
+            home(id)
+        }
+    };
     let mut world = World::new();
     // Node 3 even gets the port at which node 2 is listed.
-    world.translated = vec![(address(2), SocketAddr::new(home(2).ip(), 40_000)), (address(3), address(2))];
+    world.translated = vec![
+        (address(2), SocketAddr::new(home(2).ip(), 40_000)),
+        (address(3), address(2)),
+    ];
     let start = |world: &mut World, id: u32, boot: u64| {
         let mut settings = settings(id, 3);
-        settings.peers.iter_mut().for_each(|peer| peer.addresses = address(peer.node.get()).into());
+        settings
+            .peers
+            .iter_mut()
+            .for_each(|peer| peer.addresses = address(peer.node.get()).into());
         world.start_with(settings, boot, address(id));
     };
     (1..=3).for_each(|id| start(&mut world, id, id.into()));
     world.run(ms(100));
-    assert_eq!([2, 3].map(|id| world.host(1).session_of(id)), [Some(BootId(2)), Some(BootId(3))]);
+    assert_eq!(
+        [2, 3].map(|id| world.host(1).session_of(id)),
+        [Some(BootId(2)), Some(BootId(3))]
+    );
 
     world.kill(3);
     start(&mut world, 3, 33);
     world.run(ms(3_000));
-    assert_eq!([2, 3].map(|id| world.host(1).session_of(id)), [Some(BootId(2)), Some(BootId(33))]);
-    assert!(world.captured.iter().all(|packet| (1..=3).any(|id| packet.to == address(id))));
+    assert_eq!(
+        [2, 3].map(|id| world.host(1).session_of(id)),
+        [Some(BootId(2)), Some(BootId(33))]
+    );
+    assert!(
+        world
+            .captured
+            .iter()
+            .all(|packet| (1..=3).any(|id| packet.to == address(id)))
+    );
 }

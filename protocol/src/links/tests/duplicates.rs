@@ -2,11 +2,16 @@
 
 use super::*;
 
-const ELSEWHERE: SocketAddr =
-    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 9, 9)), 5405);
+const ELSEWHERE: SocketAddr = SocketAddr::new(
+    std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 9, 9)),
+    5405,
+);
 
 fn refusals(host: &mut Host) -> usize {
-    host.take_events().iter().filter(|event| matches!(event, LinkEvent::Refused { .. })).count()
+    host.take_events()
+        .iter()
+        .filter(|event| matches!(event, LinkEvent::Refused { .. }))
+        .count()
 }
 
 #[test]
@@ -15,16 +20,31 @@ fn a_clone_at_another_address_is_refused_and_both_sides_know() {
     world.start_with(settings(3, 3), 33, ELSEWHERE);
     world.run(ms(1_000));
     for boot in [1, 2] {
-        let duplicate =
-            LinkEvent::DuplicateNode { incumbent: member(3, 3), refused: BootId(33), source: ELSEWHERE };
+        let duplicate = LinkEvent::DuplicateNode {
+            incumbent: member(3, 3),
+            refused: BootId(33),
+            source: ELSEWHERE,
+        };
         assert_eq!(world.host(boot).take_events(), [duplicate]);
-        let dropped = DatagramError::UnlistedSource { node: node(3), source_address: ELSEWHERE };
-        assert!(world.host(boot).errors.contains(&dropped), "the drop itself has a reason, too");
+        let dropped = DatagramError::UnlistedSource {
+            node: node(3),
+            source_address: ELSEWHERE,
+        };
+        assert!(
+            world.host(boot).errors.contains(&dropped),
+            "the drop itself has a reason, too"
+        );
         assert_eq!(world.host(boot).session_of(3), Some(BootId(3)));
     }
-    assert_eq!(world.host(3).take_events(), [], "the incumbent notices nothing");
+    assert_eq!(
+        world.host(3).take_events(),
+        [],
+        "the incumbent notices nothing"
+    );
     let told = world.host(33).take_events();
-    let [LinkEvent::Refused { by }] = told[..] else { panic!("{told:?}") };
+    let [LinkEvent::Refused { by }] = told[..] else {
+        panic!("{told:?}")
+    };
     assert!([member(1, 1), member(2, 2)].contains(&by));
 }
 
@@ -53,8 +73,11 @@ fn a_clone_with_the_same_address_is_refused() {
     world.start(3, 3, 33);
     world.run(ms(1_000));
     for boot in [1, 2] {
-        let duplicate =
-            LinkEvent::DuplicateNode { incumbent: member(3, 3), refused: BootId(33), source: home(3) };
+        let duplicate = LinkEvent::DuplicateNode {
+            incumbent: member(3, 3),
+            refused: BootId(33),
+            source: home(3),
+        };
         assert_eq!(world.host(boot).take_events(), [duplicate]);
     }
     assert_eq!(world.host(3).take_events(), []);
@@ -68,15 +91,26 @@ fn a_clone_with_the_same_address_is_refused_in_bad_weather() {
     let mut incumbents = 0;
     for seed in 0..30 {
         let mut world = World::together(3);
-        world.weather = Weather { loss: 100, duplication: 50, delay: ms(3), ..Weather::default() };
+        world.weather = Weather {
+            loss: 100,
+            duplication: 50,
+            delay: ms(3),
+            ..Weather::default()
+        };
         world.dice = Jitter::new(seed);
         world.start(3, 3, 33);
         world.run(ms(3_000));
         let refused = (refusals(world.host(3)), refusals(world.host(33)));
-        assert!(matches!(refused, (0, 1) | (1, 0)), "seed {seed}: {refused:?}");
+        assert!(
+            matches!(refused, (0, 1) | (1, 0)),
+            "seed {seed}: {refused:?}"
+        );
         incumbents += refused.1;
     }
-    assert!(incumbents >= 27, "the incumbent stayed in only {incumbents} of 30");
+    assert!(
+        incumbents >= 27,
+        "the incumbent stayed in only {incumbents} of 30"
+    );
 }
 
 #[test]
@@ -91,7 +125,10 @@ fn of_two_machines_taking_turns_with_one_address_one_is_refused() {
         world.start(3, 3, 33);
         world.run(ms(5_000));
         let refused = (refusals(world.host(3)), refusals(world.host(33)));
-        assert!(matches!(refused, (0, 1) | (1, 0) | (1, 1)), "seed {seed}: {refused:?}");
+        assert!(
+            matches!(refused, (0, 1) | (1, 0) | (1, 1)),
+            "seed {seed}: {refused:?}"
+        );
         both += usize::from(refused == (1, 1));
     }
     assert!(both <= 2, "both were refused in {both} of 20");
@@ -103,11 +140,21 @@ fn a_clone_at_another_address_waits_outside_until_the_real_node_is_there() {
     world.kill(2);
     world.start_with(settings(2, 2), 22, ELSEWHERE);
     world.run(ms(5_000));
-    assert_eq!(world.host(1).take_events(), [down(member(2, 2), DownCause::Silent)]);
-    assert_eq!(world.host(22).take_events(), [], "no other node has its number yet");
+    assert_eq!(
+        world.host(1).take_events(),
+        [down(member(2, 2), DownCause::Silent)]
+    );
+    assert_eq!(
+        world.host(22).take_events(),
+        [],
+        "no other node has its number yet"
+    );
     world.start(2, 2, 222);
     world.run(ms(500));
-    assert_eq!(world.host(22).take_events(), [LinkEvent::Refused { by: member(1, 1) }]);
+    assert_eq!(
+        world.host(22).take_events(),
+        [LinkEvent::Refused { by: member(1, 1) }]
+    );
     assert_eq!(world.host(1).session_of(2), Some(BootId(222)));
 }
 
@@ -119,7 +166,11 @@ fn a_duplicate_that_keeps_starting_is_reported_less_and_less_often() {
         world.run(ms(250));
         world.kill(100 + life);
     }
-    assert_eq!(world.host(1).take_events().len(), 5, "after 0, 1, 3, 7 and 15 s");
+    assert_eq!(
+        world.host(1).take_events().len(),
+        5,
+        "after 0, 1, 3, 7 and 15 s"
+    );
     assert_eq!(world.host(3).take_events(), []);
 }
 
@@ -128,13 +179,22 @@ fn a_node_refuses_its_own_number() {
     // The other machine has a copy of node 1's number, but its configuration has node 3 at node 1's address.
     let mut world = World::together(2);
     let mut wrong = settings(1, 3);
-    wrong.peers = vec![PeerSettings { node: node(3), addresses: home(1).into() }];
+    wrong.peers = vec![PeerSettings {
+        node: node(3),
+        addresses: home(1).into(),
+    }];
     world.start_with(wrong, 11, ELSEWHERE);
     world.run(ms(1_000));
-    let duplicate =
-        LinkEvent::DuplicateNode { incumbent: member(1, 1), refused: BootId(11), source: ELSEWHERE };
+    let duplicate = LinkEvent::DuplicateNode {
+        incumbent: member(1, 1),
+        refused: BootId(11),
+        source: ELSEWHERE,
+    };
     assert_eq!(world.host(1).take_events(), [duplicate]);
-    assert_eq!(world.host(11).take_events(), [LinkEvent::Refused { by: member(1, 1) }]);
+    assert_eq!(
+        world.host(11).take_events(),
+        [LinkEvent::Refused { by: member(1, 1) }]
+    );
     assert_eq!(world.host(2).take_events(), []);
 }
 
@@ -143,13 +203,21 @@ fn two_nodes_with_one_number_and_no_peers_leave_each_other_alone() {
     let mut world = World::new();
     for (boot, own, other) in [(11, home(1), home(2)), (22, home(2), home(1))] {
         let mut settings = settings(1, 3);
-        settings.peers = vec![PeerSettings { node: node(3), addresses: other.into() }];
+        settings.peers = vec![PeerSettings {
+            node: node(3),
+            addresses: other.into(),
+        }];
         world.start_with(settings, boot, own);
     }
     world.run(ms(3_000));
     for boot in [11, 22] {
         assert_eq!(world.host(boot).take_events(), []);
-        assert!(world.host(boot).errors.contains(&DatagramError::Unproven { node: node(1) }));
+        assert!(
+            world
+                .host(boot)
+                .errors
+                .contains(&DatagramError::Unproven { node: node(1) })
+        );
     }
 }
 
@@ -159,7 +227,9 @@ fn the_last_words_of_a_former_life_make_no_duplicate() {
     let mut world = World::together(3);
     let now = world.now;
     world.host(3).ping(now, 0);
-    let [late] = &outgoing(&mut world.host(3).links, home(3))[..] else { panic!("one ping") };
+    let [late] = &outgoing(&mut world.host(3).links, home(3))[..] else {
+        panic!("one ping")
+    };
     world.kill(3);
     world.start(3, 3, 33);
     while world.host(1).links.peers[1].session.contest.is_none() {
@@ -170,7 +240,10 @@ fn the_last_words_of_a_former_life_make_no_duplicate() {
     world.run(ms(50));
     assert_eq!(
         world.host(1).take_events(),
-        [down(member(3, 3), DownCause::Replaced), LinkEvent::PeerUp(member(3, 33))]
+        [
+            down(member(3, 3), DownCause::Replaced),
+            LinkEvent::PeerUp(member(3, 33))
+        ]
     );
     assert_eq!(refusals(world.host(33)), 0);
 }

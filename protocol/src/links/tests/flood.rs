@@ -50,7 +50,14 @@ fn fifty_thousand_forged_first_datagrams_a_second_keep_no_peer_out() {
 fn recordings_of_earlier_sessions_keep_no_peer_out() {
     for sessions in [4, 21, 200] {
         let recorded: Vec<_> = (0..sessions)
-            .map(|boot| forge(&settings(2, 2), member(2, 800 + boot), Class::Link, &hello()))
+            .map(|boot| {
+                forge(
+                    &settings(2, 2),
+                    member(2, 800 + boot),
+                    Class::Link,
+                    &hello(),
+                )
+            })
             .collect();
         let mut recorded = recorded.iter().cycle().cloned();
         let took = time_to_connect(|_, _| recorded.by_ref().take(50).collect());
@@ -61,9 +68,12 @@ fn recordings_of_earlier_sessions_keep_no_peer_out() {
 #[test]
 fn long_recordings_of_earlier_sessions_keep_no_peer_out() {
     let cluster = settings(2, 2).cluster_secret();
-    let mut sealers: Vec<_> = (0..21).map(|boot| sealer(&cluster, member(2, 800 + boot))).collect();
+    let mut sealers: Vec<_> = (0..21)
+        .map(|boot| sealer(&cluster, member(2, 800 + boot)))
+        .collect();
     let took = time_to_connect(|_, _| {
-        let next = |at: usize| sealers[at % 21].seal_alone(&cluster, Salt(0), Class::Link, None, &hello());
+        let next =
+            |at: usize| sealers[at % 21].seal_alone(&cluster, Salt(0), Class::Link, None, &hello());
         (0..2_100).map(next).collect()
     });
     assert!(took <= limit(), "{took:?}");
@@ -83,9 +93,14 @@ fn the_nodes_own_headers_with_other_ends_do_not_keep_it_out() {
 #[test]
 fn a_repetition_of_the_nodes_own_first_datagrams_does_not_keep_it_out() {
     let took = time_to_connect(|world, _| {
-        let own =
-            world.captured.iter().filter(|packet| packet.from == home(2) && packet.bytes[12..20] == BOOT);
-        own.map(|packet| packet.bytes.clone()).cycle().take(50).collect()
+        let own = world
+            .captured
+            .iter()
+            .filter(|packet| packet.from == home(2) && packet.bytes[12..20] == BOOT);
+        own.map(|packet| packet.bytes.clone())
+            .cycle()
+            .take(50)
+            .collect()
     });
     assert!(took <= limit(), "{took:?}");
 }

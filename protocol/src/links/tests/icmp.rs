@@ -7,7 +7,9 @@ use crate::crypto::Header;
 fn quoted(world: &mut World) -> Vec<u8> {
     world.send(1, Destination::Node(node(2)), b"are you there?");
     let host = world.host(1);
-    let packet = outgoing(&mut host.links, home(1)).pop().expect("it was sent");
+    let packet = outgoing(&mut host.links, home(1))
+        .pop()
+        .expect("it was sent");
     packet.bytes[..Header::BYTES].to_vec()
 }
 
@@ -30,18 +32,26 @@ fn a_closed_port_names_the_cause_and_shortens_no_timeout() {
             hint(&mut world, &quoted);
         }
         world.run(ms(1_500));
-        let [(at, event)] = world.host(1).events[..] else { panic!("one event") };
+        let [(at, event)] = world.host(1).events[..] else {
+            panic!("one event")
+        };
         (at.since(killed), event)
     };
     let (usual, event) = down_after(false);
     assert_eq!(event, down(member(2, 2), DownCause::Silent));
-    assert_eq!(down_after(true), (usual, down(member(2, 2), DownCause::Unreachable)));
+    assert_eq!(
+        down_after(true),
+        (usual, down(member(2, 2), DownCause::Unreachable))
+    );
 }
 
 #[test]
 fn a_live_peer_survives_any_number_of_hints() {
     for seed in 0..10 {
-        let weather = Weather { loss: 100, ..Weather::default() };
+        let weather = Weather {
+            loss: 100,
+            ..Weather::default()
+        };
         let mut world = World::together(2);
         world.weather = weather;
         world.dice = Jitter::new(seed);
@@ -73,11 +83,17 @@ fn only_hints_that_quote_a_recent_datagram_of_this_incarnation_count() {
         hint(&mut world, bad);
     }
     let now = world.now;
-    world.host(1).links.handle_unreachable(now, home(9).into(), &good);
+    world
+        .host(1)
+        .links
+        .handle_unreachable(now, home(9).into(), &good);
     world.run(ms(500));
     assert_eq!(world.host(1).take_events(), []);
     let stats = world.host(1).links.stats();
-    assert_eq!((stats.hints, stats.hints_ignored), (0, cases.len() as u64 + 1));
+    assert_eq!(
+        (stats.hints, stats.hints_ignored),
+        (0, cases.len() as u64 + 1)
+    );
 
     for _ in 0..66_000 {
         world.send(1, Destination::All, b"");
@@ -119,7 +135,10 @@ fn a_node_that_was_paused_reports_no_live_peer_as_down() {
         // But a dead peer is still detected soon.
         world.host(2).mute = true;
         world.run(ms(1_100));
-        assert_eq!(world.host(1).take_events(), [down(member(2, 2), DownCause::Silent)]);
+        assert_eq!(
+            world.host(1).take_events(),
+            [down(member(2, 2), DownCause::Silent)]
+        );
     }
 }
 
@@ -135,6 +154,9 @@ fn another_machine_at_the_address_is_reported_also_if_answers_were_still_on_thei
         hint(&mut world, &quoted);
         world.run(ms(4_000));
         let events = world.host(1).take_events();
-        assert!(events.contains(&LinkEvent::AddressTaken { node: node(2) }), "{step}: {events:?}");
+        assert!(
+            events.contains(&LinkEvent::AddressTaken { node: node(2) }),
+            "{step}: {events:?}"
+        );
     }
 }

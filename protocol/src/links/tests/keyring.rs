@@ -7,7 +7,10 @@ const FIRST: u8 = 7;
 
 /// Settings of a node whose key file has this key.
 pub(super) fn with_key(id: u32, nodes: u32, key: u8) -> LinkSettings {
-    LinkSettings { protection: protection(key), ..settings(id, nodes) }
+    LinkSettings {
+        protection: protection(key),
+        ..settings(id, nodes)
+    }
 }
 
 impl World {
@@ -40,7 +43,8 @@ impl World {
     fn chatter(&mut self) {
         let now = self.now;
         for host in &mut self.hosts {
-            host.links.send(now, Destination::All, Routing::Usual, b"a frame");
+            host.links
+                .send(now, Destination::All, Routing::Usual, b"a frame");
         }
     }
 
@@ -52,7 +56,10 @@ impl World {
             let name = host.member;
             assert_eq!(host.take_events(), [], "{name}");
             let is_of_key = |error: &&_| {
-                matches!(error, DatagramError::OtherKey { .. } | DatagramError::FormerKey { .. })
+                matches!(
+                    error,
+                    DatagramError::OtherKey { .. } | DatagramError::FormerKey { .. }
+                )
             };
             assert_eq!(host.errors.iter().find(is_of_key), None, "{name}");
             assert_eq!(host.frames.drain(..).count(), frames, "{name}");
@@ -125,12 +132,16 @@ fn a_node_with_the_former_key_is_recognised_and_gets_no_session() {
     let other_key = |id| DatagramError::OtherKey { node: node(id) };
     let host = world.host(1);
     assert!(
-        host.errors.contains(&DatagramError::FormerKey { node: node(2) }),
+        host.errors
+            .contains(&DatagramError::FormerKey { node: node(2) }),
         "it is recognised, not accepted"
     );
     assert_eq!(host.take_events(), [down(member(2, 2), DownCause::Silent)]);
     let late = world.host(22);
-    assert!(late.errors.contains(&other_key(1)), "the node itself learns the reason, too");
+    assert!(
+        late.errors.contains(&other_key(1)),
+        "the node itself learns the reason, too"
+    );
     assert_eq!(late.take_events(), []);
 
     // An administrator copies the key file to the node, and reloads the configuration there.
@@ -151,7 +162,9 @@ fn a_node_that_starts_with_the_next_key_is_up_after_the_change() {
     world.run(ms(500));
     for boot in [1, 2] {
         let events = world.host(boot).take_events();
-        let [LinkEvent::PeerDown { member: old, .. }, up] = events[..] else { panic!("{events:?}") };
+        let [LinkEvent::PeerDown { member: old, .. }, up] = events[..] else {
+            panic!("{events:?}")
+        };
         assert_eq!((old, up), (member(3, 3), LinkEvent::PeerUp(member(3, 33))));
     }
     assert_eq!(world.host(33).take_events().len(), 2);
@@ -165,11 +178,19 @@ fn a_next_key_that_is_never_applied_is_forgotten_after_a_minute() {
     world.chatter();
     world.run(ms(5));
     world.assert_undisturbed(1);
-    assert_eq!(world.host(1).links.cluster_key(), settings(1, 2).cluster_key());
+    assert_eq!(
+        world.host(1).links.cluster_key(),
+        settings(1, 2).cluster_key()
+    );
     world.kill(2);
     world.start_with(with_key(2, 2, 8), 22, home(2));
     world.run(ms(50));
-    assert!(world.host(1).errors.contains(&DatagramError::OtherKey { node: node(2) }));
+    assert!(
+        world
+            .host(1)
+            .errors
+            .contains(&DatagramError::OtherKey { node: node(2) })
+    );
 }
 
 #[test]
@@ -218,7 +239,10 @@ impl World {
     /// The keys with which the nodes seal, each with the number of nodes that have changed to it without a reload.
     fn sealing_with(&self, key: u8) -> usize {
         let fingerprint = with_key(1, 3, key).cluster_key();
-        self.hosts.iter().filter(|host| host.links.cluster_key() == fingerprint).count()
+        self.hosts
+            .iter()
+            .filter(|host| host.links.cluster_key() == fingerprint)
+            .count()
     }
 }
 
@@ -236,7 +260,13 @@ fn a_node_that_was_restarted_during_the_change_adopts_the_key_that_it_has_stored
         world.run(ms(1_000));
         assert_eq!(world.sealing_with(8), 3, "after {away} ms");
         let events = world.host(33).take_events();
-        assert_eq!(events.iter().filter(|event| **event == LinkEvent::KeyAdopted).count(), 1);
+        assert_eq!(
+            events
+                .iter()
+                .filter(|event| **event == LinkEvent::KeyAdopted)
+                .count(),
+            1
+        );
         assert_eq!(world.host(1).session_of(3), Some(BootId(33)));
     }
 }
@@ -285,10 +315,17 @@ fn the_former_key_neither_stops_a_node_nor_ends_a_session() {
     let (former, now) = (with_key(2, 2, FIRST).cluster_secret(), world.now);
     let mut sealer = drops::sealer(&former, member(2, 2));
     sealer.skip_to(1_000);
-    let echo = frame::Echo { session: BootId(1), challenge: world.host(1).links.local.challenges.latest() };
+    let echo = frame::Echo {
+        session: BootId(1),
+        challenge: world.host(1).links.local.challenges.latest(),
+    };
     for kind in [frame::Kind::Refused(echo), frame::Kind::Crashed] {
         let frame = world.host(2).links.local.frame(kind, Challenge(0)).encode();
-        world.host(1).handle(now, home(2), &sealer.seal_alone(&former, Salt(0), Class::Link, None, &frame));
+        world.host(1).handle(
+            now,
+            home(2),
+            &sealer.seal_alone(&former, Salt(0), Class::Link, None, &frame),
+        );
     }
     assert_eq!(world.host(1).take_events(), []);
 }

@@ -8,7 +8,10 @@ const HEAD_BYTES: usize = 28;
 
 /// A network whose paths carry IP packets of this size.
 fn carries(mtu: usize) -> Weather {
-    Weather { size_max: mtu - HEAD_BYTES, ..Weather::default() }
+    Weather {
+        size_max: mtu - HEAD_BYTES,
+        ..Weather::default()
+    }
 }
 
 /// Two nodes that have just started on such a network.
@@ -22,9 +25,17 @@ fn started(weather: Weather, seed: u64) -> World {
 /// Runs until node 1 has found a path MTU that is at most eight bytes below the real one.
 fn run_until_found(world: &mut World, mtu: usize, bound: Duration) -> Duration {
     let start = world.now;
-    while !world.host(1).mtu_to(2).is_some_and(|found| (mtu - 8..=mtu).contains(&found)) {
+    while !world
+        .host(1)
+        .mtu_to(2)
+        .is_some_and(|found| (mtu - 8..=mtu).contains(&found))
+    {
         let waited = world.now.since(start);
-        assert!(waited < bound, "{:?} after {waited:?}, not {mtu}", world.host(1).mtu_to(2));
+        assert!(
+            waited < bound,
+            "{:?} after {waited:?}, not {mtu}",
+            world.host(1).mtu_to(2)
+        );
         world.run(ms(1));
     }
     world.now.since(start)
@@ -32,12 +43,17 @@ fn run_until_found(world: &mut World, mtu: usize, bound: Duration) -> Duration {
 
 #[test]
 fn any_path_mtu_is_found_soon_and_stays() {
-    for mtu in
-        [576, 580, 1_000, 1_280, 1_372, 1_450, 1_499, 1_500, 1_501, 3_000, 8_999, 9_000, 9_001, 9_216, 20_000]
-    {
+    for mtu in [
+        576, 580, 1_000, 1_280, 1_372, 1_450, 1_499, 1_500, 1_501, 3_000, 8_999, 9_000, 9_001,
+        9_216, 20_000,
+    ] {
         let mut world = started(carries(mtu), 1);
         world.run(ms(10));
-        assert_eq!(world.host(1).take_events(), [LinkEvent::PeerUp(member(2, 2))], "{mtu}: up at once");
+        assert_eq!(
+            world.host(1).take_events(),
+            [LinkEvent::PeerUp(member(2, 2))],
+            "{mtu}: up at once"
+        );
         let expected = mtu.min(9_216);
         run_until_found(&mut world, expected, ms(900));
         for _ in 0..30 {
@@ -78,7 +94,13 @@ fn a_path_that_shrinks_is_noticed_within_a_second_and_one_that_grows_in_some() {
 #[test]
 fn a_lost_packet_in_ten_is_not_taken_for_a_small_path() {
     for seed in 0..2 {
-        let mut world = started(Weather { loss: 100, ..carries(1_500) }, seed);
+        let mut world = started(
+            Weather {
+                loss: 100,
+                ..carries(1_500)
+            },
+            seed,
+        );
         world.run(ms(11_000));
         let mut small = 0;
         for _ in 0..600 {
@@ -108,16 +130,25 @@ fn what_the_own_interface_takes_is_known_at_once() {
     let mut world = started(carries(1_500), 1);
     world.run(ms(5));
     let now = world.now;
-    world.host(1).links.handle_interface_mtu(now, home(2).into(), 1_500);
+    world
+        .host(1)
+        .links
+        .handle_interface_mtu(now, home(2).into(), 1_500);
     world.run(ms(5));
     assert_eq!(world.host(1).mtu_to(2), Some(1_500));
     let sent = world.host(1).links.stats().sent.datagrams;
     world.run(ms(80));
-    assert!(world.host(1).links.stats().sent.datagrams < sent + 4, "nothing is left to search for");
+    assert!(
+        world.host(1).links.stats().sent.datagrams < sent + 4,
+        "nothing is left to search for"
+    );
     // The interface's MTU is reduced step by step, down to zero.
     for (mtu, expected) in [(1_400, 1_400), (100, 576)] {
         let now = world.now;
-        world.host(1).links.handle_interface_mtu(now, home(2).into(), mtu);
+        world
+            .host(1)
+            .links
+            .handle_interface_mtu(now, home(2).into(), mtu);
         assert_eq!(world.host(1).mtu_to(2), Some(expected));
     }
 }
@@ -129,7 +160,9 @@ fn a_router_is_believed_if_it_quotes_a_datagram_of_this_node() {
     world.weather = carries(1_450);
     world.send(1, Destination::Node(node(2)), &[0; 5_000]);
     let host = world.host(1);
-    let packet = outgoing(&mut host.links, home(1)).pop().expect("it was sent");
+    let packet = outgoing(&mut host.links, home(1))
+        .pop()
+        .expect("it was sent");
     let quoted = &packet.bytes[..Header::BYTES];
     let now = world.now;
     let links = &mut world.host(1).links;
@@ -146,8 +179,15 @@ fn few_datagrams_are_large_once_a_path_is_known() {
     world.run(ms(10_000));
     world.captured.clear();
     world.run(ms(10_000));
-    let from_one: Vec<_> = world.captured.iter().filter(|packet| packet.from == home(1)).collect();
-    let large = from_one.iter().filter(|packet| packet.bytes.len() > 1_000).count();
+    let from_one: Vec<_> = world
+        .captured
+        .iter()
+        .filter(|packet| packet.from == home(1))
+        .collect();
+    let large = from_one
+        .iter()
+        .filter(|packet| packet.bytes.len() > 1_000)
+        .count();
     assert!((18..=24).contains(&large), "{large}");
     assert!(from_one.len() < 230, "{}", from_one.len());
 }
@@ -161,12 +201,25 @@ fn peers_of_both_address_families_have_their_own_sizes() {
     world.start_with(ours, 1, home(1));
     world.start(2, 2, 2);
     let three = LinkSettings {
-        peers: vec![PeerSettings { node: node(1), addresses: home(1).into() }],
+        peers: vec![PeerSettings {
+            node: node(1),
+            addresses: home(1).into(),
+        }],
         ..settings(3, 3)
     };
     world.start_with(three, 3, v6);
     world.run(ms(1_000));
     // An IPv4 packet of 1,500 bytes carries a datagram of 1,472; with IPv6 the same datagram makes a packet of 1,520.
-    assert!(world.host(1).mtu_to(2).is_some_and(|mtu| (1_492..=1_500).contains(&mtu)));
-    assert!(world.host(1).mtu_to(3).is_some_and(|mtu| (1_512..=1_520).contains(&mtu)));
+    assert!(
+        world
+            .host(1)
+            .mtu_to(2)
+            .is_some_and(|mtu| (1_492..=1_500).contains(&mtu))
+    );
+    assert!(
+        world
+            .host(1)
+            .mtu_to(3)
+            .is_some_and(|mtu| (1_512..=1_520).contains(&mtu))
+    );
 }

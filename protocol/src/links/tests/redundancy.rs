@@ -7,8 +7,10 @@ fn linked(id: u32, nodes: u32, links: u8) -> LinkSettings {
     let mut settings = settings(id, nodes);
     for peer in &mut settings.peers {
         let home = peer.addresses.first().unwrap();
-        peer.addresses =
-            LinkId::all().take(links.into()).map(|link| (link, on_link(home, link.get()))).collect();
+        peer.addresses = LinkId::all()
+            .take(links.into())
+            .map(|link| (link, on_link(home, link.get())))
+            .collect();
     }
     settings
 }
@@ -33,7 +35,11 @@ impl World {
     /// The links on which node `boot` sends frames to its first peer.
     fn used_by(&mut self, boot: u64) -> Vec<u8> {
         let peer = self.host(boot).links.peers().next().unwrap().node;
-        let links = self.host(boot).links.links().filter(|link| link.node == peer && link.is_in_use);
+        let links = self
+            .host(boot)
+            .links
+            .links()
+            .filter(|link| link.node == peer && link.is_in_use);
         links.map(|link| link.link.get()).collect()
     }
 
@@ -54,7 +60,12 @@ impl World {
                 break;
             }
             let now = self.now;
-            self.host(1).links.send(now, Destination::Node(node(2)), Routing::Retransmitted, b"token");
+            self.host(1).links.send(
+                now,
+                Destination::Node(node(2)),
+                Routing::Retransmitted,
+                b"token",
+            );
         }
         assert_ne!(self.host(2).frames, []);
         self.now.since(start)
@@ -69,10 +80,22 @@ fn a_cut_link_costs_no_session_and_is_avoided_within_a_tenth_of_a_second() {
     let took = world.ask_until_heard();
     assert!(took <= ms(20), "{took:?}");
     world.run(ms(120));
-    assert_eq!((world.used_by(1), world.used_by(2)), (vec![1], vec![1]), "both ends avoid it");
+    assert_eq!(
+        (world.used_by(1), world.used_by(2)),
+        (vec![1], vec![1]),
+        "both ends avoid it"
+    );
     world.run(ms(10_000));
-    assert_eq!((world.host(1).take_events(), world.host(2).take_events()), (vec![], vec![]));
-    let links: Vec<_> = world.host(1).links.links().map(|link| link.is_connected).collect();
+    assert_eq!(
+        (world.host(1).take_events(), world.host(2).take_events()),
+        (vec![], vec![])
+    );
+    let links: Vec<_> = world
+        .host(1)
+        .links
+        .links()
+        .map(|link| link.is_connected)
+        .collect();
     assert_eq!(links, [false, true]);
     // The link comes back, and is used when it has been good for a while.
     world.link_loss[0] = 0;
@@ -87,7 +110,10 @@ fn a_peer_that_dies_is_down_on_all_links() {
     let mut world = doubled(2, |_| {});
     let dead = world.kill(2);
     world.run(ms(1_200));
-    assert_eq!(world.host(1).take_events(), [down(dead.member, DownCause::Silent)]);
+    assert_eq!(
+        world.host(1).take_events(),
+        [down(dead.member, DownCause::Silent)]
+    );
 }
 
 #[test]
@@ -98,7 +124,10 @@ fn a_session_begins_over_any_link() {
         world.start_with(linked(id, 2, 2), u64::from(id), home(id));
     }
     world.run(ms(100));
-    assert_eq!(world.host(1).take_events(), [LinkEvent::PeerUp(member(2, 2))]);
+    assert_eq!(
+        world.host(1).take_events(),
+        [LinkEvent::PeerUp(member(2, 2))]
+    );
     assert_eq!(world.used_by(1), [1]);
 }
 
@@ -125,7 +154,10 @@ fn an_important_frame_takes_all_links_also_where_only_packets_of_the_base_size_p
     let mut world = doubled(3, |settings| settings.netmtu = LinkSettings::NETMTU_MIN);
     world.link_loss[0] = 1_000;
     let now = world.now;
-    world.host(1).links.send(now, Destination::All, Routing::Redundant, b"join");
+    world
+        .host(1)
+        .links
+        .send(now, Destination::All, Routing::Redundant, b"join");
     world.run(ms(10));
     assert_eq!([2, 3].map(|boot| world.host(boot).frames.len()), [1, 1]);
 }
@@ -170,14 +202,22 @@ fn links_are_added_moved_and_removed_while_the_session_lasts() {
         // Link 0 is removed, and link 2 is new.
         let mut settings = linked(id, 2, 3);
         let peer = &mut settings.peers[0];
-        peer.addresses = peer.addresses.iter().filter(|(link, _)| link.get() > 0).collect();
+        peer.addresses = peer
+            .addresses
+            .iter()
+            .filter(|(link, _)| link.get() > 0)
+            .collect();
         world.host(id.into()).links.reconfigure(now, &settings);
     }
     assert_eq!(world.used_by(1), [1]);
     world.run(ms(1_000));
     assert_eq!(world.host(1).take_events(), []);
-    let links: Vec<_> =
-        world.host(1).links.links().map(|link| (link.link.get(), link.is_connected)).collect();
+    let links: Vec<_> = world
+        .host(1)
+        .links
+        .links()
+        .map(|link| (link.link.get(), link.is_connected))
+        .collect();
     assert_eq!(links, [(1, true), (2, true)]);
 }
 
@@ -201,7 +241,9 @@ fn a_ring_with_suppressed_heartbeats_needs_few_packets_and_a_dead_member_is_foun
         world.run(ms(1_100));
         for host in &mut world.hosts {
             let events: Vec<_> = host.events.iter().filter(|(at, _)| *at > died).collect();
-            let [(_, event)] = events[..] else { panic!("{nodes} nodes: {events:?}") };
+            let [(_, event)] = events[..] else {
+                panic!("{nodes} nodes: {events:?}")
+            };
             assert_eq!(*event, down(dead.member, DownCause::Silent));
         }
     }
@@ -226,7 +268,10 @@ fn a_member_that_pauses_after_the_token_hold_has_as_much_time_as_in_a_busy_ring(
 fn a_pair_whose_link_fails_in_a_ring_with_suppressed_heartbeats_changes_to_another_one_when_a_frame_is_missed()
  {
     // Node 1 sends only messages to node 3, and node 3 gets them from node 2.
-    for cuts in [vec![(home(1), home(3))], vec![(home(1), home(3)), (home(3), home(1))]] {
+    for cuts in [
+        vec![(home(1), home(3))],
+        vec![(home(1), home(3)), (home(3), home(1))],
+    ] {
         let mut world = doubled(8, |_| {});
         (0..40).for_each(|_| world.rotate());
         world.cut_paths.clone_from(&cuts);
@@ -234,7 +279,11 @@ fn a_pair_whose_link_fails_in_a_ring_with_suppressed_heartbeats_changes_to_anoth
         world.host(3).links.compare(now, node(1));
         world.run(ms(120));
         let in_use = |world: &mut World, from, to| {
-            let links = world.host(from).links.links().filter(|link| link.node == node(to) && link.is_in_use);
+            let links = world
+                .host(from)
+                .links
+                .links()
+                .filter(|link| link.node == node(to) && link.is_in_use);
             links.map(|link| link.link.get()).collect::<Vec<_>>()
         };
         assert_eq!(in_use(&mut world, 1, 3), [1], "{cuts:?}");
@@ -298,7 +347,11 @@ fn a_link_may_be_removed_while_a_restarted_peer_waits_to_replace_its_old_incarna
     }
     let mut settings = linked(1, 2, 2);
     let peer = &mut settings.peers[0];
-    peer.addresses = peer.addresses.iter().filter(|(link, _)| link.get() > 0).collect();
+    peer.addresses = peer
+        .addresses
+        .iter()
+        .filter(|(link, _)| link.get() > 0)
+        .collect();
     let now = world.now;
     world.host(1).links.reconfigure(now, &settings);
     world.run(ms(2_000));
@@ -332,14 +385,24 @@ fn a_silent_peer_gets_few_pings_and_is_heard_again_just_before_its_timeout() {
             world.host(1).links.compare(now, node(2));
             world.run(ms(100));
         }
-        let pings = world.captured.iter().filter(|packet| packet.from == home(1)).count();
-        assert!((36..=44).contains(&pings), "{pings} pings over one link in 20 s");
+        let pings = world
+            .captured
+            .iter()
+            .filter(|packet| packet.from == home(1))
+            .count();
+        assert!(
+            (36..=44).contains(&pings),
+            "{pings} pings over one link in 20 s"
+        );
         world.run(ms(outage - 25_000));
         world.link_loss = [0; 8];
         world.run(ms(10_000));
         for host in &mut world.hosts {
             assert_eq!(host.take_events(), [], "after {outage} ms");
-            assert!(host.links.links().all(|link| link.traffic.downs == 0), "after {outage} ms");
+            assert!(
+                host.links.links().all(|link| link.traffic.downs == 0),
+                "after {outage} ms"
+            );
         }
     }
 }

@@ -12,7 +12,10 @@ fn ring(nodes: u32) -> World {
 
 fn send_relayed(world: &mut World, boot: u64) {
     let now = world.now;
-    world.host(boot).links.send(now, Destination::All, Routing::Relayed, b"frame");
+    world
+        .host(boot)
+        .links
+        .send(now, Destination::All, Routing::Relayed, b"frame");
 }
 
 /// The nodes that have sent a datagram that is to be forwarded, once for each datagram, ascending.
@@ -39,8 +42,17 @@ fn a_relayed_frame_leaves_each_node_once_and_arrives_at_all() {
         assert_eq!(senders(&world), expected, "from node {sender}");
         let from = world.host(sender).member;
         for host in &mut world.hosts {
-            let expected = if host.member == from { vec![] } else { vec![(from, b"frame".to_vec())] };
-            assert_eq!(std::mem::take(&mut host.frames), expected, "node {}", host.member.node);
+            let expected = if host.member == from {
+                vec![]
+            } else {
+                vec![(from, b"frame".to_vec())]
+            };
+            assert_eq!(
+                std::mem::take(&mut host.frames),
+                expected,
+                "node {}",
+                host.member.node
+            );
         }
     }
 }
@@ -50,7 +62,9 @@ fn only_an_authentic_datagram_is_handed_on_and_only_once() {
     let mut world = ring(5);
     send_relayed(&mut world, 1);
     let packets = outgoing(&mut world.host(1).links, home(1));
-    let [packet] = &packets[..] else { panic!("one packet and not {}", packets.len()) };
+    let [packet] = &packets[..] else {
+        panic!("one packet and not {}", packets.len())
+    };
     let mut forged = packet.bytes.clone();
     *forged.last_mut().expect("a tag") ^= 1;
     let now = world.now;
@@ -58,7 +72,11 @@ fn only_an_authentic_datagram_is_handed_on_and_only_once() {
         let host = world.host(2);
         host.handle(now, packet.from, bytes);
         let sent = outgoing(&mut host.links, home(2));
-        assert!(sent.iter().all(|copy| copy.bytes == packet.bytes && copy.to == home(3)), "as it came");
+        assert!(
+            sent.iter()
+                .all(|copy| copy.bytes == packet.bytes && copy.to == home(3)),
+            "as it came"
+        );
         assert_eq!(sent.len(), copies);
     }
     assert_eq!(world.host(2).frames, [(member(1, 1), b"frame".to_vec())]);
@@ -76,6 +94,9 @@ fn the_next_member_is_the_last_recipient_of_frames_to_all() {
     let mut world = ring(4);
     for (id, order) in [(1, [3, 4, 2]), (3, [1, 2, 4]), (4, [2, 3, 1])] {
         let peers = world.host(id).links.transmits().peers();
-        assert!(peers.iter().map(|peer| peer.to.address).eq(order.map(home)), "node {id}");
+        assert!(
+            peers.iter().map(|peer| peer.to.address).eq(order.map(home)),
+            "node {id}"
+        );
     }
 }

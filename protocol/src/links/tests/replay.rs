@@ -2,8 +2,10 @@
 
 use super::*;
 
-const ELSEWHERE: SocketAddr =
-    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 9, 9)), 5405);
+const ELSEWHERE: SocketAddr = SocketAddr::new(
+    std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 9, 9)),
+    5405,
+);
 
 /// A cluster of three that has exchanged frames.
 fn busy_world() -> World {
@@ -89,7 +91,11 @@ fn the_former_life_cannot_be_brought_back() {
         assert_eq!(world.host(boot).take_events(), []);
         assert_eq!(world.host(boot).frames, []);
     }
-    assert_eq!(world.host(33).take_events().len(), 2, "its peers came up, nothing else");
+    assert_eq!(
+        world.host(33).take_events().len(),
+        2,
+        "its peers came up, nothing else"
+    );
 }
 
 #[test]
@@ -98,12 +104,20 @@ fn a_dead_peer_is_not_kept_alive_by_its_recordings() {
     world.kill(3);
     for _ in 0..20 {
         world.run(ms(100));
-        for packet in world.captured.clone().into_iter().filter(|packet| packet.from == home(3)) {
+        for packet in world
+            .captured
+            .clone()
+            .into_iter()
+            .filter(|packet| packet.from == home(3))
+        {
             world.fly(packet);
         }
     }
     for boot in [1, 2] {
-        assert_eq!(world.host(boot).take_events(), [down(member(3, 3), DownCause::Silent)]);
+        assert_eq!(
+            world.host(boot).take_events(),
+            [down(member(3, 3), DownCause::Silent)]
+        );
     }
 }
 
@@ -125,10 +139,16 @@ fn an_attacker_cannot_have_a_restarted_node_refused() {
     for boot in [1, 2] {
         let events = world.host(boot).take_events();
         // The old incarnation is silent, and the new one asks to replace it: whatever is noticed first.
-        let [LinkEvent::PeerDown { member: old, .. }, up] = events[..] else { panic!("{events:?}") };
+        let [LinkEvent::PeerDown { member: old, .. }, up] = events[..] else {
+            panic!("{events:?}")
+        };
         assert_eq!((old, up), (member(3, 3), LinkEvent::PeerUp(member(3, 33))));
     }
-    assert_eq!(world.host(33).take_events().len(), 2, "its peers came up, nothing else");
+    assert_eq!(
+        world.host(33).take_events().len(),
+        2,
+        "its peers came up, nothing else"
+    );
 }
 
 #[test]
@@ -145,12 +165,17 @@ fn an_attacker_cannot_have_a_running_node_refused() {
 fn a_frame_for_one_node_cannot_be_handed_to_another() {
     let mut world = World::together(3);
     world.send(1, Destination::Node(node(3)), b"the token");
-    let [packet] = &outgoing(&mut world.host(1).links, home(1))[..] else { panic!("one packet") };
+    let [packet] = &outgoing(&mut world.host(1).links, home(1))[..] else {
+        panic!("one packet")
+    };
     let now = world.now;
     world.host(2).handle(now, packet.from, &packet.bytes);
     assert_eq!(world.host(2).frames, []);
     world.host(3).handle(now, packet.from, &packet.bytes);
-    assert_eq!(world.host(3).frames, [(member(1, 1), b"the token".to_vec())]);
+    assert_eq!(
+        world.host(3).frames,
+        [(member(1, 1), b"the token".to_vec())]
+    );
 }
 
 #[test]
@@ -174,13 +199,21 @@ fn an_old_echo_proves_nothing() {
     world.weather.delay = Duration::ZERO;
     world.run(LATENCY);
     world.collect();
-    let pong = world.captured.iter().rfind(|packet| packet.from == home(2)).unwrap().clone();
+    let pong = world
+        .captured
+        .iter()
+        .rfind(|packet| packet.from == home(2))
+        .unwrap()
+        .clone();
     world.kill(2);
     world.flying.clear();
     world.run(challenges::CHALLENGE_AGE_MAX + ms(1));
     let now = world.now;
     world.host(1).handle(now, pong.from, &pong.bytes);
-    assert_eq!(world.host(1).errors, [DatagramError::Stale { node: node(2) }]);
+    assert_eq!(
+        world.host(1).errors,
+        [DatagramError::Stale { node: node(2) }]
+    );
     assert_eq!(world.host(1).events, []);
 }
 
@@ -206,7 +239,10 @@ fn a_recorded_refusal_does_not_refuse_a_later_incarnation() {
     world.start_with(settings(3, 3), 33, ELSEWHERE);
     world.run(ms(1_000));
     let told = |event: &LinkEvent| matches!(event, LinkEvent::Refused { .. });
-    assert!(world.host(33).take_events().iter().any(told), "there is something to record");
+    assert!(
+        world.host(33).take_events().iter().any(told),
+        "there is something to record"
+    );
     for boot in [1, 2, 3, 33] {
         world.kill(boot);
     }

@@ -18,9 +18,16 @@ fn link_frames(world: &World, cluster: &ClusterSecret) -> Vec<(Header, LinkFrame
     let open = |packet: &Packet| {
         let mut bytes = packet.bytes.clone();
         let sealed = Sealed::parse(&mut bytes).unwrap();
-        let (header, to) = (sealed.header, (1..=9).find(|id| home(*id) == packet.to).unwrap());
+        let (header, to) = (
+            sealed.header,
+            (1..=9).find(|id| home(*id) == packet.to).unwrap(),
+        );
         let text = sealed.open_link(cluster, node(to)).ok()?;
-        Some((header, LinkFrame::decode(text).unwrap(), text[LinkFrame::BYTES..].to_vec()))
+        Some((
+            header,
+            LinkFrame::decode(text).unwrap(),
+            text[LinkFrame::BYTES..].to_vec(),
+        ))
     };
     world.captured.iter().filter_map(open).collect()
 }
@@ -30,14 +37,20 @@ fn opened_with(world: &World, keys: &[u8]) -> usize {
     let opens = |packet: &&Packet| {
         let mut bytes = packet.bytes.clone();
         let sealed = Sealed::parse(&mut bytes).unwrap();
-        let Header { number, key: crate::crypto::KeyId([a, b, c]), .. } = sealed.header;
+        let Header {
+            number,
+            key: crate::crypto::KeyId([a, b, c]),
+            ..
+        } = sealed.header;
         // The listener does not care which number the sender has given to a key.
         [4, 36].into_iter().any(|at| {
             let renamed = [&[0, a, b, c], &keys[at..at + 32], &[0; 32]].concat();
             let keys = SenderKeys::decode(Suite::Aes256Gcm, &renamed);
             let mut bytes = packet.bytes.clone();
             let mut opener = Opener::after(member(1, 1), number.saturating_sub(1), keys);
-            opener.open(Sealed::parse(&mut bytes).unwrap(), node(2)).is_ok()
+            opener
+                .open(Sealed::parse(&mut bytes).unwrap(), node(2))
+                .is_ok()
         })
     };
     world.captured.iter().filter(opens).count()
@@ -46,22 +59,37 @@ fn opened_with(world: &World, keys: &[u8]) -> usize {
 /// The keys of node `sender` that the host `boot` has.
 fn keys_at(world: &mut World, boot: u64, sender: u32) -> Vec<u8> {
     let links = &world.host(boot).links;
-    let opener = links.peers[links.index(node(sender)).unwrap()].session.opener.as_ref().unwrap();
+    let opener = links.peers[links.index(node(sender)).unwrap()]
+        .session
+        .opener
+        .as_ref()
+        .unwrap();
     opener.keys.as_ref().unwrap().encode().to_vec()
 }
 
 #[test]
 fn a_handshake_is_these_bytes() {
     // The tags were computed from docs/internals/cryptography.md, with another implementation of Noise and its primitives.
-    let (cluster, members) = (settings(1, 2).cluster_secret(), [member(1, 10), member(2, 20)]);
+    let (cluster, members) = (
+        settings(1, 2).cluster_secret(),
+        [member(1, 10), member(2, 20)],
+    );
     let key = |byte| Key::new([byte; 32]);
-    let tag = |message: &[u8]| format!("{:032x}", u128::from_be_bytes(*message.last_chunk().unwrap()));
-    let request = handshake(Role::Initiator, &cluster, members, &key(0x21)).write(&[0; 68]).unwrap();
+    let tag = |message: &[u8]| {
+        format!(
+            "{:032x}",
+            u128::from_be_bytes(*message.last_chunk().unwrap())
+        )
+    };
+    let request = handshake(Role::Initiator, &cluster, members, &key(0x21))
+        .write(&[0; 68])
+        .unwrap();
     assert_eq!(tag(&request), "2a4539d5e0e96385f4279e3eae76412e");
     let mut responder = handshake(Role::Responder, &cluster, members, &key(0x42));
     responder.read(&request).unwrap();
-    let grant =
-        responder.write(&SenderKeys::new(Suite::Aes256Gcm, 2, [0x11, 0x12].map(key)).encode()).unwrap();
+    let grant = responder
+        .write(&SenderKeys::new(Suite::Aes256Gcm, 2, [0x11, 0x12].map(key)).encode())
+        .unwrap();
     assert_eq!(tag(&grant), "af076b441f1691cf96e3ebdf5c72d121");
     assert_eq!(grant.len(), request.len());
 }
@@ -73,16 +101,38 @@ fn a_recording_and_the_cluster_key_reveal_no_frame_and_no_key() {
     world.run(ms(5));
     let cluster = settings(1, 3).cluster_secret();
     let frames = link_frames(&world, &cluster);
-    let of_kind = |kind| frames.iter().filter(move |(_, frame, _)| frame.kind == kind);
-    assert_eq!((of_kind(Kind::KeyRequest).count(), of_kind(Kind::KeyGrant).count()), (6, 6));
-    assert!(frames.iter().all(|(header, ..)| header.class == Class::Link));
+    let of_kind = |kind| {
+        frames
+            .iter()
+            .filter(move |(_, frame, _)| frame.kind == kind)
+    };
+    assert_eq!(
+        (
+            of_kind(Kind::KeyRequest).count(),
+            of_kind(Kind::KeyGrant).count()
+        ),
+        (6, 6)
+    );
+    assert!(
+        frames
+            .iter()
+            .all(|(header, ..)| header.class == Class::Link)
+    );
 
     // The listener plays each side of each handshake with all that it knows. Only the private keys are lacking.
     for (asker, _, request) in of_kind(Kind::KeyRequest) {
         for (giver, _, grant) in of_kind(Kind::KeyGrant) {
-            let members = [asker, giver].map(|header| Member { node: header.sender, boot: header.session });
+            let members = [asker, giver].map(|header| Member {
+                node: header.sender,
+                boot: header.session,
+            });
             let public = |message: &[u8]| Key::new(*message.first_chunk().unwrap());
-            for guess in [Key::default(), cluster.pre_shared_key().clone(), public(request), public(grant)] {
+            for guess in [
+                Key::default(),
+                cluster.pre_shared_key().clone(),
+                public(request),
+                public(grant),
+            ] {
                 let mut initiator = handshake(Role::Initiator, &cluster, members, &guess);
                 initiator.write(&[0; SenderKeys::BYTES]).unwrap();
                 assert!(initiator.read(grant).is_err());
@@ -91,7 +141,10 @@ fn a_recording_and_the_cluster_key_reveal_no_frame_and_no_key() {
     }
     let keys = keys_at(&mut world, 2, 1);
     assert_eq!(opened_with(&world, &keys), 2, "a member reads both copies");
-    let plain = frames.iter().map(|(.., rest)| rest).chain(world.captured.iter().map(|packet| &packet.bytes));
+    let plain = frames
+        .iter()
+        .map(|(.., rest)| rest)
+        .chain(world.captured.iter().map(|packet| &packet.bytes));
     for bytes in plain {
         for wanted in [&keys[4..20], &keys[36..52], SECRET] {
             assert!(!bytes.windows(wanted.len()).any(|window| window == wanted));
@@ -106,7 +159,8 @@ fn sender_keys_do_not_follow_from_the_cluster_key_and_the_headers() {
     for world in [&mut one, &mut other] {
         world.kill(1);
         let index = world.start(1, 2, 11);
-        world.hosts[index].links = Links::new(settings(1, 2), BootId(11), 11, changing_entropy, world.now);
+        world.hosts[index].links =
+            Links::new(settings(1, 2), BootId(11), 11, changing_entropy, world.now);
         world.run(ms(2_000));
         world.send(11, Destination::All, SECRET);
         world.run(ms(5));
@@ -130,7 +184,10 @@ fn a_removed_node_reads_no_frame_that_is_sent_after_its_removal() {
     world.send(1, Destination::Node(node(2)), b"the token");
     for id in 1..=2 {
         let now = world.now;
-        world.host(id.into()).links.reconfigure(now, &settings(id, 2));
+        world
+            .host(id.into())
+            .links
+            .reconfigure(now, &settings(id, 2));
     }
     for _ in 0..100 {
         (1..=2).for_each(|boot| world.send(boot, Destination::All, SECRET));
@@ -140,8 +197,15 @@ fn a_removed_node_reads_no_frame_that_is_sent_after_its_removal() {
     assert_eq!(world.host(2).frames[0].1, b"the token");
     for boot in 1..=2 {
         let host = world.host(boot);
-        assert!(host.frames.len() >= 97, "{}: only one round trip is lost", host.frames.len());
-        assert_eq!(host.take_events(), [down(member(3, 3), DownCause::Reconfigured)]);
+        assert!(
+            host.frames.len() >= 97,
+            "{}: only one round trip is lost",
+            host.frames.len()
+        );
+        assert_eq!(
+            host.take_events(),
+            [down(member(3, 3), DownCause::Reconfigured)]
+        );
     }
 }
 
@@ -154,12 +218,21 @@ fn retired_keys_open_nothing_once_their_owner_has_said_so() {
     world.run(LATENCY);
     world.host(1).mute = true;
     let cluster = settings(1, 3).cluster_secret();
-    let mut sealer =
-        Sealer::new(&cluster, member(1, 1), SenderKeys::decode(Suite::Aes256Gcm, &stolen).unwrap());
+    let mut sealer = Sealer::new(
+        &cluster,
+        member(1, 1),
+        SenderKeys::decode(Suite::Aes256Gcm, &stolen).unwrap(),
+    );
     sealer.skip_to(1_000);
-    let (forged, now) = (sealer.seal_alone(&cluster, Salt(1), Class::Frame, None, SECRET), world.now);
+    let (forged, now) = (
+        sealer.seal_alone(&cluster, Salt(1), Class::Frame, None, SECRET),
+        world.now,
+    );
     world.host(2).handle(now, home(1), &forged);
-    let refused = DatagramError::Open { node: node(1), cause: OpenError::UnknownKey };
+    let refused = DatagramError::Open {
+        node: node(1),
+        cause: OpenError::UnknownKey,
+    };
     assert_eq!(world.host(2).errors.last(), Some(&refused));
 }
 
@@ -167,11 +240,18 @@ fn retired_keys_open_nothing_once_their_owner_has_said_so() {
 fn a_false_announcement_does_not_block_a_session() {
     let mut world = World::together(2);
     let (cluster, now) = (settings(1, 2).cluster_secret(), world.now);
-    let highest = world.host(2).links.peers[0].session.opener.as_ref().unwrap().highest();
+    let highest = world.host(2).links.peers[0]
+        .session
+        .opener
+        .as_ref()
+        .unwrap()
+        .highest();
     let mut sealer = drops::sealer(&cluster, member(1, 1));
     sealer.skip_to(highest + 3);
-    let frame =
-        LinkFrame { sender_key: u32::MAX, ..world.host(1).links.local.frame(Kind::Hello, Challenge(0)) };
+    let frame = LinkFrame {
+        sender_key: u32::MAX,
+        ..world.host(1).links.local.frame(Kind::Hello, Challenge(0))
+    };
     world.host(2).handle(
         now,
         home(1),
@@ -198,13 +278,21 @@ fn sender_keys_change_regularly_without_a_lost_frame() {
     }
     assert_eq!((seen.len(), opened_with(&world, &first)), (4, 0));
     let host = world.host(2);
-    assert_eq!((host.frames.len(), host.take_events(), &host.errors), (sent, vec![], &vec![]));
+    assert_eq!(
+        (host.frames.len(), host.take_events(), &host.errors),
+        (sent, vec![], &vec![])
+    );
 }
 
 #[test]
 fn a_peer_is_up_only_with_its_keys_however_many_packets_are_lost() {
     for seed in 0..30 {
-        let weather = Weather { loss: 300, duplication: 200, delay: ms(40), ..Weather::default() };
+        let weather = Weather {
+            loss: 300,
+            duplication: 200,
+            delay: ms(40),
+            ..Weather::default()
+        };
         let mut world = World::with_weather(weather, seed);
         (1..=2).for_each(|id| _ = world.start(id, 2, id.into()));
         let end = world.now + ms(5_000);
@@ -212,7 +300,10 @@ fn a_peer_is_up_only_with_its_keys_however_many_packets_are_lost() {
             assert!(world.now < end, "seed {seed}");
             world.run(ms(1));
         }
-        assert_eq!(keys_at(&mut world, 2, 1), *world.host(1).links.local.keyring.sender_keys().encode());
+        assert_eq!(
+            keys_at(&mut world, 2, 1),
+            *world.host(1).links.local.keyring.sender_keys().encode()
+        );
     }
 }
 
@@ -230,7 +321,11 @@ fn recorded_requests_get_no_handshake() {
         recorded.iter().for_each(|packet| world.fly(packet.clone()));
         world.run(ms(50));
         let frames = link_frames(&world, &settings(1, 2).cluster_secret());
-        assert!(frames.iter().all(|(_, frame, _)| !matches!(frame.kind, Kind::KeyRequest | Kind::KeyGrant)));
+        assert!(
+            frames
+                .iter()
+                .all(|(_, frame, _)| !matches!(frame.kind, Kind::KeyRequest | Kind::KeyGrant))
+        );
     }
 }
 
@@ -245,11 +340,19 @@ fn a_snapshot_that_repeats_its_random_numbers_repeats_no_ephemeral_key_for_anoth
         } else {
             keyring.draw(&[]);
         }
-        let mut initiator =
-            handshake(Role::Initiator, keyring.present(), members, &Key::new([request_key; 32]));
+        let mut initiator = handshake(
+            Role::Initiator,
+            keyring.present(),
+            members,
+            &Key::new([request_key; 32]),
+        );
         key_exchange::grant(keyring, members, &initiator.write(&[]).unwrap()).unwrap()
     };
-    assert_eq!(grant_of_twin(1, false), grant_of_twin(1, false), "the random numbers do repeat");
+    assert_eq!(
+        grant_of_twin(1, false),
+        grant_of_twin(1, false),
+        "the random numbers do repeat"
+    );
     for other in [grant_of_twin(2, false), grant_of_twin(1, true)] {
         assert_ne!(grant_of_twin(1, false)[..32], other[..32]);
     }
@@ -262,21 +365,40 @@ fn a_member_that_keeps_the_former_key_is_not_heard_from_the_change_on() {
     world.captured.clear();
     let changed_at = world.now;
     for id in 1..=2 {
-        world.host(id.into()).links.reconfigure(changed_at, &with_key(id, 3, 8));
+        world
+            .host(id.into())
+            .links
+            .reconfigure(changed_at, &with_key(id, 3, 8));
     }
     // It sends frames and heartbeats all the time, and so does the cluster.
     for _ in 0..2_000 {
         let now = world.now;
         world.host(3).ping(now, 0);
-        [1, 3].into_iter().for_each(|boot| world.send(boot, Destination::All, SECRET));
+        [1, 3]
+            .into_iter()
+            .for_each(|boot| world.send(boot, Destination::All, SECRET));
         world.run(ms(1));
     }
-    assert_eq!((opened_with(&world, &stolen), world.host(3).frames.len()), (0, 0));
-    assert!(world.host(2).frames.iter().all(|(from, _)| *from == member(1, 1)));
+    assert_eq!(
+        (opened_with(&world, &stolen), world.host(3).frames.len()),
+        (0, 0)
+    );
+    assert!(
+        world
+            .host(2)
+            .frames
+            .iter()
+            .all(|(from, _)| *from == member(1, 1))
+    );
     let host = world.host(1);
     assert_eq!(host.frames, []);
-    let [(at, event)] = host.events[..] else { panic!("{:?}", host.events) };
+    let [(at, event)] = host.events[..] else {
+        panic!("{:?}", host.events)
+    };
     assert_eq!(event, down(member(3, 3), DownCause::Silent));
     assert!(at.since(changed_at) <= settings(1, 3).peer_timeout);
-    assert_eq!(host.errors.last(), Some(&DatagramError::FormerKey { node: node(3) }));
+    assert_eq!(
+        host.errors.last(),
+        Some(&DatagramError::FormerKey { node: node(3) })
+    );
 }

@@ -30,7 +30,10 @@ fn three_nodes_find_each_other_within_fifty_milliseconds() {
     world.run(ms(50));
     for id in 1..=3_u32 {
         for peer in (1..=3).filter(|peer| *peer != id) {
-            assert_eq!(world.host(u64::from(id)).session_of(peer), Some(BootId(u64::from(peer))));
+            assert_eq!(
+                world.host(u64::from(id)).session_of(peer),
+                Some(BootId(u64::from(peer)))
+            );
         }
     }
 }
@@ -38,18 +41,27 @@ fn three_nodes_find_each_other_within_fifty_milliseconds() {
 #[test]
 fn every_suite_comes_up_and_carries_frames() {
     let key = ClusterKey(Zeroizing::new(vec![7; 32]));
-    for protection in [Protection::Aes256Gcm(key.clone()), Protection::HmacSha256(key), Protection::Cleartext]
-    {
+    for protection in [
+        Protection::Aes256Gcm(key.clone()),
+        Protection::HmacSha256(key),
+        Protection::Cleartext,
+    ] {
         let mut world = World::new();
         for id in 1..=2 {
-            let settings = LinkSettings { protection: protection.clone(), ..settings(id, 2) };
+            let settings = LinkSettings {
+                protection: protection.clone(),
+                ..settings(id, 2)
+            };
             world.start_with(settings, u64::from(id), home(id));
         }
         world.run(ms(50));
         world.send(1, Destination::All, b"to all");
         world.send(1, Destination::Node(node(2)), b"to two");
         world.run(LATENCY);
-        let expected = [(member(1, 1), b"to all".to_vec()), (member(1, 1), b"to two".to_vec())];
+        let expected = [
+            (member(1, 1), b"to all".to_vec()),
+            (member(1, 1), b"to two".to_vec()),
+        ];
         assert_eq!(world.host(2).frames, expected);
     }
 }
@@ -57,7 +69,12 @@ fn every_suite_comes_up_and_carries_frames() {
 #[test]
 fn bad_weather_delays_but_does_not_prevent() {
     for seed in 0..20 {
-        let weather = Weather { loss: 300, duplication: 200, delay: ms(5), ..Weather::default() };
+        let weather = Weather {
+            loss: 300,
+            duplication: 200,
+            delay: ms(5),
+            ..Weather::default()
+        };
         let mut world = World::with_weather(weather, seed);
         for id in 1..=3 {
             world.start(id, 3, u64::from(id));
@@ -71,12 +88,20 @@ fn bad_weather_delays_but_does_not_prevent() {
             world.send(1, Destination::All, &[number]);
         }
         world.run(ms(20));
-        let mut frames: Vec<u8> = world.host(2).frames.iter().map(|(_, frame)| frame[0]).collect();
+        let mut frames: Vec<u8> = world
+            .host(2)
+            .frames
+            .iter()
+            .map(|(_, frame)| frame[0])
+            .collect();
         let arrived = frames.len();
         frames.sort_unstable();
         frames.dedup();
         assert_eq!(frames.len(), arrived, "seed {seed}: none came twice");
-        assert!((80..=190).contains(&arrived), "seed {seed}: {arrived} arrived");
+        assert!(
+            (80..=190).contains(&arrived),
+            "seed {seed}: {arrived} arrived"
+        );
         world.run(ms(5_000));
         for host in &world.hosts {
             assert_eq!(host.events, [], "seed {seed}: losses take no peer down");
@@ -92,12 +117,36 @@ fn a_frame_for_all_is_sealed_once() {
     world.send(1, Destination::Node(node(3)), &[3; 100]);
     world.host(1).links.seal(Salt(1));
     let batch = world.host(1).links.transmits();
-    assert!(batch.peers().iter().map(|peer| peer.to.address).eq([home(2), home(3), home(4)]));
+    assert!(
+        batch
+            .peers()
+            .iter()
+            .map(|peer| peer.to.address)
+            .eq([home(2), home(3), home(4)])
+    );
     let len = 100 + 36 + 16;
     let expected = [
-        Transmit { to: Recipients::All, start: 0, len, alone: false, probe: false },
-        Transmit { to: Recipients::All, start: len, len, alone: false, probe: false },
-        Transmit { to: Recipients::One(home(3).into()), start: 2 * len, len, alone: false, probe: false },
+        Transmit {
+            to: Recipients::All,
+            start: 0,
+            len,
+            alone: false,
+            probe: false,
+        },
+        Transmit {
+            to: Recipients::All,
+            start: len,
+            len,
+            alone: false,
+            probe: false,
+        },
+        Transmit {
+            to: Recipients::One(home(3).into()),
+            start: 2 * len,
+            len,
+            alone: false,
+            probe: false,
+        },
     ];
     assert_eq!(batch.transmits(), expected);
     assert_eq!(batch.bytes().len(), 3 * len);
@@ -123,7 +172,11 @@ fn the_largest_frame_fits_and_a_larger_one_is_dropped_and_counted() {
 fn nothing_is_sent_to_a_peer_without_a_session() {
     let mut world = World::new();
     world.start(1, 3, 1);
-    for to in [Destination::All, Destination::Node(node(2)), Destination::Node(node(9))] {
+    for to in [
+        Destination::All,
+        Destination::Node(node(2)),
+        Destination::Node(node(9)),
+    ] {
         world.send(1, to, b"not sent");
     }
     assert!(world.host(1).links.transmits().is_empty());
@@ -136,7 +189,9 @@ fn a_silent_peer_goes_down_and_comes_back() {
     let before = world.now;
     world.host(2).mute = true;
     world.run(ms(1_500));
-    let [(at, event)] = world.host(1).events[..] else { panic!("one event") };
+    let [(at, event)] = world.host(1).events[..] else {
+        panic!("one event")
+    };
     assert_eq!(event, down(member(2, 2), DownCause::Silent));
     let silent = at.since(before);
     assert!(silent > ms(800) && silent <= ms(1_000), "{silent:?}");
@@ -156,13 +211,30 @@ fn a_peer_that_hears_nothing_goes_down_although_it_is_heard() {
     let mut world = World::together(2);
     world.host(1).mute = true;
     world.run(ms(1_900));
-    assert_eq!(world.host(1).take_events(), [], "echoes have a longer timeout");
+    assert_eq!(
+        world.host(1).take_events(),
+        [],
+        "echoes have a longer timeout"
+    );
     world.run(ms(1_100));
-    assert_eq!(world.host(1).take_events(), [down(member(2, 2), DownCause::OneWay)]);
-    assert_eq!(world.host(2).take_events(), [down(member(1, 1), DownCause::Silent)]);
+    assert_eq!(
+        world.host(1).take_events(),
+        [down(member(2, 2), DownCause::OneWay)]
+    );
+    assert_eq!(
+        world.host(2).take_events(),
+        [down(member(1, 1), DownCause::Silent)]
+    );
     world.run(ms(10_000));
-    assert_eq!(world.host(1).take_events(), [], "and stays down while only one way works");
-    assert_eq!([1, 2].map(|boot| world.host(boot).unanswered), [Some(DownCause::OneWay), None]);
+    assert_eq!(
+        world.host(1).take_events(),
+        [],
+        "and stays down while only one way works"
+    );
+    assert_eq!(
+        [1, 2].map(|boot| world.host(boot).unanswered),
+        [Some(DownCause::OneWay), None]
+    );
     world.host(1).mute = false;
     world.run(ms(150));
     assert_eq!(world.host(1).take_events(), [up(2)]);
@@ -178,7 +250,10 @@ fn a_restarted_peer_replaces_its_former_life_at_once() {
     for boot in [1, 2] {
         assert_eq!(
             world.host(boot).take_events(),
-            [down(member(3, 3), DownCause::Replaced), LinkEvent::PeerUp(member(3, 33))]
+            [
+                down(member(3, 3), DownCause::Replaced),
+                LinkEvent::PeerUp(member(3, 33))
+            ]
         );
     }
     let mut seen = world.host(33).take_events();
@@ -194,7 +269,12 @@ fn a_restarted_peer_replaces_its_former_life_at_once() {
 #[test]
 fn restart_after_restart_in_bad_weather_ends_with_the_last_life() {
     for seed in 0..20 {
-        let weather = Weather { loss: 200, duplication: 200, delay: ms(8), ..Weather::default() };
+        let weather = Weather {
+            loss: 200,
+            duplication: 200,
+            delay: ms(8),
+            ..Weather::default()
+        };
         let mut world = World::with_weather(weather, seed);
         for id in 1..=3 {
             world.start(id, 3, u64::from(id));
@@ -210,7 +290,11 @@ fn restart_after_restart_in_bad_weather_ends_with_the_last_life() {
         }
         world.run(ms(1_000));
         for host in [1, 2] {
-            assert_eq!(world.host(host).session_of(3), Some(BootId(boot)), "seed {seed}");
+            assert_eq!(
+                world.host(host).session_of(3),
+                Some(BootId(boot)),
+                "seed {seed}"
+            );
             let refusals = world
                 .host(host)
                 .take_events()
@@ -219,7 +303,11 @@ fn restart_after_restart_in_bad_weather_ends_with_the_last_life() {
                 .count();
             assert_eq!(refusals, 0, "seed {seed}: a restart is no duplicate");
         }
-        assert_eq!(world.host(boot).session_of(1), Some(BootId(1)), "seed {seed}");
+        assert_eq!(
+            world.host(boot).session_of(1),
+            Some(BootId(1)),
+            "seed {seed}"
+        );
     }
 }
 
@@ -231,8 +319,14 @@ fn both_ends_may_restart_together() {
     world.start(1, 2, 11);
     world.start(2, 2, 22);
     world.run(ms(10));
-    assert_eq!(world.host(11).take_events(), [LinkEvent::PeerUp(member(2, 22))]);
-    assert_eq!(world.host(22).take_events(), [LinkEvent::PeerUp(member(1, 11))]);
+    assert_eq!(
+        world.host(11).take_events(),
+        [LinkEvent::PeerUp(member(2, 22))]
+    );
+    assert_eq!(
+        world.host(22).take_events(),
+        [LinkEvent::PeerUp(member(1, 11))]
+    );
 }
 
 #[test]
@@ -242,9 +336,18 @@ fn the_round_trip_is_measured() {
     let links = &world.host(1).links;
     let (peer, status) = (links.peers().next().unwrap(), links.links().next().unwrap());
     let srtt = status.srtt.expect("measured");
-    assert!(srtt.abs_diff(LATENCY * 2) < Duration::from_micros(1), "{srtt:?}");
-    assert_eq!((status.node, status.address, peer.session), (node(2), home(2), Some(BootId(2))));
-    assert_eq!((status.quality, status.path_mtu, status.frame_bytes), (Quality::Good, Some(9_216), 9_136));
+    assert!(
+        srtt.abs_diff(LATENCY * 2) < Duration::from_micros(1),
+        "{srtt:?}"
+    );
+    assert_eq!(
+        (status.node, status.address, peer.session),
+        (node(2), home(2), Some(BootId(2)))
+    );
+    assert_eq!(
+        (status.quality, status.path_mtu, status.frame_bytes),
+        (Quality::Good, Some(9_216), 9_136)
+    );
 }
 
 #[test]

@@ -4,14 +4,20 @@ use super::*;
 
 /// The versions that a release speaks: its own one, and the one before.
 const fn release(newest: u8) -> Versions {
-    Versions { oldest: newest - 1, newest }
+    Versions {
+        oldest: newest - 1,
+        newest,
+    }
 }
 
 /// Starts nodes 1 to 3 with these releases, and runs for two seconds.
 fn three(releases: [u8; 3]) -> World {
     let mut world = World::new();
     for (id, newest) in (1..).zip(releases) {
-        let settings = LinkSettings { versions: release(newest), ..settings(id, 3) };
+        let settings = LinkSettings {
+            versions: release(newest),
+            ..settings(id, 3)
+        };
         world.start_with(settings, id.into(), home(id));
     }
     world.run(ms(2_000));
@@ -22,7 +28,12 @@ fn three(releases: [u8; 3]) -> World {
 fn neighbouring_releases_have_sessions_and_others_name_each_other() {
     let mut world = three([7, 8, 9]);
     let sessions = |world: &mut World, boot: u64| {
-        world.host(boot).links.peers().map(|peer| peer.session.is_some()).collect::<Vec<_>>()
+        world
+            .host(boot)
+            .links
+            .peers()
+            .map(|peer| peer.session.is_some())
+            .collect::<Vec<_>>()
     };
     assert_eq!(sessions(&mut world, 1), [true, false]);
     assert_eq!(sessions(&mut world, 2), [true, true]);
@@ -36,7 +47,11 @@ fn neighbouring_releases_have_sessions_and_others_name_each_other() {
         let peer = host.links.peers().find(|peer| peer.node == node).unwrap();
         assert_eq!(peer.refused.map(|(versions, _)| versions), Some(theirs));
     }
-    let refusal = DatagramError::OtherVersion { node: node(3), ours: release(7), theirs: release(9) };
+    let refusal = DatagramError::OtherVersion {
+        node: node(3),
+        ours: release(7),
+        theirs: release(9),
+    };
     assert_eq!(
         refusal.to_string(),
         "node 3 speaks versions 8 to 9 of the protocol between nodes, and this node versions 6 to 7: upgrade this node, \
@@ -54,10 +69,22 @@ fn a_refused_node_costs_few_datagrams_and_is_a_peer_after_its_upgrade() {
     assert!(count < 10 * 100, "{count} datagrams in ten seconds");
 
     world.kill(3);
-    world.start_with(LinkSettings { versions: release(8), ..settings(3, 3) }, 4, home(3));
+    world.start_with(
+        LinkSettings {
+            versions: release(8),
+            ..settings(3, 3)
+        },
+        4,
+        home(3),
+    );
     world.run(ms(500));
     for boot in [1, 2] {
-        let peer = world.host(boot).links.peers().find(|peer| peer.node == node(3)).unwrap();
+        let peer = world
+            .host(boot)
+            .links
+            .peers()
+            .find(|peer| peer.node == node(3))
+            .unwrap();
         assert_eq!((peer.session, peer.refused), (Some(BootId(4)), None));
     }
 }

@@ -145,7 +145,9 @@ impl Congestion {
             let target = self.update_target(token, conditions);
             self.adapt(
                 target,
-                token.fcc as usize * FRAME_BYTES_USUAL / INCREASE_DIVISOR / usize::from(self.members.max(1)),
+                token.fcc as usize * FRAME_BYTES_USUAL
+                    / INCREASE_DIVISOR
+                    / usize::from(self.members.max(1)),
             );
             if token.congestion > 0 && self.recovery == 0 {
                 self.window = self.window.min(self.sent * 7 / 10).max(WINDOW_MIN);
@@ -159,12 +161,19 @@ impl Congestion {
     /// Enters the latest rotation into the token. Returns the time that a rotation should take.
     fn update_target(&self, token: &mut Token, conditions: Conditions) -> Duration {
         // The path may have become longer. That shows when all windows have shrunk to one frame.
-        let is_unloaded = self.sent.max(self.sent_before) <= conditions.frame_bytes.max(FRAME_BYTES_USUAL)
+        let is_unloaded = self.sent.max(self.sent_before)
+            <= conditions.frame_bytes.max(FRAME_BYTES_USUAL)
             && token.fcc as usize
                 <= usize::from(self.members) * conditions.frame_bytes.div_ceil(FRAME_BYTES_USUAL);
         token.shortest = token.shortest.min(self.latest);
-        token.unloaded = if is_unloaded { self.latest } else { token.unloaded.min(self.latest) };
-        let delay = QUEUE_DELAY.max(token.shortest * QUEUE_ROTATIONS).max(token.unloaded / 2);
+        token.unloaded = if is_unloaded {
+            self.latest
+        } else {
+            token.unloaded.min(self.latest)
+        };
+        let delay = QUEUE_DELAY
+            .max(token.shortest * QUEUE_ROTATIONS)
+            .max(token.unloaded / 2);
         token.unloaded + delay.min(conditions.token_timeout / TIMEOUT_DIVISOR)
     }
 
@@ -172,8 +181,8 @@ impl Congestion {
     fn adapt(&mut self, target: Duration, increase: usize) {
         let used = self.sent.min(self.window);
         let scale = |bytes: usize| {
-            let scaled =
-                bytes.saturating_add(increase) as u128 * target.as_nanos() / self.latest.as_nanos().max(1);
+            let scaled = bytes.saturating_add(increase) as u128 * target.as_nanos()
+                / self.latest.as_nanos().max(1);
             usize::try_from(scaled).unwrap_or(usize::MAX)
         };
         let wanted = if self.latest > target {
@@ -181,9 +190,14 @@ impl Congestion {
             scale(self.window.min(2 * used))
         } else {
             // Only half of the way, because other senders grow at the same time.
-            self.window.max(scale(used).midpoint(used) + FRAME_BYTES_USUAL)
+            self.window
+                .max(scale(used).midpoint(used) + FRAME_BYTES_USUAL)
         };
-        let most = if self.window >= self.threshold { used + FRAME_BYTES_USUAL } else { 2 * self.sent };
+        let most = if self.window >= self.threshold {
+            used + FRAME_BYTES_USUAL
+        } else {
+            2 * self.sent
+        };
         self.window = wanted.min(most.max(self.window)).max(WINDOW_MIN);
     }
 }
@@ -225,10 +239,15 @@ mod tests {
             self.congestion.on_sent(frames * self.frame_bytes);
             self.congestion.on_forwarded(self.now);
             self.now += took;
-            (self.token.fcc, self.token.congestion) = ((frames * self.frame_bytes / FRAME) as u32, mark);
-            let conditions =
-                Conditions { token_timeout: ms(1_000), token_hold: ms(180), frame_bytes: self.frame_bytes };
-            self.congestion.on_visit(self.now, &mut self.token, conditions);
+            (self.token.fcc, self.token.congestion) =
+                ((frames * self.frame_bytes / FRAME) as u32, mark);
+            let conditions = Conditions {
+                token_timeout: ms(1_000),
+                token_hold: ms(180),
+                frame_bytes: self.frame_bytes,
+            };
+            self.congestion
+                .on_visit(self.now, &mut self.token, conditions);
             self.token.congestion
         }
 
@@ -246,7 +265,11 @@ mod tests {
     }
 
     fn token() -> Token {
-        Token::first(RingId { seq: RingSeq(4), rep: NodeId::new(1).unwrap(), nonce: 0 })
+        Token::first(RingId {
+            seq: RingSeq(4),
+            rep: NodeId::new(1).unwrap(),
+            nonce: 0,
+        })
     }
 
     fn ms(ms: u64) -> Duration {
@@ -265,10 +288,17 @@ mod tests {
     #[test]
     fn a_path_that_has_become_longer_is_filled_again() {
         for frame_bytes in [FRAME, 6 * FRAME] {
-            let mut sender = Sender { frame_bytes, ..Sender::new(ms(1)) };
+            let mut sender = Sender {
+                frame_bytes,
+                ..Sender::new(ms(1))
+            };
             sender.fill(10, ms(1), Duration::ZERO);
             sender.fill(40, ms(100), Duration::ZERO);
-            assert!(sender.frames() >= 256, "{} of {frame_bytes} bytes", sender.frames());
+            assert!(
+                sender.frames() >= 256,
+                "{} of {frame_bytes} bytes",
+                sender.frames()
+            );
         }
     }
 
@@ -287,7 +317,9 @@ mod tests {
     fn only_many_missing_frames_mark_the_token() {
         let marks = [(2, 2), (12, 100), (13, 100)].map(|(missed, frames)| {
             let mut token = token();
-            Sender::new(ms(1)).congestion.report_loss(&mut token, missed, frames);
+            Sender::new(ms(1))
+                .congestion
+                .report_loss(&mut token, missed, frames);
             token.congestion
         });
         assert_eq!(marks, [0, 0, 4]);

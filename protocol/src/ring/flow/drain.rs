@@ -55,7 +55,8 @@ impl Drain {
     /// The call that was sent at this time is answered. Calls and probes pile up behind the frames, and delay the next token. A late
     /// answer begins no wait, because it may as well come from a path that is too long.
     pub(crate) fn on_answer(&mut self, common: &mut Common, called_at: Instant) {
-        if self.is_awaited(common.now) && common.now.since(called_at) >= common.token_timeout() / SIGN_DIVISOR
+        if self.is_awaited(common.now)
+            && common.now.since(called_at) >= common.token_timeout() / SIGN_DIVISOR
         {
             self.on_sign(common);
         }

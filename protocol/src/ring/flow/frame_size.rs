@@ -19,7 +19,10 @@ pub(crate) struct Paths {
 
 impl Paths {
     pub(crate) fn new() -> Self {
-        Self { peers: BTreeMap::new(), ring: usize::MAX }
+        Self {
+            peers: BTreeMap::new(),
+            ring: usize::MAX,
+        }
     }
 
     /// Frames of up to this size reach the peer. `None`: the peer is down.
@@ -32,7 +35,9 @@ impl Paths {
 
     /// Recomputes the smallest path of the ring. Call this after a change of the members or of a path.
     pub(crate) fn measure(&mut self, members: &[Member]) {
-        let paths = members.iter().filter_map(|member| self.peers.get(&member.node));
+        let paths = members
+            .iter()
+            .filter_map(|member| self.peers.get(&member.node));
         self.ring = paths.copied().min().unwrap_or(usize::MAX);
     }
 
@@ -59,10 +64,16 @@ mod tests {
     #[test]
     fn the_smallest_path_to_a_member_counts_for_the_ring_and_any_for_all() {
         let node = |id| NodeId::new(id).unwrap();
-        let members = [1, 2, 3].map(|id| Member { node: node(id), boot: BootId(1) });
+        let members = [1, 2, 3].map(|id| Member {
+            node: node(id),
+            boot: BootId(1),
+        });
         let mut paths = Paths::new();
         paths.measure(&members);
-        assert_eq!((paths.ring(), paths.to(Destination::All)), (usize::MAX, usize::MAX));
+        assert_eq!(
+            (paths.ring(), paths.to(Destination::All)),
+            (usize::MAX, usize::MAX)
+        );
         for (id, frame_bytes) in [(2, 8900), (3, 1400), (4, 500)] {
             paths.set(node(id), Some(frame_bytes));
         }

@@ -95,13 +95,24 @@ impl Pacer {
 
     /// When this node forwards the token (rules 2 and 3). It has sent what it may.
     pub(crate) fn forwards_at(&self, now: Instant, situation: &Situation) -> Instant {
-        let Situation { seq, is_wanted, is_idle, rotation, members, hold } = *situation;
+        let Situation {
+            seq,
+            is_wanted,
+            is_idle,
+            rotation,
+            members,
+            hold,
+        } = *situation;
         let take_turns = self.turn_visits > 0 && rotation >= HOP_DISTANT * members;
         let is_only_sender = self.last == (seq, self.me) && !self.others_sent && !take_turns;
         if is_wanted || !is_only_sender {
             now
         } else if self.has_sent {
-            self.came_at + rotation.saturating_mul(HOLD_ROTATIONS).max(HOLD_MIN).min(hold)
+            self.came_at
+                + rotation
+                    .saturating_mul(HOLD_ROTATIONS)
+                    .max(HOLD_MIN)
+                    .min(hold)
         } else if is_idle {
             self.came_at + hold
         } else {
@@ -219,17 +230,38 @@ mod tests {
     #[test]
     fn the_hold_of_the_only_sender_follows_the_rotation_time_within_its_bounds() {
         let holds = [0, 3, 30, 80].map(|rotation| {
-            sender(1, 1).forwards_at(NOW, &Situation { rotation: ms(rotation), ..QUIET }).since(NOW)
+            sender(1, 1)
+                .forwards_at(
+                    NOW,
+                    &Situation {
+                        rotation: ms(rotation),
+                        ..QUIET
+                    },
+                )
+                .since(NOW)
         });
         assert_eq!(holds, [5, 12, 120, 180].map(ms));
-        assert_eq!(sender(1, 1).forwards_at(NOW, &Situation { is_wanted: true, ..QUIET }), NOW);
+        assert_eq!(
+            sender(1, 1).forwards_at(
+                NOW,
+                &Situation {
+                    is_wanted: true,
+                    ..QUIET
+                }
+            ),
+            NOW
+        );
     }
 
     #[test]
     fn the_token_circulates_after_a_change_of_sender_only_among_distant_members() {
         let mut pacer = sender(2, 1);
         assert!(pacer.forwards_at(NOW, &QUIET) > NOW);
-        let distant = Situation { rotation: ms(3), is_idle: true, ..QUIET };
+        let distant = Situation {
+            rotation: ms(3),
+            is_idle: true,
+            ..QUIET
+        };
         for _ in 0..TURN_ROTATIONS {
             assert_eq!(pacer.forwards_at(NOW, &distant), NOW);
             pacer.on_forwarded(Seq(8));

@@ -80,12 +80,24 @@ impl Progress {
         is_lossy: bool,
     ) -> (Action, Wait) {
         // The sender cannot keep this remedy, so the receiver does.
-        let needs_all = self.kept(now).any(|kept| kept.receiver == me && kept.way == Way::AllHolders);
-        let way = if needs_all { Way::AllHolders } else { Way::Usual };
+        let needs_all = self
+            .kept(now)
+            .any(|kept| kept.receiver == me && kept.way == Way::AllHolders);
+        let way = if needs_all {
+            Way::AllHolders
+        } else {
+            Way::Usual
+        };
         let Some(wait) = &mut self.wait else {
             return (
                 Action::Request,
-                *self.wait.insert(Wait { seq, way, tries: 1, since: now, tried_at: now }),
+                *self.wait.insert(Wait {
+                    seq,
+                    way,
+                    tries: 1,
+                    since: now,
+                    tried_at: now,
+                }),
             );
         };
         let (waited, paused) = (now.since(wait.since), now.since(wait.tried_at));
@@ -119,10 +131,16 @@ impl Progress {
     ) -> bool {
         if wait.tries == 1 {
             // The rest of the last repair may only have been overtaken by the token.
-            self.streaks.retain(|&node, streak| node != sender || streak.repaired_at == wait.since);
+            self.streaks
+                .retain(|&node, streak| node != sender || streak.repaired_at == wait.since);
             return false;
         }
-        let first = || Streak { way: wait.way, count: 1, counted_at: now, repaired_at: now };
+        let first = || Streak {
+            way: wait.way,
+            count: 1,
+            counted_at: now,
+            repaired_at: now,
+        };
         let streak = self.streaks.entry(sender).or_insert_with(first);
         streak.repaired_at = now;
         if streak.way != wait.way {
@@ -134,10 +152,26 @@ impl Progress {
     }
 
     /// Applies a remedy from now on. Returns whether it is worth a report.
-    pub(crate) fn keep(&mut self, now: Instant, Remedy { sender, receiver, way }: Remedy) -> bool {
-        let unknown = Kept { way, until: now, reported: Way::Usual };
+    pub(crate) fn keep(
+        &mut self,
+        now: Instant,
+        Remedy {
+            sender,
+            receiver,
+            way,
+        }: Remedy,
+    ) -> bool {
+        let unknown = Kept {
+            way,
+            until: now,
+            reported: Way::Usual,
+        };
         let kept = self.remedies.entry((sender, receiver)).or_insert(unknown);
-        kept.way = if now < kept.until { kept.way.max(way) } else { way };
+        kept.way = if now < kept.until {
+            kept.way.max(way)
+        } else {
+            way
+        };
         kept.until = now + FORGOTTEN;
         let is_new = way > kept.reported;
         kept.reported = kept.reported.max(way);
@@ -147,20 +181,33 @@ impl Progress {
     /// The way in which `me` sends the frames that it sequences, and the token. A frame is sealed once for all members,
     /// so the furthest way that one of them needs applies to all.
     pub(crate) fn way(&self, now: Instant, me: NodeId, is_member: impl Fn(NodeId) -> bool) -> Way {
-        let applies =
-            |kept: &Remedy| kept.sender == me && kept.way < Way::AllHolders && is_member(kept.receiver);
-        self.kept(now).filter(applies).map(|kept| kept.way).max().unwrap_or_default()
+        let applies = |kept: &Remedy| {
+            kept.sender == me && kept.way < Way::AllHolders && is_member(kept.receiver)
+        };
+        self.kept(now)
+            .filter(applies)
+            .map(|kept| kept.way)
+            .max()
+            .unwrap_or_default()
     }
 
     /// The session with a peer has ended. The next one may use another path or driver.
     pub(crate) fn forget(&mut self, peer: NodeId) {
         self.streaks.remove(&peer);
-        self.remedies.retain(|&(sender, receiver), _| sender != peer && receiver != peer);
+        self.remedies
+            .retain(|&(sender, receiver), _| sender != peer && receiver != peer);
     }
 
     fn kept(&self, now: Instant) -> impl Iterator<Item = Remedy> {
-        let current = self.remedies.iter().filter(move |(_, kept)| now < kept.until);
-        current.map(|(&(sender, receiver), kept)| Remedy { sender, receiver, way: kept.way })
+        let current = self
+            .remedies
+            .iter()
+            .filter(move |(_, kept)| now < kept.until);
+        current.map(|(&(sender, receiver), kept)| Remedy {
+            sender,
+            receiver,
+            way: kept.way,
+        })
     }
 }
 
@@ -207,9 +254,22 @@ mod tests {
     #[test]
     fn requests_try_each_way_and_back_off_until_the_timeout() {
         let (ways, took_ms) = requests(100, false);
-        assert_eq!(ways[..5], [Way::Usual, Way::Alone, Way::AllLinks, Way::AllLinks, Way::Small]);
+        assert_eq!(
+            ways[..5],
+            [
+                Way::Usual,
+                Way::Alone,
+                Way::AllLinks,
+                Way::AllLinks,
+                Way::Small
+            ]
+        );
         assert_eq!(ways[6..8], [Way::Small, Way::AllHolders]);
-        assert!(ways.len() < 100, "{} requests in 10,000 rotations", ways.len());
+        assert!(
+            ways.len() < 100,
+            "{} requests in 10,000 rotations",
+            ways.len()
+        );
         assert_eq!(took_ms, 1_000);
     }
 
@@ -223,27 +283,52 @@ mod tests {
     fn a_way_is_kept_only_if_it_is_needed_every_time_for_a_timeout() {
         let is_kept = |every_ms: u64, ways: &[(u8, Way)]| {
             let mut progress = Progress::default();
-            (1..50).zip(ways.iter().cycle()).any(|(index, &(tries, way))| {
-                let wait = Wait { seq: Seq(1), way, tries, since: Instant::ZERO, tried_at: Instant::ZERO };
-                progress.on_repaired(at(index * every_ms * 1_000), node(2), wait)
-            })
+            (1..50)
+                .zip(ways.iter().cycle())
+                .any(|(index, &(tries, way))| {
+                    let wait = Wait {
+                        seq: Seq(1),
+                        way,
+                        tries,
+                        since: Instant::ZERO,
+                        tried_at: Instant::ZERO,
+                    };
+                    progress.on_repaired(at(index * every_ms * 1_000), node(2), wait)
+                })
         };
         assert!(is_kept(50, &[(2, Way::Alone)]));
         assert!(!is_kept(10, &[(2, Way::Alone)]), "a short fault");
-        assert!(!is_kept(200, &[(2, Way::Alone), (2, Way::Alone), (1, Way::Usual)]));
+        assert!(!is_kept(
+            200,
+            &[(2, Way::Alone), (2, Way::Alone), (1, Way::Usual)]
+        ));
         assert!(!is_kept(200, &[(2, Way::Alone), (3, Way::AllLinks)]));
     }
 
     #[test]
     fn a_remedy_is_reported_once_and_ends_with_time_or_with_the_session() {
         let (mut progress, start) = (Progress::default(), Instant::ZERO);
-        let remedy = Remedy { sender: node(1), receiver: node(2), way: Way::Alone };
+        let remedy = Remedy {
+            sender: node(1),
+            receiver: node(2),
+            way: Way::Alone,
+        };
         assert!(progress.keep(start, remedy));
         assert_eq!(progress.way(start, node(1), |_| true), Way::Alone);
-        assert_eq!(progress.way(start, node(1), |_| false), Way::Usual, "the receiver is no member");
-        assert_eq!(progress.way(start + FORGOTTEN, node(1), |_| true), Way::Usual);
+        assert_eq!(
+            progress.way(start, node(1), |_| false),
+            Way::Usual,
+            "the receiver is no member"
+        );
+        assert_eq!(
+            progress.way(start + FORGOTTEN, node(1), |_| true),
+            Way::Usual
+        );
         assert!(!progress.keep(start + FORGOTTEN, remedy));
         progress.forget(node(2));
-        assert_eq!(progress.way(start + FORGOTTEN, node(1), |_| true), Way::Usual);
+        assert_eq!(
+            progress.way(start + FORGOTTEN, node(1), |_| true),
+            Way::Usual
+        );
     }
 }

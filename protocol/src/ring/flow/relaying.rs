@@ -60,9 +60,14 @@ impl Relaying {
     pub(crate) fn on_requests(&mut self, ring: RingId, token: &Token) {
         for range in token.rtr.iter().filter(|range| range.ring == ring) {
             let end = range.first.0.saturating_add(range.count.into());
-            let common =
-                |batch: &Range<u64>| batch.end.min(end).saturating_sub(batch.start.max(range.first.0));
-            let requested = u32::try_from(self.recent.iter().map(common).sum::<u64>()).unwrap_or(u32::MAX);
+            let common = |batch: &Range<u64>| {
+                batch
+                    .end
+                    .min(end)
+                    .saturating_sub(batch.start.max(range.first.0))
+            };
+            let requested =
+                u32::try_from(self.recent.iter().map(common).sum::<u64>()).unwrap_or(u32::MAX);
             self.requested = self.requested.saturating_add(requested);
         }
     }
@@ -78,7 +83,8 @@ impl Relaying {
         }
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         self.recent.truncate(BATCHES - 1);
-        self.recent.push_front(last.next().0.saturating_sub(count.into())..last.next().0);
+        self.recent
+            .push_front(last.next().0.saturating_sub(count.into())..last.next().0);
         self.sent = self.sent.saturating_add(count);
         if self.sent >= SAMPLE_FRAMES {
             let permille = u64::from(self.requested) * 1_000 / u64::from(self.sent);
@@ -98,7 +104,11 @@ mod tests {
     use crate::{identity::NodeId, ring_id::RingSeq, wire::RetransmitRange};
 
     fn ring() -> RingId {
-        RingId { seq: RingSeq(4), rep: NodeId::new(1).unwrap(), nonce: 0 }
+        RingId {
+            seq: RingSeq(4),
+            rep: NodeId::new(1).unwrap(),
+            nonce: 0,
+        }
     }
 
     /// Runs this many visits with 40 frames each, of which `requested` are requested again. Returns how many batches
@@ -108,8 +118,18 @@ mod tests {
         for visit in 1..=visits {
             relayed += usize::from(relaying.choose(Seq(visit * 100), 40) == Routing::Relayed);
             let first = Seq(visit * 100 - 10);
-            let rtr = vec![RetransmitRange { ring: ring(), first, count: requested }];
-            relaying.on_requests(ring(), &Token { rtr, ..Token::first(ring()) });
+            let rtr = vec![RetransmitRange {
+                ring: ring(),
+                first,
+                count: requested,
+            }];
+            relaying.on_requests(
+                ring(),
+                &Token {
+                    rtr,
+                    ..Token::first(ring())
+                },
+            );
         }
         relayed
     }
@@ -120,7 +140,11 @@ mod tests {
         let mut relaying = Relaying::new(5);
         assert_eq!(relaying.choose(Seq(3), 3), Routing::Usual);
         assert_eq!(relaying.choose(Seq(100), 97), Routing::Relayed);
-        assert_eq!(visits(&mut relaying, 1_000, 1), 1_000, "one frame in forty may be lost");
+        assert_eq!(
+            visits(&mut relaying, 1_000, 1),
+            1_000,
+            "one frame in forty may be lost"
+        );
     }
 
     #[test]

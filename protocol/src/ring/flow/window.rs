@@ -29,7 +29,10 @@ impl FlowLimits {
     pub(crate) fn new(window: u32, members: usize, max_messages: u32) -> Self {
         let least = u32::try_from(members).unwrap_or(u32::MAX).saturating_mul(2);
         let most = u32::try_from(SPAN_MAX / 8).unwrap_or(u32::MAX);
-        Self { window_size: window.min(most).max(least), max_messages }
+        Self {
+            window_size: window.min(most).max(least),
+            max_messages,
+        }
     }
 }
 
@@ -44,8 +47,17 @@ impl Flow {
     /// into the window, each member gets a share in proportion to its backlog. The allowance is at most `max_messages`
     /// and at least one frame, so that two busy senders cannot starve a third. It is zero if the sort queues of slow
     /// members would overflow.
-    pub(crate) fn allowance(&self, token: &Token, stable: Seq, backlog: u32, limits: FlowLimits) -> u32 {
-        let FlowLimits { window_size, max_messages } = limits;
+    pub(crate) fn allowance(
+        &self,
+        token: &Token,
+        stable: Seq,
+        backlog: u32,
+        limits: FlowLimits,
+    ) -> u32 {
+        let FlowLimits {
+            window_size,
+            max_messages,
+        } = limits;
         let unstable = token.seq.since(stable);
         let store_room = SPAN_MAX / 2;
         if unstable.saturating_add(u64::from(window_size)) > store_room {
@@ -69,7 +81,11 @@ impl Flow {
     /// Without this limit, a slow member could starve its successor. A member that is always one rotation late requests
     /// every frame again, and its successor is the first to serve these requests.
     pub(crate) fn again_max(allowance: u32, backlog: u32, limits: FlowLimits) -> u32 {
-        if allowance == 0 || backlog == 0 { limits.max_messages } else { (allowance - 1).max(1) }
+        if allowance == 0 || backlog == 0 {
+            limits.max_messages
+        } else {
+            (allowance - 1).max(1)
+        }
     }
 
     /// How many new frames may be sent after `again` retransmitted ones: at least one, unless the allowance is zero.
@@ -90,7 +106,10 @@ impl Flow {
     /// Replaces this node's share of the token's counters.
     pub(crate) fn settle(&mut self, token: &mut Token, sent: u32, backlog: u32) {
         token.fcc = token.fcc.saturating_sub(self.sent).saturating_add(sent);
-        token.backlog = token.backlog.saturating_sub(self.backlog).saturating_add(backlog);
+        token.backlog = token
+            .backlog
+            .saturating_sub(self.backlog)
+            .saturating_add(backlog);
         self.sent = sent;
         self.backlog = backlog;
     }
@@ -104,26 +123,52 @@ mod tests {
         ring_id::{RingId, RingSeq},
     };
 
-    const LIMITS: FlowLimits = FlowLimits { window_size: 50, max_messages: 17 };
+    const LIMITS: FlowLimits = FlowLimits {
+        window_size: 50,
+        max_messages: 17,
+    };
 
     fn token(fcc: u32, backlog: u32) -> Token {
-        let ring = RingId { seq: RingSeq(4), rep: NodeId::new(1).unwrap(), nonce: 0 };
-        Token { fcc, backlog, ..Token::first(ring) }
+        let ring = RingId {
+            seq: RingSeq(4),
+            rep: NodeId::new(1).unwrap(),
+            nonce: 0,
+        };
+        Token {
+            fcc,
+            backlog,
+            ..Token::first(ring)
+        }
     }
 
     #[test]
     fn a_node_that_resends_all_it_may_still_sends_something_new() {
         // Found by the simulator, random seed 994: the successor of a slow node sent no new frame for seconds.
         assert_eq!(Flow::again_max(17, 10, LIMITS), 16);
-        assert_eq!(Flow::again_max(1, 10, LIMITS), 1, "retransmission goes on, too");
-        assert_eq!([0, 5, 16, 17].map(|again| Flow::fresh_max(17, again)), [17, 12, 1, 1]);
-        assert_eq!(Flow::fresh_max(0, 0), 0, "nothing when the sort queues are full");
+        assert_eq!(
+            Flow::again_max(1, 10, LIMITS),
+            1,
+            "retransmission goes on, too"
+        );
+        assert_eq!(
+            [0, 5, 16, 17].map(|again| Flow::fresh_max(17, again)),
+            [17, 12, 1, 1]
+        );
+        assert_eq!(
+            Flow::fresh_max(0, 0),
+            0,
+            "nothing when the sort queues are full"
+        );
     }
 
     #[test]
     fn a_node_with_nothing_new_and_one_with_full_sort_queues_repair_all_they_can() {
         assert_eq!(Flow::again_max(3, 0, LIMITS), 17);
-        assert_eq!(Flow::again_max(0, 10, LIMITS), 17, "only retransmission makes room");
+        assert_eq!(
+            Flow::again_max(0, 10, LIMITS),
+            17,
+            "only retransmission makes room"
+        );
     }
 
     #[test]
@@ -135,14 +180,20 @@ mod tests {
             assert_eq!(allowance, 17);
             flow.settle(&mut token, allowance, 1000);
         }
-        assert_eq!(token.fcc, 17, "frames of earlier visits are not counted again");
+        assert_eq!(
+            token.fcc, 17,
+            "frames of earlier visits are not counted again"
+        );
     }
 
     #[test]
     fn a_full_window_still_lets_one_frame_through() {
         let flow = Flow::default();
         assert_eq!(flow.allowance(&token(50, 0), Seq(0), 10, LIMITS), 1);
-        assert_eq!(flow.allowance(&token(u32::MAX, u32::MAX), Seq(0), 10, LIMITS), 1);
+        assert_eq!(
+            flow.allowance(&token(u32::MAX, u32::MAX), Seq(0), 10, LIMITS),
+            1
+        );
     }
 
     #[test]

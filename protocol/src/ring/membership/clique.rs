@@ -63,7 +63,9 @@ impl Graph {
         for index in at_fault {
             let doubtful = row(&self.doubtful, index);
             self.poor[index] |= doubtful;
-            Marks(doubtful).indices().for_each(|other| self.poor[other] |= bit(index));
+            Marks(doubtful)
+                .indices()
+                .for_each(|other| self.poor[other] |= bit(index));
         }
     }
 
@@ -82,7 +84,9 @@ impl Graph {
 
     /// The rank of a ring of the nodes in `group`, which are bits.
     pub(crate) fn rank(&self, group: u128) -> Rank {
-        let poor = Marks(group).indices().any(|index| row(&self.poor, index) & group != 0);
+        let poor = Marks(group)
+            .indices()
+            .any(|index| row(&self.poor, index) & group != 0);
         let quorum = if !poor && self.has_quorum(group, false) {
             QuorumRank::QuorumOnGoodLinks
         } else if self.has_quorum(group, true) {
@@ -90,7 +94,11 @@ impl Graph {
         } else {
             QuorumRank::NoQuorum
         };
-        Rank { quorum, incumbents: (group & self.incumbents).count_ones(), members: group.count_ones() }
+        Rank {
+            quorum,
+            incumbents: (group & self.incumbents).count_ones(),
+            members: group.count_ones(),
+        }
     }
 
     fn best(&self, among: u128) -> u128 {
@@ -104,8 +112,12 @@ impl Graph {
     }
 
     fn best_by_links(&self, among: u128) -> u128 {
-        let good: Vec<u128> =
-            self.links.iter().enumerate().map(|(index, links)| links & !row(&self.poor, index)).collect();
+        let good: Vec<u128> = self
+            .links
+            .iter()
+            .enumerate()
+            .map(|(index, links)| links & !row(&self.poor, index))
+            .collect();
         let group = Search::new(self, &good, false).run(among);
         if self.has_quorum(group, false) {
             return group;
@@ -114,7 +126,9 @@ impl Graph {
     }
 
     fn has_quorum(&self, group: u128, with_device: bool) -> bool {
-        let stakes = Marks(group).indices().filter_map(|index| self.stakes.get(index).copied());
+        let stakes = Marks(group)
+            .indices()
+            .filter_map(|index| self.stakes.get(index).copied());
         has_quorum(stakes, with_device)
     }
 }
@@ -148,13 +162,22 @@ const STEPS_MAX: u32 = 10_000;
 
 impl<'a> Search<'a> {
     fn new(graph: &'a Graph, links: &'a [u128], with_device: bool) -> Self {
-        Self { graph, links, with_device, best: None, steps_left: STEPS_MAX }
+        Self {
+            graph,
+            links,
+            with_device,
+            best: None,
+            steps_left: STEPS_MAX,
+        }
     }
 
     fn run(mut self, among: u128) -> u128 {
         // Nodes that are linked to all others are in every maximal clique.
         let in_all = |index: &usize| row(self.links, *index) & among == among & !bit(*index);
-        let core = Marks(among).indices().filter(in_all).fold(0, |core, index| core | bit(index));
+        let core = Marks(among)
+            .indices()
+            .filter(in_all)
+            .fold(0, |core, index| core | bit(index));
         self.consider(core | self.without_the_weakest(among & !core));
         let incumbents = among & self.graph.incumbents & !core;
         self.consider(core | self.without_the_weakest(incumbents));
@@ -172,9 +195,14 @@ impl<'a> Search<'a> {
             return;
         }
         let links_into = |index: &usize| (row(self.links, *index) & open).count_ones();
-        let pivot = Marks(open | done).indices().max_by_key(links_into).unwrap_or_default();
+        let pivot = Marks(open | done)
+            .indices()
+            .max_by_key(links_into)
+            .unwrap_or_default();
         for index in Marks(open & !row(self.links, pivot)).indices() {
-            let Some(steps_left) = self.steps_left.checked_sub(1) else { return };
+            let Some(steps_left) = self.steps_left.checked_sub(1) else {
+                return;
+            };
             self.steps_left = steps_left;
             let links = row(self.links, index);
             self.extend(group | bit(index), open & links, done & links);
@@ -185,14 +213,24 @@ impl<'a> Search<'a> {
 
     fn consider(&mut self, group: u128) {
         let graph = self.graph;
-        let doubts =
-            Marks(group).indices().map(|index| (row(&graph.doubtful, index) & group).count_ones()).sum();
-        let votes = Marks(group).indices().filter_map(|index| graph.stakes.get(index));
+        let doubts = Marks(group)
+            .indices()
+            .map(|index| (row(&graph.doubtful, index) & group).count_ones())
+            .sum();
+        let votes = Marks(group)
+            .indices()
+            .filter_map(|index| graph.stakes.get(index));
         let votes = votes.fold(0_u32, |sum, stake| sum.saturating_add(stake.votes.into()));
         let quorum = graph.has_quorum(group, self.with_device);
         let incumbents = (group & graph.incumbents).count_ones();
-        let score =
-            (quorum, incumbents, group.count_ones(), std::cmp::Reverse(doubts), votes, group.reverse_bits());
+        let score = (
+            quorum,
+            incumbents,
+            group.count_ones(),
+            std::cmp::Reverse(doubts),
+            votes,
+            group.reverse_bits(),
+        );
         if group != 0 && self.best.is_none_or(|(best, _)| score > best) {
             self.best = Some((score, group));
         }
@@ -203,8 +241,10 @@ impl<'a> Search<'a> {
     fn without_the_weakest(&self, among: u128) -> u128 {
         let mut group = among;
         let links_in = |index: usize, group: u128| (row(self.links, index) & group).count_ones();
-        while let Some((links, std::cmp::Reverse(index))) =
-            Marks(group).indices().map(|index| (links_in(index, group), std::cmp::Reverse(index))).min()
+        while let Some((links, std::cmp::Reverse(index))) = Marks(group)
+            .indices()
+            .map(|index| (links_in(index, group), std::cmp::Reverse(index)))
+            .min()
         {
             if links + 1 >= group.count_ones() {
                 break;
@@ -220,7 +260,10 @@ fn row(rows: &[u128], index: usize) -> u128 {
 }
 
 fn bit(index: usize) -> u128 {
-    u32::try_from(index).ok().and_then(|index| 1_u128.checked_shl(index)).unwrap_or(0)
+    u32::try_from(index)
+        .ok()
+        .and_then(|index| 1_u128.checked_shl(index))
+        .unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -230,9 +273,14 @@ mod tests {
     /// A graph of nodes with these votes. All links exist except those in `missing`, and those in `poor` are poor.
     fn graph(votes: &[u16], missing: &[(usize, usize)], poor: &[(usize, usize)]) -> Graph {
         let nodes = votes.len();
-        let listed = |list: &[(usize, usize)], a, b| list.contains(&(a, b)) || list.contains(&(b, a));
+        let listed =
+            |list: &[(usize, usize)], a, b| list.contains(&(a, b)) || list.contains(&(b, a));
         let rows = |linked: &dyn Fn(usize, usize) -> bool| {
-            let row = |a| (0..nodes).filter(|&b| a != b && linked(a, b)).fold(0, |row, b| row | bit(b));
+            let row = |a| {
+                (0..nodes)
+                    .filter(|&b| a != b && linked(a, b))
+                    .fold(0, |row, b| row | bit(b))
+            };
             (0..nodes).map(row).collect::<Vec<u128>>()
         };
         let needed = votes.iter().sum::<u16>() + 1;
@@ -240,13 +288,22 @@ mod tests {
             links: rows(&|a, b| !listed(missing, a, b)),
             poor: rows(&|a, b| listed(poor, a, b)),
             doubtful: vec![0; nodes],
-            stakes: votes.iter().map(|votes| Stake { votes: votes * 2, device: 0, needed }).collect(),
+            stakes: votes
+                .iter()
+                .map(|votes| Stake {
+                    votes: votes * 2,
+                    device: 0,
+                    needed,
+                })
+                .collect(),
             ..Graph::default()
         }
     }
 
     fn groups(graph: &Graph) -> Vec<u128> {
-        (0..graph.links.len()).map(|me| graph.group_of(me)).collect()
+        (0..graph.links.len())
+            .map(|me| graph.group_of(me))
+            .collect()
     }
 
     #[test]
@@ -258,34 +315,60 @@ mod tests {
 
     #[test]
     fn of_two_that_do_not_reach_each_other_the_last_one_stays_out() {
-        assert_eq!(groups(&graph(&[1; 3], &[(0, 2)], &[])), [0b011, 0b011, 0b100]);
+        assert_eq!(
+            groups(&graph(&[1; 3], &[(0, 2)], &[])),
+            [0b011, 0b011, 0b100]
+        );
     }
 
     #[test]
     fn the_group_with_quorum_is_found_although_its_nodes_reach_few_others() {
         // Five nodes without the links 1-2, 1-5, 3-4 and 4-5: the only clique with a majority is 2, 3 and 5.
         let graph = graph(&[1; 5], &[(0, 1), (0, 4), (2, 3), (3, 4)], &[]);
-        assert_eq!(groups(&graph), [0b01001, 0b10110, 0b10110, 0b01001, 0b10110]);
+        assert_eq!(
+            groups(&graph),
+            [0b01001, 0b10110, 0b10110, 0b01001, 0b10110]
+        );
     }
 
     #[test]
     fn votes_decide_and_not_nodes() {
         // 2 and 3 do not reach each other; 1 and 3 have three of four votes.
-        assert_eq!(groups(&graph(&[1, 1, 2], &[(1, 2)], &[])), [0b101, 0b010, 0b101]);
+        assert_eq!(
+            groups(&graph(&[1, 1, 2], &[(1, 2)], &[])),
+            [0b101, 0b010, 0b101]
+        );
         let mut with_device = graph(&[1, 1], &[(0, 1)], &[]);
         with_device.stakes[1].device = 2;
-        with_device.stakes.iter_mut().for_each(|stake| stake.needed = 4);
+        with_device
+            .stakes
+            .iter_mut()
+            .for_each(|stake| stake.needed = 4);
         assert_eq!(groups(&with_device), [0b01, 0b10]);
-        assert!(with_device.rank(0b10) > with_device.rank(0b01), "it has the device's vote");
+        assert!(
+            with_device.rank(0b10) > with_device.rank(0b01),
+            "it has the device's vote"
+        );
     }
 
     #[test]
     fn a_node_with_poor_links_stays_outside_only_if_the_others_have_quorum_without_it() {
-        assert_eq!(groups(&graph(&[1; 3], &[], &[(0, 1), (0, 2)])), [0b001, 0b110, 0b110]);
+        assert_eq!(
+            groups(&graph(&[1; 3], &[], &[(0, 1), (0, 2)])),
+            [0b001, 0b110, 0b110]
+        );
         assert_eq!(groups(&graph(&[1; 2], &[], &[(0, 1)])), [0b11, 0b11]);
-        assert_eq!(groups(&graph(&[2, 1, 1], &[], &[(0, 1), (0, 2)])), [0b111; 3], "they need its votes");
+        assert_eq!(
+            groups(&graph(&[2, 1, 1], &[], &[(0, 1), (0, 2)])),
+            [0b111; 3],
+            "they need its votes"
+        );
         let all_poor = [(0, 1), (0, 2), (1, 2)];
-        assert_eq!(groups(&graph(&[1; 3], &[], &all_poor)), [0b111; 3], "none is worse than the others");
+        assert_eq!(
+            groups(&graph(&[1; 3], &[], &all_poor)),
+            [0b111; 3],
+            "none is worse than the others"
+        );
     }
 
     #[test]
@@ -302,15 +385,29 @@ mod tests {
         let mut graph = graph(&[1; 5], &[(0, 4), (1, 4)], &[]);
         assert_eq!(graph.group_of(2), 0b01111);
         graph.incumbents = 0b11100;
-        assert_eq!(groups(&graph), [0b00011, 0b00011, 0b11100, 0b11100, 0b11100]);
+        assert_eq!(
+            groups(&graph),
+            [0b00011, 0b00011, 0b11100, 0b11100, 0b11100]
+        );
         assert!(graph.rank(0b11100) > graph.rank(0b01111));
-        assert_eq!(graph.best(0b10111), 0b00111, "without node 4, nodes 3 and 5 have no quorum");
+        assert_eq!(
+            graph.best(0b10111),
+            0b00111,
+            "without node 4, nodes 3 and 5 have no quorum"
+        );
     }
 
     #[test]
     fn a_damped_node_is_chosen_only_for_quorum() {
-        let graph = Graph { incumbents: 0b11110, damped: 0b00001, ..graph(&[1; 5], &[], &[]) };
-        assert_eq!(groups(&graph), [0b00001, 0b11110, 0b11110, 0b11110, 0b11110]);
+        let graph = Graph {
+            incumbents: 0b11110,
+            damped: 0b00001,
+            ..graph(&[1; 5], &[], &[])
+        };
+        assert_eq!(
+            groups(&graph),
+            [0b00001, 0b11110, 0b11110, 0b11110, 0b11110]
+        );
         assert_eq!(graph.best(0b01111), 0b01110);
         assert_eq!(graph.best(0b00111), 0b00111);
     }
@@ -343,7 +440,9 @@ mod tests {
     }
 
     fn is_clique(graph: &Graph, group: u128) -> bool {
-        Marks(group).indices().all(|index| group & !bit(index) & !graph.links[index] == 0)
+        Marks(group)
+            .indices()
+            .all(|index| group & !bit(index) & !graph.links[index] == 0)
     }
 
     #[test]
@@ -354,7 +453,11 @@ mod tests {
                 for (me, &group) in groups.iter().enumerate() {
                     assert!(is_clique(&graph, group));
                     for (other, &theirs) in groups.iter().enumerate() {
-                        assert_eq!(group & bit(other) != 0, theirs == group, "{me} and {other} do not agree");
+                        assert_eq!(
+                            group & bit(other) != 0,
+                            theirs == group,
+                            "{me} and {other} do not agree"
+                        );
                     }
                 }
             }
@@ -366,8 +469,8 @@ mod tests {
         for nodes in [3, 8, 12, 16] {
             for graph in random_graphs(nodes, 10) {
                 let best = graph.rank(graph.best(bit(nodes) - 1));
-                let better =
-                    (1..bit(nodes)).find(|&group| graph.rank(group) > best && is_clique(&graph, group));
+                let better = (1..bit(nodes))
+                    .find(|&group| graph.rank(group) > best && is_clique(&graph, group));
                 assert_eq!(better, None, "{graph:?}");
             }
         }

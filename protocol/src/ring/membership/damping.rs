@@ -90,7 +90,10 @@ impl Damping {
             record.age_ms = millis(self.age(record, now));
         }
         for &member in old.iter().filter(|member| !new.contains(member)) {
-            lose(records.entry(member.node).or_insert(first_record(member)), self.has_stalled);
+            lose(
+                records.entry(member.node).or_insert(first_record(member)),
+                self.has_stalled,
+            );
         }
         for member in missed {
             let record = records.entry(member.node).or_insert(first_record(member));
@@ -98,39 +101,63 @@ impl Damping {
             lose(record, self.has_stalled);
         }
         for &member in new.iter().filter(|member| !old.contains(member)) {
-            records.entry(member.node).and_modify(|record| join(record, member));
+            records
+                .entry(member.node)
+                .and_modify(|record| join(record, member));
         }
         let matters = |record: &FlapRecord| {
             let is_recent = !record.is_lost || duration(record.age_ms) < FORGOTTEN;
             is_recent && counts(record, duration(record.age_ms)) != (0, 0)
         };
-        records.into_values().filter(matters).take(MEMBERS_MAX).collect()
+        records
+            .into_values()
+            .filter(matters)
+            .take(MEMBERS_MAX)
+            .collect()
     }
 
     /// A ring with these records is installed. `is_first`: it is the first one of this incarnation.
     pub(crate) fn adopt(&mut self, now: Instant, records: &[FlapRecord], is_first: bool) {
-        self.records = records.iter().map(|record| (record.member.node, *record)).collect();
+        self.records = records
+            .iter()
+            .map(|record| (record.member.node, *record))
+            .collect();
         (self.adopted, self.has_stalled) = (now, false);
         self.linked = if is_first { now + LINKS_START } else { now };
     }
 
     /// Records that `member` has announced its departure.
     pub(crate) fn on_left(&mut self, member: Member) {
-        self.records.entry(member.node).or_insert(first_record(member)).has_left = true;
+        self.records
+            .entry(member.node)
+            .or_insert(first_record(member))
+            .has_left = true;
     }
 
     /// Records that the ring ends because a frame did not pass between `others` and this node's side.
     pub(crate) fn on_stalled(&mut self, now: Instant, others: Vec<Member>) {
-        let is_repeated = self.apart.as_ref().is_some_and(|(_, until)| now.since(*until) < FORGOTTEN);
+        let is_repeated = self
+            .apart
+            .as_ref()
+            .is_some_and(|(_, until)| now.since(*until) < FORGOTTEN);
         // More members may turn out to be on the other side of the same stall.
-        let same = self.apart.take().filter(|_| self.has_stalled).map(|(_, until)| until);
-        self.apart = Some((others, same.unwrap_or(now + if is_repeated { WAIT_MAX } else { WAIT_MAX / 4 })));
+        let same = self
+            .apart
+            .take()
+            .filter(|_| self.has_stalled)
+            .map(|(_, until)| until);
+        self.apart = Some((
+            others,
+            same.unwrap_or(now + if is_repeated { WAIT_MAX } else { WAIT_MAX / 4 }),
+        ));
         self.has_stalled = true;
     }
 
     /// Whether `peer` was on the other side of a recent stall.
     pub(crate) fn stays_apart(&self, peer: Member, now: Instant) -> bool {
-        self.apart.as_ref().is_some_and(|(others, until)| now < *until && others.contains(&peer))
+        self.apart
+            .as_ref()
+            .is_some_and(|(others, until)| now < *until && others.contains(&peer))
     }
 
     /// One side of the last stall has quorum. Its records decide when the other one returns, and an administrator can end
@@ -150,7 +177,10 @@ impl Damping {
     /// The incarnation that was lost waits for its losses. A new one waits only for the crashes: a machine that was fenced
     /// or repaired returns at once.
     pub(crate) fn until(&self, peer: Member, reach: &Reach) -> Option<Instant> {
-        let record = self.records.get(&peer.node).filter(|record| !record.has_left)?;
+        let record = self
+            .records
+            .get(&peer.node)
+            .filter(|record| !record.has_left)?;
         let up = reach.up_since(peer).filter(|_| rules::damps_flapping())?;
         let age = self.age(record, up);
         if record.is_lost && age >= FORGOTTEN {
@@ -162,7 +192,11 @@ impl Damping {
             false => crashes.checked_sub(FREE_CRASHES + 1)?,
         };
         // Only stalls raise the count so high.
-        let wait = if costly >= COSTLY_MAX { FORGOTTEN } else { (WAIT_FIRST * (1 << costly)).min(WAIT_MAX) };
+        let wait = if costly >= COSTLY_MAX {
+            FORGOTTEN
+        } else {
+            (WAIT_FIRST * (1 << costly)).min(WAIT_MAX)
+        };
         let from = up.max(self.adopted);
         Some(from + wait.saturating_sub(self.waited(record, up, from)))
     }
@@ -174,9 +208,11 @@ impl Damping {
             by,
             until: now + duration(wait.left_ms).min(FORGOTTEN),
         };
-        self.announced.retain(|&peer, waits| peer != by && waits.iter().any(|wait| wait.until > now));
+        self.announced
+            .retain(|&peer, waits| peer != by && waits.iter().any(|wait| wait.until > now));
         if !waits.is_empty() {
-            self.announced.insert(by, waits.iter().map(damped).collect());
+            self.announced
+                .insert(by, waits.iter().map(damped).collect());
         }
     }
 
@@ -191,19 +227,34 @@ impl Damping {
 
     /// How long a node whose link came up at `up` has waited at the time `at`.
     fn waited(&self, record: &FlapRecord, up: Instant, at: Instant) -> Duration {
-        if up <= self.linked { duration(record.waited_ms) + at.since(self.adopted) } else { at.since(up) }
+        if up <= self.linked {
+            duration(record.waited_ms) + at.since(self.adopted)
+        } else {
+            at.since(up)
+        }
     }
 }
 
 impl DampedNode {
     /// The wait as it is announced at `now`.
     pub(crate) fn announcement(self, now: Instant) -> FlapWait {
-        FlapWait { node: self.node, left_ms: millis(self.until.since(now)) }
+        FlapWait {
+            node: self.node,
+            left_ms: millis(self.until.since(now)),
+        }
     }
 }
 
 const fn first_record(member: Member) -> FlapRecord {
-    FlapRecord { member, losses: 0, crashes: 0, is_lost: false, has_left: false, age_ms: 0, waited_ms: 0 }
+    FlapRecord {
+        member,
+        losses: 0,
+        crashes: 0,
+        is_lost: false,
+        has_left: false,
+        age_ms: 0,
+        waited_ms: 0,
+    }
 }
 
 /// The losses and crashes of a record of this age. They decay while the node is a member.
@@ -211,16 +262,34 @@ fn counts(record: &FlapRecord, age: Duration) -> (u8, u8) {
     let stayed = if record.is_lost { Duration::ZERO } else { age };
     let halved = |count: u8, period: Duration| {
         let times = u32::try_from(stayed.as_secs() / period.as_secs()).ok();
-        times.and_then(|times| count.checked_shr(times)).unwrap_or(0)
+        times
+            .and_then(|times| count.checked_shr(times))
+            .unwrap_or(0)
     };
-    (halved(record.losses, STAYED), halved(record.crashes, STAYED_CRASHES))
+    (
+        halved(record.losses, STAYED),
+        halved(record.crashes, STAYED_CRASHES),
+    )
 }
 
 fn lose(record: &mut FlapRecord, by_stall: bool) {
     let (losses, crashes) = counts(record, duration(record.age_ms));
-    let (more, most) = if by_stall { (STALL_LOSSES, 3 * STALL_LOSSES) } else { (1, FREE + COSTLY_MAX) };
-    let losses = losses.saturating_add(if record.has_left { 0 } else { more }).min(most);
-    *record = FlapRecord { losses, crashes, is_lost: true, age_ms: 0, waited_ms: 0, ..*record };
+    let (more, most) = if by_stall {
+        (STALL_LOSSES, 3 * STALL_LOSSES)
+    } else {
+        (1, FREE + COSTLY_MAX)
+    };
+    let losses = losses
+        .saturating_add(if record.has_left { 0 } else { more })
+        .min(most);
+    *record = FlapRecord {
+        losses,
+        crashes,
+        is_lost: true,
+        age_ms: 0,
+        waited_ms: 0,
+        ..*record
+    };
 }
 
 fn join(record: &mut FlapRecord, member: Member) {
@@ -230,7 +299,11 @@ fn join(record: &mut FlapRecord, member: Member) {
         losses = losses.saturating_sub(1);
         crashes = crashes.saturating_add(1).min(FREE_CRASHES + COSTLY_MAX);
     }
-    *record = FlapRecord { losses, crashes, ..first_record(member) };
+    *record = FlapRecord {
+        losses,
+        crashes,
+        ..first_record(member)
+    };
 }
 
 fn millis(time: Duration) -> u32 {
@@ -247,7 +320,10 @@ mod tests {
     use crate::{identity::BootId, wire::Stake};
 
     fn member(node: u32) -> Member {
-        Member { node: NodeId::new(node).unwrap(), boot: BootId(node.into()) }
+        Member {
+            node: NodeId::new(node).unwrap(),
+            boot: BootId(node.into()),
+        }
     }
 
     fn ms(ms: u64) -> Duration {
@@ -268,16 +344,22 @@ mod tests {
     impl Watcher {
         fn new() -> Self {
             let reach = Reach::new(member(1), Stake::default());
-            Self { damping: Damping::default(), reach, ring: vec![member(1)] }
+            Self {
+                damping: Damping::default(),
+                reach,
+                ring: vec![member(1)],
+            }
         }
 
         fn records(&self, now: u64, new: &[Member], missed: Option<Member>) -> Vec<FlapRecord> {
-            self.damping.next_records(at(now), (&self.ring, new), missed.into_iter(), &self.reach)
+            self.damping
+                .next_records(at(now), (&self.ring, new), missed.into_iter(), &self.reach)
         }
 
         fn install(&mut self, now: u64, with: Option<Member>) {
             let new: Vec<_> = [member(1)].into_iter().chain(with).collect();
-            self.damping.adopt(at(now), &self.records(now, &new, None), false);
+            self.damping
+                .adopt(at(now), &self.records(now, &new, None), false);
             self.ring = new;
         }
 
@@ -293,7 +375,9 @@ mod tests {
         /// The wait of `peer` if its link comes up at `now`.
         fn wait(&mut self, now: u64, peer: Member) -> Duration {
             self.reach.up(peer, at(now));
-            self.damping.until(peer, &self.reach).map_or(Duration::ZERO, |until| until.since(at(now)))
+            self.damping
+                .until(peer, &self.reach)
+                .map_or(Duration::ZERO, |until| until.since(at(now)))
         }
     }
 
@@ -304,7 +388,10 @@ mod tests {
     }
 
     fn incarnation(boot: u64) -> Member {
-        Member { boot: BootId(100 + boot), ..member(2) }
+        Member {
+            boot: BootId(100 + boot),
+            ..member(2)
+        }
     }
 
     #[test]
@@ -330,7 +417,11 @@ mod tests {
     fn a_peer_that_is_lost_while_it_is_about_to_join_waits_longer_too() {
         let mut one = Watcher::new();
         for now in [0, 1_000, 2_000, 3_000] {
-            one.damping.adopt(at(now), &one.records(now, &[member(1)], Some(member(2))), false);
+            one.damping.adopt(
+                at(now),
+                &one.records(now, &[member(1)], Some(member(2))),
+                false,
+            );
         }
         assert_eq!(one.wait(4_000, member(2)), 2 * WAIT_FIRST);
     }
@@ -346,7 +437,11 @@ mod tests {
                 }
             }
             assert_eq!(one.wait(20_000, incarnation(15)), waits);
-            assert_eq!(one.wait(30_000, incarnation(15)), ms(0), "the last incarnation ran for a while");
+            assert_eq!(
+                one.wait(30_000, incarnation(15)),
+                ms(0),
+                "the last incarnation ran for a while"
+            );
         }
     }
 
@@ -375,7 +470,11 @@ mod tests {
     fn a_loss_is_forgotten_after_five_minutes() {
         let mut one = Watcher::new();
         let now = one.flap(100, 2_000);
-        assert_eq!(one.damping.until(member(2), &one.reach), None, "its link is down");
+        assert_eq!(
+            one.damping.until(member(2), &one.reach),
+            None,
+            "its link is down"
+        );
         assert_eq!(one.wait(now + 290_000, member(2)), WAIT_MAX);
         assert_eq!(one.wait(now + 300_000, member(2)), Duration::ZERO);
         assert_eq!(one.records(now + 300_000, &[member(1)], None), []);
@@ -391,6 +490,10 @@ mod tests {
         let mut three = Watcher::new();
         three.damping.adopt(at(5), &records, true);
         assert_eq!(three.wait(105, member(2)), ms(9_900));
-        assert_eq!(three.wait(5_000, member(2)), WAIT_MAX, "the link has failed meanwhile");
+        assert_eq!(
+            three.wait(5_000, member(2)),
+            WAIT_MAX,
+            "the link has failed meanwhile"
+        );
     }
 }

@@ -126,8 +126,10 @@ impl Reach {
             *before = Some(std::mem::replace(last, peer));
         }
         self.peers.retain(|other, _| other.node != peer.node);
-        self.rows.retain(|owner, _| owner.node != peer.node || *owner == peer);
-        self.serials.retain(|owner, _| owner.node != peer.node || *owner == peer);
+        self.rows
+            .retain(|owner, _| owner.node != peer.node || *owner == peer);
+        self.serials
+            .retain(|owner, _| owner.node != peer.node || *owner == peer);
         self.peers.insert(peer, now);
         self.renew();
     }
@@ -174,7 +176,10 @@ impl Reach {
 
     /// Whether a newer incarnation of the node has replaced this one.
     pub(crate) fn is_over(&self, member: Member) -> bool {
-        let replaced = self.incarnations.get(&member.node).is_some_and(|&(_, before)| before == Some(member));
+        let replaced = self
+            .incarnations
+            .get(&member.node)
+            .is_some_and(|&(_, before)| before == Some(member));
         replaced || (member.node == self.me.node && member != self.me)
     }
 
@@ -192,7 +197,9 @@ impl Reach {
 
     /// Whether the row of `owner`, another node, is known and lists `member`.
     pub(crate) fn says(&self, owner: Member, member: Member) -> bool {
-        self.rows.get(&owner).is_some_and(|row| row.reaches.binary_search(&member).is_ok())
+        self.rows
+            .get(&owner)
+            .is_some_and(|row| row.reaches.binary_search(&member).is_ok())
     }
 
     /// From now on these peers refuse to form a ring with this node, and no others.
@@ -207,10 +214,25 @@ impl Reach {
     /// whether it had quorum is not judged again: the rows of lost members may be gone.
     pub(crate) fn set_standing(&mut self, seq: RingSeq, damped: Vec<Member>) {
         let stakes = self.ring.iter().map(|member| self.stake_of(*member));
-        let was_quorate = self.standing.as_ref().is_some_and(|standing| !standing.members.is_empty());
-        let is_quorate = if self.is_installed { has_quorum(stakes, true) } else { was_quorate };
-        let (members, damped) = if is_quorate { (self.ring.clone(), damped) } else { Default::default() };
-        let standing = Some(Standing { seq, members, damped });
+        let was_quorate = self
+            .standing
+            .as_ref()
+            .is_some_and(|standing| !standing.members.is_empty());
+        let is_quorate = if self.is_installed {
+            has_quorum(stakes, true)
+        } else {
+            was_quorate
+        };
+        let (members, damped) = if is_quorate {
+            (self.ring.clone(), damped)
+        } else {
+            Default::default()
+        };
+        let standing = Some(Standing {
+            seq,
+            members,
+            damped,
+        });
         if self.standing != standing {
             self.standing = standing;
             self.renew();
@@ -219,19 +241,32 @@ impl Reach {
 
     /// The peers that `owner` damps, ascending.
     pub(crate) fn damped_by(&self, owner: Member) -> &[Member] {
-        self.standing_of(owner).map_or(&[], |standing| &standing.damped)
+        self.standing_of(owner)
+            .map_or(&[], |standing| &standing.damped)
     }
 
     fn standing_of(&self, owner: Member) -> Option<&Standing> {
-        if owner == self.me { self.standing.as_ref() } else { self.rows.get(&owner)?.standing.as_ref() }
+        if owner == self.me {
+            self.standing.as_ref()
+        } else {
+            self.rows.get(&owner)?.standing.as_ref()
+        }
     }
 
     /// This node begins to gather: the current state of its links counts until a ring is installed.
     pub(crate) fn on_gather(&mut self) {
         self.is_installed = false;
-        let doubtful =
-            |node: &NodeId| self.quality.get(node).is_some_and(|quality| *quality != Quality::Poor);
-        self.doubtful = self.ring.iter().map(|member| member.node).filter(doubtful).collect();
+        let doubtful = |node: &NodeId| {
+            self.quality
+                .get(node)
+                .is_some_and(|quality| *quality != Quality::Poor)
+        };
+        self.doubtful = self
+            .ring
+            .iter()
+            .map(|member| member.node)
+            .filter(doubtful)
+            .collect();
         self.renew();
     }
 
@@ -330,7 +365,9 @@ impl Reach {
     pub(crate) fn learn(&mut self, from: Member, table: &ReachTable) -> bool {
         let mut changed = false;
         for row in &table.rows {
-            let Some(&owner) = table.members.get(usize::from(row.owner)) else { continue };
+            let Some(&owner) = table.members.get(usize::from(row.owner)) else {
+                continue;
+            };
             let first_hand = owner == from;
             let room = self.rows.len() < ROWS_MAX || self.peers.contains_key(&owner);
             let members = |marks| table.marked(marks).collect::<Vec<_>>();
@@ -372,21 +409,39 @@ impl Reach {
     /// The known rows of `members`, which are ascending. A row that lists other members does not fit into the table and
     /// is left out.
     pub(crate) fn table(&self, members: Vec<Member>) -> ReachTable {
-        let mut table = ReachTable { members, rows: Vec::new() };
+        let mut table = ReachTable {
+            members,
+            rows: Vec::new(),
+        };
         for (index, member) in table.members.iter().enumerate() {
-            let Ok(owner) = u8::try_from(index) else { break };
+            let Ok(owner) = u8::try_from(index) else {
+                break;
+            };
             let marks = |members: &[Member]| table.marks(members.iter().copied());
             let standing = self.standing_of(*member);
-            let ring = standing.map(|ring| InstalledRing { seq: ring.seq, members: marks(&ring.members) });
+            let ring = standing.map(|ring| InstalledRing {
+                seq: ring.seq,
+                members: marks(&ring.members),
+            });
             let damped = marks(self.damped_by(*member));
             if *member == self.me {
                 let reaches = table.marks(self.peers().filter(|peer| self.reaches(*peer)));
                 let poor = table.marks(self.own_marks(Mark::Poor));
                 let doubtful = table.marks(self.own_marks(Mark::Doubtful));
                 let (version, stake) = (self.version, self.stake);
-                table.rows.push(ReachRow { owner, version, stake, reaches, poor, doubtful, ring, damped });
+                table.rows.push(ReachRow {
+                    owner,
+                    version,
+                    stake,
+                    reaches,
+                    poor,
+                    doubtful,
+                    ring,
+                    damped,
+                });
             } else if let Some(row) = self.rows.get(member) {
-                let (reaches, poor, doubtful) = (marks(&row.reaches), marks(&row.poor), marks(&row.doubtful));
+                let (reaches, poor, doubtful) =
+                    (marks(&row.reaches), marks(&row.poor), marks(&row.doubtful));
                 if reaches.0.count_ones() as usize == row.reaches.len() {
                     let (version, stake) = (row.version, row.stake);
                     table.rows.push(ReachRow {
@@ -408,20 +463,32 @@ impl Reach {
     /// The members that should form a ring with this node. `members`: the candidates, ascending, this node among them.
     pub(crate) fn group(&mut self, members: &[Member]) -> Vec<Member> {
         let Grouped { members, group, .. } = self.grouped(members);
-        group.indices().filter_map(|index| members.get(index).copied()).collect()
+        group
+            .indices()
+            .filter_map(|index| members.get(index).copied())
+            .collect()
     }
 
     /// The result of [`group`](Self::group) if that is a better ring than `ring`; otherwise `ring`. `members` contains
     /// `ring`.
     pub(crate) fn group_if_better(&mut self, members: &[Member], ring: &[Member]) -> Vec<Member> {
-        let Grouped { members, graph, group } = self.grouped(members);
-        let indices = ring.iter().filter_map(|member| members.binary_search(member).ok());
+        let Grouped {
+            members,
+            graph,
+            group,
+        } = self.grouped(members);
+        let indices = ring
+            .iter()
+            .filter_map(|member| members.binary_search(member).ok());
         let today = indices.fold(Marks::default(), |mut marks, index| {
             marks.insert(index);
             marks
         });
         if graph.rank(group.0) > graph.rank(today.0) {
-            return group.indices().filter_map(|index| members.get(index).copied()).collect();
+            return group
+                .indices()
+                .filter_map(|index| members.get(index).copied())
+                .collect();
         }
         ring.to_vec()
     }
@@ -430,7 +497,9 @@ impl Reach {
         let members = &members[..members.len().min(MEMBERS_MAX)];
         let known = self.grouped.take().filter(|known| known.members == members);
         debug_assert!(
-            known.as_ref().is_none_or(|known| known.group == self.compute_group(members).group),
+            known
+                .as_ref()
+                .is_none_or(|known| known.group == self.compute_group(members).group),
             "every change drops the result"
         );
         let grouped = known.unwrap_or_else(|| self.compute_group(members));
@@ -438,24 +507,49 @@ impl Reach {
     }
 
     fn compute_group(&self, members: &[Member]) -> Grouped {
-        let claims: Vec<u128> = members.iter().map(|&owner| self.claims(owner, members)).collect();
-        let claimed_by =
-            |a: usize| claims.iter().enumerate().fold(0, |row, (b, by)| row | (by >> a & 1) << b);
-        let links: Vec<u128> =
-            claims.iter().enumerate().map(|(a, &row)| rules::links(row, claimed_by(a))).collect();
+        let claims: Vec<u128> = members
+            .iter()
+            .map(|&owner| self.claims(owner, members))
+            .collect();
+        let claimed_by = |a: usize| {
+            claims
+                .iter()
+                .enumerate()
+                .fold(0, |row, (b, by)| row | (by >> a & 1) << b)
+        };
+        let links: Vec<u128> = claims
+            .iter()
+            .enumerate()
+            .map(|(a, &row)| rules::links(row, claimed_by(a)))
+            .collect();
         let me = members.binary_search(&self.me).unwrap_or_default();
-        let stakes = members.iter().map(|&member| self.stake_of(member)).collect();
+        let stakes = members
+            .iter()
+            .map(|&member| self.stake_of(member))
+            .collect();
         let [poor, doubtful] = [Mark::Poor, Mark::Doubtful].map(|mark| self.marked(members, mark));
         let incumbents = self.incumbents(members);
         // If one member damps a node, its ring does: that member's link to the node may have failed last.
-        let damped = Marks(incumbents).indices().flat_map(|index| self.damped_by(members[index]));
+        let damped = Marks(incumbents)
+            .indices()
+            .flat_map(|index| self.damped_by(members[index]));
         let damped = bits(members, damped) & !incumbents;
-        let mut graph =
-            Graph { links, poor, doubtful, stakes, incumbents: rules::incumbents(incumbents), damped };
+        let mut graph = Graph {
+            links,
+            poor,
+            doubtful,
+            stakes,
+            incumbents: rules::incumbents(incumbents),
+            damped,
+        };
         graph.distrust_common_ends();
         let reached = graph.links.get(me).map_or(0, |links| links | 1 << me);
         let group = rules::members_of_ring(|| graph.group_of(me), reached);
-        Grouped { members: members.to_vec(), graph, group: Marks(group) }
+        Grouped {
+            members: members.to_vec(),
+            graph,
+            group: Marks(group),
+        }
     }
 
     /// Those of `members` that are in the ring that has quorum now, as bits.
@@ -464,15 +558,22 @@ impl Reach {
     /// quorum, the earlier one is over, so a node that was away does not bring back its old one. Of rings that exist side by
     /// side, each counting on the quorum device, the larger one counts.
     fn incumbents(&self, members: &[Member]) -> u128 {
-        let mut rings: Vec<_> = members.iter().filter_map(|owner| self.standing_of(*owner)).collect();
+        let mut rings: Vec<_> = members
+            .iter()
+            .filter_map(|owner| self.standing_of(*owner))
+            .collect();
         rings.sort_by_key(|ring| std::cmp::Reverse(ring.seq));
         rings.dedup_by(|one, other| one.seq == other.seq && one.members == other.members);
         let (mut in_later_ring, mut incumbents) = (0, 0_u128);
         for ring in rings {
-            let has_stayed =
-                |member: &&Member| self.standing_of(**member).is_none_or(|own| own.seq <= ring.seq);
-            let (all, stayed) =
-                (bits(members, &ring.members), bits(members, ring.members.iter().filter(has_stayed)));
+            let has_stayed = |member: &&Member| {
+                self.standing_of(**member)
+                    .is_none_or(|own| own.seq <= ring.seq)
+            };
+            let (all, stayed) = (
+                bits(members, &ring.members),
+                bits(members, ring.members.iter().filter(has_stayed)),
+            );
             if all & in_later_ring == 0 && stayed.count_ones() > incumbents.count_ones() {
                 incumbents = stayed;
             }
@@ -485,7 +586,9 @@ impl Reach {
         if member == self.me {
             self.stake
         } else {
-            self.rows.get(&member).map_or_else(Stake::default, |row| row.stake)
+            self.rows
+                .get(&member)
+                .map_or_else(Stake::default, |row| row.stake)
         }
     }
 
@@ -502,7 +605,11 @@ impl Reach {
             if owner == self.me {
                 self.own_marks(kind).for_each(&mut mark);
             } else if let Some(row) = self.rows.get(&owner) {
-                let list = if kind == Mark::Poor { &row.poor } else { &row.doubtful };
+                let list = if kind == Mark::Poor {
+                    &row.poor
+                } else {
+                    &row.doubtful
+                };
                 list.iter().copied().for_each(&mut mark);
             }
         }
@@ -512,9 +619,14 @@ impl Reach {
     /// The members that `owner` reaches, as bits; all of them if its row is not known. Two incarnations of one node are
     /// never linked.
     fn claims(&self, owner: Member, members: &[Member]) -> u128 {
-        let others = members.iter().enumerate().filter(|(_, member)| member.node != owner.node);
+        let others = members
+            .iter()
+            .enumerate()
+            .filter(|(_, member)| member.node != owner.node);
         let bits = |claimed: &mut dyn FnMut(Member) -> bool| {
-            others.fold(0, |row, (index, &member)| row | u128::from(claimed(member)) << index)
+            others.fold(0, |row, (index, &member)| {
+                row | u128::from(claimed(member)) << index
+            })
         };
         match self.rows.get(&owner) {
             _ if owner == self.me => bits(&mut |member| self.reaches(member)),
@@ -536,7 +648,9 @@ impl Reach {
 
 /// Those of `some` that are among the ascending `members`, as bits.
 fn bits<'a>(members: &[Member], some: impl IntoIterator<Item = &'a Member>) -> u128 {
-    let indices = some.into_iter().filter_map(|member| members.binary_search(member).ok());
+    let indices = some
+        .into_iter()
+        .filter_map(|member| members.binary_search(member).ok());
     indices.fold(0, |bits, index| bits | 1 << index)
 }
 
@@ -565,12 +679,17 @@ mod tests {
     use crate::identity::BootId;
 
     fn member(node: u32) -> Member {
-        Member { node: NodeId::new(node).unwrap(), boot: BootId(node.into()) }
+        Member {
+            node: NodeId::new(node).unwrap(),
+            boot: BootId(node.into()),
+        }
     }
 
     fn reach(me: u32, peers: &[u32]) -> Reach {
         let mut reach = Reach::new(member(me), Stake::equal(3));
-        peers.iter().for_each(|&peer| reach.up(member(peer), Instant::ZERO));
+        peers
+            .iter()
+            .for_each(|&peer| reach.up(member(peer), Instant::ZERO));
         reach
     }
 
@@ -581,10 +700,17 @@ mod tests {
     #[test]
     fn a_link_counts_unless_one_of_its_ends_denies_it() {
         let mut one = reach(1, &[2, 3]);
-        assert_eq!(one.group(&all(3)), all(3), "nothing is known of the others yet");
+        assert_eq!(
+            one.group(&all(3)),
+            all(3),
+            "nothing is known of the others yet"
+        );
         assert!(one.learn(member(2), &reach(3, &[1]).table(all(3))));
         assert_eq!(one.group(&all(3)), all(2), "3 does not reach 2");
-        assert!(!one.learn(member(2), &reach(3, &[]).table(all(3))), "an older row");
+        assert!(
+            !one.learn(member(2), &reach(3, &[]).table(all(3))),
+            "an older row"
+        );
         assert!(one.learn(member(2), &reach(3, &[1, 2]).table(all(3))));
         assert_eq!(one.group(&all(3)), all(3));
     }
@@ -592,9 +718,17 @@ mod tests {
     #[test]
     fn rows_are_passed_on_whole_or_not_at_all() {
         let mut two = reach(2, &[1, 3]);
-        two.learn(member(3), &reach(3, &[2, 9]).table(vec![member(2), member(3), member(9)]));
-        let owners = |table: &ReachTable| table.rows.iter().map(|row| row.owner).collect::<Vec<_>>();
-        assert_eq!(owners(&two.table(all(3))), [1], "3 reaches 9, which has no place in the table");
+        two.learn(
+            member(3),
+            &reach(3, &[2, 9]).table(vec![member(2), member(3), member(9)]),
+        );
+        let owners =
+            |table: &ReachTable| table.rows.iter().map(|row| row.owner).collect::<Vec<_>>();
+        assert_eq!(
+            owners(&two.table(all(3))),
+            [1],
+            "3 reaches 9, which has no place in the table"
+        );
         let with_9 = [all(3), vec![member(9)]].concat();
         assert_eq!(owners(&two.table(with_9)), [1, 2]);
     }
@@ -621,7 +755,10 @@ mod tests {
         let mut three = reach(3, &[1, 2]);
         three.learn(member(1), &in_ring(1, &[2, 3], 4, &all(3), Vec::new()));
         assert_eq!(three.incumbents(&all(3)), 0b111);
-        three.learn(member(2), &in_ring(2, &[1, 3], 8, &all(3)[1..], vec![member(1)]));
+        three.learn(
+            member(2),
+            &in_ring(2, &[1, 3], 8, &all(3)[1..], vec![member(1)]),
+        );
         assert_eq!(three.incumbents(&all(3)), 0b110);
         assert_eq!(three.group(&all(3)), all(3)[1..]);
         assert!(three.says(member(2), member(1)), "the link is not denied");
@@ -647,7 +784,10 @@ mod tests {
             one.is_news(member(node), 1);
         }
         assert!(one.rows.len() <= ROWS_MAX && one.serials.len() <= ROWS_MAX);
-        assert!(one.is_news(member(5000), 1), "many senders do not block a new one");
+        assert!(
+            one.is_news(member(5000), 1),
+            "many senders do not block a new one"
+        );
         one.on_installed(&all(1));
         assert_eq!((one.rows.len(), one.serials.len()), (0, 0));
     }

@@ -25,7 +25,11 @@ pub(crate) struct Storage {
 
 impl Storage {
     pub(crate) fn new(durable: RingSeq) -> Self {
-        Self { durable, wanted: durable, request: None }
+        Self {
+            durable,
+            wanted: durable,
+            request: None,
+        }
     }
 
     /// `seq` is needed. Returns the sequence number that the disk must store now, if any; the answer is due by `due`.
@@ -76,7 +80,11 @@ mod tests {
         assert!(storage.want(RingSeq(8), at(100)).is_some());
         assert_eq!(storage.waits_until(RingSeq(8)), Some(at(100)));
         assert!(storage.want(RingSeq(12), at(5_000)).is_none());
-        assert_eq!(storage.waits_until(RingSeq(12)), Some(at(100)), "later rings do not wait");
+        assert_eq!(
+            storage.waits_until(RingSeq(12)),
+            Some(at(100)),
+            "later rings do not wait"
+        );
         storage.on_stored(RingSeq(8));
         assert_eq!(storage.waits_until(RingSeq(8)), None);
     }

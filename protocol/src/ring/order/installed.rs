@@ -68,7 +68,9 @@ impl Installed {
     }
 
     pub(crate) fn has_node(&self, node: NodeId) -> bool {
-        self.members.binary_search_by_key(&node, |member| member.node).is_ok()
+        self.members
+            .binary_search_by_key(&node, |member| member.node)
+            .is_ok()
     }
 
     /// Adds those of `nodes` that are members to the obligations; the others have sent nothing in this ring.

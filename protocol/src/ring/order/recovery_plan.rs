@@ -29,13 +29,23 @@ impl Plan {
     /// The plan for this node's old ring.
     pub(crate) fn new(installed: &Installed, token: &CommitToken) -> Self {
         let survivors = token.entries.iter().filter_map(|entry| {
-            let report = entry.report.as_ref().filter(|report| report.old_ring == installed.ring)?;
+            let report = entry
+                .report
+                .as_ref()
+                .filter(|report| report.old_ring == installed.ring)?;
             Some((entry.member, report.clone()))
         });
         let (transitional, reports): (Vec<_>, Vec<_>) = survivors.unzip();
         let most = |of: fn(&CommitReport) -> Seq| reports.iter().map(of).max().unwrap_or_default();
-        let (stable, delivered) = (most(|report| report.stable), most(|report| report.delivered));
-        let united = reports.iter().flat_map(|report| &report.obligations).copied().collect();
+        let (stable, delivered) = (
+            most(|report| report.stable),
+            most(|report| report.delivered),
+        );
+        let united = reports
+            .iter()
+            .flat_map(|report| &report.obligations)
+            .copied()
+            .collect();
         // No correct member is further ahead than the queues reach.
         let reach = Seq(installed.queue.released().0.saturating_add(SPAN_MAX));
         Self {
@@ -57,7 +67,9 @@ impl Plan {
     pub(crate) fn needs<'a>(&'a self, installed: &'a Installed) -> impl Iterator<Item = Seq> + 'a {
         let queue = &installed.queue;
         let last = rules::recovered_up_to(self.high, queue.released());
-        (queue.aru().0 + 1..=last.0).map(Seq).filter(|&seq| queue.get(seq).is_none() && self.has(seq))
+        (queue.aru().0 + 1..=last.0)
+            .map(Seq)
+            .filter(|&seq| queue.get(seq).is_none() && self.has(seq))
     }
 
     /// Whether the old regular configuration ends before the frame at `seq`.
@@ -74,6 +86,9 @@ impl Plan {
     /// The nodes whose messages another member may deliver beyond a hole once this node has reported that it has
     /// everything: what [`Self::delivers_beyond_hole`] allows.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.transitional.iter().map(|member| member.node).chain(self.obligations.iter().copied())
+        self.transitional
+            .iter()
+            .map(|member| member.node)
+            .chain(self.obligations.iter().copied())
     }
 }

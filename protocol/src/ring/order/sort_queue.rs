@@ -64,7 +64,9 @@ impl SortQueue {
         if !self.wants(head.seq) {
             return false;
         }
-        let Some(index) = self.index(head.seq) else { return false };
+        let Some(index) = self.index(head.seq) else {
+            return false;
+        };
         if self.slots.len() <= index {
             self.slots.resize_with(index + 1, || None);
         }
@@ -106,7 +108,11 @@ impl SortQueue {
 impl SortQueue {
     /// A queue in which everything up to `seq` counts as received and freed.
     pub(crate) fn after(seq: Seq) -> Self {
-        Self { released: seq, aru: seq, slots: VecDeque::new() }
+        Self {
+            released: seq,
+            aru: seq,
+            slots: VecDeque::new(),
+        }
     }
 }
 
@@ -121,8 +127,18 @@ mod tests {
 
     fn put(queue: &mut SortQueue, seq: u64) -> bool {
         let rep = NodeId::new(1).unwrap();
-        let ring = RingId { seq: RingSeq(4), rep, nonce: 0 };
-        let head = RegularHead { guarantee: Guarantee::Agreed, count: 1, sender: rep, ring, seq: Seq(seq) };
+        let ring = RingId {
+            seq: RingSeq(4),
+            rep,
+            nonce: 0,
+        };
+        let head = RegularHead {
+            guarantee: Guarantee::Agreed,
+            count: 1,
+            sender: rep,
+            ring,
+            seq: Seq(seq),
+        };
         queue.insert(head, Bytes::new())
     }
 
@@ -131,7 +147,11 @@ mod tests {
         let mut queue = SortQueue::default();
         assert!(put(&mut queue, 1) && put(&mut queue, 3) && put(&mut queue, 4));
         assert_eq!(queue.aru(), Seq(1));
-        assert!((0..4).map(|offset| queue.held().contains(offset)).eq([false, true, true, false]));
+        assert!(
+            (0..4)
+                .map(|offset| queue.held().contains(offset))
+                .eq([false, true, true, false])
+        );
         assert!(put(&mut queue, 2));
         assert_eq!(queue.aru(), Seq(4));
     }
@@ -140,7 +160,10 @@ mod tests {
     fn a_full_queue_holds_nothing_above_aru() {
         let mut queue = SortQueue::default();
         assert!((1..=SPAN_MAX).all(|seq| put(&mut queue, seq)));
-        assert_eq!((queue.aru(), queue.held()), (Seq(SPAN_MAX), Held::default()));
+        assert_eq!(
+            (queue.aru(), queue.held()),
+            (Seq(SPAN_MAX), Held::default())
+        );
     }
 
     #[test]

@@ -16,8 +16,14 @@ const GAP_MAX: u16 = 3;
 /// The frames after `before` and before `after`, which are both from `sender`, are missing. Requests them if they are few.
 pub(crate) fn request(common: &mut Common, sender: NodeId, before: Seq, after: Seq) {
     let first = before.next();
-    let Ok(count @ 1..=GAP_MAX) = u16::try_from(after.since(first)) else { return };
-    let nack = Nack { ring: common.installed.ring, first, count };
+    let Ok(count @ 1..=GAP_MAX) = u16::try_from(after.since(first)) else {
+        return;
+    };
+    let nack = Nack {
+        ring: common.installed.ring,
+        first,
+        count,
+    };
     let frame = common.build(|out| nack.encode(out));
     common.send(Destination::Node(sender), frame);
     common.outputs.push_back(Output::CompareLinks(sender));
@@ -25,11 +31,19 @@ pub(crate) fn request(common: &mut Common, sender: NodeId, before: Seq, after: S
 
 /// Retransmits the requested frames to the member that lacks them.
 pub(crate) fn serve(common: &mut Common, from: Member, nack: Nack) {
-    if nack.ring != common.installed.ring || !common.installed.has_member(from) || from == common.me {
+    if nack.ring != common.installed.ring || !common.installed.has_member(from) || from == common.me
+    {
         return;
     }
-    for seq in (0..nack.count.min(GAP_MAX)).map(|index| Seq(nack.first.0.saturating_add(index.into()))) {
-        if let Some(frame) = common.installed.queue.get(seq).map(|slot| slot.frame.clone()) {
+    for seq in
+        (0..nack.count.min(GAP_MAX)).map(|index| Seq(nack.first.0.saturating_add(index.into())))
+    {
+        if let Some(frame) = common
+            .installed
+            .queue
+            .get(seq)
+            .map(|slot| slot.frame.clone())
+        {
             common.stats.resent += 1;
             common.send_large(Routing::Usual, Destination::Node(from.node), frame);
         }

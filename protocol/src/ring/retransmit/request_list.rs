@@ -18,20 +18,29 @@ use crate::{
 /// the ring stays.
 pub(crate) fn watch(common: &mut Common, token: &mut Token) -> Step {
     let me = common.me.node;
-    if let Some(remedy) = token.remedy.take_if(|remedy| remedy.sender == me || remedy.receiver == me)
+    if let Some(remedy) = token
+        .remedy
+        .take_if(|remedy| remedy.sender == me || remedy.receiver == me)
         && common.installed.has_node(remedy.receiver)
         && common.installed.has_node(remedy.sender)
     {
         keep(common, remedy);
     }
     let installed = &common.installed;
-    let is_ours = |missing: &MissingFrame| missing.ring == installed.ring && installed.has_node(missing.node);
+    let is_ours =
+        |missing: &MissingFrame| missing.ring == installed.ring && installed.has_node(missing.node);
     // No member would ever remove it.
-    token.missing.take_if(|missing| token.ring == installed.ring && !is_ours(missing));
+    token
+        .missing
+        .take_if(|missing| token.ring == installed.ring && !is_ours(missing));
     match token.missing.as_mut().filter(|missing| is_ours(missing)) {
-        Some(missing) if missing.is_final && missing.node == me => return Step::gather(GatherCause::Stalled),
+        Some(missing) if missing.is_final && missing.node == me => {
+            return Step::gather(GatherCause::Stalled);
+        }
         Some(missing) if missing.is_final => give_up(common, missing),
-        Some(missing) if installed.queue.has(missing.seq) => missing.holders.insert(position(common)),
+        Some(missing) if installed.queue.has(missing.seq) => {
+            missing.holders.insert(position(common))
+        }
         Some(missing) => missing.lacking.insert(position(common)),
         None => {}
     }
@@ -47,21 +56,37 @@ fn keep(common: &mut Common, remedy: Remedy) {
 /// The members that lack the frame and those that hold it deny their links to each other. So the choice of the next ring
 /// leaves out the end that is at fault: the sender if all others lack the frame, and the receiver if only it does.
 fn give_up(common: &mut Common, missing: &MissingFrame) {
-    let members =
-        |marks: Marks| marks.indices().filter_map(|index| common.installed.members.get(index).copied());
+    let members = |marks: Marks| {
+        marks
+            .indices()
+            .filter_map(|index| common.installed.members.get(index).copied())
+    };
     let [holders, lacking] =
         [missing.holders, missing.lacking].map(|marks| members(marks).collect::<Vec<_>>());
-    let others = if holders.contains(&common.me) { &lacking } else { &holders };
-    others.iter().for_each(|&other| common.reach.set_unresponsive(other));
+    let others = if holders.contains(&common.me) {
+        &lacking
+    } else {
+        &holders
+    };
+    others
+        .iter()
+        .for_each(|&other| common.reach.set_unresponsive(other));
     common.damping.on_stalled(common.now, others.clone());
     let [holders, lacking] =
         [holders, lacking].map(|members| members.iter().map(|member| member.node).collect());
-    common.outputs.push_back(Output::Stalled { seq: Some(missing.seq), lacking, holders });
+    common.outputs.push_back(Output::Stalled {
+        seq: Some(missing.seq),
+        lacking,
+        holders,
+    });
 }
 
 /// This node's position in the installed ring.
 fn position(common: &Common) -> usize {
-    common.installed.members.partition_point(|member| member.node < common.me.node)
+    common
+        .installed
+        .members
+        .partition_point(|member| member.node < common.me.node)
 }
 
 /// Retransmits the requested frames of `ring` that are held here, until their weight reaches `most`, and removes them from
@@ -75,7 +100,8 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
     let mut served = 0;
     let missing = token.missing;
     let way = missing.map_or(Way::Usual, |missing| missing.way);
-    let is_back = way == Way::AllHolders && missing.is_some_and(|missing| missing.node == common.me.node);
+    let is_back =
+        way == Way::AllHolders && missing.is_some_and(|missing| missing.node == common.me.node);
     // Each sequence number at most once. Only a faulty member sends ranges that overlap endlessly.
     let mut budget = SPAN_MAX;
     let mut asked = std::mem::take(&mut token.rtr);
@@ -93,7 +119,12 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
                 return served;
             }
             budget -= 1;
-            let Some(frame) = common.installed.queue.get(seq).map(|slot| slot.frame.clone()) else {
+            let Some(frame) = common
+                .installed
+                .queue
+                .get(seq)
+                .map(|slot| slot.frame.clone())
+            else {
                 if !is_back {
                     ask(token, ring, seq);
                 }
@@ -125,7 +156,11 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
 fn clipped(common: &Common, range: RetransmitRange) -> impl Iterator<Item = Seq> + use<> {
     let queue = &common.installed.queue;
     let first = range.first.0.max(queue.released().0.saturating_add(1));
-    let last = range.first.0.saturating_add(u64::from(range.count)).saturating_sub(1);
+    let last = range
+        .first
+        .0
+        .saturating_add(u64::from(range.count))
+        .saturating_sub(1);
     let last = last.min(queue.released().0.saturating_add(SPAN_MAX));
     (first..=last).map(Seq)
 }
@@ -133,35 +168,80 @@ fn clipped(common: &Common, range: RetransmitRange) -> impl Iterator<Item = Seq>
 /// Requests the frames that are missing here, up to the sequence number `limit`.
 pub(crate) fn add(common: &mut Common, token: &mut Token, limit: Seq) {
     let queue = &common.installed.queue;
-    let last = limit.min(token.seq).0.min(queue.released().0.saturating_add(SPAN_MAX));
-    let lacking: Vec<_> = (queue.aru().0 + 1..=last).map(Seq).filter(|&seq| !queue.has(seq)).collect();
+    let last = limit
+        .min(token.seq)
+        .0
+        .min(queue.released().0.saturating_add(SPAN_MAX));
+    let lacking: Vec<_> = (queue.aru().0 + 1..=last)
+        .map(Seq)
+        .filter(|&seq| !queue.has(seq))
+        .collect();
     request(common, token, &lacking);
 }
 
 /// Requests frames of the installed ring, unless the requests back off. Call this at every visit, with all frames that
 /// this node lacks, ascending.
 pub(crate) fn request(common: &mut Common, token: &mut Token, lacking: &[Seq]) {
-    let (me, ring, time) = (common.me.node, common.installed.ring, (common.now, common.token_timeout()));
+    let (me, ring, time) = (
+        common.me.node,
+        common.installed.ring,
+        (common.now, common.token_timeout()),
+    );
     if let Some(wait) = common.progress.on_lacking(lacking.first().copied())
-        && let Some(sender) = common.installed.queue.get(wait.seq).map(|slot| slot.head.sender)
+        && let Some(sender) = common
+            .installed
+            .queue
+            .get(wait.seq)
+            .map(|slot| slot.head.sender)
         && common.progress.on_repaired(time, sender, wait)
     {
-        keep(common, *token.remedy.insert(Remedy { sender, receiver: me, way: wait.way }));
+        keep(
+            common,
+            *token.remedy.insert(Remedy {
+                sender,
+                receiver: me,
+                way: wait.way,
+            }),
+        );
     }
     let own = token.missing.take_if(|missing| missing.node == me);
     let Some(&seq) = lacking.first() else { return };
     let is_lossy = common.patience > 1
-        || common.installed.members.iter().any(|member| common.reach.is_doubtful(member.node));
-    let (action, wait) = common.progress.decide(time, (me, seq), is_asked(&token.rtr, ring, seq), is_lossy);
+        || common
+            .installed
+            .members
+            .iter()
+            .any(|member| common.reach.is_doubtful(member.node));
+    let (action, wait) =
+        common
+            .progress
+            .decide(time, (me, seq), is_asked(&token.rtr, ring, seq), is_lossy);
     // Only an entry that has been round the ring names who holds the frame and who lacks it.
     if let Some(own) = own.filter(|own| own.seq == seq && action == Action::GiveUp) {
-        return give_up(common, token.missing.insert(MissingFrame { is_final: true, ..own }));
+        return give_up(
+            common,
+            token.missing.insert(MissingFrame {
+                is_final: true,
+                ..own
+            }),
+        );
     }
     let (way, tries) = (wait.way, wait.tries);
-    if token.missing.is_none_or(|other| !other.is_final && (other.way, other.tries) < (way, tries)) {
+    if token
+        .missing
+        .is_none_or(|other| !other.is_final && (other.way, other.tries) < (way, tries))
+    {
         let (holders, lacking) = (Marks::default(), Marks::default());
-        token.missing =
-            Some(MissingFrame { node: me, ring, seq, way, tries, is_final: false, holders, lacking });
+        token.missing = Some(MissingFrame {
+            node: me,
+            ring,
+            seq,
+            way,
+            tries,
+            is_final: false,
+            holders,
+            lacking,
+        });
     }
     if action != Action::BackOff {
         add_all(token, ring, lacking.iter().copied());
@@ -182,9 +262,12 @@ fn add_all(token: &mut Token, ring: RingId, missing: impl Iterator<Item = Seq>) 
 }
 
 fn is_asked(ranges: &[RetransmitRange], ring: RingId, seq: Seq) -> bool {
-    let covers =
-        |range: &RetransmitRange| seq >= range.first && seq.since(range.first) < u64::from(range.count);
-    ranges.iter().any(|range| range.ring == ring && covers(range))
+    let covers = |range: &RetransmitRange| {
+        seq >= range.first && seq.since(range.first) < u64::from(range.count)
+    };
+    ranges
+        .iter()
+        .any(|range| range.ring == ring && covers(range))
 }
 
 fn extends_last(token: &Token, ring: RingId, seq: Seq) -> bool {
@@ -199,7 +282,11 @@ fn ask(token: &mut Token, ring: RingId, seq: Seq) {
             last.count += 1;
         }
     } else if token.rtr.len() < RTR_MAX {
-        token.rtr.push(RetransmitRange { ring, first: seq, count: 1 });
+        token.rtr.push(RetransmitRange {
+            ring,
+            first: seq,
+            count: 1,
+        });
     }
 }
 
@@ -209,7 +296,11 @@ mod tests {
     use crate::{identity::NodeId, ring_id::RingSeq};
 
     fn ring() -> RingId {
-        RingId { seq: RingSeq(4), rep: NodeId::new(1).unwrap(), nonce: 0 }
+        RingId {
+            seq: RingSeq(4),
+            rep: NodeId::new(1).unwrap(),
+            nonce: 0,
+        }
     }
 
     #[test]
@@ -217,7 +308,11 @@ mod tests {
         let mut token = Token::first(ring());
         add_all(&mut token, ring(), [2, 3, 4, 9].map(Seq).into_iter());
         add_all(&mut token, ring(), [3, 4, 5, 9].map(Seq).into_iter());
-        let ranges: Vec<_> = token.rtr.iter().map(|range| (range.first.0, range.count)).collect();
+        let ranges: Vec<_> = token
+            .rtr
+            .iter()
+            .map(|range| (range.first.0, range.count))
+            .collect();
         assert_eq!(ranges, [(2, 3), (9, 1), (5, 1)]);
     }
 

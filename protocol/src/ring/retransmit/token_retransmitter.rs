@@ -164,11 +164,14 @@ impl TokenRetransmitter {
         }
         self.is_late = false;
         let passed_at = self.passed_at.take();
-        if let Some(passed_at) = passed_at.filter(|_| hop == self.accepted.saturating_add(self.members())) {
+        if let Some(passed_at) =
+            passed_at.filter(|_| hop == self.accepted.saturating_add(self.members()))
+        {
             let took = common.now.since(passed_at);
             self.is_late = self.rotation.is_late(took);
             // Karn's rule: otherwise each lost token would lengthen the wait for the next one.
-            let was_lost = |retained: &Retained| retained.copies > 1 && retained.pace != Pace::Saturated;
+            let was_lost =
+                |retained: &Retained| retained.copies > 1 && retained.pace != Pace::Saturated;
             if !self.retained.as_ref().is_some_and(was_lost) {
                 self.rotation.measure(took);
             }
@@ -176,8 +179,15 @@ impl TokenRetransmitter {
         }
         self.accepted = hop;
         common.stats.on_token(common.now);
-        common.trace.note(|| TraceEvent::TokenTaken { ring: self.ring, hop });
-        if self.retained.as_ref().is_some_and(|retained| retained.copies > 1) {
+        common.trace.note(|| TraceEvent::TokenTaken {
+            ring: self.ring,
+            hop,
+        });
+        if self
+            .retained
+            .as_ref()
+            .is_some_and(|retained| retained.copies > 1)
+        {
             // Unless the successor acknowledges that it received both copies, the first one was lost.
             self.lost_at = Some(common.now);
         }
@@ -187,18 +197,36 @@ impl TokenRetransmitter {
 
     /// Forwards a commit token to the next member, and retransmits it until there is a sign that it has arrived.
     pub(crate) fn pass(&mut self, common: &mut Common, hop: u64, frame: Bytes) {
-        self.pass_over(Routing::Redundant, Pace::Busy, common, hop, Seq(u64::MAX), frame);
+        self.pass_over(
+            Routing::Redundant,
+            Pace::Busy,
+            common,
+            hop,
+            Seq(u64::MAX),
+            frame,
+        );
     }
 
     /// The same for a regular token. `seq` is the token's: frames with higher sequence numbers prove that it has
     /// arrived.
-    pub(crate) fn pass_ordered(&mut self, common: &mut Common, pace: Pace, hop: u64, seq: Seq, frame: Bytes) {
+    pub(crate) fn pass_ordered(
+        &mut self,
+        common: &mut Common,
+        pace: Pace,
+        hop: u64,
+        seq: Seq,
+        frame: Bytes,
+    ) {
         // An idle token is retransmitted late. So it goes over all links, and one that fails does not stop the ring. If a
         // network has failed for all members, each of them would lose the token. So one that arrives late is forwarded over
         // all links, too.
         let is_queued = pace == Pace::Saturated && self.took[0] < queued_max(self.took[1]);
         let is_redundant = pace == Pace::Idle || self.is_late && !is_queued;
-        let routing = if is_redundant { Routing::Redundant } else { Routing::Usual };
+        let routing = if is_redundant {
+            Routing::Redundant
+        } else {
+            Routing::Usual
+        };
         self.pass_over(routing, pace, common, hop, seq, frame);
     }
 
@@ -215,10 +243,15 @@ impl TokenRetransmitter {
         self.passed_at = (pace != Pace::Idle).then_some(common.now);
         common.send_large(routing, Destination::Node(self.successor), frame.clone());
         if self.successor != common.me.node {
-            let wait = self.rotation.resend_wait().min(common.settings.token_retransmit);
+            let wait = self
+                .rotation
+                .resend_wait()
+                .min(common.settings.token_retransmit);
             // On a network that loses nothing, an idle token comes back in time, and needs no acknowledgement. That
             // saves two packets in three.
-            let loses = self.lost_at.is_some_and(|last| common.now.since(last) < LOSSES_REMEMBERED);
+            let loses = self
+                .lost_at
+                .is_some_and(|last| common.now.since(last) < LOSSES_REMEMBERED);
             let first = match pace {
                 Pace::Idle if !loses && common.stuck.is_none() => {
                     common.settings.token_hold * 5 / 4 + RESEND_WAIT_MAX
@@ -226,13 +259,15 @@ impl TokenRetransmitter {
                 Pace::Idle => RESEND_WAIT_MAX,
                 Pace::Proof => {
                     // No member waits for it, so each hop gets the shortest wait.
-                    let slow =
-                        RESEND_WAIT_MIN.saturating_mul(u32::try_from(self.members()).unwrap_or(u32::MAX));
+                    let slow = RESEND_WAIT_MIN
+                        .saturating_mul(u32::try_from(self.members()).unwrap_or(u32::MAX));
                     slow.min(common.settings.token_retransmit).max(wait)
                 }
                 Pace::Busy | Pace::Saturated => wait,
             };
-            common.timers.arm(Timer::TokenRetransmit, common.now + first);
+            common
+                .timers
+                .arm(Timer::TokenRetransmit, common.now + first);
             self.retained = Some(Retained {
                 hop,
                 seq,
@@ -261,7 +296,9 @@ impl TokenRetransmitter {
 
     /// For how long the token has been retransmitted without a sign that it has arrived.
     pub(crate) fn unanswered(&self) -> Duration {
-        self.retained.as_ref().map_or(Duration::ZERO, |retained| retained.unanswered)
+        self.retained
+            .as_ref()
+            .map_or(Duration::ZERO, |retained| retained.unanswered)
     }
 
     pub(crate) fn give_up(&mut self) {
@@ -272,12 +309,19 @@ impl TokenRetransmitter {
 
     /// The token, if it was given up and there is still no sign that it has arrived.
     pub(crate) fn given_up(&self) -> Option<Bytes> {
-        self.retained.as_ref().filter(|retained| retained.is_given_up).map(|retained| retained.frame.clone())
+        self.retained
+            .as_ref()
+            .filter(|retained| retained.is_given_up)
+            .map(|retained| retained.frame.clone())
     }
 
     /// The successor has the token with this counter, or a later one came back.
     pub(crate) fn settle(&mut self, common: &mut Common, hop: u64) {
-        if self.retained.as_ref().is_some_and(|retained| retained.hop <= hop) {
+        if self
+            .retained
+            .as_ref()
+            .is_some_and(|retained| retained.hop <= hop)
+        {
             self.retained = None;
             common.timers.disarm(Timer::TokenRetransmit);
         }
@@ -285,7 +329,10 @@ impl TokenRetransmitter {
 
     /// The successor has received the token twice. If it was sent only twice, the first one was late, and none was lost.
     pub(crate) fn on_acknowledged(&mut self, common: &mut Common, hop: u64) {
-        if let Some((_, lost_before)) = self.sent_twice.take_if(|(sent_twice, _)| *sent_twice == hop) {
+        if let Some((_, lost_before)) = self
+            .sent_twice
+            .take_if(|(sent_twice, _)| *sent_twice == hop)
+        {
             self.lost_at = lost_before;
         }
         self.settle(common, hop);
@@ -293,7 +340,11 @@ impl TokenRetransmitter {
 
     /// Handles a received frame of this ring as evidence that the token has arrived.
     pub(crate) fn settle_by_frame(&mut self, common: &mut Common, seq: Seq) {
-        if self.retained.as_ref().is_some_and(|retained| retained.seq < seq) {
+        if self
+            .retained
+            .as_ref()
+            .is_some_and(|retained| retained.seq < seq)
+        {
             self.retained = None;
             common.timers.disarm(Timer::TokenRetransmit);
         }
@@ -316,7 +367,11 @@ impl TokenRetransmitter {
         let is_doubtful = |retained: &Retained| {
             !retained.pace.is_needed() && common.now.since(retained.sent_at) >= retained.wait / 2
         };
-        if let Some(retained) = self.retained.as_mut().filter(|retained| is_doubtful(retained)) {
+        if let Some(retained) = self
+            .retained
+            .as_mut()
+            .filter(|retained| is_doubtful(retained))
+        {
             retained.pace = Pace::Busy;
             self.resend(common);
         }
@@ -327,21 +382,37 @@ impl TokenRetransmitter {
     /// If no member waits for it, the second copy only asks for an acknowledgement: the token may be held, or a member
     /// may be paused. Without an answer, a copy was probably lost.
     pub(crate) fn resend(&mut self, common: &mut Common) {
-        let Some(retained) = &mut self.retained else { return };
+        let Some(retained) = &mut self.retained else {
+            return;
+        };
         common.trace.meet(Point::TokenResent);
         let is_needed = retained.pace.is_needed();
-        retained.unanswered += common.now.since(retained.sent_at).min(retained.wait.max(RESEND_WAIT_MAX));
+        retained.unanswered += common
+            .now
+            .since(retained.sent_at)
+            .min(retained.wait.max(RESEND_WAIT_MAX));
         retained.sent_at = common.now;
         retained.copies = retained.copies.saturating_add(1);
         self.sent_twice = (retained.copies == 2).then_some((retained.hop, retained.lost_before));
         let is_quick = is_needed && retained.copies <= COPIES_QUICK;
-        let most = if is_quick { RESEND_WAIT_MAX * 2 } else { BACKOFF_MAX };
-        retained.wait = (retained.wait * 2).min(most).min(common.settings.token_retransmit);
-        let wait =
-            if retained.pace == Pace::Idle { retained.wait.max(RESEND_WAIT_MAX) } else { retained.wait };
+        let most = if is_quick {
+            RESEND_WAIT_MAX * 2
+        } else {
+            BACKOFF_MAX
+        };
+        retained.wait = (retained.wait * 2)
+            .min(most)
+            .min(common.settings.token_retransmit);
+        let wait = if retained.pace == Pace::Idle {
+            retained.wait.max(RESEND_WAIT_MAX)
+        } else {
+            retained.wait
+        };
         common.timers.arm(Timer::TokenRetransmit, common.now + wait);
         if common.now < retained.detour_at {
-            common.timers.arm_earlier(Timer::TokenRetransmit, retained.detour_at);
+            common
+                .timers
+                .arm_earlier(Timer::TokenRetransmit, retained.detour_at);
         }
         let (to, frame) = (Destination::Node(self.successor), retained.frame.clone());
         let is_question = retained.copies == 2 && !is_needed;
@@ -353,7 +424,11 @@ impl TokenRetransmitter {
         } else if retained.copies > 2 {
             common.send_again(to, frame, retained.copies);
         } else {
-            let routing = if is_question { Routing::Redundant } else { Routing::Retransmitted };
+            let routing = if is_question {
+                Routing::Redundant
+            } else {
+                Routing::Retransmitted
+            };
             common.send_large(routing, to, frame);
         }
     }
@@ -361,13 +436,20 @@ impl TokenRetransmitter {
 
 /// The member that passes tokens to `me` on a ring of `members`, which are ascending.
 pub(crate) fn predecessor(members: &[Member], me: Member) -> Member {
-    let before = members.iter().rev().find(|member| member.node < me.node).or(members.last());
+    let before = members
+        .iter()
+        .rev()
+        .find(|member| member.node < me.node)
+        .or(members.last());
     before.copied().unwrap_or(me)
 }
 
 /// The member to which `me` passes tokens.
 pub(crate) fn successor(members: &[Member], me: Member) -> Member {
-    let after = members.iter().find(|member| member.node > me.node).or(members.first());
+    let after = members
+        .iter()
+        .find(|member| member.node > me.node)
+        .or(members.first());
     after.copied().unwrap_or(me)
 }
 
@@ -376,10 +458,17 @@ impl Rotation {
     /// wait, so the wait grows if all rotations are that long.
     fn measure(&mut self, took: Duration) {
         self.min = Some(self.min.map_or(took, |min| min.min(took)));
-        let took = if took > RESEND_WAIT_MAX { self.resend_wait() } else { took };
+        let took = if took > RESEND_WAIT_MAX {
+            self.resend_wait()
+        } else {
+            took
+        };
         self.measured = Some(match self.measured {
             None => (took, took / 2),
-            Some((mean, deviation)) => ((mean * 7 + took) / 8, (deviation * 3 + mean.abs_diff(took)) / 4),
+            Some((mean, deviation)) => (
+                (mean * 7 + took) / 8,
+                (deviation * 3 + mean.abs_diff(took)) / 4,
+            ),
         });
     }
 
@@ -390,9 +479,12 @@ impl Rotation {
 
     /// The wait before the first retransmission.
     fn resend_wait(self) -> Duration {
-        self.measured.map_or(RESEND_WAIT_MAX / 2, |(mean, deviation)| {
-            (2 * mean).max(mean + 4 * deviation).clamp(RESEND_WAIT_MIN, RESEND_WAIT_MAX)
-        })
+        self.measured
+            .map_or(RESEND_WAIT_MAX / 2, |(mean, deviation)| {
+                (2 * mean)
+                    .max(mean + 4 * deviation)
+                    .clamp(RESEND_WAIT_MIN, RESEND_WAIT_MAX)
+            })
     }
 }
 
@@ -423,7 +515,10 @@ mod tests {
         let mut rotation = Rotation::default();
         assert_eq!(rotation.resend_wait(), RESEND_WAIT_MAX / 2);
         (0..100).for_each(|_| rotation.measure(ms(3)));
-        assert!((ms(6)..ms(7)).contains(&rotation.resend_wait()), "{rotation:?}");
+        assert!(
+            (ms(6)..ms(7)).contains(&rotation.resend_wait()),
+            "{rotation:?}"
+        );
         (0..100).for_each(|_| rotation.measure(Duration::from_micros(50)));
         assert_eq!(rotation.resend_wait(), RESEND_WAIT_MIN);
         (0..100).for_each(|i| rotation.measure(ms(1 + 17 * (i % 2))));

@@ -40,12 +40,18 @@ impl Commit {
         common.timers.clear();
         let members: Vec<_> = token.members().collect();
         common.choose_patience(&members);
-        common.timers.arm(Timer::TokenLoss, common.now + common.token_timeout());
+        common
+            .timers
+            .arm(Timer::TokenLoss, common.now + common.token_timeout());
         common.ring_seq = common.ring_seq.max(token.ring.seq);
         common.store(token.ring.seq);
         let mut retransmitter = TokenRetransmitter::new(token.ring, &members, common.me);
         retransmitter.accept(common, u64::from(token.hop));
-        let mut commit = Self { retransmitter, members, waiting: Some(token) };
+        let mut commit = Self {
+            retransmitter,
+            members,
+            waiting: Some(token),
+        };
         commit.on_storage(common);
         commit
     }
@@ -56,12 +62,17 @@ impl Commit {
             return;
         }
         let seq = self.retransmitter.ring().seq;
-        let until = common.storage.waits_until(seq).filter(|_| rules::waits_for_storage());
+        let until = common
+            .storage
+            .waits_until(seq)
+            .filter(|_| rules::waits_for_storage());
         if let Some(until) = until.filter(|&until| until > common.now) {
             common.timers.arm(Timer::Storage, until);
             return;
         }
-        let Some(mut token) = self.waiting.take() else { return };
+        let Some(mut token) = self.waiting.take() else {
+            return;
+        };
         common.timers.disarm(Timer::Storage);
         if until.is_some() {
             debug!(ring = %token.ring, "disk write timed out: forming the ring without a stored ring sequence number");
@@ -69,7 +80,11 @@ impl Commit {
                 self.rename(common, &mut token);
             }
         }
-        if let Some(entry) = token.entries.iter_mut().find(|entry| entry.member == common.me) {
+        if let Some(entry) = token
+            .entries
+            .iter_mut()
+            .find(|entry| entry.member == common.me)
+        {
             entry.report = Some(common.installed.report(common.settings.terms()));
         }
         common.hand_over_flaps(&mut token);
@@ -86,8 +101,8 @@ impl Commit {
     }
 
     pub(crate) fn on_commit_token(&mut self, common: &mut Common, token: CommitToken) -> Step {
-        let ours =
-            token.ring == self.retransmitter.ring() && token.members().eq(self.members.iter().copied());
+        let ours = token.ring == self.retransmitter.ring()
+            && token.members().eq(self.members.iter().copied());
         let complete = token.entries.iter().all(|entry| entry.report.is_some());
         // Before this node's own report has been sent, no genuine token can contain it.
         if !ours || self.waiting.is_some() || !complete {
@@ -126,7 +141,10 @@ impl Commit {
     /// A join counts if its sender has chosen other members, or has abandoned this ring.
     pub(crate) fn on_join(&self, from: Member, join: &Join) -> Step {
         let gave_up = join.ring_seq >= self.retransmitter.ring().seq;
-        let dissents = !join.reach.marked(join.chosen).eq(self.members.iter().copied());
+        let dissents = !join
+            .reach
+            .marked(join.chosen)
+            .eq(self.members.iter().copied());
         match self.members.contains(&from) {
             true if dissents => Step::gather(GatherCause::Join(from.node)),
             true if gave_up => Step::gather(GatherCause::Refused(from.node)),
@@ -140,7 +158,11 @@ impl Commit {
 }
 
 /// Forwards a commit token.
-pub(crate) fn pass(common: &mut Common, retransmitter: &mut TokenRetransmitter, token: &mut CommitToken) {
+pub(crate) fn pass(
+    common: &mut Common,
+    retransmitter: &mut TokenRetransmitter,
+    token: &mut CommitToken,
+) {
     token.hop = token.hop.saturating_add(1);
     let mut frame = bytes::BytesMut::new();
     token.encode(&mut frame);

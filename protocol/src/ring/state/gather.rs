@@ -16,7 +16,10 @@ use crate::{
     },
     ring_id::{RingId, RingSeq},
     time::Instant,
-    wire::{CommitEntry, CommitToken, FlapTable, Join, MEMBERS_MAX, Marks, MergeDetect, ReachTable, Regular},
+    wire::{
+        CommitEntry, CommitToken, FlapTable, Join, MEMBERS_MAX, Marks, MergeDetect, ReachTable,
+        Regular,
+    },
 };
 
 /// Number of join intervals to wait for a node of another ring that would not admit this one: it may not know yet that it
@@ -111,7 +114,9 @@ impl Gather {
         };
         gather.consider(common, peers.into_iter().chain(without));
         gather.consider(common, common.installed.members.iter().copied());
-        common.timers.arm(Timer::Consensus, common.now + common.settings.consensus);
+        common
+            .timers
+            .arm(Timer::Consensus, common.now + common.settings.consensus);
         if cause == GatherCause::Paused {
             gather.listens_until = common.now + common.settings.listen;
         }
@@ -134,15 +139,24 @@ impl Gather {
                 self.proc.insert(member);
             }
         }
-        self.fail.extend(self.proc.iter().filter(|member| common.reach.is_over(**member)));
+        self.fail.extend(
+            self.proc
+                .iter()
+                .filter(|member| common.reach.is_over(**member)),
+        );
     }
 
     /// Chooses members, announces a new choice, and proposes the ring if all chosen members agree.
     pub(crate) fn update(&mut self, common: &mut Common) -> Step {
         common.store(common.ring_seq.next());
         let patient = common.now.since(self.began) < common.settings.join * DECLINE_JOINS;
-        let declined = self.elsewhere.iter().filter(|&(_, &wants_me)| !wants_me && !patient);
-        common.reach.set_declined(declined.map(|(&member, _)| member).collect());
+        let declined = self
+            .elsewhere
+            .iter()
+            .filter(|&(_, &wants_me)| !wants_me && !patient);
+        common
+            .reach
+            .set_declined(declined.map(|(&member, _)| member).collect());
         common.refresh_standing();
         let candidates: Vec<_> = self.candidates(common).collect();
         self.chosen = common.reach.group(&candidates);
@@ -167,17 +181,24 @@ impl Gather {
 
     /// Considered members that participate or still may, and have not ended.
     fn candidates(&self, common: &Common) -> impl Iterator<Item = Member> {
-        let present = |member: &Member| self.heard.contains(member) || common.reach.reaches(*member);
+        let present =
+            |member: &Member| self.heard.contains(member) || common.reach.reaches(*member);
         self.proc.difference(&self.fail).copied().filter(present)
     }
 
     /// Sends a join, at once or soon: with many nodes, all learn of all at about the same time, and changes in quick
     /// succession go out in one join.
     fn announce(&mut self, common: &mut Common) {
-        let crowd = u32::try_from(self.proc.len()).unwrap_or(u32::MAX).max(CROWD_MIN);
+        let crowd = u32::try_from(self.proc.len())
+            .unwrap_or(u32::MAX)
+            .max(CROWD_MIN);
         let pause = common.settings.join * crowd / CROWD_MAX;
         self.join_pending = true;
-        match self.joined.map(|last| last + pause).filter(|&next| next > common.now) {
+        match self
+            .joined
+            .map(|last| last + pause)
+            .filter(|&next| next > common.now)
+        {
             Some(next) => common.timers.arm_earlier(Timer::Join, next),
             None => self.send_join(common),
         }
@@ -186,7 +207,9 @@ impl Gather {
     fn send_join(&mut self, common: &mut Common) {
         self.joined = Some(common.now);
         self.join_pending = false;
-        common.timers.arm(Timer::Join, common.now + common.settings.join);
+        common
+            .timers
+            .arm(Timer::Join, common.now + common.settings.join);
         if self.not_before > common.now {
             common.timers.arm_earlier(Timer::Join, self.not_before);
         }
@@ -227,11 +250,15 @@ impl Gather {
         }
         learn_ring_seq(common, join.ring_seq);
         self.elsewhere.remove(&from);
-        self.proposals.insert(from, join.reach.marked(join.chosen).collect());
+        self.proposals
+            .insert(from, join.reach.marked(join.chosen).collect());
         let known = self.proc.len();
         // Most joins list no new member.
         if !self.proc.contains(&from) || !self.proc.iter().eq(&join.reach.members) {
-            self.consider(common, std::iter::once(from).chain(join.reach.members.iter().copied()));
+            self.consider(
+                common,
+                std::iter::once(from).chain(join.reach.members.iter().copied()),
+            );
         }
         self.learn(common, from, &join.reach, join.heard);
         let failed: Vec<_> = join.reach.marked(join.fail).collect();
@@ -239,10 +266,13 @@ impl Gather {
             self.fail.insert(from);
         } else if common.installed.has_member(from) {
             // Only members of the installed ring can report others as failed.
-            self.fail.extend(failed.iter().filter(|failed| self.proc.contains(failed)));
+            self.fail
+                .extend(failed.iter().filter(|failed| self.proc.contains(failed)));
         }
         if self.proc.len() > known {
-            common.timers.arm(Timer::Consensus, common.now + common.settings.consensus);
+            common
+                .timers
+                .arm(Timer::Consensus, common.now + common.settings.consensus);
         }
         if rules::answers_every_join() {
             self.send_join(common);
@@ -258,9 +288,15 @@ impl Gather {
         from: Member,
         notice: &MergeDetect,
     ) -> Step {
-        let lists_me = notice.reach.marked(notice.members).any(|member| member == common.me);
+        let lists_me = notice
+            .reach
+            .marked(notice.members)
+            .any(|member| member == common.me);
         if notice.ring != common.installed.ring && !lists_me && !self.fail.contains(&from) {
-            let wants_me = notice.reach.marked(notice.chosen).any(|member| member == common.me);
+            let wants_me = notice
+                .reach
+                .marked(notice.chosen)
+                .any(|member| member == common.me);
             self.proposals.remove(&from);
             self.elsewhere.insert(from, wants_me);
             let members = notice.reach.marked(notice.members);
@@ -275,7 +311,12 @@ impl Gather {
         let known = self.heard.len();
         let proc = &self.proc;
         if known < proc.len() {
-            self.heard.extend(reach.marked(heard).chain([from]).filter(|member| proc.contains(member)));
+            self.heard.extend(
+                reach
+                    .marked(heard)
+                    .chain([from])
+                    .filter(|member| proc.contains(member)),
+            );
         }
         if common.reach.learn(from, reach) || self.heard.len() > known {
             self.changed = common.now;
@@ -300,9 +341,14 @@ impl Gather {
     /// timeout. Then those that disagree with this node are left out.
     fn on_consensus_timeout(&mut self, common: &mut Common) -> Step {
         common.stats.consensus_timeouts += 1;
-        common.timers.arm(Timer::Consensus, common.now + common.settings.consensus);
+        common
+            .timers
+            .arm(Timer::Consensus, common.now + common.settings.consensus);
         let fresh = std::mem::take(&mut self.fresh);
-        let mut left_out: Vec<_> = self.reached(common).filter(|member| !fresh.contains(member)).collect();
+        let mut left_out: Vec<_> = self
+            .reached(common)
+            .filter(|member| !fresh.contains(member))
+            .collect();
         // Just after a change, the others differ only because their answers are on the way.
         let is_settled = common.now.since(self.changed) >= common.settings.join * SETTLED_JOINS
             || common.now.since(self.began) >= common.settings.consensus * LINKS_CONSENSUS;
@@ -312,7 +358,9 @@ impl Gather {
             self.disagreed = left_out.is_empty();
         }
         debug!(?left_out, "consensus timeout expired");
-        left_out.iter().for_each(|&member| common.reach.set_unresponsive(member));
+        left_out
+            .iter()
+            .for_each(|&member| common.reach.set_unresponsive(member));
         if left_out.is_empty() {
             self.send_join(common);
         }
@@ -322,7 +370,8 @@ impl Gather {
     /// Considered peers that are up, but have sent neither a join nor a merge-detect.
     fn silent(&self, common: &Common) -> impl Iterator<Item = Member> {
         let heard = |m: &Member| self.proposals.contains_key(m) || self.elsewhere.contains_key(m);
-        self.reached(common).filter(move |member| !heard(member) && !self.is_kept_out(common, *member))
+        self.reached(common)
+            .filter(move |member| !heard(member) && !self.is_kept_out(common, *member))
     }
 
     /// Whether a member is not chosen because it is damped or its links are poor. It is not waited for, because it may
@@ -336,14 +385,21 @@ impl Gather {
 
     fn reached(&self, common: &Common) -> impl Iterator<Item = Member> {
         self.candidates(common).filter(move |&member| {
-            rules::is_waited_for(common.reach.reaches(member), common.installed.has_member(member))
+            rules::is_waited_for(
+                common.reach.reaches(member),
+                common.installed.has_member(member),
+            )
         })
     }
 
     /// Chosen members whose choice differs from this node's.
     fn dissenters(&self, common: &Common) -> impl Iterator<Item = Member> {
         let agrees = |proposal: &Vec<Member>| *proposal == self.chosen;
-        let others = self.chosen.iter().copied().filter(|&member| member != common.me);
+        let others = self
+            .chosen
+            .iter()
+            .copied()
+            .filter(|&member| member != common.me);
         others.filter(move |member| !self.proposals.get(member).is_some_and(agrees))
     }
 
@@ -360,22 +416,47 @@ impl Gather {
         if waits || self.dissenters(common).next().is_some() {
             return Step::Stay;
         }
-        let ring = RingId { seq: common.ring_seq.next(), rep: common.me.node, nonce: common.random() };
-        let entries = self.chosen.iter().map(|&member| CommitEntry { member, report: None }).collect();
-        Step::Commit(CommitToken { ring, hop: 0, entries, flaps: FlapTable::default() })
+        let ring = RingId {
+            seq: common.ring_seq.next(),
+            rep: common.me.node,
+            nonce: common.random(),
+        };
+        let entries = self
+            .chosen
+            .iter()
+            .map(|&member| CommitEntry {
+                member,
+                report: None,
+            })
+            .collect();
+        Step::Commit(CommitToken {
+            ring,
+            hop: 0,
+            entries,
+            flaps: FlapTable::default(),
+        })
     }
 
     /// Whether the choice leaves out a node that gathers, too, and that this node or a chosen member reaches. Links come up
     /// and break pair by pair, so the missing ones get a short grace period.
     fn may_still_be_linked(&self, common: &Common) -> bool {
-        let near = |member| self.chosen.iter().any(|&chosen| common.reach.says(chosen, member));
+        let near = |member| {
+            self.chosen
+                .iter()
+                .any(|&chosen| common.reach.says(chosen, member))
+        };
         // For unreachable members there is only indirect evidence: another member has received a join from them.
         let gathers = |member| match common.reach.reaches(member) {
             true => self.proposals.contains_key(&member),
-            false => self.heard.contains(&member) && !self.elsewhere.contains_key(&member) && near(member),
+            false => {
+                self.heard.contains(&member)
+                    && !self.elsewhere.contains_key(&member)
+                    && near(member)
+            }
         };
-        let mut left_out =
-            self.candidates(common).filter(|member| self.chosen.binary_search(member).is_err());
+        let mut left_out = self
+            .candidates(common)
+            .filter(|member| self.chosen.binary_search(member).is_err());
         common.now.since(self.changed) < common.settings.listen
             && common.now.since(self.began) < common.settings.consensus * LINKS_CONSENSUS
             && left_out.any(|member| gathers(member) && !self.is_kept_out(common, member))
@@ -396,7 +477,12 @@ impl Gather {
     }
 
     /// `from` has given up this token, which has not come as far as this node.
-    pub(crate) fn on_given_up(&mut self, common: &mut Common, from: Member, token: &CommitToken) -> Step {
+    pub(crate) fn on_given_up(
+        &mut self,
+        common: &mut Common,
+        from: Member,
+        token: &CommitToken,
+    ) -> Step {
         if self.accepts(common, token) && stuck_token::on_given_up(common, from, &self.chosen) {
             return self.update(common);
         }
@@ -412,7 +498,9 @@ impl Gather {
 
 /// Another node has named this ring sequence number: the next ring's will be above it.
 pub(crate) fn learn_ring_seq(common: &mut Common, heard: RingSeq) {
-    common.ring_seq = common.ring_seq.max(heard.min(highest_accepted(common.ring_seq)));
+    common.ring_seq = common
+        .ring_seq
+        .max(heard.min(highest_accepted(common.ring_seq)));
 }
 
 /// The highest ring sequence number that one frame can establish when `known` is the highest known.

@@ -80,7 +80,10 @@ impl Operational {
         common.timers.clear();
         common.measure_paths();
         let now = common.now;
-        common.visits = Visits { previous: now, last: now };
+        common.visits = Visits {
+            previous: now,
+            last: now,
+        };
         let installed = &common.installed;
         let last = match installed.queue.get(installed.high_seen) {
             Some(slot) => (slot.head.seq, slot.head.sender),
@@ -112,7 +115,9 @@ impl Operational {
 
     /// Handles a visit of the token. The token is new, and every frame that arrived before it has been handled.
     pub(crate) fn visit(&mut self, common: &mut Common, mut token: Token) {
-        common.timers.arm(Timer::TokenLoss, common.now + common.absence_max());
+        common
+            .timers
+            .arm(Timer::TokenLoss, common.now + common.absence_max());
         common.timers.disarm(Timer::TokenHold);
         // Requests left over from recovery: all members have these frames, so no visit would remove the requests.
         token.rtr.retain(|range| range.ring == token.ring);
@@ -131,8 +136,9 @@ impl Operational {
         update_aru(common, &mut token);
         common.note_visit(&token);
 
-        let is_idle =
-            sent == 0 && token.seq == self.seq_prev && rules::may_hold(&token, common.installed.stable);
+        let is_idle = sent == 0
+            && token.seq == self.seq_prev
+            && rules::may_hold(&token, common.installed.stable);
         if is_idle && self.passed_at.is_some() {
             self.idle_visits = self.idle_visits.saturating_add(1);
         } else {
@@ -146,13 +152,20 @@ impl Operational {
     fn measure_congestion(&mut self, common: &Common, token: &mut Token) {
         let queue = &common.installed.queue;
         let first = self.missed_to.max(queue.aru());
-        let overdue = (1..=self.seq_prev.since(first).min(SPAN_MAX)).map(|offset| Seq(first.0 + offset));
+        let overdue =
+            (1..=self.seq_prev.since(first).min(SPAN_MAX)).map(|offset| Seq(first.0 + offset));
         let missed = overdue.filter(|&seq| !queue.has(seq)).count() as u64;
         // Frames follow the token only in a ring that was saturated before.
         let is_behind = !self.is_saturated && token.aru.min(queue.aru()) < token.seq;
-        let is_lossless = missed == 0 && !is_behind && token.rtr.is_empty() && token.missing.is_none();
-        self.lossless_visits = if is_lossless { self.lossless_visits.saturating_add(1) } else { 0 };
-        self.congestion.report_loss(token, missed, self.seq_prev.since(self.missed_to));
+        let is_lossless =
+            missed == 0 && !is_behind && token.rtr.is_empty() && token.missing.is_none();
+        self.lossless_visits = if is_lossless {
+            self.lossless_visits.saturating_add(1)
+        } else {
+            0
+        };
+        self.congestion
+            .report_loss(token, missed, self.seq_prev.since(self.missed_to));
         let conditions = Conditions {
             token_timeout: common.token_timeout(),
             token_hold: common.settings.token_hold,
@@ -170,12 +183,16 @@ impl Operational {
             self.held = Some(token);
             return self.send_alone(common);
         }
-        let until = self.pacer.forwards_at(common.now, &self.situation(common, &token));
+        let until = self
+            .pacer
+            .forwards_at(common.now, &self.situation(common, &token));
         if until <= common.now {
             return self.pass(common, token);
         }
         let routing = self.relaying.choose(token.seq, self.batch.len());
-        self.batch.drain(..).for_each(|frame| common.send_fresh(routing, frame));
+        self.batch
+            .drain(..)
+            .for_each(|frame| common.send_fresh(routing, frame));
         common.timers.arm(Timer::TokenHold, until);
         self.held = Some(token);
     }
@@ -212,15 +229,19 @@ impl Operational {
         let limits = limits(common);
         let backlog = backlog(common, limits);
         common.stats.on_backlog(backlog);
-        let allowance = self.flow.allowance(token, common.installed.stable, backlog, limits);
-        let room = u32::try_from(self.congestion.room().div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX);
+        let allowance = self
+            .flow
+            .allowance(token, common.installed.stable, backlog, limits);
+        let room =
+            u32::try_from(self.congestion.room().div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX);
         // With two frames, a retransmission is a batch like the original, so that a loss of batches can be found.
         let again_max = Flow::again_max(allowance, backlog, limits).min(room.max(2));
         let again = request_list::serve(common, token, common.installed.ring, again_max);
         self.congestion.on_sent(again as usize * FRAME_BYTES_USUAL);
         let fresh_max = Flow::fresh_max(allowance, again);
         let fresh = self.sequence(common, token, fresh_max, URGENT_MAX);
-        self.flow.settle(token, again + fresh, self::backlog(common, limits));
+        self.flow
+            .settle(token, again + fresh, self::backlog(common, limits));
         again + fresh
     }
 
@@ -228,24 +249,41 @@ impl Operational {
     fn send_more(&mut self, common: &mut Common, token: &mut Token) {
         let limits = limits(common);
         let backlog = backlog(common, limits);
-        let allowance = self.flow.allowance(token, common.installed.stable, backlog, limits);
+        let allowance = self
+            .flow
+            .allowance(token, common.installed.stable, backlog, limits);
         let sent = self.flow.sent();
-        let (fresh_max, urgent_max) = (allowance.saturating_sub(sent), URGENT_MAX.saturating_sub(sent));
+        let (fresh_max, urgent_max) = (
+            allowance.saturating_sub(sent),
+            URGENT_MAX.saturating_sub(sent),
+        );
         let fresh = self.sequence(common, token, fresh_max, urgent_max);
-        self.flow.settle(token, sent + fresh, self::backlog(common, limits));
+        self.flow
+            .settle(token, sent + fresh, self::backlog(common, limits));
         update_aru(common, token);
     }
 
     /// Sequences waiting messages, up to this weight and within the congestion window. Urgent ones may use the
     /// second limit. Returns the weight.
-    fn sequence(&mut self, common: &mut Common, token: &mut Token, fresh_max: u32, urgent_max: u32) -> u32 {
+    fn sequence(
+        &mut self,
+        common: &mut Common,
+        token: &mut Token,
+        fresh_max: u32,
+        urgent_max: u32,
+    ) -> u32 {
         let mut fresh = 0;
         // Retransmissions never take the first frame of a visit from the clients.
-        let has_room =
-            |this: &Self| this.congestion.room() > 0 || !this.pacer.has_sent() && this.batch.is_empty();
-        while (fresh < fresh_max && has_room(self)) || (fresh < urgent_max && common.packer.has_urgent()) {
+        let has_room = |this: &Self| {
+            this.congestion.room() > 0 || !this.pacer.has_sent() && this.batch.is_empty()
+        };
+        while (fresh < fresh_max && has_room(self))
+            || (fresh < urgent_max && common.packer.has_urgent())
+        {
             let before = self.batch.last().map_or(0, Bytes::len);
-            let Some(frame) = sequence_next(common, token, before) else { break };
+            let Some(frame) = sequence_next(common, token, before) else {
+                break;
+            };
             fresh += weight(&frame);
             self.congestion.on_sent(frame.len());
             self.batch.push(frame);
@@ -275,9 +313,13 @@ impl Operational {
         let precede = self.batch.len() - self.following(common);
         let routing = self.relaying.choose(token.seq, self.batch.len());
         let mut batch = self.batch.drain(..);
-        batch.by_ref().take(precede).for_each(|frame| common.send_fresh(routing, frame));
+        batch
+            .by_ref()
+            .take(precede)
+            .for_each(|frame| common.send_fresh(routing, frame));
         let frame = common.build(|out| token.encode(out));
-        self.retransmitter.pass_ordered(common, pace, token.token_seq, token.seq, frame);
+        self.retransmitter
+            .pass_ordered(common, pace, token.token_seq, token.seq, frame);
         batch.for_each(|frame| common.send_fresh(routing, frame));
         self.want_token(common);
     }
@@ -286,12 +328,18 @@ impl Operational {
     fn following(&self, common: &Common) -> usize {
         // Without a backlog, throughput is not the bottleneck. A safe message would wait one rotation longer.
         let is_busy = common.packer.has_sendable() && !common.installed.awaits_stability();
-        if !is_busy || !rules::accelerates(common.installed.terms.accelerated(), common.settings.accelerated)
+        if !is_busy
+            || !rules::accelerates(
+                common.installed.terms.accelerated(),
+                common.settings.accelerated,
+            )
         {
             return 0;
         }
         let frame_bytes = self.batch.last().map_or(usize::MAX, Bytes::len);
-        self.batch.len().min(self.congestion.proven().div_ceil(frame_bytes))
+        self.batch
+            .len()
+            .min(self.congestion.proven().div_ceil(frame_bytes))
     }
 
     /// What the token will do now.
@@ -342,7 +390,9 @@ impl Operational {
 
     /// The token hold is over, or messages were queued, or another member requests the token.
     fn end_hold(&mut self, common: &mut Common) {
-        let Some(mut token) = self.held.take() else { return };
+        let Some(mut token) = self.held.take() else {
+            return;
+        };
         if common.packer.has_sendable() {
             self.idle_visits = 0;
             self.send_more(common, &mut token);
@@ -386,7 +436,10 @@ impl Operational {
         if !common.installed.has_member(from) {
             return self.merge.on_join(common, from, join);
         }
-        let reports_me_failed = join.reach.marked(join.fail).any(|failed| failed == common.me);
+        let reports_me_failed = join
+            .reach
+            .marked(join.fail)
+            .any(|failed| failed == common.me);
         if rules::is_member_followed(reports_me_failed) {
             return Step::gather(GatherCause::Join(from.node));
         }
@@ -417,16 +470,21 @@ impl Operational {
     pub(crate) fn on_peer_up(&mut self, common: &mut Common, peer: Member) -> Step {
         let mut members = common.installed.members.iter().copied();
         match members.find(|member| member.node == peer.node && *member != peer) {
-            Some(earlier) if earlier != common.me => {
-                Step::Gather { cause: GatherCause::Restarted(peer.node), without: Some(earlier) }
-            }
+            Some(earlier) if earlier != common.me => Step::Gather {
+                cause: GatherCause::Restarted(peer.node),
+                without: Some(earlier),
+            },
             _ => self.merge.on_peer(common),
         }
     }
 
     /// A peer is down, or its incarnation has ended. If it is a member, the ring ends with `step`.
     pub(crate) fn on_peer_gone(&mut self, common: &mut Common, peer: Member, step: Step) -> Step {
-        if common.installed.has_member(peer) { step } else { self.merge.on_peer(common) }
+        if common.installed.has_member(peer) {
+            step
+        } else {
+            self.merge.on_peer(common)
+        }
     }
 
     /// How long the token may have been held since its last visit, or may still be held.
@@ -434,14 +492,18 @@ impl Operational {
         // A member that has requested the token, or has sent since, may keep it while it sends steadily.
         let is_taken = self.is_requested() || self.pacer.last().1 != common.me.node;
         let passed_at = self.passed_at.filter(|_| self.comes_back && !is_taken);
-        passed_at.map_or(common.settings.token_hold, |passed_at| passed_at.since(common.visits.last))
+        passed_at.map_or(common.settings.token_hold, |passed_at| {
+            passed_at.since(common.visits.last)
+        })
     }
 
     /// Delivers what this visit has made deliverable, and frees frames that no member can request any more.
     fn settle(&self, common: &mut Common) {
         common.deliver_ready();
         let installed = &mut common.installed;
-        installed.queue.release(rules::freed_up_to(installed.delivered, installed.stable));
+        installed
+            .queue
+            .release(rules::freed_up_to(installed.delivered, installed.stable));
     }
 }
 
@@ -454,7 +516,11 @@ fn sequence_next(common: &mut Common, token: &mut Token, before: usize) -> Optio
     }
     let (head, frame) = common.next_frame(seq, before)?;
     let (ring, guarantee) = (head.ring, head.guarantee);
-    common.trace.note(|| TraceEvent::Sequenced { ring, seq, guarantee });
+    common.trace.note(|| TraceEvent::Sequenced {
+        ring,
+        seq,
+        guarantee,
+    });
     common.stats.sent.count(FrameKind::Regular);
     token.seq = seq;
     common.installed.high_seen = common.installed.high_seen.max(seq);
@@ -480,12 +546,21 @@ fn alone(common: &Common) -> bool {
 
 fn limits(common: &Common) -> FlowLimits {
     let terms = common.installed.terms;
-    FlowLimits::new(terms.window, common.installed.members.len(), common.settings.max_messages)
+    FlowLimits::new(
+        terms.window,
+        common.installed.members.len(),
+        common.settings.max_messages,
+    )
 }
 
 /// The local backlog in frames, capped at what one visit can send. A longer queue must not give this node a larger share
 /// than a node with a shorter queue.
 fn backlog(common: &Common, limits: FlowLimits) -> u32 {
-    let frames = common.packer.queued_bytes().div_ceil(common.frame_bytes().min(FRAME_BYTES_USUAL));
-    u32::try_from(frames).unwrap_or(u32::MAX).min(limits.max_messages)
+    let frames = common
+        .packer
+        .queued_bytes()
+        .div_ceil(common.frame_bytes().min(FRAME_BYTES_USUAL));
+    u32::try_from(frames)
+        .unwrap_or(u32::MAX)
+        .min(limits.max_messages)
 }

@@ -45,7 +45,9 @@ impl Recovery {
     ) -> Self {
         common.timers.disarm(Timer::Join);
         common.timers.disarm(Timer::Consensus);
-        common.timers.arm(Timer::TokenLoss, common.now + common.token_timeout());
+        common
+            .timers
+            .arm(Timer::TokenLoss, common.now + common.token_timeout());
         // Requests in the old ring may have failed for the reason that has ended it.
         common.progress.on_lacking(None);
         let plan = Plan::new(&common.installed, &token);
@@ -63,7 +65,15 @@ impl Recovery {
         }
         commit::pass(common, &mut retransmitter, &mut token);
         let (flaps, early) = (token.flaps.records, SortQueue::default());
-        Self { retransmitter, members, plan, terms, flaps, early, started: false }
+        Self {
+            retransmitter,
+            members,
+            plan,
+            terms,
+            flaps,
+            early,
+            started: false,
+        }
     }
 
     /// The commit token has come back to the representative after its second rotation: all members are in Recovery, and
@@ -75,12 +85,17 @@ impl Recovery {
             return Step::Stay;
         }
         self.started = true;
-        let first = Token { token_seq: self.retransmitter.accepted(), ..Token::first(token.ring) };
+        let first = Token {
+            token_seq: self.retransmitter.accepted(),
+            ..Token::first(token.ring)
+        };
         self.visit(common, first)
     }
 
     pub(crate) fn visit(&mut self, common: &mut Common, mut token: Token) -> Step {
-        common.timers.arm(Timer::TokenLoss, common.now + common.token_timeout());
+        common
+            .timers
+            .arm(Timer::TokenLoss, common.now + common.token_timeout());
         let old_ring = common.installed.ring;
         request_list::serve(common, &mut token, old_ring, common.settings.max_messages);
         let lacking: Vec<_> = self.plan.needs(&common.installed).collect();
@@ -107,7 +122,9 @@ impl Recovery {
     pub(crate) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
         if regular.head.ring == self.retransmitter.ring() {
             let sender = regular.head.sender;
-            if self.members.iter().any(|member| member.node == sender) && self.early.wants(regular.head.seq) {
+            if self.members.iter().any(|member| member.node == sender)
+                && self.early.wants(regular.head.seq)
+            {
                 let (ring, seq) = (regular.head.ring, regular.head.seq);
                 common.trace.note(|| TraceEvent::Held { ring, seq });
                 common.trace.meet(Point::EarlyFrame);
@@ -142,7 +159,15 @@ impl Recovery {
     /// Ends the old configuration and installs the new one. The plan alone decides what is delivered in the old regular
     /// and what in the transitional configuration (Moser et al. 1994).
     pub(crate) fn install(self, common: &mut Common) -> TokenRetransmitter {
-        let Self { retransmitter, members, plan, terms, flaps, early, .. } = self;
+        let Self {
+            retransmitter,
+            members,
+            plan,
+            terms,
+            flaps,
+            early,
+            ..
+        } = self;
         let ring = retransmitter.ring();
         let old = common.installed.ring;
         let mut seq = common.installed.delivered.next();
@@ -179,7 +204,10 @@ impl Recovery {
         }
         common.packer.hold();
         common.formed = true;
-        common.installed = Installed { queue: early, ..Installed::new(ring, members.clone(), terms) };
+        common.installed = Installed {
+            queue: early,
+            ..Installed::new(ring, members.clone(), terms)
+        };
         common.refresh_standing();
         common.configure(Configuration::Regular { ring, members });
         retransmitter
@@ -188,7 +216,9 @@ impl Recovery {
 
 /// What becomes of the frame at `seq` in the transitional configuration, for an observer.
 fn note_passage(common: &mut Common, plan: &Plan, seq: Seq, hole: bool) {
-    let Some(slot) = common.installed.queue.get(seq).filter(|_| plan.has(seq)) else { return };
+    let Some(slot) = common.installed.queue.get(seq).filter(|_| plan.has(seq)) else {
+        return;
+    };
     let (sender, guarantee) = (slot.head.sender, slot.head.guarantee);
     let survives = plan.transitional.iter().any(|member| member.node == sender);
     let point = match (hole, survives, guarantee) {

@@ -35,11 +35,15 @@ const COPIES: u32 = 4;
 /// The ring of `retransmitter` has ended, or will not be formed.
 pub(crate) fn on_ring_end(common: &mut Common, retransmitter: &TokenRetransmitter) {
     let failures = failures(common, retransmitter).saturating_add(1);
-    common.stuck = is_unanswered(common, retransmitter).then_some((retransmitter.successor(), failures));
+    common.stuck =
+        is_unanswered(common, retransmitter).then_some((retransmitter.successor(), failures));
 }
 
 fn failures(common: &Common, retransmitter: &TokenRetransmitter) -> u8 {
-    common.stuck.filter(|(node, _)| *node == retransmitter.successor()).map_or(0, |(_, failures)| failures)
+    common
+        .stuck
+        .filter(|(node, _)| *node == retransmitter.successor())
+        .map_or(0, |(_, failures)| failures)
 }
 
 fn is_unanswered(common: &Common, retransmitter: &TokenRetransmitter) -> bool {
@@ -63,7 +67,12 @@ pub(super) fn on_timeout(
                 separate(
                     common,
                     me,
-                    retransmitter.route().iter().copied().filter(|&member| member != me).collect(),
+                    retransmitter
+                        .route()
+                        .iter()
+                        .copied()
+                        .filter(|&member| member != me)
+                        .collect(),
                 );
             }
             Some(Step::gather(GatherCause::Stalled))
@@ -73,26 +82,47 @@ pub(super) fn on_timeout(
 }
 
 fn retransmit(common: &mut Common, retransmitter: &mut TokenRetransmitter) {
-    let (me, successor) = (common.me, token_retransmitter::successor(retransmitter.route(), common.me));
+    let (me, successor) = (
+        common.me,
+        token_retransmitter::successor(retransmitter.route(), common.me),
+    );
     let reaction = common.token_timeout() / REACTION_DIVISOR;
     if retransmitter.given_up().is_none() {
         retransmitter.resend(common);
-        let needed = if common.reach.is_doubtful(successor.node) { FAILURES_DOUBTFUL } else { 1 };
+        let needed = if common.reach.is_doubtful(successor.node) {
+            FAILURES_DOUBTFUL
+        } else {
+            1
+        };
         if failures(common, retransmitter) < needed {
             return;
         }
         if !is_unanswered(common, retransmitter) {
-            return common.timers.arm_earlier(Timer::TokenRetransmit, common.now + reaction / COPIES);
+            return common
+                .timers
+                .arm_earlier(Timer::TokenRetransmit, common.now + reaction / COPIES);
         }
         retransmitter.give_up();
         separate(common, me, vec![successor]);
         common.timers.arm(Timer::TokenLoss, common.now + reaction);
     }
-    let Some(frame) = retransmitter.given_up() else { return };
-    for other in retransmitter.route().iter().filter(|&&member| member != me && member != successor) {
-        common.send_large(Routing::Redundant, Destination::Node(other.node), frame.clone());
+    let Some(frame) = retransmitter.given_up() else {
+        return;
+    };
+    for other in retransmitter
+        .route()
+        .iter()
+        .filter(|&&member| member != me && member != successor)
+    {
+        common.send_large(
+            Routing::Redundant,
+            Destination::Node(other.node),
+            frame.clone(),
+        );
     }
-    common.timers.arm(Timer::TokenRetransmit, common.now + reaction / COPIES);
+    common
+        .timers
+        .arm(Timer::TokenRetransmit, common.now + reaction / COPIES);
 }
 
 /// `from` has given up a token of the ring of `members` that is being formed, and no later one has arrived here. Returns
@@ -108,15 +138,28 @@ pub(super) fn on_given_up(common: &mut Common, from: Member, members: &[Member])
 
 /// Denies the links to `others`, because the token of `sender` does not reach them.
 fn separate(common: &mut Common, sender: Member, others: Vec<Member>) {
-    others.iter().for_each(|&other| common.reach.set_unresponsive(other));
+    others
+        .iter()
+        .for_each(|&other| common.reach.set_unresponsive(other));
     let lacking = others.iter().map(|other| other.node).collect();
-    common.outputs.push_back(Output::Stalled { seq: None, lacking, holders: vec![sender.node] });
+    common.outputs.push_back(Output::Stalled {
+        seq: None,
+        lacking,
+        holders: vec![sender.node],
+    });
     common.damping.on_stalled(common.now, others);
 }
 
 /// Tells the predecessor that its commit token, which it has repeated, has arrived.
 pub(super) fn acknowledge(common: &mut Common, retransmitter: &TokenRetransmitter, hop: u64) {
-    let ack = TokenAck { ring: retransmitter.ring(), token_seq: hop };
+    let ack = TokenAck {
+        ring: retransmitter.ring(),
+        token_seq: hop,
+    };
     let frame = common.build(|out| ack.encode(out));
-    common.send_over(Routing::Redundant, Destination::Node(retransmitter.predecessor()), frame);
+    common.send_over(
+        Routing::Redundant,
+        Destination::Node(retransmitter.predecessor()),
+        frame,
+    );
 }

@@ -26,7 +26,9 @@ struct Cluster {
 
 fn settings(node_number: u32, nodes: u32, token_ms: u64) -> ExecutiveSettings {
     let ms = Duration::from_millis;
-    let addresses: Vec<_> = (1..=nodes).map(|number| (number, format!("10.0.0.{number}"))).collect();
+    let addresses: Vec<_> = (1..=nodes)
+        .map(|number| (number, format!("10.0.0.{number}")))
+        .collect();
     let peers: Vec<_> = addresses
         .iter()
         .filter(|(number, _)| *number != node_number)
@@ -106,7 +108,9 @@ impl Cluster {
         let mut completion = completion(members);
         completion.ring.nonce = nonce;
         completion.ring.seq = RingSeq(4 * u64::from(nonce));
-        completion.survivors.retain(|member| survivors.contains(&member.node.get()));
+        completion
+            .survivors
+            .retain(|member| survivors.contains(&member.node.get()));
         let mut parts = Vec::new();
         for &number in members {
             self.with(number, |admin, out| {
@@ -116,7 +120,9 @@ impl Cluster {
         }
         for &number in members {
             self.with(number, |admin, out| {
-                parts.iter().for_each(|(sender, part)| admin.stage(*sender, part));
+                parts
+                    .iter()
+                    .for_each(|(sender, part)| admin.stage(*sender, part));
                 admin.activate(at(0), &completion, &mut Map::default(), out);
             });
             self.advance(number);
@@ -143,7 +149,9 @@ impl Cluster {
     /// The checks of all nodes find good files.
     fn find_good(&mut self, check: u64) {
         for number in 1..=3 {
-            self.with(number, |admin, out| admin.handle_checked(CheckId(check), good(number), None, out));
+            self.with(number, |admin, out| {
+                admin.handle_checked(CheckId(check), good(number), None, out)
+            });
         }
     }
 
@@ -153,7 +161,9 @@ impl Cluster {
         self.form(&[1, 2], 2);
         self.order_at(&[1, 2], Effectiveness::Certain);
         for number in [1, 2] {
-            self.with(number, |admin, out| admin.handle_checked(CheckId(2), short(number), None, out));
+            self.with(number, |admin, out| {
+                admin.handle_checked(CheckId(2), short(number), None, out)
+            });
         }
         self.order_at(&[1, 2], Effectiveness::Certain);
         for number in [1, 2] {
@@ -172,8 +182,16 @@ impl Cluster {
 
     /// The daemon of a node has generated a new cluster key for the client.
     fn rotate(&mut self, number: u32, force: bool) {
-        let (now, key) = (self.now, KeyProposal { wrapped: Bytes::from_static(b"a key"), force });
-        self.with(number, |admin, out| admin.handle_key(now, COMMAND, Some(key), out));
+        let (now, key) = (
+            self.now,
+            KeyProposal {
+                wrapped: Bytes::from_static(b"a key"),
+                force,
+            },
+        );
+        self.with(number, |admin, out| {
+            admin.handle_key(now, COMMAND, Some(key), out)
+        });
     }
 
     /// A client of the node replaces the configuration files of all nodes.
@@ -198,7 +216,9 @@ impl Cluster {
         let said: VecDeque<(u32, OrderedMessage)> = self
             .nodes
             .iter_mut()
-            .flat_map(|(&number, (_, out))| out.messages.drain(..).map(move |message| (number, message)))
+            .flat_map(|(&number, (_, out))| {
+                out.messages.drain(..).map(move |message| (number, message))
+            })
             .collect();
         for (sender, message) in said {
             for number in at {
@@ -241,10 +261,18 @@ impl Cluster {
                 Effect::Retire => "retire".to_owned(),
                 Effect::Apply(CheckId(id)) => format!("apply {id}"),
                 Effect::DropCheck(CheckId(id)) => format!("forget {id}"),
-                Effect::Reply { reply: Reply::Cfg(ipc::message::cfg::Reply::Command(_, error)), .. } => {
-                    error.to_string()
-                }
-                Effect::Outcome(_, Err(Error { kind: ErrorKind::Refused, message, .. })) => message,
+                Effect::Reply {
+                    reply: Reply::Cfg(ipc::message::cfg::Reply::Command(_, error)),
+                    ..
+                } => error.to_string(),
+                Effect::Outcome(
+                    _,
+                    Err(Error {
+                        kind: ErrorKind::Refused,
+                        message,
+                        ..
+                    }),
+                ) => message,
                 Effect::Outcome(_, outcome) => cs_error(&outcome).to_string(),
                 other => panic!("{other:?}"),
             })
@@ -263,8 +291,13 @@ impl Cluster {
         self.ask(1);
         self.order();
         for (number, checked) in (1..).zip(found) {
-            assert_eq!(self.take(number).last().map(String::as_str), Some("check 1"));
-            self.with(number, |admin, out| admin.handle_checked(CheckId(1), checked, None, out));
+            assert_eq!(
+                self.take(number).last().map(String::as_str),
+                Some("check 1")
+            );
+            self.with(number, |admin, out| {
+                admin.handle_checked(CheckId(1), checked, None, out)
+            });
         }
     }
 }
@@ -273,7 +306,11 @@ impl Cluster {
 fn where_all_are_good_all_apply_and_the_asker_is_told() {
     let mut cluster = Cluster::new();
     cluster.round([good(1), good(2), good(3)]);
-    assert_eq!(cluster.take(1), [""; 0], "no node applies before all have sent their verdicts");
+    assert_eq!(
+        cluster.take(1),
+        [""; 0],
+        "no node applies before all have sent their verdicts"
+    );
     cluster.order();
     assert_eq!(cluster.take(1), ["apply 1", "CS_OK", "token 2000"]);
     for other in [2, 3] {
@@ -299,14 +336,19 @@ fn a_command_gets_the_reasons_of_each_node() {
     cluster.with(1, |admin, out| start(admin, at(0), Command::Reload, out));
     cluster.order();
     for (number, checked) in [(1, good(1)), (2, bad("no")), (3, bad("nor this"))] {
-        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), checked, None, out));
+        cluster.with(number, |admin, out| {
+            admin.handle_checked(CheckId(1), checked, None, out)
+        });
     }
     cluster.order();
     let Some(Effect::Outcome(COMMAND, Err(error))) = cluster.nodes[&1].1.effects.back() else {
         panic!("no outcome")
     };
     assert_eq!(error.kind, ErrorKind::Rejected);
-    assert_eq!(error.rejections, [(2, vec!["no".to_owned()]), (3, vec!["nor this".to_owned()])].into());
+    assert_eq!(
+        error.rejections,
+        [(2, vec!["no".to_owned()]), (3, vec!["nor this".to_owned()])].into()
+    );
 }
 
 #[test]
@@ -333,13 +375,22 @@ fn a_request_that_a_change_of_the_membership_interrupts_is_repeated() {
     // The verdicts of the earlier round are delivered, too, and do not count.
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     for number in [1, 2] {
-        cluster
-            .with(number, |admin, out| admin.handle_checked(CheckId(1), bad("of the old check"), None, out));
-        cluster.with(number, |admin, out| admin.handle_checked(CheckId(2), good(number), None, out));
+        cluster.with(number, |admin, out| {
+            admin.handle_checked(CheckId(1), bad("of the old check"), None, out)
+        });
+        cluster.with(number, |admin, out| {
+            admin.handle_checked(CheckId(2), good(number), None, out)
+        });
     }
     cluster.order_at(&[1, 2], Effectiveness::Certain);
-    assert_eq!(cluster.take(1), ["check 2", "apply 2", "CS_OK", "token 2000"]);
-    assert_eq!(cluster.take(2), ["forget 1", "check 2", "apply 2", "token 2000"]);
+    assert_eq!(
+        cluster.take(1),
+        ["check 2", "apply 2", "CS_OK", "token 2000"]
+    );
+    assert_eq!(
+        cluster.take(2),
+        ["forget 1", "check 2", "apply 2", "token 2000"]
+    );
 }
 
 #[test]
@@ -350,7 +401,10 @@ fn a_request_that_comes_when_the_configuration_ends_begins_its_round_in_the_next
     assert_eq!(cluster.take(1), [""; 0]);
     cluster.form(&[1, 2], 2);
     cluster.order_at(&[1, 2], Effectiveness::Certain);
-    assert_eq!((cluster.take(1), cluster.take(2)), (vec!["check 1".to_owned()], vec!["check 1".to_owned()]));
+    assert_eq!(
+        (cluster.take(1), cluster.take(2)),
+        (vec!["check 1".to_owned()], vec!["check 1".to_owned()])
+    );
 }
 
 #[test]
@@ -376,7 +430,11 @@ fn requests_that_come_during_a_round_share_the_next_one() {
     cluster.ask(1);
     cluster.ask_as(1, OTHER);
     cluster.ask(1);
-    assert_eq!(cluster.take(1), ["CS_ERR_BUSY"], "one request for each client");
+    assert_eq!(
+        cluster.take(1),
+        ["CS_ERR_BUSY"],
+        "one request for each client"
+    );
     cluster.order();
     // The files are read from here on. What follows may be about newer files.
     cluster.ask(2);
@@ -384,17 +442,37 @@ fn requests_that_come_during_a_round_share_the_next_one() {
     cluster.order();
     cluster.find_good(1);
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1", "apply 1", "CS_OK", "CS_OK", "check 2", "token 2000"]);
-    assert_eq!(cluster.take(2), ["check 1", "apply 1", "check 2", "token 2000"]);
+    assert_eq!(
+        cluster.take(1),
+        [
+            "check 1",
+            "apply 1",
+            "CS_OK",
+            "CS_OK",
+            "check 2",
+            "token 2000"
+        ]
+    );
+    assert_eq!(
+        cluster.take(2),
+        ["check 1", "apply 1", "check 2", "token 2000"]
+    );
     cluster.find_good(2);
     cluster.order();
     assert_eq!(cluster.take(1), ["apply 2", "token 2000"]);
     for asker in [2, 3] {
         let told = cluster.take(asker);
-        assert_eq!(told[told.len() - 3..], ["apply 2", "CS_OK", "token 2000"], "node {asker}");
+        assert_eq!(
+            told[told.len() - 3..],
+            ["apply 2", "CS_OK", "token 2000"],
+            "node {asker}"
+        );
     }
     assert!(
-        cluster.nodes.values().all(|(admin, out)| admin.poll_timeout().is_none() && out.messages.is_empty())
+        cluster
+            .nodes
+            .values()
+            .all(|(admin, out)| admin.poll_timeout().is_none() && out.messages.is_empty())
     );
 }
 
@@ -408,7 +486,10 @@ fn a_client_that_asks_during_its_nodes_round_gets_the_result_of_the_next_one() {
     cluster.order();
     cluster.find_good(2);
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 2", "apply 2", "CS_OK", "token 2000"]);
+    assert_eq!(
+        cluster.take(1),
+        ["check 2", "apply 2", "CS_OK", "token 2000"]
+    );
 }
 
 #[test]
@@ -438,7 +519,10 @@ fn a_list_that_waits_applies_although_the_lowest_node_has_restarted_meanwhile() 
     cluster.form_with(&[1, 2, 3], 2, &[2, 3]);
     cluster.form(&[1, 2], 3);
     cluster.order_at(&[1, 2], Effectiveness::Certain);
-    assert_eq!((cluster.take(1), cluster.take(2)), (vec!["check 1".to_owned()], vec!["check 2".to_owned()]));
+    assert_eq!(
+        (cluster.take(1), cluster.take(2)),
+        (vec!["check 1".to_owned()], vec!["check 2".to_owned()])
+    );
 }
 
 #[test]
@@ -469,26 +553,39 @@ fn a_node_that_cannot_check_in_time_says_so() {
     cluster.ask(1);
     cluster.order();
     for number in [1, 3] {
-        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), good(number), None, out));
+        cluster.with(number, |admin, out| {
+            admin.handle_checked(CheckId(1), good(number), None, out)
+        });
     }
     assert_eq!(cluster.nodes[&2].0.poll_timeout(), Some(at(10_000)));
-    cluster.with(2, |admin, out| admin.handle_timeout(at(10_000), &mut Map::default(), out));
+    cluster.with(2, |admin, out| {
+        admin.handle_timeout(at(10_000), &mut Map::default(), out)
+    });
     // The result of the late check is ignored.
-    cluster.with(2, |admin, out| admin.handle_checked(CheckId(1), good(2), None, out));
+    cluster.with(2, |admin, out| {
+        admin.handle_checked(CheckId(1), good(2), None, out)
+    });
     assert_eq!(cluster.nodes[&2].1.messages.len(), 1);
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1", "forget 1", "CS_ERR_INVALID_PARAM"]);
+    assert_eq!(
+        cluster.take(1),
+        ["check 1", "forget 1", "CS_ERR_INVALID_PARAM"]
+    );
 }
 
 #[test]
 fn a_request_that_is_not_ordered_in_time_is_given_up_and_never_applied() {
     let mut cluster = Cluster::new();
     cluster.ask(1);
-    cluster.with(1, |admin, out| admin.handle_timeout(at(10_000), &mut Map::default(), out));
+    cluster.with(1, |admin, out| {
+        admin.handle_timeout(at(10_000), &mut Map::default(), out)
+    });
     assert_eq!(cluster.take(1), ["CS_ERR_TIMEOUT"]);
     cluster.order();
     for number in [2, 3] {
-        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), good(number), None, out));
+        cluster.with(number, |admin, out| {
+            admin.handle_checked(CheckId(1), good(number), None, out)
+        });
     }
     cluster.order();
     assert_eq!(cluster.take(1), ["forget 1"]);
@@ -527,7 +624,16 @@ fn a_new_cluster_key_has_a_round_of_its_own() {
     cluster.order();
     cluster.find_good(1);
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1 with a key", "apply 1", "CS_OK", "check 2", "token 2000"]);
+    assert_eq!(
+        cluster.take(1),
+        [
+            "check 1 with a key",
+            "apply 1",
+            "CS_OK",
+            "check 2",
+            "token 2000"
+        ]
+    );
     // The request of the other client was sent when the first one of its node was answered.
     cluster.order();
     cluster.find_good(2);
@@ -535,13 +641,19 @@ fn a_new_cluster_key_has_a_round_of_its_own() {
     assert_eq!(cluster.take(1), ["apply 2", "check 3", "token 2000"]);
     cluster.find_good(3);
     cluster.order();
-    assert_eq!(cluster.take(1), ["apply 3", "CS_OK", "check 4 with a key", "token 2000"]);
+    assert_eq!(
+        cluster.take(1),
+        ["apply 3", "CS_OK", "check 4 with a key", "token 2000"]
+    );
     cluster.take(3);
     cluster.find_good(4);
     cluster.order();
     assert_eq!(cluster.take(3), ["apply 4", "CS_OK", "token 2000"]);
     assert!(
-        cluster.nodes.values().all(|(admin, out)| admin.poll_timeout().is_none() && out.messages.is_empty())
+        cluster
+            .nodes
+            .values()
+            .all(|(admin, out)| admin.poll_timeout().is_none() && out.messages.is_empty())
     );
 }
 
@@ -549,14 +661,19 @@ fn a_new_cluster_key_has_a_round_of_its_own() {
 fn a_key_is_not_replaced_while_a_listed_node_is_absent_unless_that_is_allowed() {
     for (force, expected) in [
         (false, ["forget 1", "CS_ERR_INVALID_PARAM"].as_slice()),
-        (true, &["check 1 with a key", "apply 1", "CS_OK", "token 2000"]),
+        (
+            true,
+            &["check 1 with a key", "apply 1", "CS_OK", "token 2000"],
+        ),
     ] {
         let mut cluster = Cluster::new();
         cluster.form(&[1, 2], 2);
         cluster.rotate(1, force);
         cluster.order_at(&[1, 2], Effectiveness::Certain);
         for number in [1, 2] {
-            cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), good(number), None, out));
+            cluster.with(number, |admin, out| {
+                admin.handle_checked(CheckId(1), good(number), None, out)
+            });
         }
         cluster.order_at(&[1, 2], Effectiveness::Certain);
         assert_eq!(cluster.take(1), expected);
@@ -572,10 +689,17 @@ fn a_key_that_a_loss_interrupts_is_not_replaced_without_the_lost_node() {
     cluster.form(&[1, 2], 2);
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     for number in [1, 2] {
-        cluster.with(number, |admin, out| admin.handle_checked(CheckId(2), good(number), None, out));
+        cluster.with(number, |admin, out| {
+            admin.handle_checked(CheckId(2), good(number), None, out)
+        });
     }
     cluster.order_at(&[1, 2], Effectiveness::Certain);
-    let told = ["check 1 with a key", "forget 1", "forget 2", "CS_ERR_INVALID_PARAM"];
+    let told = [
+        "check 1 with a key",
+        "forget 1",
+        "forget 2",
+        "CS_ERR_INVALID_PARAM",
+    ];
     assert_eq!(cluster.take(1), told);
 }
 
@@ -597,11 +721,17 @@ fn a_new_file_reaches_all_nodes_in_a_round_of_its_own() {
     cluster.order();
     cluster.find_good(1);
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1 with a file", "apply 1", "check 2", "token 2000"]);
+    assert_eq!(
+        cluster.take(1),
+        ["check 1 with a file", "apply 1", "check 2", "token 2000"]
+    );
     cluster.find_good(2);
     cluster.order();
     for number in [1, 3] {
-        assert_eq!(cluster.take(number).last().map(String::as_str), Some("token 2000"));
+        assert_eq!(
+            cluster.take(number).last().map(String::as_str),
+            Some("token 2000")
+        );
     }
 }
 
@@ -613,7 +743,10 @@ fn a_new_file_comes_with_the_settings_that_it_is_to_change() {
     let base = settings(1, 3, 1_000).common_digest();
     for (_, out) in cluster.nodes.values() {
         let effect = out.effects.back();
-        assert!(matches!(effect, Some(Effect::CheckFile(_, file, _)) if file.base == base), "{effect:?}");
+        assert!(
+            matches!(effect, Some(Effect::CheckFile(_, file, _)) if file.base == base),
+            "{effect:?}"
+        );
     }
 }
 
@@ -623,7 +756,9 @@ fn removing_node_3() -> Cluster {
     cluster.replace(1);
     cluster.order();
     for (number, checked) in [(1, short(1)), (2, short(2)), (3, Checked::Unlisted)] {
-        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), checked, None, out));
+        cluster.with(number, |admin, out| {
+            admin.handle_checked(CheckId(1), checked, None, out)
+        });
     }
     cluster.order();
     assert_eq!(cluster.take(1), ["check 1 with a file", "keep 1"]);
@@ -650,9 +785,14 @@ fn a_change_that_is_refused_while_a_member_leaves_does_not_keep_that_member_in_t
     cluster.replace(1);
     cluster.order();
     refuse(&mut cluster, 2);
-    cluster.with(3, |admin, out| admin.handle_checked(CheckId(2), good(3), None, out));
+    cluster.with(3, |admin, out| {
+        admin.handle_checked(CheckId(2), good(3), None, out)
+    });
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 2 with a file", "forget 2", "CS_ERR_INVALID_PARAM"]);
+    assert_eq!(
+        cluster.take(1),
+        ["check 2 with a file", "forget 2", "CS_ERR_INVALID_PARAM"]
+    );
     cluster.form(&[1, 2], 2);
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     assert_eq!(cluster.take(1), ["check 3"]);
@@ -684,10 +824,15 @@ fn a_node_whose_clients_want_to_be_asked_is_not_removed() {
     cluster.replace(1);
     cluster.order();
     for (number, checked) in [(1, short(1)), (2, short(2)), (3, Checked::Unlisted)] {
-        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), checked, None, out));
+        cluster.with(number, |admin, out| {
+            admin.handle_checked(CheckId(1), checked, None, out)
+        });
     }
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1 with a file", "forget 1", "CS_ERR_INVALID_PARAM"]);
+    assert_eq!(
+        cluster.take(1),
+        ["check 1 with a file", "forget 1", "CS_ERR_INVALID_PARAM"]
+    );
     assert_eq!(cluster.take(3), ["check 1 with a file", "forget 1"]);
 }
 
@@ -698,9 +843,14 @@ fn a_new_file_does_not_remove_most_of_the_members() {
     cluster.replace(1);
     cluster.order();
     for (number, checked) in [(1, alone), (2, Checked::Unlisted), (3, Checked::Unlisted)] {
-        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), checked, None, out));
+        cluster.with(number, |admin, out| {
+            admin.handle_checked(CheckId(1), checked, None, out)
+        });
     }
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1 with a file", "forget 1", "CS_ERR_INVALID_PARAM"]);
+    assert_eq!(
+        cluster.take(1),
+        ["check 1 with a file", "forget 1", "CS_ERR_INVALID_PARAM"]
+    );
     assert_eq!(cluster.take(2), ["check 1 with a file", "forget 1"]);
 }

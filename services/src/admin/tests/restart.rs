@@ -23,7 +23,11 @@ impl Ring {
             activate(&mut admin, &completion(&[1, 2, 3]));
             admin
         };
-        Self { members: (1..=3).map(member).collect(), now: at(0), delegated: Vec::new() }
+        Self {
+            members: (1..=3).map(member).collect(),
+            now: at(0),
+            delegated: Vec::new(),
+        }
     }
 
     fn member(&mut self, number: u32) -> &mut Admin {
@@ -37,24 +41,44 @@ impl Ring {
         let (mut replies, mut leaving, mut delegated) = (Vec::new(), Vec::new(), Vec::new());
         let mut take = |number: u32, out: Outbox, queue: &mut VecDeque<_>| {
             replies.extend(outcomes(&out).into_iter().map(|outcome| (number, outcome)));
-            let restarts = out.effects.iter().any(|effect| matches!(effect, Effect::Restart));
+            let restarts = out
+                .effects
+                .iter()
+                .any(|effect| matches!(effect, Effect::Restart));
             assert_eq!(restarts, out.leave);
             leaving.extend(restarts.then_some(number));
-            let delegates = out.effects.iter().any(|effect| matches!(effect, Effect::RestartByAgent));
+            let delegates = out
+                .effects
+                .iter()
+                .any(|effect| matches!(effect, Effect::RestartByAgent));
             delegated.extend(delegates.then_some(number));
-            queue.extend(out.messages.into_iter().map(|message| (number, message.head)));
+            queue.extend(
+                out.messages
+                    .into_iter()
+                    .map(|message| (number, message.head)),
+            );
         };
         for &(from, nodeid) in requests {
             let mut out = Outbox::default();
-            start(self.member(from), now, Command::Restart { node: nodeid }, &mut out);
+            start(
+                self.member(from),
+                now,
+                Command::Restart { node: nodeid },
+                &mut out,
+            );
             take(from, out, &mut queue);
         }
         while let Some((from, message)) = queue.pop_front() {
             for number in 1..=3 {
                 let (mut map, mut out) = (Map::default(), Outbox::default());
                 let to = (&mut map, &mut out);
-                let fits =
-                    self.member(number).handle_message(now, node(from), &message, Effectiveness::Certain, to);
+                let fits = self.member(number).handle_message(
+                    now,
+                    node(from),
+                    &message,
+                    Effectiveness::Certain,
+                    to,
+                );
                 assert!(fits);
                 take(number, out, &mut queue);
             }
@@ -66,10 +90,16 @@ impl Ring {
     /// A ring of these members is synchronised; `restarted` has a new incarnation.
     fn form(&mut self, nodes: &[u32], restarted: Option<u32>) {
         let mut ring = completion(nodes);
-        for member in ring.members.iter_mut().filter(|member| Some(member.node.get()) == restarted) {
+        for member in ring
+            .members
+            .iter_mut()
+            .filter(|member| Some(member.node.get()) == restarted)
+        {
             member.boot.0 += 1_000;
         }
-        self.members.iter_mut().for_each(|admin| activate(admin, &ring));
+        self.members
+            .iter_mut()
+            .for_each(|admin| activate(admin, &ring));
     }
 }
 
@@ -77,13 +107,26 @@ impl Ring {
 fn of_two_that_are_requested_at_once_only_the_first_restarts() {
     let mut ring = Ring::new();
     let (replies, leaving) = ring.restart(&[(1, 2), (3, 1)]);
-    assert_eq!((replies, leaving), (vec![(1, Ok(())), (3, Err(ErrorKind::InProgress))], vec![2]));
+    assert_eq!(
+        (replies, leaving),
+        (vec![(1, Ok(())), (3, Err(ErrorKind::InProgress))], vec![2])
+    );
     // Node 2 is away.
     ring.form(&[1, 3], None);
-    assert_eq!(ring.restart(&[(1, 3)]), (vec![(1, Err(ErrorKind::InProgress))], vec![]));
-    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Err(ErrorKind::Refused))], vec![]));
+    assert_eq!(
+        ring.restart(&[(1, 3)]),
+        (vec![(1, Err(ErrorKind::InProgress))], vec![])
+    );
+    assert_eq!(
+        ring.restart(&[(1, 2)]),
+        (vec![(1, Err(ErrorKind::Refused))], vec![])
+    );
     ring.form(&[1, 2, 3], Some(2));
-    assert_eq!(ring.restart(&[(1, 1)]), (vec![(1, Ok(()))], vec![1]), "it may be the program's own node");
+    assert_eq!(
+        ring.restart(&[(1, 1)]),
+        (vec![(1, Ok(()))], vec![1]),
+        "it may be the program's own node"
+    );
 }
 
 #[test]
@@ -101,14 +144,21 @@ fn a_member_that_never_comes_back_is_waited_for_one_minute() {
 fn a_member_that_must_not_stop_or_would_not_come_back_stays() {
     let mut ring = Ring::new();
     ring.member(2).restarts = Restarts::default();
-    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Err(ErrorKind::Refused))], vec![]));
+    assert_eq!(
+        ring.restart(&[(1, 2)]),
+        (vec![(1, Err(ErrorKind::Refused))], vec![])
+    );
     ring.member(3).dependents.trackers = 1;
     assert_eq!(
         ring.restart(&[(1, 3)]),
         (vec![(1, Err(ErrorKind::Refused))], vec![]),
         "pacemaker wants to be asked"
     );
-    assert_eq!(ring.restart(&[(2, 1)]).1, [1], "a refusal keeps no other member from a restart");
+    assert_eq!(
+        ring.restart(&[(2, 1)]).1,
+        [1],
+        "a refusal keeps no other member from a restart"
+    );
 }
 
 #[test]
@@ -116,11 +166,23 @@ fn a_member_with_an_agent_leaves_its_restart_to_it() {
     let mut ring = Ring::new();
     ring.member(2).set_supervisor(Supervisor::Agent);
     let dlm = DlmUse::of(2, [(b"dlm:controld\0".as_slice(), 2)]);
-    for dependents in [Dependents { trackers: 2, ..Dependents::default() }, Dependents { trackers: 1, dlm }] {
+    for dependents in [
+        Dependents {
+            trackers: 2,
+            ..Dependents::default()
+        },
+        Dependents { trackers: 1, dlm },
+    ] {
         ring.member(2).set_dependents(dependents);
-        assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Err(ErrorKind::Refused))], vec![]));
+        assert_eq!(
+            ring.restart(&[(1, 2)]),
+            (vec![(1, Err(ErrorKind::Refused))], vec![])
+        );
     }
-    ring.member(2).set_dependents(Dependents { trackers: 1, ..Dependents::default() });
+    ring.member(2).set_dependents(Dependents {
+        trackers: 1,
+        ..Dependents::default()
+    });
     // The first attempt fails before the daemon stops.
     for _ in 0..2 {
         assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Ok(()))], vec![]));
@@ -136,7 +198,10 @@ fn a_member_with_an_agent_leaves_its_restart_to_it() {
 fn a_member_with_dlm_controld_stays() {
     let mut ring = Ring::new();
     ring.member(2).dependents.dlm = DlmUse::of(2, [(b"dlm:controld\0".as_slice(), 2)]);
-    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Err(ErrorKind::Refused))], vec![]));
+    assert_eq!(
+        ring.restart(&[(1, 2)]),
+        (vec![(1, Err(ErrorKind::Refused))], vec![])
+    );
     ring.member(2).dependents.dlm = DlmUse::default();
     assert_eq!(ring.restart(&[(1, 2)]).1, [2]);
 }
@@ -145,7 +210,10 @@ fn a_member_with_dlm_controld_stays() {
 fn a_member_that_the_others_need_for_quorum_stays() {
     let mut ring = Ring::new();
     ring.member(2).set_needed_for_quorum(|_| true);
-    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Err(ErrorKind::NoQuorum))], vec![]));
+    assert_eq!(
+        ring.restart(&[(1, 2)]),
+        (vec![(1, Err(ErrorKind::NoQuorum))], vec![])
+    );
     ring.member(2).set_needed_for_quorum(|_| false);
     assert_eq!(ring.restart(&[(1, 2)]).1, [2]);
 }
@@ -164,7 +232,14 @@ fn a_client_is_answered_although_the_member_does_not_answer() {
             assert_eq!(admin.poll_timeout(), Some(at(10_000)));
             admin.handle_timeout(at(10_000), &mut map, &mut out);
         }
-        assert_eq!(outcomes(&out), [if leaves { Ok(()) } else { Err(ErrorKind::Failed) }]);
+        assert_eq!(
+            outcomes(&out),
+            [if leaves {
+                Ok(())
+            } else {
+                Err(ErrorKind::Failed)
+            }]
+        );
         assert_eq!(admin.poll_timeout(), None);
     }
 }

@@ -9,7 +9,9 @@ const B: ClientId = ClientId(3);
 /// A service with one client that requests the shutdown and two that track.
 fn tracked() -> Cfg {
     let mut cfg = service();
-    [ASKER, A, B].into_iter().for_each(|client| cfg.connect(client));
+    [ASKER, A, B]
+        .into_iter()
+        .for_each(|client| cfg.connect(client));
     for client in [A, B] {
         assert_eq!(
             errors(&ask(&mut cfg, client, Request::TrackStart { flags: 0 })),
@@ -26,9 +28,10 @@ fn shut(kind: Shutdown) -> Request {
 /// Clients that received a shutdown test, with its flags.
 fn asked(out: &Outbox) -> Vec<(u64, u32)> {
     let asked = |effect: &Effect| match effect {
-        Effect::Notify { client, event: ipc::message::Event::Cfg(Event::ShutdownTest { flags }) } => {
-            Some((client.0, *flags))
-        }
+        Effect::Notify {
+            client,
+            event: ipc::message::Event::Cfg(Event::ShutdownTest { flags }),
+        } => Some((client.0, *flags)),
         _ => None,
     };
     out.effects.iter().filter_map(asked).collect()
@@ -57,7 +60,10 @@ fn the_client_that_asks_is_not_asked_even_if_it_tracks() {
 fn all_clients_that_track_are_asked_and_the_last_yes_stops_the_node() {
     let mut cfg = tracked();
     let out = ask(&mut cfg, ASKER, shut(Shutdown::Request));
-    assert_eq!((asked(&out), errors(&out), out.leave), (vec![(2, 0), (3, 0)], vec![], false));
+    assert_eq!(
+        (asked(&out), errors(&out), out.leave),
+        (vec![(2, 0), (3, 0)], vec![], false)
+    );
     assert!(!reply(&mut cfg, A, true).leave);
     let out = reply(&mut cfg, B, true);
     assert_eq!(errors(&out), [(3, CsError::Ok), (1, CsError::Ok)]);
@@ -66,7 +72,10 @@ fn all_clients_that_track_are_asked_and_the_last_yes_stops_the_node() {
 
 #[test]
 fn one_objection_keeps_the_node_unless_answers_do_not_matter() {
-    for (kind, error) in [(Shutdown::Request, CsError::Busy), (Shutdown::Regardless, CsError::Ok)] {
+    for (kind, error) in [
+        (Shutdown::Request, CsError::Busy),
+        (Shutdown::Regardless, CsError::Ok),
+    ] {
         let mut cfg = tracked();
         let out = ask(&mut cfg, ASKER, shut(kind));
         assert_eq!(asked(&out), [(2, kind as u32), (3, kind as u32)]);
@@ -109,7 +118,10 @@ fn silence_is_a_no_after_the_timeout() {
 fn there_is_one_conversation_at_a_time_and_it_ends_with_the_asker() {
     let mut cfg = tracked();
     ask(&mut cfg, ASKER, shut(Shutdown::Request));
-    assert_eq!(errors(&ask(&mut cfg, CLIENT, shut(Shutdown::Regardless))), [(7, CsError::Exist)]);
+    assert_eq!(
+        errors(&ask(&mut cfg, CLIENT, shut(Shutdown::Regardless))),
+        [(7, CsError::Exist)]
+    );
     let mut out = Outbox::default();
     cfg.disconnect(at(0), ASKER, &mut out);
     assert!(out.effects.is_empty() && !out.leave);
@@ -123,7 +135,10 @@ fn an_immediate_shutdown_asks_no_client() {
     let mut cfg = tracked();
     ask(&mut cfg, ASKER, shut(Shutdown::Request));
     let out = ask(&mut cfg, CLIENT, shut(Shutdown::Immediate));
-    assert_eq!((asked(&out), errors(&out)), (vec![], vec![(7, CsError::Ok)]));
+    assert_eq!(
+        (asked(&out), errors(&out)),
+        (vec![], vec![(7, CsError::Ok)])
+    );
     assert!(out.leave);
 }
 
@@ -131,5 +146,8 @@ fn an_immediate_shutdown_asks_no_client() {
 fn a_shutdown_of_no_kind_is_refused() {
     let mut cfg = service();
     let out = ask(&mut cfg, CLIENT, Request::TryShutdown { flags: 3 });
-    assert_eq!((errors(&out), out.leave), (vec![(7, CsError::InvalidParam)], false));
+    assert_eq!(
+        (errors(&out), out.leave),
+        (vec![(7, CsError::InvalidParam)], false)
+    );
 }

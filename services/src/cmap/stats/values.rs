@@ -40,11 +40,18 @@ impl SocketStats {
     /// The links of this node; link 0 if nothing is known.
     fn own_links(&self) -> impl Iterator<Item = (LinkId, bool)> {
         let unknown = self.links.is_empty().then_some((LinkId::default(), true));
-        self.links.iter().map(|(&link, &is_open)| (link, is_open)).chain(unknown)
+        self.links
+            .iter()
+            .map(|(&link, &is_open)| (link, is_open))
+            .chain(unknown)
     }
 
     fn unsent(&self, to: LinkAddress) -> u64 {
-        self.unsent.iter().filter(|(address, _)| *address == to).map(|(_, count)| count).sum()
+        self.unsent
+            .iter()
+            .filter(|(address, _)| *address == to)
+            .map(|(_, count)| count)
+            .sum()
     }
 }
 
@@ -100,16 +107,35 @@ impl StatsSnapshot {
             ("recovery_entered", stats.recovery_entered),
             ("recovery_token_lost", stats.recovery_token_lost),
             ("consensus_timeouts", stats.consensus_timeouts),
-            ("rx_msg_dropped", malformed.wrapping_add(node.links.stats().dropped.total())),
+            (
+                "rx_msg_dropped",
+                malformed.wrapping_add(node.links.stats().dropped.total()),
+            ),
         ] {
             self.count("stats.srp", name, count);
         }
         let since_token = stats.token_at.map_or(0, |at| milliseconds(now.since(at)));
-        self.value("stats.srp", "time_since_token_last_received", u64::from(since_token));
+        self.value(
+            "stats.srp",
+            "time_since_token_last_received",
+            u64::from(since_token),
+        );
         self.value("stats.srp", "continuous_gather", stats.gathers_in_a_row);
-        self.value("stats.srp", "mtt_rx_token", milliseconds(stats.token_interval));
-        self.value("stats.srp", "avg_token_workload", milliseconds(stats.token_held));
-        self.value("stats.srp", "avg_backlog_calc", stats.backlog_sixteenths / 16);
+        self.value(
+            "stats.srp",
+            "mtt_rx_token",
+            milliseconds(stats.token_interval),
+        );
+        self.value(
+            "stats.srp",
+            "avg_token_workload",
+            milliseconds(stats.token_held),
+        );
+        self.value(
+            "stats.srp",
+            "avg_backlog_calc",
+            stats.backlog_sixteenths / 16,
+        );
         self.value("stats.srp", "firewall_enabled_or_nic_failure", 0u8);
         let (room, queued) = node.ring.queue_frames();
         let waiting = queued.saturating_add(node.waiting_bytes.div_ceil(node.ring.frame_bytes()));
@@ -127,7 +153,10 @@ impl StatsSnapshot {
         }
         for link in links.links() {
             let prefix = &format!("stats.knet.node{}.link{}", link.node, link.link);
-            let to = LinkAddress { link: link.link, address: link.address };
+            let to = LinkAddress {
+                link: link.link,
+                address: link.address,
+            };
             self.link(
                 prefix,
                 link.is_connected,
@@ -137,13 +166,19 @@ impl StatsSnapshot {
             );
             self.quality(prefix, now, &link);
         }
-        let (sent, received) = (links.stats().sent.datagrams, links.stats().received.datagrams);
+        let (sent, received) = (
+            links.stats().sent.datagrams,
+            links.stats().received.datagrams,
+        );
         let sealed = |count: u64| if links.is_protected() { count } else { 0 };
         let overhead = sealed(sent).wrapping_mul(protocol::crypto::OVERHEAD_BYTES as u64);
         for (name, count) in [
             ("tx_crypt_packets", sealed(sent)),
             ("tx_crypt_byte_overhead", overhead),
-            ("rx_crypt_packets", sealed(received.wrapping_sub(links.stats().dropped.total()))),
+            (
+                "rx_crypt_packets",
+                sealed(received.wrapping_sub(links.stats().dropped.total())),
+            ),
             ("tx_uncompressed_packets", sent),
             ("tx_compressed_packets", 0),
             ("rx_compressed_packets", 0),
@@ -153,17 +188,32 @@ impl StatsSnapshot {
     }
 
     /// Adds all keys that corosync has for a link. `unsent`: the number of datagrams that the system has refused to send.
-    fn link(&mut self, prefix: &str, connected: bool, mtu: u32, status: Option<&LinkStatus>, unsent: u64) {
+    fn link(
+        &mut self,
+        prefix: &str,
+        connected: bool,
+        mtu: u32,
+        status: Option<&LinkStatus>,
+        unsent: u64,
+    ) {
         let traffic = status.map(|link| link.traffic).unwrap_or_default();
         self.value(prefix, "enabled", 1u8);
         self.value(prefix, "connected", u8::from(connected));
         self.value(prefix, "mtu", mtu);
         self.count32(prefix, "up_count", traffic.ups);
         self.count32(prefix, "down_count", traffic.downs);
-        self.value(prefix, "latency_min", microseconds(traffic.latency_min.unwrap_or_default()));
+        self.value(
+            prefix,
+            "latency_min",
+            microseconds(traffic.latency_min.unwrap_or_default()),
+        );
         self.value(prefix, "latency_max", microseconds(traffic.latency_max));
         let srtt = status.and_then(|link| link.srtt);
-        self.value(prefix, "latency_ave", microseconds(srtt.unwrap_or_default()));
+        self.value(
+            prefix,
+            "latency_ave",
+            microseconds(srtt.unwrap_or_default()),
+        );
         self.count32(prefix, "latency_samples", traffic.latency_samples);
         for (name, count) in [
             ("tx_data", traffic.sent_frames),
@@ -185,7 +235,11 @@ impl StatsSnapshot {
         self.count(prefix, "tx_total_errors", unsent);
         self.count(prefix, "rx_total_retries", 0);
         for kind in ["data", "ping", "pong", "pmtu"] {
-            let errors = if kind == "data" { u32::try_from(unsent).unwrap_or(u32::MAX) } else { 0 };
+            let errors = if kind == "data" {
+                u32::try_from(unsent).unwrap_or(u32::MAX)
+            } else {
+                0
+            };
             self.count32(prefix, &format!("tx_{kind}_errors"), errors);
             self.count32(prefix, &format!("tx_{kind}_retries"), 0);
         }
@@ -205,7 +259,11 @@ impl StatsSnapshot {
         self.value(prefix, "rx_lost_percent", link.lost_from_percent);
         self.value(prefix, "tx_lost_percent", link.lost_to_percent);
         let seconds = now.since(link.since).as_secs();
-        self.value(prefix, "state_seconds", u32::try_from(seconds).unwrap_or(u32::MAX));
+        self.value(
+            prefix,
+            "state_seconds",
+            u32::try_from(seconds).unwrap_or(u32::MAX),
+        );
     }
 
     /// Adds `stats.ipcs`.
@@ -233,7 +291,9 @@ impl StatsSnapshot {
         self.count(prefix, "flow_control_count", client.holds);
         self.value(prefix, "queueing", i32::from(client.queued_events > 0));
         self.value(prefix, "queued", client.queued_events);
-        let sent = client.events.saturating_sub(u64::from(client.queued_events));
+        let sent = client
+            .events
+            .saturating_sub(u64::from(client.queued_events));
         self.count32(prefix, "sent", u32::try_from(sent).unwrap_or(u32::MAX));
     }
 
@@ -246,21 +306,33 @@ impl StatsSnapshot {
     }
 
     fn value(&mut self, prefix: &str, name: &str, value: impl Into<Value>) {
-        self.0.insert(well_known::built(format!("{prefix}.{name}")), Stat::Value(value.into()));
+        self.0.insert(
+            well_known::built(format!("{prefix}.{name}")),
+            Stat::Value(value.into()),
+        );
     }
 
     fn count(&mut self, prefix: &str, name: &str, count: u64) {
-        self.0.insert(well_known::built(format!("{prefix}.{name}")), Stat::Count(count));
+        self.0.insert(
+            well_known::built(format!("{prefix}.{name}")),
+            Stat::Count(count),
+        );
     }
 
     fn count32(&mut self, prefix: &str, name: &str, count: u32) {
-        self.0.insert(well_known::built(format!("{prefix}.{name}")), Stat::Count32(count));
+        self.0.insert(
+            well_known::built(format!("{prefix}.{name}")),
+            Stat::Count32(count),
+        );
     }
 }
 
 /// The prefix of the keys of a client's connection, without the last dot.
 pub(super) fn connection(client: &ClientStats) -> String {
-    format!("stats.ipcs.service{}.{}.{:#x}", client.service as u8, client.pid, client.client.0)
+    format!(
+        "stats.ipcs.service{}.{}.{:#x}",
+        client.service as u8, client.pid, client.client.0
+    )
 }
 
 fn milliseconds(duration: Duration) -> u32 {

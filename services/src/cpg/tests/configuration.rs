@@ -6,7 +6,13 @@ use super::*;
 fn lost_nodes_are_one_event_for_each_group_and_before_the_ring() {
     let mut bus = Bus::ring_of(&[1, 2, 3]);
     let (g, h) = (bus.member(1, "g", 10), bus.member(1, "h", 11));
-    for (node, name, pid) in [(2, "g", 20), (2, "g", 21), (3, "g", 30), (3, "h", 31), (2, "i", 22)] {
+    for (node, name, pid) in [
+        (2, "g", 20),
+        (2, "g", 21),
+        (3, "g", 30),
+        (3, "h", 31),
+        (2, "i", 22),
+    ] {
         bus.member(node, name, pid);
     }
     let idle = bus.connect(1);
@@ -16,9 +22,19 @@ fn lost_nodes_are_one_event_for_each_group_and_before_the_ring() {
     bus.form(&[1]);
     assert_eq!(bus.told(g), NONE, "nothing before the end of the sync");
     bus.settle();
-    assert_eq!(bus.told(g), ["g 1.10 -2.20 nodedown -2.21 nodedown -3.30 nodedown", "ring 1.8 [1]"]);
+    assert_eq!(
+        bus.told(g),
+        [
+            "g 1.10 -2.20 nodedown -2.21 nodedown -3.30 nodedown",
+            "ring 1.8 [1]"
+        ]
+    );
     assert_eq!(bus.told(h), ["h 1.11 -3.31 nodedown", "ring 1.8 [1]"]);
-    assert_eq!(bus.told(idle), ["ring 1.8 [1]"], "every client hears of the ring");
+    assert_eq!(
+        bus.told(idle),
+        ["ring 1.8 [1]"],
+        "every client hears of the ring"
+    );
     assert_eq!(bus.members(idle, "i"), []);
 }
 
@@ -33,8 +49,17 @@ fn a_merge_brings_one_event_for_each_group_on_each_side() {
     bus.forget();
     bus.form(&[1, 2]);
     bus.settle();
-    assert_eq!(bus.told(a), ["g 1.10 2.20 2.21 +2.20 nodeup +2.21 nodeup", "ring 1.10 [1, 2]"]);
-    assert_eq!(bus.told(b), ["g 1.10 2.20 2.21 +1.10 nodeup", "ring 1.10 [1, 2]"]);
+    assert_eq!(
+        bus.told(a),
+        [
+            "g 1.10 2.20 2.21 +2.20 nodeup +2.21 nodeup",
+            "ring 1.10 [1, 2]"
+        ]
+    );
+    assert_eq!(
+        bus.told(b),
+        ["g 1.10 2.20 2.21 +1.10 nodeup", "ring 1.10 [1, 2]"]
+    );
 }
 
 #[test]
@@ -46,8 +71,20 @@ fn a_partition_with_changes_on_both_sides_merges_into_what_is_true() {
     bus.form(&[1, 2]);
     bus.form(&[3, 4]);
     bus.settle();
-    assert_eq!(bus.told(a), ["g 1.10 2.20 -3.30 nodedown -4.40 nodedown", "ring 1.8 [1, 2]"]);
-    assert_eq!(bus.told(d), ["g 3.30 4.40 -1.10 nodedown -2.20 nodedown", "ring 3.c [3, 4]"]);
+    assert_eq!(
+        bus.told(a),
+        [
+            "g 1.10 2.20 -3.30 nodedown -4.40 nodedown",
+            "ring 1.8 [1, 2]"
+        ]
+    );
+    assert_eq!(
+        bus.told(d),
+        [
+            "g 3.30 4.40 -1.10 nodedown -2.20 nodedown",
+            "ring 3.c [3, 4]"
+        ]
+    );
 
     // While the sides are apart, one process disconnects, one leaves and one joins.
     bus.gone(b);
@@ -57,8 +94,17 @@ fn a_partition_with_changes_on_both_sides_merges_into_what_is_true() {
     bus.forget();
     bus.form(&[1, 2, 3, 4]);
     bus.settle();
-    assert_eq!(bus.told(a), ["g 1.10 4.40 4.41 +4.40 nodeup +4.41 nodeup", "ring 1.10 [1, 2, 3, 4]"]);
-    assert_eq!(bus.told(d), ["g 1.10 4.40 4.41 +1.10 nodeup", "ring 1.10 [1, 2, 3, 4]"]);
+    assert_eq!(
+        bus.told(a),
+        [
+            "g 1.10 4.40 4.41 +4.40 nodeup +4.41 nodeup",
+            "ring 1.10 [1, 2, 3, 4]"
+        ]
+    );
+    assert_eq!(
+        bus.told(d),
+        ["g 1.10 4.40 4.41 +1.10 nodeup", "ring 1.10 [1, 2, 3, 4]"]
+    );
 }
 
 #[test]
@@ -82,7 +128,10 @@ fn a_node_that_comes_straight_from_the_old_ring_sees_the_others_go_and_come() {
             "ring 1.c [1, 2]"
         ]
     );
-    assert_eq!(bus.told(b), ["g 1.10 2.20 2.21 +1.10 nodeup", "ring 1.c [1, 2]"]);
+    assert_eq!(
+        bus.told(b),
+        ["g 1.10 2.20 2.21 +1.10 nodeup", "ring 1.c [1, 2]"]
+    );
 }
 
 #[test]
@@ -96,7 +145,14 @@ fn a_restarted_node_is_another_one_even_if_the_restart_was_not_noticed() {
     assert_eq!(bus.join(reborn, "g", 20), CsError::Ok);
     bus.form(&[1, 2]);
     bus.settle();
-    assert_eq!(bus.told(a), ["g 1.10 -2.20 nodedown", "ring 1.8 [1, 2]", "g 1.10 2.20 +2.20 join"]);
+    assert_eq!(
+        bus.told(a),
+        [
+            "g 1.10 -2.20 nodedown",
+            "ring 1.8 [1, 2]",
+            "g 1.10 2.20 +2.20 join"
+        ]
+    );
 }
 
 #[test]
@@ -110,7 +166,14 @@ fn a_process_that_joins_and_ends_during_a_sync_leaves_no_ghost() {
     assert_eq!(bus.join(short, "g", 20), CsError::Ok);
     bus.gone(short);
     bus.settle();
-    assert_eq!(bus.told(a), ["ring 1.8 [1, 2]", "g 1.10 2.20 +2.20 join", "g 1.10 -2.20 procdown"]);
+    assert_eq!(
+        bus.told(a),
+        [
+            "ring 1.8 [1, 2]",
+            "g 1.10 2.20 +2.20 join",
+            "g 1.10 -2.20 procdown"
+        ]
+    );
     assert_eq!(bus.members(a, "g"), [(1, 10)]);
 }
 
@@ -146,7 +209,10 @@ fn an_aborted_round_loses_no_change() {
     assert!(bus.order(1));
     bus.form(&[1]);
     bus.settle();
-    assert_eq!(bus.told(a), ["g 1.10 -2.20 nodedown -3.30 nodedown", "ring 1.c [1]"]);
+    assert_eq!(
+        bus.told(a),
+        ["g 1.10 -2.20 nodedown -3.30 nodedown", "ring 1.c [1]"]
+    );
 }
 
 #[test]
@@ -160,7 +226,11 @@ fn messages_queued_before_a_configuration_are_delivered_behind_its_sync() {
     bus.start(3);
     bus.form(&[1, 2, 3]);
     bus.settle();
-    let expected = ["ring 1.8 [1, 2, 3]", "g 1.10: queued", "g 1.10 2.20 2.21 +2.21 join"];
+    let expected = [
+        "ring 1.8 [1, 2, 3]",
+        "g 1.10: queued",
+        "g 1.10 2.20 2.21 +2.21 join",
+    ];
     assert_eq!(bus.told(a), expected);
     assert_eq!(bus.told(b), expected);
 }
@@ -171,7 +241,13 @@ fn a_clients_message_that_is_ordered_within_a_sync_is_dropped() {
     let (a, b) = (bus.member(1, "g", 10), bus.member(2, "g", 20));
     bus.forget();
     bus.multicast(b, "too early");
-    let message = bus.nodes.get_mut(&2).expect("it runs").client.pop_front().expect("just sent");
+    let message = bus
+        .nodes
+        .get_mut(&2)
+        .expect("it runs")
+        .client
+        .pop_front()
+        .expect("just sent");
     bus.form(&[1, 2]);
     bus.deliver(2, [message.head, message.body].concat().into());
     bus.settle();
@@ -188,11 +264,23 @@ fn processes_that_their_node_no_longer_reports_are_down() {
     let c = bus.member(3, "g", 30);
     bus.forget();
     bus.form(&[1, 2, 3]);
-    let spoilt = bus.nodes.get_mut(&2).expect("it runs").sync.pop_front().expect("a part");
+    let spoilt = bus
+        .nodes
+        .get_mut(&2)
+        .expect("it runs")
+        .sync
+        .pop_front()
+        .expect("a part");
     assert!(!spoilt.body.is_empty());
     bus.settle();
-    assert_eq!(bus.told(a), ["g 1.10 3.30 -2.20 procdown", "ring 1.8 [1, 2, 3]"]);
-    assert_eq!(bus.told(c), ["g 1.10 3.30 -2.20 procdown", "ring 1.8 [1, 2, 3]"]);
+    assert_eq!(
+        bus.told(a),
+        ["g 1.10 3.30 -2.20 procdown", "ring 1.8 [1, 2, 3]"]
+    );
+    assert_eq!(
+        bus.told(c),
+        ["g 1.10 3.30 -2.20 procdown", "ring 1.8 [1, 2, 3]"]
+    );
 }
 
 #[test]
@@ -214,7 +302,11 @@ fn a_node_that_stops_takes_its_clients_along_in_order() {
 fn a_client_from_before_the_first_ring_is_told_the_same_as_one_that_connects_in_it() {
     let mut bus = Bus::ring_of(&[1]);
     bus.start(2);
-    let join = |pid| Request::Join { group: group("g"), pid, flags: JOIN_INITIAL_TOTEM_CONF };
+    let join = |pid| Request::Join {
+        group: group("g"),
+        pid,
+        flags: JOIN_INITIAL_TOTEM_CONF,
+    };
     let early = bus.connect(2);
     assert_eq!(bus.call(early, join(20)), Reply::Join(CsError::Ok));
     bus.form(&[1, 2]);
@@ -222,6 +314,16 @@ fn a_client_from_before_the_first_ring_is_told_the_same_as_one_that_connects_in_
     let late = bus.connect(2);
     assert_eq!(bus.call(late, join(21)), Reply::Join(CsError::Ok));
     bus.settle();
-    assert_eq!(bus.told(early), ["g 2.20 +2.20 join", "ring 1.8 [1, 2]", "g 2.20 2.21 +2.21 join"]);
-    assert_eq!(bus.told(late), ["g 2.20 2.21 +2.21 join", "ring 1.8 [1, 2]"]);
+    assert_eq!(
+        bus.told(early),
+        [
+            "g 2.20 +2.20 join",
+            "ring 1.8 [1, 2]",
+            "g 2.20 2.21 +2.21 join"
+        ]
+    );
+    assert_eq!(
+        bus.told(late),
+        ["g 2.20 2.21 +2.21 join", "ring 1.8 [1, 2]"]
+    );
 }

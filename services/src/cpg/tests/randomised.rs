@@ -36,7 +36,8 @@ fn act() -> impl Strategy<Value = Act> {
 
 /// Puts the nodes into one ring or two, according to the bits of `sides`.
 fn form(bus: &mut Bus, sides: u8) {
-    let (left, right): (Vec<u32>, Vec<u32>) = NODES.iter().partition(|&&node| sides >> node & 1 == 1);
+    let (left, right): (Vec<u32>, Vec<u32>) =
+        NODES.iter().partition(|&&node| sides >> node & 1 == 1);
     for side in [left, right] {
         if !side.is_empty() {
             bus.form(&side);
@@ -88,13 +89,27 @@ fn run(acts: Vec<Act>) {
     for name in ["n0", "n1"] {
         let probe = NODES.map(|node| bus.connect(node));
         let views = probe.map(|client| bus.members(client, name));
-        assert!(views.iter().all(|view| *view == views[0]), "all nodes know the same: {views:?}");
-        let truth: BTreeSet<(u32, u32)> = NODES.iter().flat_map(|node| bus.truth(*node, name)).collect();
-        assert!(views[0].iter().copied().eq(truth.clone()), "{:?} is not {truth:?}", views[0]);
+        assert!(
+            views.iter().all(|view| *view == views[0]),
+            "all nodes know the same: {views:?}"
+        );
+        let truth: BTreeSet<(u32, u32)> = NODES
+            .iter()
+            .flat_map(|node| bus.truth(*node, name))
+            .collect();
+        assert!(
+            views[0].iter().copied().eq(truth.clone()),
+            "{:?} is not {truth:?}",
+            views[0]
+        );
     }
     for watcher in watchers {
         if let Some(view) = bus.view(watcher) {
-            assert_eq!(view, bus.members(watcher, "n0"), "what {watcher:?} was told adds up");
+            assert_eq!(
+                view,
+                bus.members(watcher, "n0"),
+                "what {watcher:?} was told adds up"
+            );
         }
     }
 }

@@ -22,11 +22,17 @@ fn a_group_of_three_hundred_is_whole_although_events_list_only_128() {
         .events(watcher)
         .iter()
         .filter_map(|event| match event {
-            Event::ConfigurationChange { left, members, .. } if members.len() == 1 => Some(left.len()),
+            Event::ConfigurationChange { left, members, .. } if members.len() == 1 => {
+                Some(left.len())
+            }
             _ => None,
         })
         .collect();
-    assert_eq!(lengths, [128, 128, 44], "all are told, in as many events as it takes");
+    assert_eq!(
+        lengths,
+        [128, 128, 44],
+        "all are told, in as many events as it takes"
+    );
     assert_eq!(bus.members(watcher, "g"), [(1, 0)]);
 
     bus.form(&[1, 2]);
@@ -49,29 +55,64 @@ fn a_membership_answer_has_at_most_384_entries() {
 fn questions_are_answered_from_this_nodes_view() {
     let mut bus = Bus::ring_of(&[1, 2]);
     let a = bus.connect(2);
-    assert_eq!(bus.call(a, Request::LocalGet), Reply::LocalGet { nodeid: 2 });
+    assert_eq!(
+        bus.call(a, Request::LocalGet),
+        Reply::LocalGet { nodeid: 2 }
+    );
     assert_eq!(bus.members(a, "empty"), []);
-    assert_eq!(bus.call(a, Request::MembershipGet { group: None }), Reply::MembershipGet(vec![]));
+    assert_eq!(
+        bus.call(a, Request::MembershipGet { group: None }),
+        Reply::MembershipGet(vec![])
+    );
 }
 
 #[test]
 fn iterations_belong_to_their_connection_and_are_bounded() {
     let mut bus = Bus::ring_of(&[1]);
     let (a, b) = (bus.member(1, "g", 10), bus.connect(1));
-    let initialize = |kind| Request::IterationInitialize { group: group("g"), kind };
-    let Reply::IterationInitialize(Ok(handle)) = bus.call(a, initialize(Some(IterationKind::All))) else {
+    let initialize = |kind| Request::IterationInitialize {
+        group: group("g"),
+        kind,
+    };
+    let Reply::IterationInitialize(Ok(handle)) = bus.call(a, initialize(Some(IterationKind::All)))
+    else {
         panic!("there is room");
     };
     let next = Request::IterationNext { handle };
-    assert_eq!(bus.call(b, next.clone()), Reply::IterationNext(Err(CsError::Library)));
-    let address = Address { nodeid: 1, pid: 10, reason: Reason::Undefined };
-    assert_eq!(bus.call(a, next.clone()), Reply::IterationNext(Ok((group("g").expect("short"), address))));
-    assert_eq!(bus.call(a, next.clone()), Reply::IterationNext(Err(CsError::NoSections)));
+    assert_eq!(
+        bus.call(b, next.clone()),
+        Reply::IterationNext(Err(CsError::Library))
+    );
+    let address = Address {
+        nodeid: 1,
+        pid: 10,
+        reason: Reason::Undefined,
+    };
+    assert_eq!(
+        bus.call(a, next.clone()),
+        Reply::IterationNext(Ok((group("g").expect("short"), address)))
+    );
+    assert_eq!(
+        bus.call(a, next.clone()),
+        Reply::IterationNext(Err(CsError::NoSections))
+    );
     let finalize = Request::IterationFinalize { handle };
-    assert_eq!(bus.call(a, finalize.clone()), Reply::IterationFinalize(CsError::Ok));
-    assert_eq!(bus.call(a, finalize), Reply::IterationFinalize(CsError::Library));
-    assert_eq!(bus.call(a, next), Reply::IterationNext(Err(CsError::Library)));
-    assert_eq!(bus.call(a, initialize(None)), Reply::IterationInitialize(Err(CsError::InvalidParam)));
+    assert_eq!(
+        bus.call(a, finalize.clone()),
+        Reply::IterationFinalize(CsError::Ok)
+    );
+    assert_eq!(
+        bus.call(a, finalize),
+        Reply::IterationFinalize(CsError::Library)
+    );
+    assert_eq!(
+        bus.call(a, next),
+        Reply::IterationNext(Err(CsError::Library))
+    );
+    assert_eq!(
+        bus.call(a, initialize(None)),
+        Reply::IterationInitialize(Err(CsError::InvalidParam))
+    );
 
     for _ in 0..iteration::ITERATIONS_MAX {
         assert!(matches!(
@@ -98,7 +139,11 @@ fn an_unknown_request_to_any_service_is_not_supported_and_the_client_stays() {
         else {
             panic!("{service} would disconnect the client");
         };
-        assert_eq!(bus.request(client, request), Some(AnyReply::Refused(CsError::NotSupported)), "{service}");
+        assert_eq!(
+            bus.request(client, request),
+            Some(AnyReply::Refused(CsError::NotSupported)),
+            "{service}"
+        );
         assert!(!bus.is_disconnected(client), "{service}");
     }
 }

@@ -6,7 +6,15 @@ use super::*;
 use crate::{bus::Client, node::effect::ClientProcess};
 
 fn unprivileged(bus: &mut Bus) -> Client {
-    bus.connect_as(1, Service::Cpg, ClientProcess { pid: 4711, uid: 1000, gid: 1000 })
+    bus.connect_as(
+        1,
+        Service::Cpg,
+        ClientProcess {
+            pid: 4711,
+            uid: 1000,
+            gid: 1000,
+        },
+    )
 }
 
 #[test]
@@ -28,19 +36,34 @@ fn unprivileged_clients_cannot_announce_a_message_that_exhausts_memory() {
     assert_eq!(bus.join(unprivileged, "g", 4711), CsError::Ok);
     bus.settle();
     let mut send = |client, bytes| bus.call(client, fragment(Fragment::First, bytes, ""));
-    assert_eq!(send(unprivileged, u32::MAX), Reply::PartialMulticast(CsError::TooBig));
-    assert_eq!(send(unprivileged, UNPRIVILEGED_MESSAGE_BYTES_MAX), Reply::PartialMulticast(CsError::Ok));
+    assert_eq!(
+        send(unprivileged, u32::MAX),
+        Reply::PartialMulticast(CsError::TooBig)
+    );
+    assert_eq!(
+        send(unprivileged, UNPRIVILEGED_MESSAGE_BYTES_MAX),
+        Reply::PartialMulticast(CsError::Ok)
+    );
 }
 
 #[test]
 fn more_connections_give_an_unprivileged_user_no_more_iterations() {
     let mut bus = Bus::ring_of(&[1]);
     let open = |bus: &mut Bus, client| {
-        let request = Request::IterationInitialize { group: None, kind: Some(IterationKind::All) };
+        let request = Request::IterationInitialize {
+            group: None,
+            kind: Some(IterationKind::All),
+        };
         matches!(bus.call(client, request), Reply::IterationInitialize(Ok(_)))
     };
     let clients: Vec<Client> = (0..64).map(|_| unprivileged(&mut bus)).collect();
-    assert_eq!(clients.into_iter().filter(|client| open(&mut bus, *client)).count(), ITERATIONS_MAX);
+    assert_eq!(
+        clients
+            .into_iter()
+            .filter(|client| open(&mut bus, *client))
+            .count(),
+        ITERATIONS_MAX
+    );
     let root = bus.connect(1);
     assert!(open(&mut bus, root));
 }

@@ -7,13 +7,20 @@ use super::*;
 
 const CLIENT: ClientId = ClientId(90);
 /// A user for each right.
-const USERS: [(Right, u32); 3] = [(Right::Read, 1001), (Right::Use, 1002), (Right::Manage, 1003)];
+const USERS: [(Right, u32); 3] = [
+    (Right::Read, 1001),
+    (Right::Use, 1002),
+    (Right::Manage, 1003),
+];
 const PACEMAKER_GID: u32 = 190;
 
 /// Entries of cmap that give users these rights.
 fn entries(users: &[(Right, u32)]) -> Vec<(Key, Value)> {
     let key = |uid| Key::new(format!("uidgid.config.uid.{uid}")).unwrap();
-    users.iter().map(|(right, uid)| (key(uid), Value::from(right.name()))).collect()
+    users
+        .iter()
+        .map(|(right, uid)| (key(uid), Value::from(right.name())))
+        .collect()
 }
 
 /// A node with votes, whose configuration gives [`USERS`] their rights.
@@ -29,8 +36,14 @@ fn node() -> Single {
 
 impl Single {
     fn connect_as(&mut self, client: ClientId, service: Service, uid: u32, gid: u32) {
-        let program = ClientProcess { pid: 4711, uid, gid };
-        self.with(|node, now| node.handle_client(now, client, ClientChange::Joined(service, program)));
+        let program = ClientProcess {
+            pid: 4711,
+            uid,
+            gid,
+        };
+        self.with(|node, now| {
+            node.handle_client(now, client, ClientChange::Joined(service, program))
+        });
         self.take();
     }
 
@@ -50,7 +63,10 @@ fn request(service: Service, id: i32) -> Option<Request> {
         Ok(Incoming::Request(request)) => Some(request),
         // The server reads the message from the client's buffer.
         Ok(Incoming::ZeroCopy(ZeroCopy::Execute { .. })) => {
-            Some(Request::Cpg(cpg::Request::ZeroCopyExecute { guarantee: 2, message: Bytes::new() }))
+            Some(Request::Cpg(cpg::Request::ZeroCopyExecute {
+                guarantee: 2,
+                message: Bytes::new(),
+            }))
         }
         // The server handles these itself.
         Ok(Incoming::ZeroCopy(_)) => None,
@@ -63,12 +79,22 @@ fn is_refused(service: Service, request: &Request, uid: u32, gid: u32) -> bool {
     let mut single = node();
     single.connect_as(CLIENT, service, uid, gid);
     let effects = single.request(CLIENT, request.clone());
-    let refused = effects.iter().any(|effect| matches!(effect, Effect::Denied(_)));
+    let refused = effects
+        .iter()
+        .any(|effect| matches!(effect, Effect::Denied(_)));
     if refused {
         let refusal = Reply::Refused(CsError::Access);
-        let expected = if has_reply(request) { vec![&refusal] } else { vec![] };
+        let expected = if has_reply(request) {
+            vec![&refusal]
+        } else {
+            vec![]
+        };
         assert_eq!(replies(&effects), expected);
-        assert_eq!(effects.len(), 1 + expected.len(), "{request:?}: {effects:?}");
+        assert_eq!(
+            effects.len(),
+            1 + expected.len(),
+            "{request:?}: {effects:?}"
+        );
     }
     refused
 }
@@ -77,7 +103,9 @@ fn is_refused(service: Service, request: &Request, uid: u32, gid: u32) -> bool {
 fn every_request_of_every_service_needs_its_right() {
     for service in Service::ALL {
         for id in 0..=i32::from(u16::MAX) {
-            let Some(request) = request(service, id) else { continue };
+            let Some(request) = request(service, id) else {
+                continue;
+            };
             let needs = match (service, id) {
                 (Service::Cfg, 0 | 5 | 6 | 9 | 11) => Right::Read,
                 (Service::Cfg, 1..=4 | 7 | 8 | 10) => Right::Manage,
@@ -94,9 +122,17 @@ fn every_request_of_every_service_needs_its_right() {
             };
             for (right, uid) in USERS {
                 let refused = is_refused(service, &request, uid, 1000);
-                assert_eq!(refused, right < needs, "{request:?} with the right to {}", right.name());
+                assert_eq!(
+                    refused,
+                    right < needs,
+                    "{request:?} with the right to {}",
+                    right.name()
+                );
             }
-            assert!(!is_refused(service, &request, 0, 1000), "root may send {request:?}");
+            assert!(
+                !is_refused(service, &request, 0, 1000),
+                "root may send {request:?}"
+            );
         }
     }
 }
@@ -107,26 +143,67 @@ fn every_command_needs_its_right() {
         (Command::Reload, Right::Manage),
         (Command::RotateKey { force: false }, Right::Manage),
         (Command::Restart { node: 1 }, Right::Manage),
-        (Command::ExpectPause { node: 1, seconds: 1 }, Right::Manage),
+        (
+            Command::ExpectPause {
+                node: 1,
+                seconds: 1,
+            },
+            Right::Manage,
+        ),
         (Command::Admit { node: 1 }, Right::Manage),
         (Command::ForceQuorum, Right::Manage),
-        (Command::ReplaceConfig { text: String::new(), force: false }, Right::Own),
-        (Command::Invite(ipc::admin::Invitation::default()), Right::Own),
-        (Command::Revoke { name: String::new() }, Right::Own),
+        (
+            Command::ReplaceConfig {
+                text: String::new(),
+                force: false,
+            },
+            Right::Own,
+        ),
+        (
+            Command::Invite(ipc::admin::Invitation::default()),
+            Right::Own,
+        ),
+        (
+            Command::Revoke {
+                name: String::new(),
+            },
+            Right::Own,
+        ),
     ] {
         // The last user has no right at all, as after a reload that has overtaken its request.
-        for (right, uid) in USERS.into_iter().chain([(Right::Own, 0), (Right::Read, 1234)]) {
-            let (mut single, process) = (node(), ClientProcess { pid: 4711, uid, gid: 1000 });
-            single.with(|node, now| node.handle_command(now, CommandId(1), process, command.clone()));
+        for (right, uid) in USERS
+            .into_iter()
+            .chain([(Right::Own, 0), (Right::Read, 1234)])
+        {
+            let (mut single, process) = (
+                node(),
+                ClientProcess {
+                    pid: 4711,
+                    uid,
+                    gid: 1000,
+                },
+            );
+            single
+                .with(|node, now| node.handle_command(now, CommandId(1), process, command.clone()));
             let effects = single.take();
             let is_refused = matches!(
                 &effects[..],
                 [
                     Effect::Denied(_),
-                    Effect::Outcome(CommandId(1), Err(Error { kind: ErrorKind::Forbidden, .. }))
+                    Effect::Outcome(
+                        CommandId(1),
+                        Err(Error {
+                            kind: ErrorKind::Forbidden,
+                            ..
+                        })
+                    )
                 ]
             );
-            assert_eq!(is_refused, right < needs, "{command:?} of user {uid}: {effects:?}");
+            assert_eq!(
+                is_refused,
+                right < needs,
+                "{command:?} of user {uid}: {effects:?}"
+            );
         }
     }
 }
@@ -141,8 +218,12 @@ fn a_setting_is_the_configured_value_or_else_the_one_in_effect() {
         entry("runtime.config.totem.join", 50),
     ];
     single.with(|node, now| node.configure(now, ConfigureReason::Reload, entries));
-    let values = ["totem.token", "totem.join", "totem.hold"].map(|key| single.executive.setting(key));
-    assert_eq!(values, [Some("1000".to_owned()), Some("50".to_owned()), None]);
+    let values =
+        ["totem.token", "totem.join", "totem.hold"].map(|key| single.executive.setting(key));
+    assert_eq!(
+        values,
+        [Some("1000".to_owned()), Some("50".to_owned()), None]
+    );
 }
 
 #[test]
@@ -159,12 +240,22 @@ fn only_root_writes_keys_that_run_commands_or_grant_access() {
     ] {
         let key = || name.into();
         for request in [
-            ipc::message::cmap::Request::Set { key: key(), value: Ok(Value::U8(1)) },
+            ipc::message::cmap::Request::Set {
+                key: key(),
+                value: Ok(Value::U8(1)),
+            },
             ipc::message::cmap::Request::Delete { key: key() },
-            ipc::message::cmap::Request::AdjustInt { key: key(), step: 1 },
+            ipc::message::cmap::Request::AdjustInt {
+                key: key(),
+                step: 1,
+            },
         ] {
             let request = Request::Cmap(request);
-            assert_eq!(is_refused(Service::Cmap, &request, 1003, 0), is_local, "{request:?}");
+            assert_eq!(
+                is_refused(Service::Cmap, &request, 1003, 0),
+                is_local,
+                "{request:?}"
+            );
             assert!(!is_refused(Service::Cmap, &request, 0, 0), "{request:?}");
         }
     }
@@ -185,7 +276,10 @@ fn pacemakers_daemons_get_what_they_need_without_a_section_for_them() {
     for (service, ids) in calls {
         for &id in ids {
             let request = request(service, id).expect("the service has it");
-            assert!(!is_refused(service, &request, 189, PACEMAKER_GID), "{request:?}");
+            assert!(
+                !is_refused(service, &request, 189, PACEMAKER_GID),
+                "{request:?}"
+            );
             // pacemakerd leaves its daemons in this group if it cannot write to cmap.
             assert!(!is_refused(service, &request, 189, 0), "{request:?}");
         }
@@ -200,7 +294,9 @@ fn pacemakers_group_stays_admitted_whatever_changes() {
             Effect::Authorise(access) => Some(access),
             _ => None,
         });
-        rules.map(|access| access.gids.get(&PACEMAKER_GID).copied()).collect::<Vec<_>>()
+        rules
+            .map(|access| access.gids.get(&PACEMAKER_GID).copied())
+            .collect::<Vec<_>>()
     };
     single.connect_as(CLIENT, Service::Cpg, 189, PACEMAKER_GID);
     single.with(|node, now| node.configure(now, ConfigureReason::Reload, vec![]));
@@ -213,7 +309,12 @@ fn pacemakers_group_stays_admitted_whatever_changes() {
         node.configure(now, ConfigureReason::Reload, entries(&USERS));
     });
     let effects = single.take();
-    assert!(!effects.iter().any(|effect| matches!(effect, Effect::Disconnect { .. })), "{effects:?}");
+    assert!(
+        !effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Disconnect { .. })),
+        "{effects:?}"
+    );
     assert_eq!(admits(effects), [Some(Right::Use)]);
 }
 
@@ -234,12 +335,25 @@ fn a_right_that_is_taken_away_ends_the_connection_and_a_new_one_counts_at_once()
     };
     let ended: Vec<_> = single.take().iter().filter_map(ended).collect();
     assert_eq!(ended, [(member, DisconnectCause::RightsReduced)]);
-    assert_eq!(single.executive.services.processes_local(), 0, "it has left its group");
-    assert_eq!(single.request(member, Request::Cpg(join())).len(), 0, "nothing more comes from it");
+    assert_eq!(
+        single.executive.services.processes_local(),
+        0,
+        "it has left its group"
+    );
+    assert_eq!(
+        single.request(member, Request::Cpg(join())).len(),
+        0,
+        "nothing more comes from it"
+    );
 
     let set = request(Service::Cmap, 1).expect("the service has it");
     let effects = single.request(reader, set);
-    assert!(!effects.iter().any(|effect| matches!(effect, Effect::Denied(_))), "{effects:?}");
+    assert!(
+        !effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Denied(_))),
+        "{effects:?}"
+    );
 }
 
 #[test]
@@ -250,14 +364,23 @@ fn refusals_are_reported_once_a_second_with_their_number() {
     for _ in 0..3 {
         for _ in 0..10 {
             let reload = Request::Cfg(cfg::Request::ReloadConfig);
-            denials.extend(single.request(CLIENT, reload).into_iter().filter_map(|effect| match effect {
-                Effect::Denied(denial) => Some(denial),
-                _ => None,
-            }));
+            denials.extend(
+                single
+                    .request(CLIENT, reload)
+                    .into_iter()
+                    .filter_map(|effect| match effect {
+                        Effect::Denied(denial) => Some(denial),
+                        _ => None,
+                    }),
+            );
         }
         single.run_for(Duration::from_secs(1));
     }
-    let program = ClientProcess { pid: 4711, uid: 1002, gid: 1000 };
+    let program = ClientProcess {
+        pid: 4711,
+        uid: 1002,
+        gid: 1000,
+    };
     let (has, needs) = (Right::Use, Right::Manage);
     let first = Denial {
         client: Some(CLIENT),
@@ -267,7 +390,16 @@ fn refusals_are_reported_once_a_second_with_their_number() {
         needs,
         suppressed: 0,
     };
-    assert_eq!(denials, [first, Denial { suppressed: 9, ..first }]);
+    assert_eq!(
+        denials,
+        [
+            first,
+            Denial {
+                suppressed: 9,
+                ..first
+            }
+        ]
+    );
 }
 
 #[test]
@@ -276,11 +408,20 @@ fn the_clients_of_an_unprivileged_user_share_one_window_that_outlives_them() {
     for (bytes, most) in [(100_000, 21), (0, 8_000)] {
         // This node has no ring, so its queue only grows.
         let (boot, now) = (
-            Boot { id: BootId(1 << 32), seed: 1, entropy: Default::default, ring_seq: RingSeq(0) },
+            Boot {
+                id: BootId(1 << 32),
+                seed: 1,
+                entropy: Default::default,
+                ring_seq: RingSeq(0),
+            },
             Instant::ZERO,
         );
         let executive = Executive::outside(settings(1, 2), boot, now);
-        let mut single = Single { executive, now, effects: Vec::new() };
+        let mut single = Single {
+            executive,
+            now,
+            effects: Vec::new(),
+        };
         single.with(|node, now| node.configure(now, ConfigureReason::Start, entries(&USERS)));
         let connect = |single: &mut Single, pid: u32, uid| {
             let (client, process) = (ClientId(pid.into()), ClientProcess { pid, uid, gid: uid });
@@ -289,13 +430,22 @@ fn the_clients_of_an_unprivileged_user_share_one_window_that_outlives_them() {
             });
             let effects = single.request(
                 client,
-                Request::Cpg(cpg::Request::Join { group: cpg::GroupName::new(b"g"), pid, flags: 0 }),
+                Request::Cpg(cpg::Request::Join {
+                    group: cpg::GroupName::new(b"g"),
+                    pid,
+                    flags: 0,
+                }),
             );
             (client, !held(&effects).is_empty())
         };
         connect(&mut single, 9, 0);
-        let clients: Vec<ClientId> = (10..20).map(|pid| connect(&mut single, pid, 1002).0).collect();
-        let message = Request::Cpg(cpg::Request::Multicast { guarantee: 2, message: vec![0; bytes].into() });
+        let clients: Vec<ClientId> = (10..20)
+            .map(|pid| connect(&mut single, pid, 1002).0)
+            .collect();
+        let message = Request::Cpg(cpg::Request::Multicast {
+            guarantee: 2,
+            message: vec![0; bytes].into(),
+        });
         let mut turns = clients.iter().cycle().take(most);
         let first_held = turns.find_map(|client| {
             Some(held(&single.request(*client, message.clone()))).filter(|held| !held.is_empty())
@@ -311,7 +461,10 @@ fn the_clients_of_an_unprivileged_user_share_one_window_that_outlives_them() {
 /// The clients that these effects hold individually.
 fn held(effects: &[Effect]) -> Vec<ClientId> {
     let held = |effect: &Effect| match effect {
-        Effect::ClientFlowControl { client, flow: FlowControl::MulticastsHeld } => Some(*client),
+        Effect::ClientFlowControl {
+            client,
+            flow: FlowControl::MulticastsHeld,
+        } => Some(*client),
         _ => None,
     };
     effects.iter().filter_map(held).collect()

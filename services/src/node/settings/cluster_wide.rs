@@ -38,12 +38,18 @@ const SECTIONS: [&str; 3] = ["nodelist", "totem", "quorum"];
 impl CommonSettings {
     pub(crate) fn of(settings: &ExecutiveSettings) -> Self {
         let nodes = settings.nodes();
-        let mut this = Self { nodes: nodes.keys().copied().collect(), values: BTreeMap::new() };
+        let mut this = Self {
+            nodes: nodes.keys().copied().collect(),
+            values: BTreeMap::new(),
+        };
         for (node, addresses) in nodes {
             for (link, address) in addresses.iter() {
                 // The zone and the flow label of an IPv6 address are local to each node, so they are left out.
                 let (ip, port) = (address.ip(), address.port());
-                this.add(format!("nodelist.node {node} ring{link}_addr"), format!("{ip} port {port}"));
+                this.add(
+                    format!("nodelist.node {node} ring{link}_addr"),
+                    format!("{ip} port {port}"),
+                );
             }
         }
         this.totem(settings);
@@ -63,9 +69,17 @@ impl CommonSettings {
             ("heartbeat", links.heartbeat),
             ("peer_timeout", links.peer_timeout),
         ];
-        times.into_iter().for_each(|(key, time)| self.add(format!("totem.{key}"), milliseconds(time)));
-        self.add("totem.failure_detection".to_owned(), links.detection.name().to_owned());
-        self.add("totem.cluster_name".to_owned(), format!("{:?}", links.cluster_name));
+        times
+            .into_iter()
+            .for_each(|(key, time)| self.add(format!("totem.{key}"), milliseconds(time)));
+        self.add(
+            "totem.failure_detection".to_owned(),
+            links.detection.name().to_owned(),
+        );
+        self.add(
+            "totem.cluster_name".to_owned(),
+            format!("{:?}", links.cluster_name),
+        );
         // The key cannot be derived from its fingerprint.
         self.add(
             "totem.keyfile".to_owned(),
@@ -74,15 +88,23 @@ impl CommonSettings {
     }
 
     fn quorum(&mut self, settings: &ExecutiveSettings) {
-        let Some(quorum) = &settings.quorum else { return };
+        let Some(quorum) = &settings.quorum else {
+            return;
+        };
         let mut add = |key: &str, value: String| self.add(format!("quorum.{key}"), value);
         add("expected_votes", quorum.voter_set.expected().to_string());
         for voter in quorum.voter_set.seats() {
-            add(&format!("votes of node {}", voter.node), voter.votes.to_string());
+            add(
+                &format!("votes of node {}", voter.node),
+                voter.votes.to_string(),
+            );
         }
         add("two_node", quorum.voter_set.rules().two_node.to_string());
         add("wait_for_all", quorum.wait_for_all.to_string());
-        add("expected_votes_tracking", quorum.expected_votes_tracking.to_string());
+        add(
+            "expected_votes_tracking",
+            quorum.expected_votes_tracking.to_string(),
+        );
         add("lease", quorum.lease.to_string());
         let tie_breaker = match &quorum.voter_set.rules().tie_breaker {
             None => "none".to_owned(),
@@ -92,13 +114,33 @@ impl CommonSettings {
         };
         add("auto_tie_breaker", tie_breaker);
         let off = || "off".to_owned();
-        add("last_man_standing", quorum.last_man_standing.map_or_else(off, milliseconds));
-        add("allow_downscale", quorum.downscale_floor.map_or_else(off, |floor| format!("down to {floor}")));
-        add("device", quorum.device.map_or_else(off, |device| format!("{} votes", device.votes)));
+        add(
+            "last_man_standing",
+            quorum.last_man_standing.map_or_else(off, milliseconds),
+        );
+        add(
+            "allow_downscale",
+            quorum
+                .downscale_floor
+                .map_or_else(off, |floor| format!("down to {floor}")),
+        );
+        add(
+            "device",
+            quorum
+                .device
+                .map_or_else(off, |device| format!("{} votes", device.votes)),
+        );
         if let Some(device) = quorum.device.filter(|device| device.arbiters != 0) {
-            add("arbiters", format!("a list with hash {:016x}", device.arbiters));
+            add(
+                "arbiters",
+                format!("a list with hash {:016x}", device.arbiters),
+            );
         }
-        settings.arbiters.preferred.iter().for_each(|node| add("preferred_node", node.to_string()));
+        settings
+            .arbiters
+            .preferred
+            .iter()
+            .for_each(|node| add("preferred_node", node.to_string()));
     }
 
     fn add(&mut self, name: String, value: String) {
@@ -110,10 +152,12 @@ impl CommonSettings {
         let mut names: Vec<&String> = self.values.keys().chain(theirs.values.keys()).collect();
         names.sort_unstable();
         names.dedup();
-        let value = |of: &Self, name: &String| of.values.get(name).cloned().unwrap_or("missing".to_owned());
+        let value =
+            |of: &Self, name: &String| of.values.get(name).cloned().unwrap_or("missing".to_owned());
         let line = |name| {
             let (own, other) = (value(self, name), value(theirs, name));
-            (own != other).then(|| format!("{name} is {own}, but {other} in the file of node {node}"))
+            (own != other)
+                .then(|| format!("{name} is {own}, but {other} in the file of node {node}"))
         };
         names.into_iter().filter_map(line).collect()
     }
@@ -128,7 +172,10 @@ impl Digest {
     pub(crate) fn of(settings: &ExecutiveSettings) -> Self {
         let common = CommonSettings::of(settings);
         Self(SECTIONS.map(|section| {
-            let values = common.values.iter().filter(|(name, _)| name.starts_with(section));
+            let values = common
+                .values
+                .iter()
+                .filter(|(name, _)| name.starts_with(section));
             hash(values.flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]))
         }))
     }
@@ -173,18 +220,27 @@ mod tests {
         let ours = Digest::from_parts([1, 2, 3]);
         assert_eq!(ours.differences(ours), [""; 0]);
         assert_eq!(ours.differences(Digest::from_parts([1, 0, 3])), ["totem"]);
-        assert_eq!(ours.differences(Digest::from_parts([0, 2, 0])), ["nodelist", "quorum"]);
+        assert_eq!(
+            ours.differences(Digest::from_parts([0, 2, 0])),
+            ["nodelist", "quorum"]
+        );
     }
 
     #[test]
     fn a_difference_names_the_key_and_both_values() {
         let with = |pairs: &[(&str, &str)]| CommonSettings {
             nodes: Vec::new(),
-            values: pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            values: pairs
+                .iter()
+                .map(|&(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
         };
         let ours = with(&[("totem.token", "1000 ms"), ("totem.join", "50 ms")]);
-        let theirs =
-            with(&[("totem.token", "3000 ms"), ("totem.join", "50 ms"), ("nodelist.node 4", "there")]);
+        let theirs = with(&[
+            ("totem.token", "3000 ms"),
+            ("totem.join", "50 ms"),
+            ("nodelist.node 4", "there"),
+        ]);
         let node = NodeId::new(2).expect("not zero");
         assert_eq!(
             ours.differences(node, &theirs),
@@ -211,7 +267,9 @@ mod tests {
         let values = CommonSettings::of(&settings).values;
         samples::check_words(
             "wire/settings",
-            values.iter().map(|(name, value)| format!("{name}{SEPARATOR}{value}")),
+            values
+                .iter()
+                .map(|(name, value)| format!("{name}{SEPARATOR}{value}")),
         );
     }
 }

@@ -27,7 +27,10 @@ pub(super) struct Deadline {
 impl Deadline {
     /// A wait for something that is overdue from `start` on.
     pub(super) fn starting(start: Instant) -> Self {
-        Self { due: Some(start + ANSWER_MAX), ..Self::default() }
+        Self {
+            due: Some(start + ANSWER_MAX),
+            ..Self::default()
+        }
     }
 
     /// When to call [`Self::handle_timeout`] next.
@@ -68,7 +71,10 @@ mod tests {
         assert_eq!(deadline.handle_timeout(at(1), true), Some(1));
         assert!((2..60).all(|intervals| deadline.handle_timeout(at(intervals), true).is_none()));
         assert!(!deadline.handle_reminder(LAST), "it skips the others");
-        assert!((0..5).all(|_| !deadline.handle_reminder(1)), "each member has sent one");
+        assert!(
+            (0..5).all(|_| !deadline.handle_reminder(1)),
+            "each member has sent one"
+        );
         assert_eq!(deadline.handle_timeout(at(60), true), Some(2));
         assert!(!deadline.handle_reminder(2));
         assert_eq!(deadline.handle_timeout(at(61), true), Some(3));

@@ -1,7 +1,10 @@
 use super::*;
 
 fn member(node: u32, boot: u64) -> Member {
-    Member { node: id(node), boot: protocol::BootId(boot) }
+    Member {
+        node: id(node),
+        boot: protocol::BootId(boot),
+    }
 }
 
 fn id(node: u32) -> NodeId {
@@ -9,15 +12,31 @@ fn id(node: u32) -> NodeId {
 }
 
 fn ring(seq: u64) -> RingId {
-    RingId { seq: RingSeq(seq), rep: id(1), nonce: 0x0102_0304 }
+    RingId {
+        seq: RingSeq(seq),
+        rep: id(1),
+        nonce: 0x0102_0304,
+    }
 }
 
-fn begin(barrier: &mut Barrier, seq: u64, members: &[Member], parts: &[&'static [u8]]) -> Vec<Bytes> {
+fn begin(
+    barrier: &mut Barrier,
+    seq: u64,
+    members: &[Member],
+    parts: &[&'static [u8]],
+) -> Vec<Bytes> {
     let mut out = VecDeque::new();
-    let parts = parts.iter().map(|part| (Service::Cpg, Bytes::from_static(part)));
+    let parts = parts
+        .iter()
+        .map(|part| (Service::Cpg, Bytes::from_static(part)));
     barrier.begin(ring(seq), members.to_vec(), parts, &mut out);
-    assert!(out.iter().all(|message| message.class == Class::Sync && message.origin.is_none()));
-    out.iter().map(|message| [&message.head[..], &message.body[..]].concat().into()).collect()
+    assert!(
+        out.iter()
+            .all(|message| message.class == Class::Sync && message.origin.is_none())
+    );
+    out.iter()
+        .map(|message| [&message.head[..], &message.body[..]].concat().into())
+        .collect()
 }
 
 fn done(seq: u64, count: u32) -> Bytes {
@@ -25,7 +44,9 @@ fn done(seq: u64, count: u32) -> Bytes {
 }
 
 fn part(seq: u64, count: u32, data: &[u8]) -> Bytes {
-    [&encode(&ring(seq), count, Some(Service::Cpg))[..], data].concat().into()
+    [&encode(&ring(seq), count, Some(Service::Cpg))[..], data]
+        .concat()
+        .into()
 }
 
 /// Delivers the last message of a round, and ends the round.
@@ -46,7 +67,10 @@ fn layouts_are_as_documented() {
         part(0x18, 5, b"xy"),
         &b"\x01\x01\0\0\0\0\0\0\0\x18\0\0\0\x01\x01\x02\x03\x04\0\0\0\x05\x02xy"[..]
     );
-    assert_eq!(done(0x18, 6), &b"\x01\x02\0\0\0\0\0\0\0\x18\0\0\0\x01\x01\x02\x03\x04\0\0\0\x06"[..]);
+    assert_eq!(
+        done(0x18, 6),
+        &b"\x01\x02\0\0\0\0\0\0\0\x18\0\0\0\x01\x01\x02\x03\x04\0\0\0\x06"[..]
+    );
 }
 
 #[test]
@@ -62,14 +86,31 @@ fn the_last_done_completes_the_round_and_no_earlier_one() {
     let mut barrier = Barrier::new(id(1));
     let members = [member(1, 1), member(2, 2), member(3, 3)];
     begin(&mut barrier, 4, &members, &[]);
-    assert_eq!(barrier.handle_message(id(2), &done(4, 0)), SyncOutput::Nothing);
-    assert_eq!(barrier.handle_message(id(2), &done(4, 0)), SyncOutput::Nothing, "it was done before");
-    assert_eq!(barrier.handle_message(id(9), &done(4, 0)), SyncOutput::Nothing, "it is no member");
+    assert_eq!(
+        barrier.handle_message(id(2), &done(4, 0)),
+        SyncOutput::Nothing
+    );
+    assert_eq!(
+        barrier.handle_message(id(2), &done(4, 0)),
+        SyncOutput::Nothing,
+        "it was done before"
+    );
+    assert_eq!(
+        barrier.handle_message(id(9), &done(4, 0)),
+        SyncOutput::Nothing,
+        "it is no member"
+    );
     assert_eq!(
         barrier.handle_message(id(3), &part(4, 0, b"x")),
-        SyncOutput::Part { service: Service::Cpg, data: Bytes::from_static(b"x") }
+        SyncOutput::Part {
+            service: Service::Cpg,
+            data: Bytes::from_static(b"x")
+        }
     );
-    assert_eq!(barrier.handle_message(id(3), &done(4, 1)), SyncOutput::Nothing);
+    assert_eq!(
+        barrier.handle_message(id(3), &done(4, 1)),
+        SyncOutput::Nothing
+    );
     assert!(!barrier.is_complete());
     let completed = complete(&mut barrier, id(1), &done(4, 0));
     assert_eq!(completed.members, members);
@@ -83,11 +124,20 @@ fn messages_of_another_ring_are_ignored() {
     let mut barrier = Barrier::new(id(1));
     begin(&mut barrier, 4, &[member(1, 1)], &[]);
     begin(&mut barrier, 8, &[member(1, 1)], &[]);
-    assert_eq!(barrier.handle_message(id(1), &part(4, 0, b"old")), SyncOutput::Nothing);
-    assert_eq!(barrier.handle_message(id(1), &done(4, 1)), SyncOutput::Nothing);
+    assert_eq!(
+        barrier.handle_message(id(1), &part(4, 0, b"old")),
+        SyncOutput::Nothing
+    );
+    assert_eq!(
+        barrier.handle_message(id(1), &done(4, 1)),
+        SyncOutput::Nothing
+    );
     let mut other_nonce = done(8, 0).to_vec();
     other_nonce[17] ^= 1;
-    assert_eq!(barrier.handle_message(id(1), &other_nonce.into()), SyncOutput::Nothing);
+    assert_eq!(
+        barrier.handle_message(id(1), &other_nonce.into()),
+        SyncOutput::Nothing
+    );
     assert_eq!(complete(&mut barrier, id(1), &done(8, 0)).ring, ring(8));
 }
 
@@ -96,14 +146,20 @@ fn a_transitional_configuration_aborts_a_round_and_ends_a_completed_one_softly()
     let mut barrier = Barrier::new(id(1));
     begin(&mut barrier, 4, &[member(1, 1)], &[]);
     barrier.interrupt(&[member(1, 1)]);
-    assert_eq!(barrier.handle_message(id(1), &done(4, 0)), SyncOutput::Nothing);
+    assert_eq!(
+        barrier.handle_message(id(1), &done(4, 0)),
+        SyncOutput::Nothing
+    );
     assert!(!barrier.is_complete() && !barrier.admits_clients());
 
     begin(&mut barrier, 8, &[member(1, 1)], &[]);
     complete(&mut barrier, id(1), &done(8, 0));
     barrier.interrupt(&[member(1, 1)]);
     assert!(!barrier.is_complete());
-    assert!(barrier.admits_clients(), "messages of the old configuration are still delivered");
+    assert!(
+        barrier.admits_clients(),
+        "messages of the old configuration are still delivered"
+    );
     begin(&mut barrier, 12, &[member(1, 1)], &[]);
     assert!(!barrier.admits_clients());
 }
@@ -116,7 +172,10 @@ fn a_round_that_ends_while_the_services_wait_for_a_device_was_none() {
     complete(&mut barrier, id(1), &done(4, 0));
     begin(&mut barrier, 8, &[a, b], &[]);
     let _ = barrier.handle_message(id(1), &done(8, 0));
-    assert!(matches!(barrier.handle_message(id(2), &done(8, 0)), SyncOutput::Completed(_)));
+    assert!(matches!(
+        barrier.handle_message(id(2), &done(8, 0)),
+        SyncOutput::Completed(_)
+    ));
     assert!(!barrier.admits_clients());
     barrier.interrupt(&[a, b]);
     assert!(!barrier.admits_votes() && barrier.finish().is_none());
@@ -154,13 +213,35 @@ fn survivors_are_the_members_of_every_configuration_in_between() {
 #[test]
 fn a_contribution_with_a_gap_is_void_and_does_not_stop_the_round() {
     let mut barrier = Barrier::new(id(1));
-    begin(&mut barrier, 4, &[member(1, 1), member(2, 2), member(3, 3)], &[]);
-    assert_eq!(barrier.handle_message(id(2), &part(4, 1, b"x")), SyncOutput::Nothing, "part 0 is missing");
-    assert_eq!(barrier.handle_message(id(2), &part(4, 1, b"x")), SyncOutput::Nothing);
-    assert_eq!(barrier.handle_message(id(2), &done(4, 2)), SyncOutput::Nothing);
+    begin(
+        &mut barrier,
+        4,
+        &[member(1, 1), member(2, 2), member(3, 3)],
+        &[],
+    );
+    assert_eq!(
+        barrier.handle_message(id(2), &part(4, 1, b"x")),
+        SyncOutput::Nothing,
+        "part 0 is missing"
+    );
+    assert_eq!(
+        barrier.handle_message(id(2), &part(4, 1, b"x")),
+        SyncOutput::Nothing
+    );
+    assert_eq!(
+        barrier.handle_message(id(2), &done(4, 2)),
+        SyncOutput::Nothing
+    );
     let _ = barrier.handle_message(id(3), &part(4, 0, b"x"));
-    assert_eq!(barrier.handle_message(id(3), &done(4, 2)), SyncOutput::Nothing, "one part is missing");
-    assert_eq!(complete(&mut barrier, id(1), &done(4, 0)).void, [id(2), id(3)]);
+    assert_eq!(
+        barrier.handle_message(id(3), &done(4, 2)),
+        SyncOutput::Nothing,
+        "one part is missing"
+    );
+    assert_eq!(
+        complete(&mut barrier, id(1), &done(4, 0)).void,
+        [id(2), id(3)]
+    );
 }
 
 #[test]
@@ -178,7 +259,10 @@ fn cut_messages_are_ignored() {
     }
     let mut unknown = done(4, 0).to_vec();
     unknown[1] = 3;
-    assert_eq!(barrier.handle_message(id(1), &unknown.into()), SyncOutput::Nothing);
+    assert_eq!(
+        barrier.handle_message(id(1), &unknown.into()),
+        SyncOutput::Nothing
+    );
     complete(&mut barrier, id(1), &done(4, 0));
 }
 
@@ -186,27 +270,46 @@ fn cut_messages_are_ignored() {
 fn a_member_that_does_not_finish_is_named_with_the_service_that_it_has_got_to() {
     let mut barrier = Barrier::new(id(1));
     let parts = [Service::Votequorum, Service::Cfg].map(|service| (service, Bytes::new()));
-    barrier.begin(ring(4), (1..=4).map(|node| member(node, 1)).collect(), parts, &mut VecDeque::new());
+    barrier.begin(
+        ring(4),
+        (1..=4).map(|node| member(node, 1)).collect(),
+        parts,
+        &mut VecDeque::new(),
+    );
     let _ = barrier.handle_message(id(1), &done(4, 0));
-    for (node, count, service) in
-        [(3, 0, Service::Votequorum), (4, 0, Service::Votequorum), (4, 1, Service::Cfg)]
-    {
+    for (node, count, service) in [
+        (3, 0, Service::Votequorum),
+        (4, 0, Service::Votequorum),
+        (4, 1, Service::Cfg),
+    ] {
         let _ = barrier.handle_message(id(node), &encode(&ring(4), count, Some(service)));
     }
-    let SyncPhase::Running(round) = &barrier.phase else { panic!("it still runs") };
-    let expected = [(id(2), Service::Votequorum), (id(3), Service::Cfg), (id(4), Service::Cpg)];
+    let SyncPhase::Running(round) = &barrier.phase else {
+        panic!("it still runs")
+    };
+    let expected = [
+        (id(2), Service::Votequorum),
+        (id(3), Service::Cfg),
+        (id(4), Service::Cpg),
+    ];
     assert_eq!(round.awaited().collect::<Vec<_>>(), expected);
 }
 
 #[test]
 fn messages_of_earlier_releases_are_read() {
     let whole = |(ring, message): (RingId, SyncMessage)| match message {
-        SyncMessage::Part { count, service, data } => {
-            Some([encode(&ring, count, Some(service?)), data].concat())
-        }
+        SyncMessage::Part {
+            count,
+            service,
+            data,
+        } => Some([encode(&ring, count, Some(service?)), data].concat()),
         SyncMessage::Done { count } => Some(encode(&ring, count, None).into()),
-        SyncMessage::PartsReminder { count } => Some(encode_head(&ring, KIND_PARTS_REMINDER, count).into()),
-        SyncMessage::VotesReminder { count } => Some(encode_head(&ring, KIND_VOTES_REMINDER, count).into()),
+        SyncMessage::PartsReminder { count } => {
+            Some(encode_head(&ring, KIND_PARTS_REMINDER, count).into())
+        }
+        SyncMessage::VotesReminder { count } => {
+            Some(encode_head(&ring, KIND_VOTES_REMINDER, count).into())
+        }
     };
     let part = |service: Service| SyncMessage::Part {
         count: 1,
@@ -218,7 +321,10 @@ fn messages_of_earlier_releases_are_read() {
         SyncMessage::PartsReminder { count: 3 },
         SyncMessage::VotesReminder { count: 4 },
     ];
-    let examples = others.into_iter().chain(Service::ALL.map(part)).filter_map(|it| whole((ring(5), it)));
+    let examples = others
+        .into_iter()
+        .chain(Service::ALL.map(part))
+        .filter_map(|it| whole((ring(5), it)));
     samples::check_bytes("wire/sync", &[1], examples, |bytes| {
         whole(decode(&Bytes::copy_from_slice(bytes)).ok()?)
     });

@@ -9,15 +9,25 @@ fn name(name: &str) -> Option<DeviceName> {
 }
 
 fn poll(casts: bool, ring: ClientRingId) -> Request {
-    Request::QdevicePoll { name: name("Q"), cast_vote: casts, ring }
+    Request::QdevicePoll {
+        name: name("Q"),
+        cast_vote: casts,
+        ring,
+    }
 }
 
 /// Two nodes, each with a client that is its quorum device.
 fn with_device() -> (Cluster, Client, Client) {
-    let mut cluster = Cluster::of(Options { device: Some(DeviceOptions::default()), ..options(2) });
+    let mut cluster = Cluster::of(Options {
+        device: Some(DeviceOptions::default()),
+        ..options(2)
+    });
     let devices = [1, 2].map(|node| cluster.connect(node, Service::Votequorum));
     for device in devices {
-        assert_eq!(cluster.ask(device, Request::QdeviceRegister { name: name("Q") }), CsError::Ok);
+        assert_eq!(
+            cluster.ask(device, Request::QdeviceRegister { name: name("Q") }),
+            CsError::Ok
+        );
         let ring = cluster.ring(1);
         assert_eq!(cluster.ask(device, poll(true, ring)), CsError::Ok);
     }
@@ -28,15 +38,38 @@ fn with_device() -> (Cluster, Client, Client) {
 fn a_device_has_its_codes() {
     let (mut cluster, first, second) = with_device();
     let (ring, old) = (cluster.ring(1), ClientRingId { nodeid: 1, seq: 1 });
-    let master = |device, allow| Request::QdeviceMasterWins { name: name(device), allow };
-    let update = |old, new| Request::QdeviceUpdate { old: name(old), new: name(new) };
+    let master = |device, allow| Request::QdeviceMasterWins {
+        name: name(device),
+        allow,
+    };
+    let update = |old, new| Request::QdeviceUpdate {
+        old: name(old),
+        new: name(new),
+    };
     let unregister = |device| Request::QdeviceUnregister { name: name(device) };
     let cases = [
         (Request::QdeviceRegister { name: name("Q") }, CsError::Ok),
         (Request::QdeviceRegister { name: name("R") }, CsError::Exist),
-        (Request::QdeviceRegister { name: None }, CsError::InvalidParam),
-        (Request::QdevicePoll { name: name("R"), cast_vote: true, ring: old }, CsError::MessageError),
-        (Request::QdevicePoll { name: name("R"), cast_vote: true, ring }, CsError::InvalidParam),
+        (
+            Request::QdeviceRegister { name: None },
+            CsError::InvalidParam,
+        ),
+        (
+            Request::QdevicePoll {
+                name: name("R"),
+                cast_vote: true,
+                ring: old,
+            },
+            CsError::MessageError,
+        ),
+        (
+            Request::QdevicePoll {
+                name: name("R"),
+                cast_vote: true,
+                ring,
+            },
+            CsError::InvalidParam,
+        ),
         (poll(true, ring), CsError::Ok),
         (master("R", true), CsError::InvalidParam),
         (master("Q", true), CsError::Ok),
@@ -45,7 +78,10 @@ fn a_device_has_its_codes() {
         assert_eq!(cluster.ask(first, request.clone()), code, "{request:?}");
     }
     let info = cluster.info(second, 1).expect("it is here");
-    assert_eq!((info.flags.0, info.qdevice_votes, info.qdevice_name), (962, 1, name("Q")));
+    assert_eq!(
+        (info.flags.0, info.qdevice_votes, info.qdevice_name),
+        (962, 1, name("Q"))
+    );
     assert_eq!((info.total_votes, info.highest_expected), (3, 3));
 
     for (request, code) in [
@@ -61,9 +97,16 @@ fn a_device_has_its_codes() {
         assert_eq!(cluster.ask(first, request.clone()), code, "{request:?}");
     }
     let other = Request::QdeviceRegister { name: name("R") };
-    assert_eq!(cluster.ask(first, other), CsError::Exist, "the other node has another one");
+    assert_eq!(
+        cluster.ask(first, other),
+        CsError::Exist,
+        "the other node has another one"
+    );
 
-    let mut cluster = Cluster::of(Options { tie_breaker: Some(TieBreaker::Lowest), ..options(2) });
+    let mut cluster = Cluster::of(Options {
+        tie_breaker: Some(TieBreaker::Lowest),
+        ..options(2)
+    });
     let client = cluster.connect(1, Service::Votequorum);
     let register = Request::QdeviceRegister { name: name("Q") };
     assert_eq!(cluster.ask(client, register), CsError::Access);
@@ -71,11 +114,20 @@ fn a_device_has_its_codes() {
 
 #[test]
 fn the_map_says_that_a_device_may_register_and_whether_its_vote_alone_is_enough() {
-    let mut cluster = Cluster::of(Options { device: Some(DeviceOptions::default()), ..options(2) });
-    let (map, device) = (cluster.connect(1, Service::Cmap), cluster.connect(1, Service::Votequorum));
+    let mut cluster = Cluster::of(Options {
+        device: Some(DeviceOptions::default()),
+        ..options(2)
+    });
+    let (map, device) = (
+        cluster.connect(1, Service::Cmap),
+        cluster.connect(1, Service::Votequorum),
+    );
     let value = |cluster: &mut Cluster, name: &str| {
         let key = format!("runtime.votequorum.qdevice_{name}");
-        let get = cmap::Request::Get { key: key.as_str().into(), room: 1 };
+        let get = cmap::Request::Get {
+            key: key.as_str().into(),
+            room: 1,
+        };
         match cluster.ask_any(map, AnyRequest::Cmap(get)).remove(0) {
             AnyReply::Cmap(cmap::Reply::Get(Ok(Found::Value(Value::U8(value))))) => Some(value),
             AnyReply::Cmap(cmap::Reply::Get(Err(CsError::NotExist))) => None,
@@ -84,9 +136,15 @@ fn the_map_says_that_a_device_may_register_and_whether_its_vote_alone_is_enough(
     };
     assert_eq!(value(&mut cluster, "can_operate"), Some(1));
     assert_eq!(value(&mut cluster, "master_wins"), None);
-    assert_eq!(cluster.ask(device, Request::QdeviceRegister { name: name("Q") }), CsError::Ok);
+    assert_eq!(
+        cluster.ask(device, Request::QdeviceRegister { name: name("Q") }),
+        CsError::Ok
+    );
     assert_eq!(value(&mut cluster, "master_wins"), Some(0));
-    let master_wins = Request::QdeviceMasterWins { name: name("Q"), allow: true };
+    let master_wins = Request::QdeviceMasterWins {
+        name: name("Q"),
+        allow: true,
+    };
     assert_eq!(cluster.ask(device, master_wins), CsError::Ok);
     assert_eq!(value(&mut cluster, "master_wins"), Some(1));
 }
@@ -102,7 +160,10 @@ fn a_device_that_changes_its_vote_without_end_has_one_message_on_its_way() {
     assert_eq!(cluster.nodes[&1].client.len(), 1);
     cluster.settle();
     let flags = cluster.info(second, 1).expect("it is here").flags;
-    assert!(!flags.contains(InfoFlags::QDEVICE_CAST_VOTE), "the last vote counts");
+    assert!(
+        !flags.contains(InfoFlags::QDEVICE_CAST_VOTE),
+        "the last vote counts"
+    );
     cluster.ask(first, poll(true, ring));
     let flags = cluster.info(second, 1).expect("it is here").flags;
     assert!(flags.contains(InfoFlags::QDEVICE_CAST_VOTE));
@@ -117,13 +178,23 @@ fn a_new_configuration_waits_for_its_device_and_the_old_view_goes_on_meanwhile()
     cluster.form(&[1]);
     cluster.settle();
     assert_eq!(cluster.told(votes), ["5 1.8 [1] 9"]);
-    assert_eq!(cluster.ask(first, poll(true, old)), CsError::MessageError, "a vote for the old ring");
+    assert_eq!(
+        cluster.ask(first, poll(true, old)),
+        CsError::MessageError,
+        "a vote for the old ring"
+    );
     assert!(cluster.quorate(1), "for its lease");
-    assert!(!cluster.nodes[&1].services.synchronised(), "process groups still have both nodes");
+    assert!(
+        !cluster.nodes[&1].services.synchronised(),
+        "process groups still have both nodes"
+    );
     cluster.pass(milliseconds(500));
     let ring = cluster.ring(1);
     assert_eq!(cluster.ask(first, poll(true, ring)), CsError::Ok);
-    assert!(cluster.quorate(1) && cluster.told(votes).is_empty(), "node 2 may still hold its lease");
+    assert!(
+        cluster.quorate(1) && cluster.told(votes).is_empty(),
+        "node 2 may still hold its lease"
+    );
     assert!(!cluster.nodes[&1].services.synchronised());
     for _ in 0..2 {
         assert!(
@@ -152,7 +223,11 @@ fn a_new_configuration_waits_for_its_device_and_the_old_view_goes_on_meanwhile()
     assert_eq!(cluster.told(votes), ["3 0 1M 2D 0D 9"]);
     assert!(cluster.nodes[&1].services.synchronised());
     let ring = cluster.ring(1);
-    assert_eq!(cluster.ask(first, poll(true, ring)), CsError::Ok, "late, but it counts");
+    assert_eq!(
+        cluster.ask(first, poll(true, ring)),
+        CsError::Ok,
+        "late, but it counts"
+    );
     assert!(cluster.quorate(1));
 }
 
@@ -164,8 +239,15 @@ fn a_device_that_is_not_heard_of_loses_its_vote() {
         cluster.pass(milliseconds(5_000));
         assert_eq!(cluster.ask(first, poll(true, ring)), CsError::Ok);
     }
-    assert_eq!(cluster.info(first, 1).map(|info| info.flags.0 & 0x1c0), Ok(0x1c0));
-    assert_eq!(cluster.info(first, 2).map(|info| info.flags.0 & 0x1c0), Ok(0x40), "ten seconds");
+    assert_eq!(
+        cluster.info(first, 1).map(|info| info.flags.0 & 0x1c0),
+        Ok(0x1c0)
+    );
+    assert_eq!(
+        cluster.info(first, 2).map(|info| info.flags.0 & 0x1c0),
+        Ok(0x40),
+        "ten seconds"
+    );
 }
 
 #[test]
@@ -174,14 +256,20 @@ fn a_device_sees_what_it_has_set_before_the_ring_delivers_it() {
     let ring = cluster.ring(1);
     // Only one state is in transit at a time. The second change waits for the first.
     cluster.ask_any(first, AnyRequest::Votequorum(poll(false, ring)));
-    let master_wins = Request::QdeviceMasterWins { name: name("Q"), allow: true };
+    let master_wins = Request::QdeviceMasterWins {
+        name: name("Q"),
+        allow: true,
+    };
     cluster.ask_any(first, AnyRequest::Votequorum(master_wins));
     let has_changed = |info: Info| {
         info.flags.contains(InfoFlags::QDEVICE_MASTER_WINS)
             && !info.flags.contains(InfoFlags::QDEVICE_CAST_VOTE)
     };
     assert!(cluster.info(first, 1).is_ok_and(has_changed));
-    assert!(!cluster.info(second, 1).is_ok_and(has_changed), "the other node does not know it yet");
+    assert!(
+        !cluster.info(second, 1).is_ok_and(has_changed),
+        "the other node does not know it yet"
+    );
     cluster.settle();
     assert!(cluster.info(second, 1).is_ok_and(has_changed));
 }

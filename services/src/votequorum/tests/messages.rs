@@ -23,12 +23,22 @@ fn a_message_of_another_configuration_changes_nothing() {
     let now = cluster.now;
     let host = cluster.host(1);
     let sender = host.member.node;
-    let delivery = |message| Delivery { sender, guarantee: Guarantee::Safe, message, rest: Vec::new() };
-    host.services.handle_delivery(now, delivery(stale), &mut host.out);
-    host.services.handle_delivery(now, delivery(Bytes::from_static(&[3, 99])), &mut host.out);
+    let delivery = |message| Delivery {
+        sender,
+        guarantee: Guarantee::Safe,
+        message,
+        rest: Vec::new(),
+    };
+    host.services
+        .handle_delivery(now, delivery(stale), &mut host.out);
+    host.services
+        .handle_delivery(now, delivery(Bytes::from_static(&[3, 99])), &mut host.out);
     host.turn(now);
     let reader = cluster.connect(1, Service::Votequorum);
-    assert_eq!(cluster.info(reader, 0).map(|info| info.highest_expected), Ok(3));
+    assert_eq!(
+        cluster.info(reader, 0).map(|info| info.highest_expected),
+        Ok(3)
+    );
 }
 
 #[test]
@@ -36,15 +46,21 @@ fn a_device_with_more_votes_than_can_be_counted_breaks_no_other_node() {
     let mut cluster = Cluster::of(options(3));
     let ring = cluster.nodes[&1].ring.expect("it is in one");
     let text = b"version=0.0 expected=3 device=4294967295 1:1 2:1 3:1";
-    let mut message =
-        VoteMessage::Change(Change::Wish(votes::Wish::of(&options(3).check().expect("valid").0)))
-            .encode(&ring)
-            .to_vec();
+    let mut message = VoteMessage::Change(Change::Wish(votes::Wish::of(
+        &options(3).check().expect("valid").0,
+    )))
+    .encode(&ring)
+    .to_vec();
     message.truncate(23);
     let message = [&message[..], &[0, 52], text].concat().into();
     let (now, sender) = (cluster.now, cluster.nodes[&2].member.node);
     let host = cluster.host(1);
-    let delivery = Delivery { sender, guarantee: Guarantee::Agreed, message, rest: Vec::new() };
+    let delivery = Delivery {
+        sender,
+        guarantee: Guarantee::Agreed,
+        message,
+        rest: Vec::new(),
+    };
     host.services.handle_delivery(now, delivery, &mut host.out);
     host.turn(now);
     let stake = host.services.stake(3);

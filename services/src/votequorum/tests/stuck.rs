@@ -11,7 +11,12 @@ fn a_member_that_sends_no_parts_holds_the_others_for_half_a_minute_and_then_stop
     cluster.form(&[1, 2, 3]);
     cluster.settle();
     cluster.pass(29 * SECOND);
-    assert!(cluster.nodes.values().all(|host| !host.services.synchronised() && !host.is_killed));
+    assert!(
+        cluster
+            .nodes
+            .values()
+            .all(|host| !host.services.synchronised() && !host.is_killed)
+    );
     cluster.pass(2 * SECOND);
     for node in [1, 2] {
         assert!(cluster.nodes[&node].services.synchronised() && !cluster.nodes[&node].is_killed);
@@ -32,16 +37,40 @@ fn a_member_that_is_only_late_stays() {
         cluster.settle();
     }
     cluster.pass(100 * SECOND);
-    assert!(cluster.nodes.values().all(|host| host.services.synchronised() && !host.is_killed));
+    assert!(
+        cluster
+            .nodes
+            .values()
+            .all(|host| host.services.synchronised() && !host.is_killed)
+    );
 }
 
 #[test]
 fn a_member_that_never_reports_its_device_is_given_up_half_a_minute_after_the_sync_timeout() {
-    let mut cluster = Cluster::of(Options { device: Some(DeviceOptions::default()), ..options(4) });
-    let (device, name) = (cluster.connect(2, Service::Votequorum), DeviceName::new(b"Q"));
-    assert_eq!(cluster.ask(device, Request::QdeviceRegister { name: name.clone() }), CsError::Ok);
+    let mut cluster = Cluster::of(Options {
+        device: Some(DeviceOptions::default()),
+        ..options(4)
+    });
+    let (device, name) = (
+        cluster.connect(2, Service::Votequorum),
+        DeviceName::new(b"Q"),
+    );
+    assert_eq!(
+        cluster.ask(device, Request::QdeviceRegister { name: name.clone() }),
+        CsError::Ok
+    );
     let ring = cluster.ring(1);
-    assert_eq!(cluster.ask(device, Request::QdevicePoll { name, cast_vote: true, ring }), CsError::Ok);
+    assert_eq!(
+        cluster.ask(
+            device,
+            Request::QdevicePoll {
+                name,
+                cast_vote: true,
+                ring
+            }
+        ),
+        CsError::Ok
+    );
     cluster.form(&[1, 2]);
     cluster.settle();
     cluster.host(2).is_stuck = true;

@@ -13,39 +13,72 @@ fn a_majority_that_loses_a_node_has_quorum_throughout_and_a_new_view_when_the_lo
 
     cluster.lose(&[1, 2, 3]);
     cluster.pass(milliseconds(100));
-    assert!([1, 2, 3].into_iter().all(|node| cluster.quorate(node)), "all hold their leases");
+    assert!(
+        [1, 2, 3].into_iter().all(|node| cluster.quorate(node)),
+        "all hold their leases"
+    );
     cluster.form(&[1, 2]);
     cluster.settle();
     assert!(cluster.told(quorum).is_empty() && cluster.told(votes).is_empty());
-    assert!(!cluster.nodes[&1].services.synchronised(), "process groups have the old view, too");
+    assert!(
+        !cluster.nodes[&1].services.synchronised(),
+        "process groups have the old view, too"
+    );
     assert!(cluster.quorate(1) && cluster.quorate(2));
-    assert_eq!(cluster.host(1).services.quorate_in(at(100)), old, "programs of node 3 still have this view");
+    assert_eq!(
+        cluster.host(1).services.quorate_in(at(100)),
+        old,
+        "programs of node 3 still have this view"
+    );
 
     cluster.pass(milliseconds(1_899));
     assert!(cluster.told(lost).is_empty() && cluster.quorate(1));
     cluster.pass(milliseconds(1));
-    assert_eq!(cluster.told(lost), ["6 0 1.4 [1, 2, 3]"], "its lease is over");
+    assert_eq!(
+        cluster.told(lost),
+        ["6 0 1.4 [1, 2, 3]"],
+        "its lease is over"
+    );
     assert!(cluster.told(quorum).is_empty() && cluster.quorate(1) && cluster.quorate(2));
     cluster.pass(milliseconds(40));
-    assert_eq!(cluster.told(quorum), ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]);
+    assert_eq!(
+        cluster.told(quorum),
+        ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]
+    );
     assert_eq!(cluster.told(votes), ["5 1.8 [1, 2] 9", "3 1 1M 2M 3D 9"]);
     assert!(cluster.nodes[&1].services.synchronised());
     assert!(cluster.quorate(1) && cluster.quorate(2) && !cluster.quorate(3));
-    assert_eq!(cluster.host(1).services.quorate_in(at(2_040)), cluster.nodes[&1].ring);
+    assert_eq!(
+        cluster.host(1).services.quorate_in(at(2_040)),
+        cluster.nodes[&1].ring
+    );
 }
 
 #[test]
-fn a_client_that_begins_to_listen_before_the_new_view_is_announced_hears_what_the_others_have_heard() {
+fn a_client_that_begins_to_listen_before_the_new_view_is_announced_hears_what_the_others_have_heard()
+ {
     let mut cluster = Cluster::of(options(3));
     cluster.form(&[1, 2]);
     cluster.settle();
     let quorum = cluster.connect(1, Service::Quorum);
     let flags = TrackFlags::CHANGES;
-    cluster.ask_any(quorum, AnyRequest::Quorum(quorum::Request::ModelGetType { model: 1 }));
-    cluster.ask_any(quorum, AnyRequest::Quorum(quorum::Request::TrackStart { flags }));
-    assert_eq!(cluster.told(quorum), ["7 1.4 [1, 2, 3] [] []", "6 1 1.4 [1, 2, 3]"]);
+    cluster.ask_any(
+        quorum,
+        AnyRequest::Quorum(quorum::Request::ModelGetType { model: 1 }),
+    );
+    cluster.ask_any(
+        quorum,
+        AnyRequest::Quorum(quorum::Request::TrackStart { flags }),
+    );
+    assert_eq!(
+        cluster.told(quorum),
+        ["7 1.4 [1, 2, 3] [] []", "6 1 1.4 [1, 2, 3]"]
+    );
     cluster.pass(milliseconds(2_100));
-    assert_eq!(cluster.told(quorum), ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]);
+    assert_eq!(
+        cluster.told(quorum),
+        ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]
+    );
 }
 
 #[test]
@@ -58,7 +91,10 @@ fn a_node_that_is_back_before_its_lease_has_expired_leaves_and_joins_in_one_view
     cluster.restart(3);
     cluster.form(&[1, 2, 3]);
     cluster.settle();
-    assert_eq!(cluster.told(quorum), ["7 1.c [1, 2, 3] [3] [3]", "6 1 1.c [1, 2, 3]"]);
+    assert_eq!(
+        cluster.told(quorum),
+        ["7 1.c [1, 2, 3] [3] [3]", "6 1 1.c [1, 2, 3]"]
+    );
 }
 
 #[test]
@@ -71,7 +107,11 @@ fn a_node_that_was_cut_off_hears_so_before_the_merged_view() {
     cluster.settle();
     assert_eq!(
         cluster.told(quorum),
-        ["6 0 1.4 [1, 2, 3]", "7 1.c [1, 2, 3] [1, 2] [1, 2]", "6 1 1.c [1, 2, 3]"]
+        [
+            "6 0 1.4 [1, 2, 3]",
+            "7 1.c [1, 2, 3] [1, 2] [1, 2]",
+            "6 1 1.c [1, 2, 3]"
+        ]
     );
 }
 
@@ -87,12 +127,25 @@ fn the_side_that_had_quorum_at_the_last_merge_is_incumbent() {
         cluster.settle();
         [1, 2, 3].map(|node| {
             let services = &cluster.nodes[&node].services;
-            (1..=3).filter(|other| services.is_incumbent(*other)).collect::<Vec<_>>()
+            (1..=3)
+                .filter(|other| services.is_incumbent(*other))
+                .collect::<Vec<_>>()
         })
     };
-    assert_eq!(merge_after(&[&[1, 2]]), [vec![], vec![], vec![1, 2]], "node 3 was paused");
-    assert_eq!(merge_after(&[&[1], &[2, 3]]), [vec![2, 3], vec![], vec![2]], "node 1 was cut off");
-    assert!(merge_after(&[&[1], &[2], &[3]]).iter().all(Vec::is_empty), "no side had quorum");
+    assert_eq!(
+        merge_after(&[&[1, 2]]),
+        [vec![], vec![], vec![1, 2]],
+        "node 3 was paused"
+    );
+    assert_eq!(
+        merge_after(&[&[1], &[2, 3]]),
+        [vec![2, 3], vec![], vec![2]],
+        "node 1 was cut off"
+    );
+    assert!(
+        merge_after(&[&[1], &[2], &[3]]).iter().all(Vec::is_empty),
+        "no side had quorum"
+    );
 }
 
 #[test]
@@ -101,7 +154,10 @@ fn the_first_view_is_named_without_quorum_while_leases_may_run() {
     let (_, quorum) = cluster.listen(1);
     cluster.form(&[1, 2]);
     cluster.settle();
-    assert_eq!(cluster.told(quorum), ["7 1.4 [1, 2] [1, 2] []", "6 0 1.4 [1, 2]"]);
+    assert_eq!(
+        cluster.told(quorum),
+        ["7 1.4 [1, 2] [1, 2] []", "6 0 1.4 [1, 2]"]
+    );
     cluster.pass(milliseconds(2_100));
     assert_eq!(cluster.told(quorum), ["6 1 1.4 [1, 2]"]);
 }
@@ -114,7 +170,14 @@ fn the_end_of_a_daemon_ends_its_lease() {
     cluster.settle();
     let (now, lost) = (cluster.now, cluster.nodes[&3].member);
     let host = cluster.host(2);
-    host.services.handle_ended(now, Member { boot: BootId(99), ..lost }, &mut host.out);
+    host.services.handle_ended(
+        now,
+        Member {
+            boot: BootId(99),
+            ..lost
+        },
+        &mut host.out,
+    );
     host.turn(now);
     cluster.settle();
     assert!(cluster.told(quorum).is_empty(), "another incarnation");
@@ -122,7 +185,10 @@ fn the_end_of_a_daemon_ends_its_lease() {
     host.services.handle_ended(now, lost, &mut host.out);
     host.turn(now);
     cluster.settle();
-    assert_eq!(cluster.told(quorum), ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]);
+    assert_eq!(
+        cluster.told(quorum),
+        ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]
+    );
 }
 
 #[test]
@@ -131,23 +197,37 @@ fn a_lost_node_is_believed_that_it_has_no_lease_only_from_a_ring_of_its_own() {
     let (_, quorum) = cluster.listen(1);
     cluster.form(&[1, 2]);
     cluster.settle();
-    let (now, [asker, lost]) = (cluster.now, [1, 3].map(|node| cluster.nodes[&node].member.node));
+    let (now, [asker, lost]) = (
+        cluster.now,
+        [1, 3].map(|node| cluster.nodes[&node].member.node),
+    );
     let (_, question) = cluster.host(1).out.frames.pop().expect("node 3 is asked");
     let tell = |cluster: &mut Cluster, node, from, frame: &[u8]| {
         let host = cluster.host(node);
-        host.services.handle_inquiry(now, from, frame, &mut host.out);
+        host.services
+            .handle_inquiry(now, from, frame, &mut host.out);
         host.turn(now);
         cluster.settle();
         cluster.host(node).out.frames.pop().map(|(_, frame)| frame)
     };
-    assert_eq!(tell(&mut cluster, 3, asker, &question), None, "it still has quorum");
+    assert_eq!(
+        tell(&mut cluster, 3, asker, &question),
+        None,
+        "it still has quorum"
+    );
     tell(&mut cluster, 1, lost, &inquiry::answer(&question, &[2, 3]));
-    assert!(cluster.told(quorum).is_empty(), "node 2 may have renewed its lease");
+    assert!(
+        cluster.told(quorum).is_empty(),
+        "node 2 may have renewed its lease"
+    );
     cluster.form(&[3]);
     cluster.settle();
     let answer = tell(&mut cluster, 3, asker, &question).expect("it has none");
     tell(&mut cluster, 1, lost, &answer);
-    assert_eq!(cluster.told(quorum), ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]);
+    assert_eq!(
+        cluster.told(quorum),
+        ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]
+    );
 }
 
 #[test]
@@ -163,13 +243,24 @@ fn a_client_that_begins_to_listen_while_the_token_is_late_is_told_what_the_other
     cluster.ask(votes, Request::TrackStart { context: 9, flags });
     assert_eq!(cluster.told(votes), ["5 1.4 [1, 2, 3] 9", "3 1 1M 2M 3M 9"]);
     let quorum = cluster.connect(1, Service::Quorum);
-    cluster.ask_any(quorum, AnyRequest::Quorum(quorum::Request::ModelGetType { model: 1 }));
-    cluster.ask_any(quorum, AnyRequest::Quorum(quorum::Request::TrackStart { flags }));
-    assert_eq!(cluster.told(quorum), ["7 1.4 [1, 2, 3] [] []", "6 1 1.4 [1, 2, 3]"]);
+    cluster.ask_any(
+        quorum,
+        AnyRequest::Quorum(quorum::Request::ModelGetType { model: 1 }),
+    );
+    cluster.ask_any(
+        quorum,
+        AnyRequest::Quorum(quorum::Request::TrackStart { flags }),
+    );
+    assert_eq!(
+        cluster.told(quorum),
+        ["7 1.4 [1, 2, 3] [] []", "6 1 1.4 [1, 2, 3]"]
+    );
 
     cluster.host(1).token_age = Duration::ZERO;
     cluster.pass(milliseconds(100));
-    assert!(cluster.quorate(1) && cluster.told(quorum).is_empty() && cluster.told(earlier).is_empty());
+    assert!(
+        cluster.quorate(1) && cluster.told(quorum).is_empty() && cluster.told(earlier).is_empty()
+    );
 }
 
 #[test]
@@ -197,7 +288,10 @@ fn nodes_that_come_are_no_reason_to_wait() {
     cluster.form(&[1, 2, 3]);
     cluster.settle();
     assert!(cluster.quorate(1) && cluster.quorate(3));
-    assert_eq!(cluster.told(quorum), ["7 1.8 [1, 2, 3] [3] []", "6 1 1.8 [1, 2, 3]"]);
+    assert_eq!(
+        cluster.told(quorum),
+        ["7 1.8 [1, 2, 3] [3] []", "6 1 1.8 [1, 2, 3]"]
+    );
     assert_eq!(cluster.told(votes), ["5 1.8 [1, 2, 3] 9", "3 1 1M 2M 3M 9"]);
 }
 
@@ -237,7 +331,10 @@ fn nodes_with_quorum_do_not_wait_for_one_that_leaves_or_restarts() {
     cluster.restart(2);
     cluster.form(&[1, 2]);
     cluster.settle();
-    assert!(cluster.quorate(1), "its earlier incarnation is over, and node 1 knows all other lease holders");
+    assert!(
+        cluster.quorate(1),
+        "its earlier incarnation is over, and node 1 knows all other lease holders"
+    );
 }
 
 #[test]
@@ -260,7 +357,9 @@ fn a_node_that_restarts_waits_for_the_leases_of_a_ring_that_needed_a_poor_link()
     // Node 3 is absent, so the others need the poor link between them. Their ring waits four times as long for its token.
     let mut cluster = Cluster::of(options(3));
     cluster.lose(&[3]);
-    [1, 2].into_iter().for_each(|node| cluster.host(node).services.set_patience(patience(4)));
+    [1, 2]
+        .into_iter()
+        .for_each(|node| cluster.host(node).services.set_patience(patience(4)));
     cluster.form(&[1, 2]);
     cluster.settle();
     cluster.pass(milliseconds(2_100));
@@ -272,7 +371,10 @@ fn a_node_that_restarts_waits_for_the_leases_of_a_ring_that_needed_a_poor_link()
     cluster.form(&[2, 3]);
     cluster.settle();
     cluster.pass(milliseconds(7_900));
-    assert!(cluster.quorate(1), "its lease is valid for eight token timeouts");
+    assert!(
+        cluster.quorate(1),
+        "its lease is valid for eight token timeouts"
+    );
     assert!(!cluster.quorate(2) && !cluster.quorate(3));
     cluster.pass(milliseconds(300));
     assert!(!cluster.quorate(1) && cluster.quorate(2) && cluster.quorate(3));
@@ -280,7 +382,12 @@ fn a_node_that_restarts_waits_for_the_leases_of_a_ring_that_needed_a_poor_link()
     // The next incarnation does not wait so long.
     cluster.form(&[2, 3]);
     cluster.settle();
-    let stored = cluster.host(2).disk.stored.as_ref().map(|votes| votes.lease);
+    let stored = cluster
+        .host(2)
+        .disk
+        .stored
+        .as_ref()
+        .map(|votes| votes.lease);
     assert_eq!(stored, Some(TOKEN * 2));
 }
 
@@ -289,17 +396,32 @@ fn the_length_of_a_lease_is_stored_before_any_member_has_quorum() {
     let mut cluster = Cluster::of(options(3));
     cluster.host(1).services.set_patience(patience(4));
     cluster.form(&[1, 2]);
-    let written = cluster.host(1).disk.writing.as_ref().map(|(_, votes)| votes.lease);
-    assert_eq!(written, Some(TOKEN * 8), "nothing of the sync is ordered yet");
+    let written = cluster
+        .host(1)
+        .disk
+        .writing
+        .as_ref()
+        .map(|(_, votes)| votes.lease);
+    assert_eq!(
+        written,
+        Some(TOKEN * 8),
+        "nothing of the sync is ordered yet"
+    );
 }
 
 #[test]
 fn without_the_lease_no_node_waits() {
-    let mut cluster = Cluster::of(Options { no_lease: true, ..options(3) });
+    let mut cluster = Cluster::of(Options {
+        no_lease: true,
+        ..options(3)
+    });
     cluster.form(&[1, 2]);
     cluster.settle();
     assert!(cluster.quorate(1));
-    let mut cluster = Cluster::of(Options { two_node: true, ..options(2) });
+    let mut cluster = Cluster::of(Options {
+        two_node: true,
+        ..options(2)
+    });
     cluster.form(&[1]);
     cluster.settle();
     assert!(cluster.quorate(1), "the other one has quorum anyway");
@@ -314,7 +436,16 @@ fn quorum_that_came_with_a_change_of_votes_is_waited_for_like_any_other() {
     cluster.pass(milliseconds(2_100));
     assert!(!cluster.quorate(2), "two of four");
     let operator = cluster.connect(1, Service::Votequorum);
-    assert_eq!(cluster.ask(operator, Request::SetVotes { nodeid: 1, votes: 3 }), CsError::Ok);
+    assert_eq!(
+        cluster.ask(
+            operator,
+            Request::SetVotes {
+                nodeid: 1,
+                votes: 3
+            }
+        ),
+        CsError::Ok
+    );
     assert!(cluster.quorate(2), "four of six");
     // Node 2 has not detected yet that node 1 has left for a ring with the others.
     cluster.form(&[1, 3, 4]);
@@ -341,14 +472,22 @@ fn quorum_that_members_may_have_heard_of_and_this_node_never_is_waited_for() {
     let sender = host.member.node;
     host.services.handle_delivery(
         now,
-        Delivery { sender, guarantee: Guarantee::Safe, message: change, rest: Vec::new() },
+        Delivery {
+            sender,
+            guarantee: Guarantee::Safe,
+            message: change,
+            rest: Vec::new(),
+        },
         &mut host.out,
     );
     host.turn(now);
     assert!(cluster.quorate(1), "four of six");
     cluster.form(&[2, 3, 4]);
     cluster.settle();
-    assert!(!cluster.quorate(2), "three of four, but node 1 still holds a lease");
+    assert!(
+        !cluster.quorate(2),
+        "three of four, but node 1 still holds a lease"
+    );
     cluster.lose(&[1]);
     cluster.pass(milliseconds(2_100));
     assert!(cluster.quorate(2) && !cluster.quorate(1));
@@ -358,7 +497,10 @@ fn quorum_that_members_may_have_heard_of_and_this_node_never_is_waited_for() {
 fn quorum_that_others_had_after_a_sync_that_ended_without_this_node_is_waited_for() {
     // Found by the randomised simulation, seed 46389: node 1 was isolated before the last message of the sync that the
     // others completed.
-    let mut cluster = Cluster::apart(Options { tie_breaker: Some(TieBreaker::Lowest), ..options(2) });
+    let mut cluster = Cluster::apart(Options {
+        tie_breaker: Some(TieBreaker::Lowest),
+        ..options(2)
+    });
     cluster.form(&[1]);
     cluster.settle();
     cluster.pass(milliseconds(2_100));
@@ -368,7 +510,10 @@ fn quorum_that_others_had_after_a_sync_that_ended_without_this_node_is_waited_fo
     while cluster.order(1) {}
     let ring = cluster.host(1).ring.take();
     cluster.settle();
-    assert!(cluster.quorate(2) && cluster.quorate(1), "the later view has node 1 in it");
+    assert!(
+        cluster.quorate(2) && cluster.quorate(1),
+        "the later view has node 1 in it"
+    );
     cluster.host(1).ring = ring;
     cluster.form(&[1]);
     cluster.settle();
@@ -380,7 +525,10 @@ fn quorum_that_others_had_after_a_sync_that_ended_without_this_node_is_waited_fo
     cluster.lose(&[2]);
     cluster.pass(milliseconds(2_100));
     assert!(cluster.quorate(1) && !cluster.quorate(2));
-    assert_eq!(cluster.nodes[&1].services.quorate_in(cluster.now), cluster.nodes[&1].ring);
+    assert_eq!(
+        cluster.nodes[&1].services.quorate_in(cluster.now),
+        cluster.nodes[&1].ring
+    );
 }
 
 #[test]
@@ -411,7 +559,10 @@ fn a_node_that_starts_does_not_make_a_majority_wait_that_had_quorum_last() {
     cluster.start(4);
     cluster.form(&[1, 2, 3, 4]);
     cluster.settle();
-    assert!(cluster.quorate(1) && cluster.quorate(4), "three of five know that node 5 holds no lease");
+    assert!(
+        cluster.quorate(1) && cluster.quorate(4),
+        "three of five know that node 5 holds no lease"
+    );
 }
 
 #[test]
@@ -419,8 +570,14 @@ fn nodes_with_many_votes_do_not_seem_to_have_quorum_alone() {
     // Otherwise a poor link between the only two nodes would end their ring.
     for votes in [1, 16_383, 40_000, 1_000_000] {
         let nodes = [1, 2].map(|node| Voter { node, votes }).into();
-        let mut cluster = Cluster::of(Options { nodes, ..options(2) });
+        let mut cluster = Cluster::of(Options {
+            nodes,
+            ..options(2)
+        });
         let stake = cluster.host(1).services.stake(2);
-        assert!(stake.votes < stake.needed && stake.needed <= 2 * stake.votes, "{votes} votes: {stake:?}");
+        assert!(
+            stake.votes < stake.needed && stake.needed <= 2 * stake.votes,
+            "{votes} votes: {stake:?}"
+        );
     }
 }

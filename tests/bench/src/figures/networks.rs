@@ -15,24 +15,35 @@ pub(super) fn matrix(matrix: &Matrix) -> Section {
     let rows = matrix.measure();
     assert_eq!(rows.len(), matrix.chosen().len(), "some points have failed");
     let pair = |name: &str, figure: fn(&Outcome) -> f64| {
-        let row = rows.iter().find(|row| row.point.to_string() == name).expect("a point of the matrix");
+        let row = rows
+            .iter()
+            .find(|row| row.point.to_string() == name)
+            .expect("a point of the matrix");
         both(row).each_ref().map(figure)
     };
     let throughput = BarChart {
         title: "Throughput by message size",
         subtitle: "Three nodes on one host, one sender, encrypted. Higher is better; each pair has its own scale.",
-        pairs: SIZES.map(|(label, name)| (label, pair(name, |outcome| outcome.messages_per_s))).into(),
+        pairs: SIZES
+            .map(|(label, name)| (label, pair(name, |outcome| outcome.messages_per_s)))
+            .into(),
         format: rate,
     };
     let latency = BarChart {
         title: "Latency by round-trip time",
         subtitle: "Node to node, median, one sender at 50 msg/s. Lower is better; each pair has its own scale.",
-        pairs: ROUND_TRIPS.map(|(label, name)| (label, pair(name, |outcome| outcome.median_us))).into(),
+        pairs: ROUND_TRIPS
+            .map(|(label, name)| (label, pair(name, |outcome| outcome.median_us)))
+            .into(),
         format: time,
     };
     let mut summary = Vec::new();
     for (size, rates) in [throughput.pairs[0], throughput.pairs[SIZES.len() - 1]] {
-        summary.push([format!("Throughput, {size} messages, one sender"), rate(rates[0]), rate(rates[1])]);
+        summary.push([
+            format!("Throughput, {size} messages, one sender"),
+            rate(rates[0]),
+            rate(rates[1]),
+        ]);
     }
     for &(rtt, times) in &latency.pairs {
         summary.push([
@@ -41,7 +52,10 @@ pub(super) fn matrix(matrix: &Matrix) -> Section {
             time(times[1]),
         ]);
     }
-    let targets: String = targets(&rows).iter().map(|target| format!("{target}\n")).collect();
+    let targets: String = targets(&rows)
+        .iter()
+        .map(|target| format!("{target}\n"))
+        .collect();
     let (paced, full): (Vec<Row>, Vec<Row>) = rows.iter().partition(|row| row.is_paced());
     let markdown = format!(
         "{}\n{targets}\n![{}](performance/latency.svg)\n\n{}\n![{}](performance/throughput.svg)\n\n{}",
@@ -52,14 +66,22 @@ pub(super) fn matrix(matrix: &Matrix) -> Section {
         throughputs(&full),
     );
     let charts = [("latency.svg", latency), ("throughput.svg", throughput)];
-    let charts = charts.map(|(name, chart)| (name.to_owned(), chart.svg())).into();
-    Section { markdown, rows: summary, charts, ..Section::default() }
+    let charts = charts
+        .map(|(name, chart)| (name.to_owned(), chart.svg()))
+        .into();
+    Section {
+        markdown,
+        rows: summary,
+        charts,
+        ..Section::default()
+    }
 }
 
 fn latencies(rows: &[Row]) -> String {
-    let mut table = "| point | median, this daemon | median, corosync | p99, this daemon | p99, corosync |\n\
+    let mut table =
+        "| point | median, this daemon | median, corosync | p99, this daemon | p99, corosync |\n\
                      |---|---:|---:|---:|---:|\n"
-        .to_owned();
+            .to_owned();
     for row in rows {
         let [ours, theirs] = both(row);
         let times = [ours.median_us, theirs.median_us, ours.p99_us, theirs.p99_us].map(time);
@@ -76,19 +98,39 @@ fn throughputs(rows: &[Row]) -> String {
     for row in rows {
         let [ours, theirs] = both(row);
         let rates = [ours, theirs].map(|outcome| {
-            let share = row.port_share(&outcome).map(|share| format!(", {:.0} % of the port", share * 100.0));
-            let evicts = if outcome.evictions > 0 { ", evicts a node" } else { "" };
-            format!("{}{}{evicts}", rate(outcome.messages_per_s), share.unwrap_or_default())
+            let share = row
+                .port_share(&outcome)
+                .map(|share| format!(", {:.0} % of the port", share * 100.0));
+            let evicts = if outcome.evictions > 0 {
+                ", evicts a node"
+            } else {
+                ""
+            };
+            format!(
+                "{}{}{evicts}",
+                rate(outcome.messages_per_s),
+                share.unwrap_or_default()
+            )
         });
-        let (ratio, cpu) =
-            (ratio(ours.messages_per_s / theirs.messages_per_s), [ours.cpu_us, theirs.cpu_us].map(time));
-        table += &format!("| `{}` | {} | {ratio} | {} |\n", row.point, rates.join(" | "), cpu.join(" | "));
+        let (ratio, cpu) = (
+            ratio(ours.messages_per_s / theirs.messages_per_s),
+            [ours.cpu_us, theirs.cpu_us].map(time),
+        );
+        table += &format!(
+            "| `{}` | {} | {ratio} | {} |\n",
+            row.point,
+            rates.join(" | "),
+            cpu.join(" | ")
+        );
     }
     table
 }
 
 fn both(row: &Row) -> [Outcome; 2] {
-    [row.ours, row.corosync.expect("the whole matrix includes corosync")]
+    [
+        row.ours,
+        row.corosync.expect("the whole matrix includes corosync"),
+    ]
 }
 
 fn rate(per_second: f64) -> String {
@@ -102,8 +144,11 @@ const SIZES: [(&str, &str); 4] = [
     ("8 KiB", "size=8192 rate=max"),
     ("64 KiB", "size=65536 rate=max"),
 ];
-const ROUND_TRIPS: [(&str, &str); 3] =
-    [("0 ms", "rate=50"), ("2 ms", "rtt=2 rate=50"), ("20 ms", "rtt=20 rate=50")];
+const ROUND_TRIPS: [(&str, &str); 3] = [
+    ("0 ms", "rate=50"),
+    ("2 ms", "rtt=2 rate=50"),
+    ("20 ms", "rtt=20 rate=50"),
+];
 
 #[cfg(test)]
 mod tests {
@@ -111,7 +156,11 @@ mod tests {
 
     #[test]
     fn the_matrix_has_the_points_of_the_charts() {
-        let names: Vec<_> = Matrix::whole(1, 1.0).chosen().iter().map(ToString::to_string).collect();
+        let names: Vec<_> = Matrix::whole(1, 1.0)
+            .chosen()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         for (_, name) in SIZES.iter().chain(&ROUND_TRIPS) {
             assert!(names.iter().any(|known| known == name), "{name}");
         }

@@ -18,8 +18,10 @@ enum Outage {
     Dead,
 }
 
-const OUTAGES: [(Outage, &str); 2] =
-    [(Outage::Killed, "`kill -9` of the daemon"), (Outage::Dead, "a dead machine (silent cut)")];
+const OUTAGES: [(Outage, &str); 2] = [
+    (Outage::Killed, "`kill -9` of the daemon"),
+    (Outage::Dead, "a dead machine (silent cut)"),
+];
 
 /// A daemon and its configuration file.
 struct Contender {
@@ -30,13 +32,25 @@ struct Contender {
 impl Contender {
     /// With default timeouts.
     fn new(name: &'static str, flavour: Flavour, hosts: bool) -> Self {
-        Self { name, spec: Spec { flavour, hosts, token_ms: None, ..Spec::default() } }
+        Self {
+            name,
+            spec: Spec {
+                flavour,
+                hosts,
+                token_ms: None,
+                ..Spec::default()
+            },
+        }
     }
 
     fn start(&self) -> Cluster {
         let mut cluster = Cluster::new(self.spec.clone());
         // Several corosync daemons with real-time priority can starve a small host during a fault.
-        let system = if self.spec.flavour == Flavour::Debian { "  sched_rr: no\n" } else { "" };
+        let system = if self.spec.flavour == Flavour::Debian {
+            "  sched_rr: no\n"
+        } else {
+            ""
+        };
         for node in NODES {
             cluster
                 .node(node)
@@ -56,7 +70,10 @@ impl Contender {
             let key = format!("runtime.config.totem.{name}");
             let output = cluster.run_on(1, "/usr/sbin/corosync-cmapctl", ["-g", &key]);
             let text = String::from_utf8_lossy(&output.stdout);
-            let value = text.split_whitespace().last().and_then(|value| value.parse().ok());
+            let value = text
+                .split_whitespace()
+                .last()
+                .and_then(|value| value.parse().ok());
             value.unwrap_or_else(|| panic!("{key}: {output:?}"))
         })
     }
@@ -65,8 +82,13 @@ impl Contender {
 pub(super) fn membership(trials: usize) -> Section {
     let fast = Contender::new("this daemon, `corosync.toml`", Flavour::Ours, false);
     let [compatible, theirs] = with_the_same_file();
-    let ([our_token, our_consensus], [their_token, their_consensus]) = (fast.timeouts(), theirs.timeouts());
-    let mut tuned = Contender::new("corosync with the timeouts of `corosync.toml`", Flavour::Debian, true);
+    let ([our_token, our_consensus], [their_token, their_consensus]) =
+        (fast.timeouts(), theirs.timeouts());
+    let mut tuned = Contender::new(
+        "corosync with the timeouts of `corosync.toml`",
+        Flavour::Debian,
+        true,
+    );
     tuned.spec.token_ms = Some(our_token);
     let contenders = [fast, compatible, theirs, tuned];
     let (mut section, medians) = compare(&contenders, |contender, outage| {
@@ -76,18 +98,34 @@ pub(super) fn membership(trials: usize) -> Section {
             thread::sleep(SETTLE);
             (clients, cluster)
         };
-        overlap(trials, Duration::from_millis(330), prepare, |trial, (clients, cluster)| {
-            let victim = NODES[trial % NODES.len()];
-            let survivors = survivors(victim).into_iter().map(u32::from).collect::<Vec<_>>();
-            let mut watchers: Vec<_> =
-                NODES.iter().zip(clients).filter(|(node, _)| **node != victim).collect();
-            let marks: Vec<_> = watchers.iter_mut().map(|(_, client)| client.mark()).collect();
-            let failed_at = now_ns();
-            outage.inject(cluster, victim);
-            let times =
-                watchers.iter_mut().zip(marks).map(|((_, client), mark)| client.wait_ring(mark, &survivors));
-            Duration::from_nanos(times.max().expect("survivors") - failed_at)
-        })
+        overlap(
+            trials,
+            Duration::from_millis(330),
+            prepare,
+            |trial, (clients, cluster)| {
+                let victim = NODES[trial % NODES.len()];
+                let survivors = survivors(victim)
+                    .into_iter()
+                    .map(u32::from)
+                    .collect::<Vec<_>>();
+                let mut watchers: Vec<_> = NODES
+                    .iter()
+                    .zip(clients)
+                    .filter(|(node, _)| **node != victim)
+                    .collect();
+                let marks: Vec<_> = watchers
+                    .iter_mut()
+                    .map(|(_, client)| client.mark())
+                    .collect();
+                let failed_at = now_ns();
+                outage.inject(cluster, victim);
+                let times = watchers
+                    .iter_mut()
+                    .zip(marks)
+                    .map(|((_, client), mark)| client.wait_ring(mark, &survivors));
+                Duration::from_nanos(times.max().expect("survivors") - failed_at)
+            },
+        )
     });
     let defaults = format!(
         "The default timeouts differ: `token` {our_token} ms and `consensus` {our_consensus} ms in a `corosync.toml`,\n\
@@ -117,18 +155,32 @@ fn compare(
     measure: impl Fn(&Contender, Outage) -> Vec<Duration>,
 ) -> (Section, [Vec<String>; 2]) {
     let markdown =
-        "| after | daemon | trials | median | min | max |\n|---|---|---:|---:|---:|---:|\n".to_owned();
-    let mut section = Section { markdown, ..Section::default() };
+        "| after | daemon | trials | median | min | max |\n|---|---|---:|---:|---:|---:|\n"
+            .to_owned();
+    let mut section = Section {
+        markdown,
+        ..Section::default()
+    };
     let medians = OUTAGES.map(|(outage, label)| {
         let mut medians = Vec::new();
         for contender in contenders {
             let name = contender.name;
-            let Summary { count, min_ms, median_ms, max_ms, .. } = Summary::new(&measure(contender, outage));
+            let Summary {
+                count,
+                min_ms,
+                median_ms,
+                max_ms,
+                ..
+            } = Summary::new(&measure(contender, outage));
             let [median, min, max] = [median_ms, min_ms, max_ms].map(|ms| time(ms * 1e3));
-            section.markdown += &format!("| {label} | {name} | {count} | {median} | {min} | {max} |\n");
+            section.markdown +=
+                &format!("| {label} | {name} | {count} | {median} | {min} | {max} |\n");
             medians.push(median);
         }
-        for (ours, settings) in medians.iter().zip(["fast failure detection", "the same `corosync.conf`"]) {
+        for (ours, settings) in medians
+            .iter()
+            .zip(["fast failure detection", "the same `corosync.conf`"])
+        {
             section.rows.push([
                 format!("New membership after {label}, {settings}"),
                 ours.clone(),
@@ -150,19 +202,30 @@ fn overlap<T: Send>(
     let mut times = Vec::new();
     for first in (0..trials).step_by(BATCH) {
         let mut clusters = in_parallel(first..trials.min(first + BATCH), |_| prepare());
-        times.extend(in_parallel(clusters.iter_mut().enumerate(), |(index, cluster)| {
-            thread::sleep(stagger * index as u32);
-            trial(first + index, cluster)
-        }));
+        times.extend(in_parallel(
+            clusters.iter_mut().enumerate(),
+            |(index, cluster)| {
+                thread::sleep(stagger * index as u32);
+                trial(first + index, cluster)
+            },
+        ));
     }
     times
 }
 
-fn in_parallel<I: Send, O: Send>(inputs: impl Iterator<Item = I>, work: impl Fn(I) -> O + Sync) -> Vec<O> {
+fn in_parallel<I: Send, O: Send>(
+    inputs: impl Iterator<Item = I>,
+    work: impl Fn(I) -> O + Sync,
+) -> Vec<O> {
     let work = &work;
     thread::scope(|scope| {
-        let threads: Vec<_> = inputs.map(|input| scope.spawn(move || work(input))).collect();
-        threads.into_iter().map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic))).collect()
+        let threads: Vec<_> = inputs
+            .map(|input| scope.spawn(move || work(input)))
+            .collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+            .collect()
     })
 }
 

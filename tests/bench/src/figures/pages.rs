@@ -41,17 +41,20 @@ impl Pages {
     }
 
     pub(super) fn write(&self, provenance: &str, sections: &Sections) {
-        for (page, text) in
-            [(README, comparison(provenance, sections)), (PERFORMANCE, results(provenance, sections))]
-        {
+        for (page, text) in [
+            (README, comparison(provenance, sections)),
+            (PERFORMANCE, results(provenance, sections)),
+        ] {
             fs::write(self.root.join(page.0), self.with(page, &text)).expect("write a page");
         }
         // Charts of earlier runs must not outlive their figures.
         let charts = self.root.join(Path::new(PERFORMANCE.0).with_extension(""));
         drop(fs::remove_dir_all(&charts));
         fs::create_dir_all(&charts).expect("create the directory of the charts");
-        for (name, svg) in
-            sections.iter().filter_map(|&(_, section)| section).flat_map(|section| &section.charts)
+        for (name, svg) in sections
+            .iter()
+            .filter_map(|&(_, section)| section)
+            .flat_map(|section| &section.charts)
         {
             fs::write(charts.join(name), svg).expect("write a chart");
         }
@@ -59,8 +62,10 @@ impl Pages {
 
     /// The page with this text between its markers.
     fn with(&self, (file, begin): (&str, &str), text: &str) -> String {
-        let page = fs::read_to_string(self.root.join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
-        replaced(&page, begin, text).unwrap_or_else(|| panic!("{file} lacks the lines {begin} and {END}"))
+        let page = fs::read_to_string(self.root.join(file))
+            .unwrap_or_else(|error| panic!("{file}: {error}"));
+        replaced(&page, begin, text)
+            .unwrap_or_else(|| panic!("{file} lacks the lines {begin} and {END}"))
     }
 }
 
@@ -73,7 +78,12 @@ fn comparison(provenance: &str, sections: &Sections) -> String {
             table += &format!("| {heading} | not measured | not measured |\n");
             continue;
         };
-        table.extend(section.rows.iter().map(|row| format!("| {} |\n", row.join(" | "))));
+        table.extend(
+            section
+                .rows
+                .iter()
+                .map(|row| format!("| {} |\n", row.join(" | "))),
+        );
         notes += &section.note;
     }
     format!("{table}\n{notes}")
@@ -82,8 +92,10 @@ fn comparison(provenance: &str, sections: &Sections) -> String {
 fn results(provenance: &str, sections: &Sections) -> String {
     let mut text = format!("{provenance}\n");
     for (heading, section) in sections {
-        text +=
-            &format!("\n### {heading}\n\n{}", section.map_or("Not measured.\n", |section| &section.markdown));
+        text += &format!(
+            "\n### {heading}\n\n{}",
+            section.map_or("Not measured.\n", |section| &section.markdown)
+        );
     }
     text
 }
@@ -115,14 +127,16 @@ mod tests {
     #[test]
     fn a_failed_part_is_shown_as_missing_and_the_others_stay() {
         let rows = vec![["Memory", "7 MiB", "79 MiB"].map(String::from)];
-        let section = Section { markdown: "A table.\n".into(), rows, ..Section::default() };
+        let section = Section {
+            markdown: "A table.\n".into(),
+            rows,
+            ..Section::default()
+        };
         let sections = [("Latency", None), ("Resources", Some(&section))];
         let table = comparison("Here.", &sections);
-        assert!(
-            table.ends_with(
-                "| Latency | not measured | not measured |\n| Memory | 7 MiB | 79 MiB |\n\nHere.\n"
-            )
-        );
+        assert!(table.ends_with(
+            "| Latency | not measured | not measured |\n| Memory | 7 MiB | 79 MiB |\n\nHere.\n"
+        ));
         assert_eq!(
             results("Here.", &sections),
             "Here.\n\n### Latency\n\nNot measured.\n\n### Resources\n\nA table.\n"
@@ -131,7 +145,10 @@ mod tests {
 
     #[test]
     fn the_pages_have_no_hand_written_figures() {
-        assert_eq!(figures_in("in 7 ms, or (1.5 s); 3 nodes\n```\nping 2 ms\n```\n"), ["7 ms", "1.5 s"]);
+        assert_eq!(
+            figures_in("in 7 ms, or (1.5 s); 3 nodes\n```\nping 2 ms\n```\n"),
+            ["7 ms", "1.5 s"]
+        );
         for page in [README, PERFORMANCE] {
             let figures = figures_in(&Pages::open().with(page, ""));
             assert!(
@@ -146,11 +163,16 @@ mod tests {
     fn figures_in(page: &str) -> Vec<String> {
         const UNITS: [&str; 8] = ["us", "µs", "ms", "s", "%", "MiB", "MB/s", "msg/s"];
         let words = page.split("```").step_by(2).flat_map(str::split_whitespace);
-        let words: Vec<_> =
-            words.map(|word| word.trim_matches(['(', ')', '.', ',', ';', ':', '*'])).collect();
+        let words: Vec<_> = words
+            .map(|word| word.trim_matches(['(', ')', '.', ',', ';', ':', '*']))
+            .collect();
         let is_figure = |pair: &&[&str]| {
             pair[0].starts_with(|first: char| first.is_ascii_digit()) && UNITS.contains(&pair[1])
         };
-        words.windows(2).filter(is_figure).map(|pair| pair.join(" ")).collect()
+        words
+            .windows(2)
+            .filter(is_figure)
+            .map(|pair| pair.join(" "))
+            .collect()
     }
 }

@@ -89,7 +89,12 @@ impl Default for Point {
 impl Point {
     /// `None` if the key is unknown, or the value does not fit it.
     fn with(mut self, key: &str, value: &str) -> Option<Self> {
-        let amount = || value.parse().ok().filter(|amount: &f64| amount.is_finite() && *amount >= 0.0);
+        let amount = || {
+            value
+                .parse()
+                .ok()
+                .filter(|amount: &f64| amount.is_finite() && *amount >= 0.0)
+        };
         match key {
             "nodes" => self.network.nodes = value.parse().ok().filter(|nodes| *nodes >= 2)?,
             "links" => self.network.links = value.parse().ok().filter(|links| *links >= 1)?,
@@ -100,13 +105,17 @@ impl Point {
             "queue" => self.network.queue_kb = value.parse().ok()?,
             "mtu" => self.network.mtu = value.parse().ok()?,
             "senders" if value == "all" => self.senders = Senders::All,
-            "senders" => self.senders = Senders::First(value.parse().ok().filter(|count| *count >= 1)?),
+            "senders" => {
+                self.senders = Senders::First(value.parse().ok().filter(|count| *count >= 1)?)
+            }
             "size" => self.size = value.parse().ok().filter(|size| *size >= SIZE_MIN)?,
             "rate" => self.rate = Sending::parse(value).filter(|rate| *rate != Sending::NEVER)?,
             "burst" => self.burst = value.parse().ok().filter(|burst| *burst >= 1)?,
             "stream" => self.stream = Sending::parse(value)?,
             "stream_node" => self.stream_node = value.parse().ok().filter(|node| *node >= 1)?,
-            "stream_size" => self.stream_size = value.parse().ok().filter(|size| *size >= SIZE_MIN)?,
+            "stream_size" => {
+                self.stream_size = value.parse().ok().filter(|size| *size >= SIZE_MIN)?
+            }
             _ => return None,
         }
         Some(self)
@@ -139,7 +148,12 @@ impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let pairs = self.words().into_iter().zip(Self::default().words());
         let shown = pairs.filter(|(word, default)| word != default || word.0 == "rate");
-        f.write_str(&shown.map(|((key, value), _)| format!("{key}={value}")).collect::<Vec<_>>().join(" "))
+        f.write_str(
+            &shown
+                .map(|((key, value), _)| format!("{key}={value}"))
+                .collect::<Vec<_>>()
+                .join(" "),
+        )
     }
 }
 
@@ -194,7 +208,11 @@ impl Points {
     /// Whether the point has one of the given values for each key that this line names.
     pub(crate) fn selects(&self, point: &Point) -> bool {
         let named = |point: &Point| -> Vec<_> {
-            point.words().into_iter().filter(|(key, _)| self.keys.iter().any(|named| named == key)).collect()
+            point
+                .words()
+                .into_iter()
+                .filter(|(key, _)| self.keys.iter().any(|named| named == key))
+                .collect()
         };
         self.all.iter().any(|wanted| named(wanted) == named(point))
     }
@@ -207,10 +225,17 @@ impl FromStr for Points {
         let (mut all, mut keys) = (vec![Point::default()], Vec::new());
         for word in line.split_whitespace() {
             let (key, values) = word.split_once('=').unwrap_or((word, ""));
-            let next = all.iter().flat_map(|point| values.split(',').map(|value| point.with(key, value)));
+            let next = all
+                .iter()
+                .flat_map(|point| values.split(',').map(|value| point.with(key, value)));
             all = next.collect::<Option<_>>().ok_or_else(|| {
-                let defaults = Point::default().words().map(|(key, value)| format!("{key}={value}"));
-                format!("cannot use `{word}`; the keys and their defaults are {}", defaults.join(" "))
+                let defaults = Point::default()
+                    .words()
+                    .map(|(key, value)| format!("{key}={value}"));
+                format!(
+                    "cannot use `{word}`; the keys and their defaults are {}",
+                    defaults.join(" ")
+                )
             })?;
             keys.push(key.to_owned());
         }
@@ -231,8 +256,15 @@ mod tests {
 
     #[test]
     fn a_line_stands_for_each_combination_of_its_values() {
-        let names: Vec<_> = points("rate=50,max rtt=0,2").all.iter().map(Point::to_string).collect();
-        assert_eq!(names, ["rate=50", "rtt=2 rate=50", "rate=max", "rtt=2 rate=max"]);
+        let names: Vec<_> = points("rate=50,max rtt=0,2")
+            .all
+            .iter()
+            .map(Point::to_string)
+            .collect();
+        assert_eq!(
+            names,
+            ["rate=50", "rtt=2 rate=50", "rate=max", "rtt=2 rate=max"]
+        );
         for wrong in ["rtt", "rtt=-1", "rate=0", "size=4", "colour=red"] {
             assert!(wrong.parse::<Points>().is_err(), "{wrong}");
         }

@@ -26,29 +26,63 @@ enum Limit {
 /// The targets for which these rows have a point.
 pub(crate) fn targets(rows: &[Row]) -> Vec<Target> {
     let target = |what, limit, figure: fn(&Row) -> Option<f64>| {
-        let mut figures: Vec<_> = rows.iter().filter_map(|row| Some((row.point, figure(row)?))).collect();
-        figures.sort_by(|one, other| Limit::excess(limit, other.1).total_cmp(&Limit::excess(limit, one.1)));
-        (!figures.is_empty()).then_some(Target { what, limit, figures })
+        let mut figures: Vec<_> = rows
+            .iter()
+            .filter_map(|row| Some((row.point, figure(row)?)))
+            .collect();
+        figures.sort_by(|one, other| {
+            Limit::excess(limit, other.1).total_cmp(&Limit::excess(limit, one.1))
+        });
+        (!figures.is_empty()).then_some(Target {
+            what,
+            limit,
+            figures,
+        })
     };
     let all = [
-        target("one paced sender: median latency over the one-way delay", Limit::AtMost(1.3), over_delay),
-        target("paced senders: median latency over corosync's", Limit::AtMost(1.0), |row| {
-            row.corosync.filter(|_| row.is_paced()).map(|theirs| row.ours.median_us / theirs.median_us)
+        target(
+            "one paced sender: median latency over the one-way delay",
+            Limit::AtMost(1.3),
+            over_delay,
+        ),
+        target(
+            "paced senders: median latency over corosync's",
+            Limit::AtMost(1.0),
+            |row| {
+                row.corosync
+                    .filter(|_| row.is_paced())
+                    .map(|theirs| row.ours.median_us / theirs.median_us)
+            },
+        ),
+        target(
+            "full speed: throughput over corosync's",
+            Limit::AtLeast(1.0),
+            over_corosync,
+        ),
+        target(
+            "full speed on one host: throughput over corosync's",
+            Limit::AtLeast(4.0),
+            |row| over_corosync(row).filter(|_| row.point.network.is_ideal()),
+        ),
+        target(
+            "slow port: share of its rate that carries payload",
+            Limit::AtLeast(0.75),
+            |row| row.port_share(&row.ours),
+        ),
+        target("evictions", Limit::AtMost(0.0), |row| {
+            Some(row.ours.evictions as f64)
         }),
-        target("full speed: throughput over corosync's", Limit::AtLeast(1.0), over_corosync),
-        target("full speed on one host: throughput over corosync's", Limit::AtLeast(4.0), |row| {
-            over_corosync(row).filter(|_| row.point.network.is_ideal())
-        }),
-        target("slow port: share of its rate that carries payload", Limit::AtLeast(0.75), |row| {
-            row.port_share(&row.ours)
-        }),
-        target("evictions", Limit::AtMost(0.0), |row| Some(row.ours.evictions as f64)),
     ];
     all.into_iter().flatten().collect()
 }
 
 fn over_delay(row: &Row) -> Option<f64> {
-    let Point { network, senders, stream, .. } = row.point;
+    let Point {
+        network,
+        senders,
+        stream,
+        ..
+    } = row.point;
     let is_alone = senders == Senders::First(1) && stream == Sending::NEVER;
     (is_alone && row.is_paced() && network.rtt_ms > 0.0 && network.is_clean())
         .then(|| row.ours.median_us / (network.one_way().as_secs_f64() * 1e6))
@@ -68,7 +102,9 @@ impl Target {
     }
 
     fn misses(&self) -> impl Iterator<Item = &(Point, f64)> {
-        self.figures.iter().filter(|(_, figure)| self.limit.excess(*figure) > 0.0)
+        self.figures
+            .iter()
+            .filter(|(_, figure)| self.limit.excess(*figure) > 0.0)
     }
 }
 
@@ -79,12 +115,21 @@ impl fmt::Display for Target {
             Limit::AtMost(limit) => format!("≤ {limit}"),
             Limit::AtLeast(limit) => format!("≥ {limit}"),
         };
-        let misses: Vec<_> =
-            self.misses().map(|(point, figure)| format!("`{point}`: {}", ratio(*figure))).collect();
-        let misses = if misses.is_empty() { "none".to_owned() } else { misses.join("; ") };
+        let misses: Vec<_> = self
+            .misses()
+            .map(|(point, figure)| format!("`{point}`: {}", ratio(*figure)))
+            .collect();
+        let misses = if misses.is_empty() {
+            "none".to_owned()
+        } else {
+            misses.join("; ")
+        };
         let (what, count) = (self.what, self.figures.len());
         let (worst, best) = (ratio(self.figures[0].1), ratio(self.figures[count - 1].1));
-        write!(f, "| {what} | {limit} | {best} | {worst} | {count} | {misses} |")
+        write!(
+            f,
+            "| {what} | {limit} | {best} | {worst} | {count} | {misses} |"
+        )
     }
 }
 
@@ -107,39 +152,72 @@ mod tests {
     };
 
     fn row(line: &str, ours: Outcome, corosync: Option<Outcome>) -> Row {
-        Row { point: line.parse::<Points>().expect("a point").all[0], ours, corosync }
+        Row {
+            point: line.parse::<Points>().expect("a point").all[0],
+            ours,
+            corosync,
+        }
     }
 
     fn missed(rows: &[Row]) -> Vec<String> {
-        targets(rows).iter().filter(|target| !target.is_met()).map(Target::to_string).collect()
+        targets(rows)
+            .iter()
+            .filter(|target| !target.is_met())
+            .map(Target::to_string)
+            .collect()
     }
 
     #[test]
     fn latency_is_compared_with_the_delay_only_for_one_sender_on_a_clean_network() {
-        let takes = |median_us| Outcome { median_us, ..Outcome::default() };
+        let takes = |median_us| Outcome {
+            median_us,
+            ..Outcome::default()
+        };
         let rows = [
             row("rtt=20 rate=3", takes(10_500.0), None),
             row("rtt=20 rate=50", takes(26_000.0), None),
             row("rtt=20 rate=50 senders=all", takes(40_000.0), None),
             row("rtt=20 rate=50 loss=1", takes(40_000.0), None),
         ];
-        let [missed] = &missed(&rows)[..] else { panic!("one target is missed") };
-        assert!(missed.ends_with("| ≤ 1.3 | 1.05 | 2.60 | 2 | `rtt=20 rate=50`: 2.60 |"), "{missed}");
+        let [missed] = &missed(&rows)[..] else {
+            panic!("one target is missed")
+        };
+        assert!(
+            missed.ends_with("| ≤ 1.3 | 1.05 | 2.60 | 2 | `rtt=20 rate=50`: 2.60 |"),
+            "{missed}"
+        );
     }
 
     #[test]
     fn a_slow_port_must_be_used_without_evictions() {
         let port = |received_mbit, evictions| {
-            [row("port=10", Outcome { received_mbit, evictions, ..Outcome::default() }, None)]
+            [row(
+                "port=10",
+                Outcome {
+                    received_mbit,
+                    evictions,
+                    ..Outcome::default()
+                },
+                None,
+            )]
         };
-        assert_eq!([port(8.0, 0), port(7.0, 0), port(7.0, 1)].map(|rows| missed(&rows).len()), [0, 1, 2]);
+        assert_eq!(
+            [port(8.0, 0), port(7.0, 0), port(7.0, 1)].map(|rows| missed(&rows).len()),
+            [0, 1, 2]
+        );
     }
 
     #[test]
     fn throughput_must_be_four_times_that_of_corosync_only_on_one_host() {
-        let rate = |messages_per_s| Outcome { messages_per_s, ..Outcome::default() };
+        let rate = |messages_per_s| Outcome {
+            messages_per_s,
+            ..Outcome::default()
+        };
         let misses = |line, ours| missed(&[row(line, rate(ours), Some(rate(100.0)))]).len();
-        assert_eq!([misses("", 400.0), misses("", 300.0), misses("rtt=2", 300.0)], [0, 1, 0]);
+        assert_eq!(
+            [misses("", 400.0), misses("", 300.0), misses("rtt=2", 300.0)],
+            [0, 1, 0]
+        );
         assert_eq!(misses("rtt=2", 90.0), 1);
     }
 }

@@ -8,7 +8,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use lab::{Cluster, Network, NodeNumber, Program, Spec, compile_file, eventually, trials::percentile};
+use lab::{
+    Cluster, Network, NodeNumber, Program, Spec, compile_file, eventually, trials::percentile,
+};
 
 use super::point::{Point, Senders, Sending, Topology};
 use crate::candidate::{Candidate, median_by};
@@ -46,11 +48,16 @@ struct Tally {
 
 impl Testbed {
     pub(super) fn start(spec: &Spec, topology: &Topology) -> Self {
-        let cluster = Cluster::new(Spec { nodes: topology.nodes, links: topology.links, ..spec.clone() });
+        let cluster = Cluster::new(Spec {
+            nodes: topology.nodes,
+            links: topology.links,
+            ..spec.clone()
+        });
         shape(cluster.network(), topology);
         for number in 1..=topology.nodes {
             // The relay stands for the network, so it must be able to preempt the daemons.
-            let lower = |text: String| text.replace("[system]\n", "[system]\nsched_rr_priority = 50\n");
+            let lower =
+                |text: String| text.replace("[system]\n", "[system]\nsched_rr_priority = 50\n");
             cluster.node(number).edit_config(lower);
         }
         Self(Candidate::start_in(cluster))
@@ -62,8 +69,10 @@ impl Testbed {
             let bind = || UdpSocket::bind((Network::address(number), 0)).expect("bind a socket");
             self.0.cluster().network().node(number).enter(bind)
         });
-        from.connect(to.local_addr().expect("it is bound")).expect("connect a socket");
-        to.set_read_timeout(Some(Duration::from_millis(500))).expect("set a timeout");
+        from.connect(to.local_addr().expect("it is bound"))
+            .expect("connect a socket");
+        to.set_read_timeout(Some(Duration::from_millis(500)))
+            .expect("set a timeout");
         let trip = |_| {
             let start = Instant::now();
             let arrived = from.send(&[0; 64]).and_then(|_| to.recv(&mut [0; 64]));
@@ -75,13 +84,33 @@ impl Testbed {
     /// Measures for `duration` after a warm-up. Returns the testbed too, unless the cluster is not as it was before.
     pub(super) fn measure(mut self, point: &Point, duration: Duration) -> (Outcome, Option<Self>) {
         let cluster = self.0.cluster();
-        let mut groups = vec![Group::start(cluster, "point", point.size, point.burst, point.rate)];
+        let mut groups = vec![Group::start(
+            cluster,
+            "point",
+            point.size,
+            point.burst,
+            point.rate,
+        )];
         if point.stream != Sending::NEVER {
-            groups.push(Group::start(cluster, "stream", point.stream_size, 1, point.stream));
+            groups.push(Group::start(
+                cluster,
+                "stream",
+                point.stream_size,
+                1,
+                point.stream,
+            ));
             groups[1].0[usize::from(point.stream_node) - 1].say("send");
         }
-        let senders = if let Senders::First(count) = point.senders { count } else { point.network.nodes };
-        groups[0].0.iter_mut().take(senders.into()).for_each(|client| client.say("send"));
+        let senders = if let Senders::First(count) = point.senders {
+            count
+        } else {
+            point.network.nodes
+        };
+        groups[0]
+            .0
+            .iter_mut()
+            .take(senders.into())
+            .for_each(|client| client.say("send"));
         thread::sleep(duration / 3);
 
         let cpu_before = self.0.run_time();
@@ -122,30 +151,47 @@ impl Outcome {
     /// `groups`: the tallies of the point's clients, and of the stream's. `cores`: the CPU usage of all daemons.
     fn new(point: &Point, groups: &[Vec<Tally>], cores: f64) -> Self {
         let slowest = |group: &Vec<Tally>| {
-            group.iter().map(|tally| tally.delivered_per_s).fold(f64::INFINITY, f64::min)
+            group
+                .iter()
+                .map(|tally| tally.delivered_per_s)
+                .fold(f64::INFINITY, f64::min)
         };
-        let (messages_per_s, stream_per_s) = (slowest(&groups[0]), groups.get(1).map_or(0.0, slowest));
-        let mut latencies: Vec<f64> =
-            groups[0].iter().flat_map(|tally| &tally.latencies_us).copied().collect();
+        let (messages_per_s, stream_per_s) =
+            (slowest(&groups[0]), groups.get(1).map_or(0.0, slowest));
+        let mut latencies: Vec<f64> = groups[0]
+            .iter()
+            .flat_map(|tally| &tally.latencies_us)
+            .copied()
+            .collect();
         latencies.sort_by(f64::total_cmp);
-        let [median_us, p99_us] =
-            [50, 99].map(
-                |percent| if latencies.is_empty() { f64::INFINITY } else { percentile(&latencies, percent) },
-            );
+        let [median_us, p99_us] = [50, 99].map(|percent| {
+            if latencies.is_empty() {
+                f64::INFINITY
+            } else {
+                percentile(&latencies, percent)
+            }
+        });
         Self {
             messages_per_s,
             median_us,
             p99_us,
             cpu_us: cores * 1e6 / (messages_per_s + stream_per_s),
-            received_mbit: groups[0].last().map_or(0.0, |last| last.foreign_per_s * point.size as f64 * 8e-6),
-            evictions: groups[0].iter().map(|tally| tally.departures).max().unwrap_or(0),
+            received_mbit: groups[0]
+                .last()
+                .map_or(0.0, |last| last.foreign_per_s * point.size as f64 * 8e-6),
+            evictions: groups[0]
+                .iter()
+                .map(|tally| tally.departures)
+                .max()
+                .unwrap_or(0),
             stream_per_s,
         }
     }
 
     /// The median of each figure, and all evictions. There must be at least one round.
     pub(super) fn of_rounds(rounds: &[Self]) -> Self {
-        let median = |figure: fn(&Self) -> f64| median_by(rounds.iter().map(figure).collect(), |one| *one);
+        let median =
+            |figure: fn(&Self) -> f64| median_by(rounds.iter().map(figure).collect(), |one| *one);
         Self {
             messages_per_s: median(|round| round.messages_per_s),
             median_us: median(|round| round.median_us),
@@ -172,7 +218,9 @@ impl Group {
             Program::start(&mut command)
         };
         let mut clients: Vec<_> = (1..=nodes).map(start).collect();
-        clients.iter_mut().for_each(|client| client.wait_line("ready"));
+        clients
+            .iter_mut()
+            .for_each(|client| client.wait_line("ready"));
         Self(clients)
     }
 
@@ -181,21 +229,38 @@ impl Group {
     }
 
     fn tallies(&mut self) -> Vec<Tally> {
-        self.0.iter_mut().map(|client| Tally::parse(&client.wait_word("report"))).collect()
+        self.0
+            .iter_mut()
+            .map(|client| Tally::parse(&client.wait_word("report")))
+            .collect()
     }
 
     /// Whether all messages that were sent are delivered soon.
     fn drain(&mut self) -> bool {
         self.say("drain");
-        let is_drained = |client: &mut Program| client.history().iter().any(|line| line == "drained");
-        eventually(DRAIN_MAX, || self.0.iter_mut().all(is_drained).then_some(())).is_some()
+        let is_drained =
+            |client: &mut Program| client.history().iter().any(|line| line == "drained");
+        eventually(DRAIN_MAX, || {
+            self.0.iter_mut().all(is_drained).then_some(())
+        })
+        .is_some()
     }
 }
 
 impl Tally {
     fn parse(report: &str) -> Self {
-        let numbers: Vec<u64> = report.split(' ').map(|word| word.parse().expect("a number")).collect();
-        let &[nanoseconds, delivered, foreign, departures, ref latencies @ ..] = &numbers[..] else {
+        let numbers: Vec<u64> = report
+            .split(' ')
+            .map(|word| word.parse().expect("a number"))
+            .collect();
+        let &[
+            nanoseconds,
+            delivered,
+            foreign,
+            departures,
+            ref latencies @ ..,
+        ] = &numbers[..]
+        else {
             panic!("a report has four counters: {report}")
         };
         let per_s = |count: u64| count as f64 * 1e9 / nanoseconds as f64;

@@ -34,22 +34,39 @@ struct Rotations {
 
 impl Rotations {
     fn new() -> Self {
-        let cluster = Cluster::start(Spec { flavour: Flavour::Ours, token_ms: None, ..Spec::default() });
+        let cluster = Cluster::start(Spec {
+            flavour: Flavour::Ours,
+            token_ms: None,
+            ..Spec::default()
+        });
         let (clients, marks, former) = (Vec::new(), Vec::new(), Vec::new());
-        let mut trial = Self { cluster, clients, marks, former, changes: 0, lost: 0, usual: Duration::ZERO };
+        let mut trial = Self {
+            cluster,
+            clients,
+            marks,
+            former,
+            changes: 0,
+            lost: 0,
+            usual: Duration::ZERO,
+        };
         trial.connect();
         trial
     }
 
     fn connect(&mut self) {
-        self.clients = self.cluster.clients(&ClientOptions { size: Some(500), ..ClientOptions::default() });
+        self.clients = self.cluster.clients(&ClientOptions {
+            size: Some(500),
+            ..ClientOptions::default()
+        });
         self.marks = self.clients.iter_mut().map(Client::mark).collect();
     }
 
     /// Notes the present key, and lets all clients send.
     fn begin(&mut self) {
         self.former.push(self.key(1));
-        self.clients.iter_mut().for_each(|client| client.command("send 1000"));
+        self.clients
+            .iter_mut()
+            .for_each(|client| client.command("send 1000"));
     }
 
     /// Changes the key with a command on this node.
@@ -61,7 +78,11 @@ impl Rotations {
             self.usual = start.elapsed();
             output.status.success().then_some(())
         });
-        assert!(is_changed.is_some(), "the key does not change:\n{}", self.cluster.node(by).log());
+        assert!(
+            is_changed.is_some(),
+            "the key does not change:\n{}",
+            self.cluster.node(by).log()
+        );
         self.wait_key();
         self.count_rings(0);
     }
@@ -72,14 +93,22 @@ impl Rotations {
         self.count_lost();
         self.begin();
         let mut command = self.cluster.command(by, program("corosyncctl"));
-        let mut change = command.args(COMMAND).stderr(Stdio::null()).spawn().expect("run a tool");
+        let mut change = command
+            .args(COMMAND)
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("run a tool");
         // This sleep is the trial itself. It does not wait for an event.
         thread::sleep(moment);
         self.cluster.node_mut(victim).kill();
         let index = usize::from(victim) - 1;
         drop(self.clients.remove(index));
         self.marks.remove(index);
-        let others: Vec<u32> = ALL.into_iter().filter(|node| *node != victim).map(u32::from).collect();
+        let others: Vec<u32> = ALL
+            .into_iter()
+            .filter(|node| *node != victim)
+            .map(u32::from)
+            .collect();
         self.wait_ring(&others);
         let has_changed = change.wait().expect("wait for a tool").success();
         assert_alike(&settle(&mut self.clients));
@@ -108,11 +137,17 @@ impl Rotations {
 
     /// Counts the rings that clients were told of since the last call, except those that are expected.
     fn count_rings(&mut self, expected: usize) {
-        let rings = self.clients.iter_mut().zip(&mut self.marks).map(|(client, mark)| {
-            let begin = std::mem::replace(mark, client.mark());
-            let events = client.history()[begin..*mark].iter();
-            events.filter(|event| matches!(event, Event::Ring { .. })).count()
-        });
+        let rings = self
+            .clients
+            .iter_mut()
+            .zip(&mut self.marks)
+            .map(|(client, mark)| {
+                let begin = std::mem::replace(mark, client.mark());
+                let events = client.history()[begin..*mark].iter();
+                events
+                    .filter(|event| matches!(event, Event::Ring { .. }))
+                    .count()
+            });
         self.changes += rings.max().unwrap_or_default().saturating_sub(expected);
     }
 
@@ -120,7 +155,11 @@ impl Rotations {
     fn count_lost(&mut self) {
         let reports = settle(&mut self.clients);
         let sent: u64 = reports.iter().map(|report| report.sent).sum();
-        self.lost += reports.iter().map(|report| sent.abs_diff(report.delivered)).max().unwrap_or_default();
+        self.lost += reports
+            .iter()
+            .map(|report| sent.abs_diff(report.delivered))
+            .max()
+            .unwrap_or_default();
         assert_alike(&reports);
     }
 
@@ -134,21 +173,33 @@ impl Rotations {
             let [first, others @ ..] = ALL.map(|number| self.key(number));
             (others.iter().all(|key| *key == first) && !self.former.contains(&first)).then_some(())
         };
-        assert!(eventually(HANG, is_new).is_some(), "the nodes have different keys, or the former one");
+        assert!(
+            eventually(HANG, is_new).is_some(),
+            "the nodes have different keys, or the former one"
+        );
     }
 
     /// The keys with which the members encrypt, as node 1 knows them.
     fn keys_in_use(&self) -> BTreeSet<String> {
-        let output = self.cluster.run_on(1, program("corosyncctl"), ["key", "status", "--json"]);
-        let status: serde_json::Value = serde_json::from_slice(&output.stdout).expect("the status of keys");
+        let output = self
+            .cluster
+            .run_on(1, program("corosyncctl"), ["key", "status", "--json"]);
+        let status: serde_json::Value =
+            serde_json::from_slice(&output.stdout).expect("the status of keys");
         let nodes = status["nodes"].as_array().expect("a list of nodes");
-        nodes.iter().map(|node| node["fingerprint"].to_string()).collect()
+        nodes
+            .iter()
+            .map(|node| node["fingerprint"].to_string())
+            .collect()
     }
 
     /// The number of former keys that are still in the memory of a daemon.
     fn remembered(&mut self) -> usize {
         let pids = ALL.map(|number| self.cluster.node_mut(number).daemon().pid());
-        let indexes: BTreeSet<usize> = pids.iter().flat_map(|pid| find(*pid, &self.former)).collect();
+        let indexes: BTreeSet<usize> = pids
+            .iter()
+            .flat_map(|pid| find(*pid, &self.former))
+            .collect();
         indexes.len()
     }
 }
@@ -170,9 +221,19 @@ pub(super) fn measure(rotations: usize, table: &mut Table) {
     }
     trial.count_lost();
     let of = format!("{rotations} key rotations, {kills} with a killed node");
-    table.add(&format!("{of}: other membership changes"), trial.changes as f64, "", 0.0);
+    table.add(
+        &format!("{of}: other membership changes"),
+        trial.changes as f64,
+        "",
+        0.0,
+    );
     table.add(&format!("{of}: lost messages"), trial.lost as f64, "", 0.0);
-    table.add(&format!("{of}: keys in use at the end"), trial.keys_in_use().len() as f64, "", 1.0);
+    table.add(
+        &format!("{of}: keys in use at the end"),
+        trial.keys_in_use().len() as f64,
+        "",
+        1.0,
+    );
     let mut left = 0;
     let _ = eventually(FORGET_MAX, || {
         left = trial.remembered();
@@ -183,7 +244,10 @@ pub(super) fn measure(rotations: usize, table: &mut Table) {
 
 fn assert_alike(reports: &[Report]) {
     let is_alike = reports.iter().all(|report| report.hash == reports[0].hash);
-    assert!(is_alike, "clients have received different messages: {reports:#?}");
+    assert!(
+        is_alike,
+        "clients have received different messages: {reports:#?}"
+    );
 }
 
 /// Finds copies of these keys in the memory of a process. Returns the indexes of those keys in the list.
@@ -193,7 +257,8 @@ fn find(pid: u32, keys: &[Vec<u8>]) -> BTreeSet<usize> {
     for (index, key) in keys.iter().enumerate() {
         words.extend(key.windows(WORD).take(WORD).map(|word| (word, index)));
     }
-    let mappings = fs::read_to_string(format!("/proc/{pid}/maps")).expect("read a child's mappings");
+    let mappings =
+        fs::read_to_string(format!("/proc/{pid}/maps")).expect("read a child's mappings");
     let memory = File::open(format!("/proc/{pid}/mem")).expect("open a child's memory");
     let mut found = BTreeSet::new();
     for (start, end) in mappings.lines().filter_map(writable) {
@@ -211,7 +276,8 @@ fn writable(mapping: &str) -> Option<(u64, u64)> {
     let (range, rest) = mapping.split_once(' ')?;
     let (start, end) = range.split_once('-')?;
     let address = |text| u64::from_str_radix(text, 16).ok();
-    rest.starts_with("rw").then_some((address(start)?, address(end)?))
+    rest.starts_with("rw")
+        .then_some((address(start)?, address(end)?))
 }
 
 const ALL: [NodeNumber; 3] = [1, 2, 3];

@@ -14,7 +14,9 @@ use protocol::{
     crypto::{Header, Salt},
 };
 
-use lab::{Client, ClientOptions, Cluster, Datagram, Flavour, Network, Program, Sniffer, Spec, sandbox};
+use lab::{
+    Client, ClientOptions, Cluster, Datagram, Flavour, Network, Program, Sniffer, Spec, sandbox,
+};
 
 use super::Table;
 
@@ -33,8 +35,19 @@ struct Packets {
 
 impl Packets {
     fn add(&mut self, datagram: Datagram) {
-        let header = datagram.payload.first_chunk().and_then(|bytes| Header::decode(bytes).ok());
-        let Some(Header { session, number, salt, .. }) = header else { return };
+        let header = datagram
+            .payload
+            .first_chunk()
+            .and_then(|bytes| Header::decode(bytes).ok());
+        let Some(Header {
+            session,
+            number,
+            salt,
+            ..
+        }) = header
+        else {
+            return;
+        };
         let known = self.by_number.entry((session, number)).or_default();
         if known.iter().any(|(_, bytes)| *bytes == datagram.payload) {
             return;
@@ -46,21 +59,40 @@ impl Packets {
 }
 
 pub(super) fn measure(set_backs: usize, table: &mut Table) {
-    let mut cluster = Cluster::start(Spec { flavour: Flavour::Ours, ..Spec::default() });
+    let mut cluster = Cluster::start(Spec {
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    });
     cluster.network().split_batches();
     // Node 1 has no clients: their memory would have to be set back, too.
-    let options = ClientOptions { size: Some(200), ..ClientOptions::default() };
+    let options = ClientOptions {
+        size: Some(200),
+        ..ClientOptions::default()
+    };
     let mut clients = [2, 3].map(|number| cluster.client(number, &options));
-    clients.iter_mut().for_each(|client| client.wait_members(0, &[2, 3]));
+    clients
+        .iter_mut()
+        .for_each(|client| client.wait_members(0, &[2, 3]));
     let (mut numbers, mut nonces, mut done) = (0, 0, 0);
     for _ in 0..ATTEMPTS * set_backs {
-        let Packets { numbers: again, nonces: same, .. } = set_back(&mut cluster, &mut clients);
-        (numbers, nonces, done) = (numbers + again, nonces + same, done + usize::from(again > 0));
+        let Packets {
+            numbers: again,
+            nonces: same,
+            ..
+        } = set_back(&mut cluster, &mut clients);
+        (numbers, nonces, done) = (
+            numbers + again,
+            nonces + same,
+            done + usize::from(again > 0),
+        );
         if done == set_backs {
             break;
         }
     }
-    assert_eq!(done, set_backs, "the memory of a node cannot be set back often enough");
+    assert_eq!(
+        done, set_backs,
+        "the memory of a node cannot be set back often enough"
+    );
     table.add("snapshots restored", done as f64, "", f64::INFINITY);
     table.add("reused packet numbers", numbers as f64, "", f64::INFINITY);
     table.add("reused nonces", nonces as f64, "", 0.0);
@@ -76,7 +108,9 @@ fn set_back(cluster: &mut Cluster, clients: &mut [Client]) -> Packets {
     let mut work = |packets: &mut Packets| {
         let end = Instant::now() + LIFE;
         while Instant::now() < end {
-            clients.iter_mut().for_each(|client| client.command("send 2"));
+            clients
+                .iter_mut()
+                .for_each(|client| client.command("send 2"));
             let recorded = sniffer.take(RECORDED_MAX).into_iter();
             let own = recorded.filter(|datagram| *datagram.source.ip() == Network::address(1));
             own.for_each(|datagram| packets.add(datagram));

@@ -30,20 +30,64 @@ struct Attack {
 }
 
 const ATTACKS: [Attack; 8] = [
-    Attack { does: "connects and hangs up", right: None, clients: 4, act: hang_up },
-    Attack { does: "opens and closes cmap", right: Some("read"), clients: 8, act: open_and_close },
-    Attack { does: "reads all statistics", right: Some("read"), clients: 30, act: read_statistics },
-    Attack { does: "joins and leaves groups", right: Some("use"), clients: 30, act: join_and_leave },
-    Attack { does: "sends 1 MB to 40 clients", right: Some("use"), clients: 41, act: send_to_many },
-    Attack { does: "leaves floods unread", right: Some("use"), clients: 41, act: leave_unread },
-    Attack { does: "sets what 40 clients track", right: Some("manage"), clients: 41, act: change_for_many },
-    Attack { does: "reloads", right: Some("manage"), clients: 4, act: reload },
+    Attack {
+        does: "connects and hangs up",
+        right: None,
+        clients: 4,
+        act: hang_up,
+    },
+    Attack {
+        does: "opens and closes cmap",
+        right: Some("read"),
+        clients: 8,
+        act: open_and_close,
+    },
+    Attack {
+        does: "reads all statistics",
+        right: Some("read"),
+        clients: 30,
+        act: read_statistics,
+    },
+    Attack {
+        does: "joins and leaves groups",
+        right: Some("use"),
+        clients: 30,
+        act: join_and_leave,
+    },
+    Attack {
+        does: "sends 1 MB to 40 clients",
+        right: Some("use"),
+        clients: 41,
+        act: send_to_many,
+    },
+    Attack {
+        does: "leaves floods unread",
+        right: Some("use"),
+        clients: 41,
+        act: leave_unread,
+    },
+    Attack {
+        does: "sets what 40 clients track",
+        right: Some("manage"),
+        clients: 41,
+        act: change_for_many,
+    },
+    Attack {
+        does: "reloads",
+        right: Some("manage"),
+        clients: 4,
+        act: reload,
+    },
 ];
 
 pub(super) fn measure(seconds: usize, table: &mut Table) {
     // As run-corosync-ipc.mount does.
     run(Command::new("sh").args(["-c", MOUNT]));
-    let cluster = Cluster::start(Spec { flavour: Flavour::Ours, token_ms: None, ..Spec::default() });
+    let cluster = Cluster::start(Spec {
+        flavour: Flavour::Ours,
+        token_ms: None,
+        ..Spec::default()
+    });
     let before = rings(&cluster);
     let time = Duration::from_secs(seconds as u64);
     let mut add = |figure: &str, attack: Option<&Attack>, user| {
@@ -55,14 +99,30 @@ pub(super) fn measure(seconds: usize, table: &mut Table) {
                 break;
             }
         }
-        table.add(figure, longest.as_secs_f64() * 1e3, "ms", STALL_MAX.as_secs_f64() * 1e3);
+        table.add(
+            figure,
+            longest.as_secs_f64() * 1e3,
+            "ms",
+            STALL_MAX.as_secs_f64() * 1e3,
+        );
     };
     add("longest response time for root", None, USER_FIRST);
     for (attack, user) in ATTACKS.iter().zip(USER_FIRST..) {
-        let right = attack.right.map_or("has no right".to_owned(), |right| format!("may `{right}`"));
-        add(&format!("the same while a user who {right} {}", attack.does), Some(attack), user);
+        let right = attack
+            .right
+            .map_or("has no right".to_owned(), |right| format!("may `{right}`"));
+        add(
+            &format!("the same while a user who {right} {}", attack.does),
+            Some(attack),
+            user,
+        );
     }
-    table.add("membership changes meanwhile", (rings(&cluster) - before) as f64, "", 0.0);
+    table.add(
+        "membership changes meanwhile",
+        (rings(&cluster) - before) as f64,
+        "",
+        0.0,
+    );
 }
 
 /// The number of rings that node 1 has installed.
@@ -79,7 +139,12 @@ fn rings(cluster: &Cluster) -> u64 {
 }
 
 /// The longest time that node 1 takes to answer a client of root during an attack.
-fn longest_answer(cluster: &Cluster, attack: Option<&Attack>, user: u32, time: Duration) -> Duration {
+fn longest_answer(
+    cluster: &Cluster,
+    attack: Option<&Attack>,
+    user: u32,
+    time: Duration,
+) -> Duration {
     let longest = cluster.network().node(1).enter(|| {
         let map = cmap::Client::connect_within(None, HANG)?;
         if let Some(right) = attack.and_then(|attack| attack.right) {
@@ -212,7 +277,10 @@ fn change_for_many(number: usize, is_over: &AtomicBool) -> Result<(), Error> {
         }
         return Ok(());
     }
-    for byte in (0..=u8::MAX).cycle().take_while(|_| !is_over.load(Ordering::Relaxed)) {
+    for byte in (0..=u8::MAX)
+        .cycle()
+        .take_while(|_| !is_over.load(Ordering::Relaxed))
+    {
         map.set(KEY, Bytes::from(vec![byte; cmap::Value::BYTES_MAX]).into())?;
     }
     Ok(())
@@ -226,7 +294,8 @@ fn reload(_: usize, is_over: &AtomicBool) -> Result<(), Error> {
     Ok(())
 }
 
-const MOUNT: &str = "mkdir -p /run/corosync/ipc && mount -t tmpfs -o mode=0711 corosync /run/corosync/ipc";
+const MOUNT: &str =
+    "mkdir -p /run/corosync/ipc && mount -t tmpfs -o mode=0711 corosync /run/corosync/ipc";
 /// The first of the attacking users. None of them has an account.
 const USER_FIRST: u32 = 4711;
 const GROUP: evs::Group = evs::Group([7; evs::Group::BYTES]);

@@ -18,12 +18,18 @@ const BATCH: u64 = 64;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = env::args().skip(1).collect();
-    let [name, seconds, seed, artifacts, directories @ ..] = &arguments[..] else { return usage() };
+    let [name, seconds, seed, artifacts, directories @ ..] = &arguments[..] else {
+        return usage();
+    };
     let target = TARGETS.iter().find(|(known, _)| known == name);
     let (Some((_, run)), Ok(seconds), Ok(seed)) = (target, seconds.parse(), seed.parse()) else {
         return usage();
     };
-    let kept: Vec<_> = directories.iter().flat_map(|directory| inputs(directory)).flatten().collect();
+    let kept: Vec<_> = directories
+        .iter()
+        .flat_map(|directory| inputs(directory))
+        .flatten()
+        .collect();
     let mut mutator = Mutator::new(kept, seed);
     let (start, mut input, mut executions) = (Instant::now(), Vec::new(), 0);
     while start.elapsed() < Duration::from_secs(seconds) {
@@ -49,8 +55,9 @@ fn usage() -> ExitCode {
 
 /// The files of a directory.
 fn inputs(directory: &str) -> io::Result<Vec<Vec<u8>>> {
-    let mut paths =
-        fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    let mut paths = fs::read_dir(directory)?
+        .map(|entry| Ok(entry?.path()))
+        .collect::<io::Result<Vec<_>>>()?;
     // The order of a directory is arbitrary.
     paths.sort_unstable();
     paths.iter().map(fs::read).collect()

@@ -97,7 +97,11 @@ impl Cluster {
     /// Runs until all nodes are synchronised, then connects one client to each, all in one group.
     pub(super) fn form(&mut self) {
         for _ in 0..FORM_STEPS_MAX {
-            if self.nodes.iter().all(|node| node.executive.is_synchronised()) {
+            if self
+                .nodes
+                .iter()
+                .all(|node| node.executive.is_synchronised())
+            {
                 (0..3).for_each(|index| self.client_changes(index));
                 return self.run(12);
             }
@@ -143,9 +147,18 @@ impl Cluster {
 
     /// Delivers a frame from a hostile node to node 1 at once.
     pub(super) fn say(&mut self, from: usize, frame: &[u8]) {
-        let header = Header { class: Class::Frame, addressed: false, ..self.nodes[from].header(from) };
+        let header = Header {
+            class: Class::Frame,
+            addressed: false,
+            ..self.nodes[from].header(from)
+        };
         let frame = frame.to_vec();
-        self.arrive(Datagram { from, frame, header, to: 0 });
+        self.arrive(Datagram {
+            from,
+            frame,
+            header,
+            to: 0,
+        });
     }
 
     pub(super) fn pass_time(&mut self, time: Duration) {
@@ -175,15 +188,24 @@ impl Cluster {
         let (now, lives) = (self.now, self.lives);
         let node = &mut self.nodes[index];
         if let Some(client) = node.client.take() {
-            node.executive.handle_client(now, client, ClientChange::Gone);
+            node.executive
+                .handle_client(now, client, ClientChange::Gone);
             return self.drain(index);
         }
         self.lives += 1;
         let client = ClientId(lives);
         node.client = Some(client);
-        node.executive.handle_client(now, client, ClientChange::Joined(Service::Cpg, ClientProcess::ROOT));
+        node.executive.handle_client(
+            now,
+            client,
+            ClientChange::Joined(Service::Cpg, ClientProcess::ROOT),
+        );
         self.drain(index);
-        let join = cpg::Request::Join { group: cpg::GroupName::new(b"g"), pid: 7, flags: 1 };
+        let join = cpg::Request::Join {
+            group: cpg::GroupName::new(b"g"),
+            pid: 7,
+            flags: 1,
+        };
         self.request(index, Request::Cpg(join));
     }
 
@@ -199,7 +221,9 @@ impl Cluster {
     pub(super) fn hold_stores(&mut self, hold: bool) {
         self.hold_stores = hold;
         for seq in std::mem::take(&mut self.nodes[0].storing) {
-            self.nodes[0].executive.handle_done(self.now, Done::RingSeqStored(seq));
+            self.nodes[0]
+                .executive
+                .handle_done(self.now, Done::RingSeqStored(seq));
             self.drain(0);
         }
     }
@@ -227,20 +251,35 @@ impl Cluster {
                 self.said.push_front(datagram.frame.clone());
             }
         }
-        let mut bytes = [&datagram.header.encode()[..], &datagram.frame, &[0; TAG_BYTES]].concat();
-        let received = Received { source: address(from).into(), datagram: &mut bytes };
-        self.nodes[to].executive.handle_datagrams(self.now, &mut [received]);
+        let mut bytes = [
+            &datagram.header.encode()[..],
+            &datagram.frame,
+            &[0; TAG_BYTES],
+        ]
+        .concat();
+        let received = Received {
+            source: address(from).into(),
+            datagram: &mut bytes,
+        };
+        self.nodes[to]
+            .executive
+            .handle_datagrams(self.now, &mut [received]);
         self.drain(to);
     }
 
     fn due(&self, index: usize) -> Option<Instant> {
         let node = &self.nodes[index];
-        node.executive.poll_timeout().map(|(at, _)| at).filter(|_| !node.over)
+        node.executive
+            .poll_timeout()
+            .map(|(at, _)| at)
+            .filter(|_| !node.over)
     }
 
     /// Fires the timer that expires next.
     fn fire(&mut self) {
-        let next = (0..3).filter_map(|index| Some((self.due(index)?, index))).min();
+        let next = (0..3)
+            .filter_map(|index| Some((self.due(index)?, index)))
+            .min();
         let Some((at, index)) = next else { return };
         if at > self.now {
             self.spins = 0;
@@ -257,20 +296,27 @@ impl Cluster {
         let (mut effects, mut sent) = (0, 0);
         while let Some(effect) = self.nodes[index].executive.poll_effect() {
             effects += 1;
-            assert!(effects <= EFFECTS_MAX, "one input leads to {effects} effects");
+            assert!(
+                effects <= EFFECTS_MAX,
+                "one input leads to {effects} effects"
+            );
             match effect {
                 Effect::Transmit => sent += self.transmit(index),
                 Effect::StoreRingSeq(seq) if index == 0 && self.hold_stores => {
                     self.nodes[0].storing.push(seq);
                 }
-                Effect::StoreRingSeq(seq) => {
-                    self.nodes[index].executive.handle_done(self.now, Done::RingSeqStored(seq))
-                }
+                Effect::StoreRingSeq(seq) => self.nodes[index]
+                    .executive
+                    .handle_done(self.now, Done::RingSeqStored(seq)),
                 Effect::StoreVotes { record, .. } => {
-                    self.nodes[index].executive.handle_done(self.now, Done::VotesStored(record));
+                    self.nodes[index]
+                        .executive
+                        .handle_done(self.now, Done::VotesStored(record));
                 }
                 Effect::Disconnect { client, .. } => {
-                    self.nodes[index].client.take_if(|connected| *connected == client);
+                    self.nodes[index]
+                        .client
+                        .take_if(|connected| *connected == client);
                 }
                 Effect::Left | Effect::Refused | Effect::Cloned | Effect::Killed { .. } => {
                     self.nodes[index].over = true;
@@ -282,7 +328,10 @@ impl Cluster {
                 }
             }
         }
-        assert!(sent <= SENT_BYTES_MAX, "one input leads to {sent} bytes on the network");
+        assert!(
+            sent <= SENT_BYTES_MAX,
+            "one input leads to {sent} bytes on the network"
+        );
         let held = memory::live().saturating_sub(self.memory);
         assert!(held <= MEMORY_MAX, "{held} bytes are held");
     }
@@ -291,7 +340,10 @@ impl Cluster {
         let batch = self.nodes[from].executive.transmits(Salt::default());
         for transmit in batch.transmits() {
             let data = &batch.bytes()[transmit.start..transmit.start + transmit.len];
-            let header = data.first_chunk().map(Header::decode).expect("it has a header");
+            let header = data
+                .first_chunk()
+                .map(Header::decode)
+                .expect("it has a header");
             let header = header.expect("what a node sends has a header that is right");
             let frame = data[Header::BYTES..data.len() - TAG_BYTES].to_vec();
             let addresses = batch.addresses(transmit.to);
@@ -299,7 +351,12 @@ impl Cluster {
                 if self.flying.len() == FLYING_MAX {
                     self.flying.pop_front();
                 }
-                self.flying.push_back(Datagram { from, frame: frame.clone(), header, to });
+                self.flying.push_back(Datagram {
+                    from,
+                    frame: frame.clone(),
+                    header,
+                    to,
+                });
             }
         }
         let bytes = batch.bytes().len();
@@ -312,10 +369,21 @@ impl Node {
     fn new(index: usize, life: u64, now: Instant) -> Self {
         let id = u64::try_from(index).expect("three nodes");
         let boot = BootId(life << 8 | id);
-        let boot_with =
-            Boot { id: boot, seed: life * 3 + id, entropy: Default::default, ring_seq: RingSeq(0) };
+        let boot_with = Boot {
+            id: boot,
+            seed: life * 3 + id,
+            entropy: Default::default,
+            ring_seq: RingSeq(0),
+        };
         let executive = Executive::new(settings(index as u32 + 1, 3), boot_with, now);
-        Self { executive, boot, client: None, silent: false, storing: Vec::new(), over: false }
+        Self {
+            executive,
+            boot,
+            client: None,
+            silent: false,
+            storing: Vec::new(),
+            over: false,
+        }
     }
 
     fn header(&self, index: usize) -> Header {
@@ -378,7 +446,9 @@ fn address(index: usize) -> SocketAddr {
 
 fn index_of(address: &SocketAddr) -> Option<usize> {
     match address {
-        SocketAddr::V4(address) => usize::from(address.ip().octets()[3]).checked_sub(1).filter(|&i| i < 3),
+        SocketAddr::V4(address) => usize::from(address.ip().octets()[3])
+            .checked_sub(1)
+            .filter(|&i| i < 3),
         SocketAddr::V6(_) => None,
     }
 }

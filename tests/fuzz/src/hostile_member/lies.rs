@@ -5,9 +5,10 @@ use protocol::{
     BootId, Member, NodeId, RingId, RingSeq,
     ring::Guarantee,
     wire::{
-        CommitEntry, CommitReport, CommitToken, FlapRecord, FlapTable, FlapWait, Frame, Held, HoldCancel,
-        InstalledRing, Join, Leave, Marks, MergeDetect, Part, REGULAR_HEAD_BYTES, ReachRow, ReachTable,
-        Regular, RegularHead, RetransmitRange, RollCall, Seq, Stake, Terms, Token, TokenAck,
+        CommitEntry, CommitReport, CommitToken, FlapRecord, FlapTable, FlapWait, Frame, Held,
+        HoldCancel, InstalledRing, Join, Leave, Marks, MergeDetect, Part, REGULAR_HEAD_BYTES,
+        ReachRow, ReachTable, Regular, RegularHead, RetransmitRange, RollCall, Seq, Stake, Terms,
+        Token, TokenAck,
     },
 };
 
@@ -40,15 +41,24 @@ impl Known {
             }
             Ok(Frame::Join(join)) => {
                 note(&mut self.seqs, join.ring_seq.0);
-                join.reach.members.into_iter().for_each(|member| note(&mut self.members, member));
+                join.reach
+                    .members
+                    .into_iter()
+                    .for_each(|member| note(&mut self.members, member));
             }
             Ok(Frame::CommitToken(token)) => {
                 self.ring(token.ring);
-                token.members().for_each(|member| note(&mut self.members, member));
+                token
+                    .members()
+                    .for_each(|member| note(&mut self.members, member));
             }
             Ok(Frame::MergeDetect(notice)) => {
                 self.ring(notice.ring);
-                notice.reach.members.into_iter().for_each(|member| note(&mut self.members, member));
+                notice
+                    .reach
+                    .members
+                    .into_iter()
+                    .for_each(|member| note(&mut self.members, member));
             }
             _ => {}
         }
@@ -74,7 +84,10 @@ impl Known {
         let what = input.u8();
         match self.members.get(usize::from(what & 7)) {
             Some(&member) if what < 0xc0 => member,
-            _ => Member { node: node(what % 5), boot: BootId(u64::from(input.u8())) },
+            _ => Member {
+                node: node(what % 5),
+                boot: BootId(u64::from(input.u8())),
+            },
         }
     }
 
@@ -110,7 +123,11 @@ pub(super) fn damage(frame: &[u8], input: &mut Input<'_>) -> Vec<u8> {
         _ => {
             for _ in 0..=what >> 6 {
                 let (from_end, at) = (what & 0x20 != 0, usize::from(input.u8()));
-                let at = if from_end { damaged.len().wrapping_sub(at + 1) } else { at };
+                let at = if from_end {
+                    damaged.len().wrapping_sub(at + 1)
+                } else {
+                    at
+                };
                 if let Some(byte) = damaged.get_mut(at) {
                     *byte = byte.wrapping_add(input.u8());
                 }
@@ -185,7 +202,11 @@ fn twist_token(token: &mut Token, known: &Known, input: &mut Input<'_>) {
         _ => {
             for _ in 0..input.u8() % 49 {
                 let (ring, first) = (known.some_ring(input), Seq(known.some_seq(input)));
-                token.rtr.push(RetransmitRange { ring, first, count: input.number() as u16 });
+                token.rtr.push(RetransmitRange {
+                    ring,
+                    first,
+                    count: input.number() as u16,
+                });
             }
         }
     }
@@ -193,7 +214,13 @@ fn twist_token(token: &mut Token, known: &Known, input: &mut Input<'_>) {
 
 fn twist_head(head: &mut RegularHead, known: &Known, input: &mut Input<'_>) {
     match input.u8() % 5 {
-        0 => head.guarantee = if input.u8() & 1 == 0 { Guarantee::Agreed } else { Guarantee::Safe },
+        0 => {
+            head.guarantee = if input.u8() & 1 == 0 {
+                Guarantee::Agreed
+            } else {
+                Guarantee::Safe
+            }
+        }
         1 => head.sender = node(input.u8() % 4),
         2 => head.ring = known.some_ring(input),
         3 => head.seq = Seq(near(head.seq.0, input)),
@@ -240,20 +267,40 @@ fn some_marks(reach: &ReachTable, input: &mut Input<'_>) -> Marks {
 }
 
 fn some_reach(known: &Known, input: &mut Input<'_>) -> ReachTable {
-    let mut members: Vec<_> = (0..input.u8() % 6).map(|_| known.some_member(input)).collect();
+    let mut members: Vec<_> = (0..input.u8() % 6)
+        .map(|_| known.some_member(input))
+        .collect();
     members.sort();
     members.dedup();
-    let mut reach = ReachTable { members, rows: Vec::new() };
+    let mut reach = ReachTable {
+        members,
+        rows: Vec::new(),
+    };
     for owner in 0..reach.members.len() as u8 {
         if input.u8() & 3 != 0 {
             let reaches = some_marks(&reach, input);
             let version = u32::from(input.u8());
-            let stake = Stake { votes: input.u16(), device: input.u16(), needed: input.u16() };
+            let stake = Stake {
+                votes: input.u16(),
+                device: input.u16(),
+                needed: input.u16(),
+            };
             let (poor, doubtful) = (some_marks(&reach, input), some_marks(&reach, input));
             let (seq, members) = (RingSeq(input.u8().into()), some_marks(&reach, input));
-            let (ring, damped) =
-                ((seq.0 & 1 == 1).then_some(InstalledRing { seq, members }), some_marks(&reach, input));
-            reach.rows.push(ReachRow { owner, version, stake, reaches, poor, doubtful, ring, damped });
+            let (ring, damped) = (
+                (seq.0 & 1 == 1).then_some(InstalledRing { seq, members }),
+                some_marks(&reach, input),
+            );
+            reach.rows.push(ReachRow {
+                owner,
+                version,
+                stake,
+                reaches,
+                poor,
+                doubtful,
+                ring,
+                damped,
+            });
         }
     }
     reach
@@ -264,17 +311,30 @@ fn twist_commit(token: &mut CommitToken, known: &Known, input: &mut Input<'_>) {
     let at = usize::from(what / 16) % token.entries.len().max(1);
     match (what % 8, token.entries.get_mut(at)) {
         (0, _) => token.ring = known.some_ring(input),
-        (1, _) => token.hop = token.hop.wrapping_add_signed(i32::from(input.u8().cast_signed())),
+        (1, _) => {
+            token.hop = token
+                .hop
+                .wrapping_add_signed(i32::from(input.u8().cast_signed()))
+        }
         (2, Some(_)) => drop(token.entries.remove(at)),
         (3, _) => {
             let report = (input.u8() & 1 == 1).then(|| some_report(known, input));
-            token.entries.push(CommitEntry { member: known.some_member(input), report });
+            token.entries.push(CommitEntry {
+                member: known.some_member(input),
+                report,
+            });
             token.entries.sort_by_key(|entry| entry.member);
         }
         (4, Some(entry)) => entry.report = None,
         (5, Some(entry)) => entry.report = Some(some_report(known, input)),
         (6, Some(entry)) => entry.member = known.some_member(input),
-        (_, Some(CommitEntry { report: Some(report), .. })) => twist_report(report, known, input),
+        (
+            _,
+            Some(CommitEntry {
+                report: Some(report),
+                ..
+            }),
+        ) => twist_report(report, known, input),
         _ => {}
     }
 }
@@ -307,11 +367,24 @@ fn some_report(known: &Known, input: &mut Input<'_>) -> CommitReport {
     }
     let terms = some_terms(input);
     let (obligations, more) = (Vec::new(), Vec::new());
-    CommitReport { terms, old_ring, aru, delivered, stable, high_seen, obligations, held, more }
+    CommitReport {
+        terms,
+        old_ring,
+        aru,
+        delivered,
+        stable,
+        high_seen,
+        obligations,
+        held,
+        more,
+    }
 }
 
 fn some_terms(input: &mut Input<'_>) -> Terms {
-    Terms { features: u32::from(input.u8()), window: input.number() as u32 }
+    Terms {
+        features: u32::from(input.u8()),
+        window: input.number() as u32,
+    }
 }
 
 /// Creates a new frame.
@@ -330,13 +403,23 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
             let reach = some_reach(known, input);
             let [fail, heard, chosen] = [0; 3].map(|_: u8| some_marks(&reach, input));
             let (ring_seq, serial) = (RingSeq(known.some_seq(input)), u32::from(input.u8()));
-            Frame::Join(Join { ring_seq, serial, reach, fail, heard, chosen })
+            Frame::Join(Join {
+                ring_seq,
+                serial,
+                reach,
+                fail,
+                heard,
+                chosen,
+            })
         }
         3 => {
             let mut entries: Vec<_> = (0..input.u8() % 6)
                 .map(|_| {
                     let report = (input.u8() & 1 == 1).then(|| some_report(known, input));
-                    CommitEntry { member: known.some_member(input), report }
+                    CommitEntry {
+                        member: known.some_member(input),
+                        report,
+                    }
                 })
                 .collect();
             entries.sort_by_key(|entry| entry.member);
@@ -347,9 +430,20 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
                     (known.some_member(input), input.u8(), input.u8(), input.u8());
                 let (is_lost, has_left) = (flags & 1 != 0, flags & 2 != 0);
                 let [age_ms, waited_ms] = [0; 2].map(|_: u8| u32::from(input.u8()) << (flags >> 3));
-                FlapRecord { member, losses, crashes, is_lost, has_left, age_ms, waited_ms }
+                FlapRecord {
+                    member,
+                    losses,
+                    crashes,
+                    is_lost,
+                    has_left,
+                    age_ms,
+                    waited_ms,
+                }
             };
-            let flaps = FlapTable { source: ring.seq, records: (0..entries.len() % 3).map(record).collect() };
+            let flaps = FlapTable {
+                source: ring.seq,
+                records: (0..entries.len() % 3).map(record).collect(),
+            };
             Frame::CommitToken(CommitToken {
                 ring: RingId { rep, ..ring },
                 hop: u32::from(what),
@@ -360,7 +454,10 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
         4 => {
             let reach = some_reach(known, input);
             let [members, chosen] = [0; 2].map(|_: u8| some_marks(&reach, input));
-            let waits = vec![FlapWait { node: known.some_member(input).node, left_ms: input.u16().into() }];
+            let waits = vec![FlapWait {
+                node: known.some_member(input).node,
+                left_ms: input.u16().into(),
+            }];
             Frame::MergeDetect(MergeDetect {
                 ring,
                 serial: u32::from(input.u8()),
@@ -370,9 +467,15 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
                 waits,
             })
         }
-        5 => Frame::HoldCancel(HoldCancel { ring, token_seq: known.some_seq(input) }),
+        5 => Frame::HoldCancel(HoldCancel {
+            ring,
+            token_seq: known.some_seq(input),
+        }),
         6 => Frame::Leave(Leave { ring }),
-        7 => Frame::TokenAck(TokenAck { ring, token_seq: known.some_seq(input) }),
+        7 => Frame::TokenAck(TokenAck {
+            ring,
+            token_seq: known.some_seq(input),
+        }),
         8 => {
             let (called_at, flags) = (known.some_seq(input), input.u8());
             let (is_answer, awaits_caller) = (flags & 1 != 0, flags & 2 != 0);
@@ -387,8 +490,12 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
             })
         }
         _ => {
-            let part =
-                Part { id: what.into(), index: input.u8() % 4, count: input.u8(), bytes: input.chunk() };
+            let part = Part {
+                id: what.into(),
+                index: input.u8() % 4,
+                count: input.u8(),
+                bytes: input.chunk(),
+            };
             Frame::Part(part)
         }
     };
@@ -402,13 +509,34 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
 fn made_up_regular(known: &Known, ring: RingId, input: &mut Input<'_>) -> Vec<u8> {
     let (sender, seq) = (node(input.u8() % 4), Seq(known.some_seq(input)));
     let what = input.u8();
-    let guarantee = if what & 1 == 0 { Guarantee::Agreed } else { Guarantee::Safe };
-    let message = if what & 2 == 0 { input.chunk().to_vec() } else { service_message(known, ring, input) };
+    let guarantee = if what & 1 == 0 {
+        Guarantee::Agreed
+    } else {
+        Guarantee::Safe
+    };
+    let message = if what & 2 == 0 {
+        input.chunk().to_vec()
+    } else {
+        service_message(known, ring, input)
+    };
     let mut bytes = BytesMut::zeroed(REGULAR_HEAD_BYTES + 2);
-    bytes.extend_from_slice(&u16::try_from(message.len()).expect("chunks are short").to_be_bytes());
+    bytes.extend_from_slice(
+        &u16::try_from(message.len())
+            .expect("chunks are short")
+            .to_be_bytes(),
+    );
     bytes.extend_from_slice(&message);
-    let head = RegularHead { guarantee, count: 1, sender, ring, seq };
-    let regular = Frame::Regular(Regular { head, bytes: &bytes });
+    let head = RegularHead {
+        guarantee,
+        count: 1,
+        sender,
+        ring,
+        seq,
+    };
+    let regular = Frame::Regular(Regular {
+        head,
+        bytes: &bytes,
+    });
     encode(&regular).unwrap_or_default().to_vec()
 }
 
@@ -418,7 +546,11 @@ fn service_message(known: &Known, ring: RingId, input: &mut Input<'_>) -> Vec<u8
     let (topic, kind, shape) = (1 + input.u8() % 8, input.u8() % 12, input.u8());
     let mut message = vec![topic, kind];
     if shape & 1 == 0 {
-        let ring = if shape & 2 == 0 { ring } else { known.some_ring(input) };
+        let ring = if shape & 2 == 0 {
+            ring
+        } else {
+            known.some_ring(input)
+        };
         message.extend_from_slice(&ring.seq.0.to_be_bytes());
         message.extend_from_slice(&ring.rep.get().to_be_bytes());
         message.extend_from_slice(&ring.nonce.to_be_bytes());

@@ -29,7 +29,9 @@ fn main() -> ExitCode {
         eprintln!("order-client LOG SEED");
         return ExitCode::from(2);
     };
-    let log = Log(Arc::new(Mutex::new(BufWriter::new(File::create(path).expect("make a log")))));
+    let log = Log(Arc::new(Mutex::new(BufWriter::new(
+        File::create(path).expect("make a log"),
+    ))));
     let seed = seed.parse().expect("a number");
     let result = run(&log, seed);
     log.flush();
@@ -53,7 +55,11 @@ impl Log {
     }
 
     fn flush(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).flush().expect("write a log");
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .flush()
+            .expect("write a log");
     }
 }
 
@@ -75,7 +81,11 @@ fn run(log: &Log, seed: u64) -> Result<(), Error> {
             sent += 1;
             let safe = random.below(2) == 0;
             log.line(format_args!("T {sent} {}", if safe { "s" } else { "a" }));
-            let guarantee = if safe { Guarantee::Safe } else { Guarantee::Agreed };
+            let guarantee = if safe {
+                Guarantee::Safe
+            } else {
+                Guarantee::Agreed
+            };
             client.multicast(guarantee, &message(me, sent, safe))?;
         }
         if command != SEND && sent == returned && !has_said_drained {
@@ -88,18 +98,41 @@ fn run(log: &Log, seed: u64) -> Result<(), Error> {
             return Ok(());
         }
         match client.dispatch(Some(PAUSE))? {
-            Some(Event::Deliver { nodeid, pid, message: bytes, .. }) => {
+            Some(Event::Deliver {
+                nodeid,
+                pid,
+                message: bytes,
+                ..
+            }) => {
                 let (counter, safe) = verify((nodeid, pid), &bytes);
                 returned += u64::from((nodeid, pid) == me);
-                log.line(format_args!("D {nodeid} {pid} {counter} {}", if safe { "s" } else { "a" }));
+                log.line(format_args!(
+                    "D {nodeid} {pid} {counter} {}",
+                    if safe { "s" } else { "a" }
+                ));
             }
-            Some(Event::ConfigurationChange { members, joined, left, .. }) => {
-                log.line(format_args!("V {} {} {}", list(&members), list(&joined), list(&left)));
+            Some(Event::ConfigurationChange {
+                members,
+                joined,
+                left,
+                ..
+            }) => {
+                log.line(format_args!(
+                    "V {} {} {}",
+                    list(&members),
+                    list(&joined),
+                    list(&left)
+                ));
                 println!("members {}", members.len());
             }
             Some(Event::TotemConfigurationChange { ring, members }) => {
                 let members: Vec<String> = members.iter().map(u32::to_string).collect();
-                log.line(format_args!("R {} {} {}", ring.nodeid, ring.seq, members.join(",")));
+                log.line(format_args!(
+                    "R {} {} {}",
+                    ring.nodeid,
+                    ring.seq,
+                    members.join(",")
+                ));
             }
             None => log.flush(),
         }
@@ -120,22 +153,36 @@ fn listen() -> Arc<AtomicU8> {
 
 /// Logs notifications of the quorum service, if the daemon provides it.
 fn watch_quorum(log: &Log) {
-    let Ok(client) = quorum::Client::connect(None) else { return };
+    let Ok(client) = quorum::Client::connect(None) else {
+        return;
+    };
     if client.track_start(quorum::TrackFlags::CHANGES).is_err() {
         return;
     }
     while let Ok(Some(event)) = client.dispatch(None) {
-        if let quorum::Event::Quorum { quorate, ring, members } = event {
+        if let quorum::Event::Quorum {
+            quorate,
+            ring,
+            members,
+        } = event
+        {
             let members: Vec<String> = members.iter().map(u32::to_string).collect();
             let quorate = u8::from(quorate);
-            log.line(format_args!("Q {} {} {quorate} {}", ring.nodeid, ring.seq, members.join(",")));
+            log.line(format_args!(
+                "Q {} {} {quorate} {}",
+                ring.nodeid,
+                ring.seq,
+                members.join(",")
+            ));
         }
     }
 }
 
 fn list(addresses: &[Address]) -> String {
-    let members: Vec<String> =
-        addresses.iter().map(|address| format!("{}:{}", address.nodeid, address.pid)).collect();
+    let members: Vec<String> = addresses
+        .iter()
+        .map(|address| format!("{}:{}", address.nodeid, address.pid))
+        .collect();
     members.join(",")
 }
 
@@ -160,7 +207,11 @@ fn message(sender: Member, counter: u64, safe: bool) -> Vec<u8> {
 /// # Panics
 /// If the content differs from what the sender created.
 fn verify(sender: Member, bytes: &[u8]) -> (u64, bool) {
-    let counter = bytes.first_chunk().copied().map(u64::from_le_bytes).expect("a head");
+    let counter = bytes
+        .first_chunk()
+        .copied()
+        .map(u64::from_le_bytes)
+        .expect("a head");
     let safe = bytes[HEAD - 1] == 1;
     assert!(
         bytes == message(sender, counter, safe),

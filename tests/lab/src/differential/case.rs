@@ -21,7 +21,12 @@ impl Case {
     /// The fault hits the last node of an idle cluster.
     #[must_use]
     pub fn new(configuration: Configuration, fault: Fault) -> Self {
-        Self { configuration, fault, victim: configuration.nodes, is_busy: false }
+        Self {
+            configuration,
+            fault,
+            victim: configuration.nodes,
+            is_busy: false,
+        }
     }
 
     /// Our failover must be this many times as fast as corosync's.
@@ -79,7 +84,12 @@ pub struct Configuration {
 
 impl Configuration {
     /// A `corosync.conf` for three nodes, without timeouts.
-    pub const DEFAULT: Self = Self { nodes: 3, token_ms: None, consensus_ms: None, is_toml: false };
+    pub const DEFAULT: Self = Self {
+        nodes: 3,
+        token_ms: None,
+        consensus_ms: None,
+        is_toml: false,
+    };
 
     /// corosync's effective token timeout; see corosync.conf(5).
     #[must_use]
@@ -91,7 +101,10 @@ impl Configuration {
     /// Token plus consensus: the time after which a busy corosync has evicted a silent node.
     #[must_use]
     pub fn patience(&self) -> Duration {
-        self.token() + self.consensus_ms.map_or(self.token() * 6 / 5, |ms| Duration::from_millis(ms.into()))
+        self.token()
+            + self
+                .consensus_ms
+                .map_or(self.token() * 6 / 5, |ms| Duration::from_millis(ms.into()))
     }
 }
 
@@ -103,7 +116,8 @@ impl fmt::Display for Configuration {
             Some(ms) => write!(f, "token {ms}")?,
             None => f.write_str("no token")?,
         }
-        self.consensus_ms.map_or(Ok(()), |ms| write!(f, ", consensus {ms}"))
+        self.consensus_ms
+            .map_or(Ok(()), |ms| write!(f, ", consensus {ms}"))
     }
 }
 
@@ -141,10 +155,18 @@ impl Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::Transient { disruption, lasts, times } => {
+            Self::Transient {
+                disruption,
+                lasts,
+                times,
+            } => {
                 let name = format!("{disruption:?}").to_lowercase();
                 write!(f, "{name} {:.1} s", lasts.as_secs_f64())?;
-                if times > 1 { write!(f, " {times} times") } else { Ok(()) }
+                if times > 1 {
+                    write!(f, " {times} times")
+                } else {
+                    Ok(())
+                }
             }
             Self::PowerLoss => f.write_str("power loss"),
             Self::Reboot { after } => write!(f, "reboot in {:.1} s", after.as_secs_f64()),

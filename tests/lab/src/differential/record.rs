@@ -59,7 +59,9 @@ impl Record {
     pub(super) fn worse_than(&self, other: &Self, slack: Duration) -> BTreeSet<Symptom> {
         let mut worse = &self.symptoms(slack) - &other.symptoms(slack);
         if self.case.fault.is_permanent() {
-            let limit = other.failover().map(|time| time / self.case.speedup_min() + slack);
+            let limit = other
+                .failover()
+                .map(|time| time / self.case.speedup_min() + slack);
             if limit.is_some_and(|limit| self.failover().is_none_or(|time| time > limit)) {
                 worse.insert(Symptom::LateFailover);
             }
@@ -81,15 +83,18 @@ impl Record {
             | Symptom::QuorateWhileEvicted
             | Symptom::NoRecovery => true,
             Symptom::VictimEvicted | Symptom::VictimEvictedAgain => self.has_ended_in_time(),
-            Symptom::VictimIsolated | Symptom::NewRing | Symptom::LateFailover | Symptom::LateRecovery => {
-                false
-            }
+            Symptom::VictimIsolated
+            | Symptom::NewRing
+            | Symptom::LateFailover
+            | Symptom::LateRecovery => false,
         }
     }
 
     /// Whether the disruptions, as measured, were too short for an eviction in any phase of corosync's timers.
     fn has_ended_in_time(&self) -> bool {
-        let Fault::Transient { times, .. } = self.case.fault else { return false };
+        let Fault::Transient { times, .. } = self.case.fault else {
+            return false;
+        };
         // The breaks between disruptions are as long as these.
         let each = Duration::from_nanos(self.ended_ns - self.began_ns) / (2 * times - 1);
         each < self.case.configuration.patience() - self.case.configuration.token() / 4
@@ -101,8 +106,10 @@ impl Record {
         // The clients of a victim that has restarted know nothing of the fault.
         let has_survived = matches!(self.case.fault, Fault::Transient { .. });
         let own = self.callbacks.get(&victim).filter(|_| has_survived);
-        let is_inquorate = |told: &[Callback]| told.iter().any(|callback| callback.quorate == Some(false));
-        let is_alone = |told: &[Callback]| self.case.others().any(|node| departures(told, node) > 0);
+        let is_inquorate =
+            |told: &[Callback]| told.iter().any(|callback| callback.quorate == Some(false));
+        let is_alone =
+            |told: &[Callback]| self.case.others().any(|node| departures(told, node) > 0);
         let mut complete = self.of_others().chain(own.map(Vec::as_slice));
         [
             (Symptom::VictimEvicted, evictions > 0),
@@ -111,21 +118,31 @@ impl Record {
                 Symptom::VictimIsolated,
                 own.is_some_and(|told| evictions > 0 || is_inquorate(told) || is_alone(told)),
             ),
-            (Symptom::BystanderEvicted, self.case.others().any(|node| self.evictions(node) > 0)),
+            (
+                Symptom::BystanderEvicted,
+                self.case.others().any(|node| self.evictions(node) > 0),
+            ),
             (Symptom::QuorumGap, self.of_others().any(is_inquorate)),
             (
                 Symptom::NewRing,
-                self.of_others().flatten().any(|callback| callback.kind == CallbackKind::CpgRing),
+                self.of_others()
+                    .flatten()
+                    .any(|callback| callback.kind == CallbackKind::CpgRing),
             ),
             (
                 Symptom::ViewsOutOfStep,
-                !complete.clone().all(|told| is_in_step(told, self.old_ring, STEP_MAX + slack)),
+                !complete
+                    .clone()
+                    .all(|told| is_in_step(told, self.old_ring, STEP_MAX + slack)),
             ),
             (
                 Symptom::DepartureNotListed,
                 complete.any(|told| self.case.nodes().any(|node| is_unlisted(told, node))),
             ),
-            (Symptom::QuorateWhileEvicted, evictions > 0 && own.is_some_and(|told| !is_inquorate(told))),
+            (
+                Symptom::QuorateWhileEvicted,
+                evictions > 0 && own.is_some_and(|told| !is_inquorate(told)),
+            ),
             (Symptom::NoRecovery, self.settled_ns.is_none()),
         ]
         .into_iter()
@@ -140,15 +157,17 @@ impl Record {
                 && callback.quorate == Some(true)
                 && !callback.members.contains(&self.case.victim)
         };
-        let latest = self
-            .of_others()
-            .try_fold(0, |latest, told| Some(told.iter().find(is_new_view)?.t_ns.max(latest)));
+        let latest = self.of_others().try_fold(0, |latest, told| {
+            Some(told.iter().find(is_new_view)?.t_ns.max(latest))
+        });
         Some(Duration::from_nanos(latest? - self.began_ns))
     }
 
     /// The time from the end of the fault until all nodes were a working cluster.
     fn recovery(&self) -> Option<Duration> {
-        Some(Duration::from_nanos(self.settled_ns?.saturating_sub(self.ended_ns)))
+        Some(Duration::from_nanos(
+            self.settled_ns?.saturating_sub(self.ended_ns),
+        ))
     }
 
     /// A few words for a table.
@@ -162,20 +181,34 @@ impl Record {
             parts.push(format!("recovered in {:.1} s", time.as_secs_f64()));
         }
         let is_news = |symptom: &Symptom| {
-            !matches!(symptom, Symptom::VictimEvicted | Symptom::VictimIsolated | Symptom::NewRing)
+            !matches!(
+                symptom,
+                Symptom::VictimEvicted | Symptom::VictimIsolated | Symptom::NewRing
+            )
         };
-        parts.extend(self.symptoms(Duration::ZERO).into_iter().filter(is_news).map(|it| format!("{it:?}")));
+        parts.extend(
+            self.symptoms(Duration::ZERO)
+                .into_iter()
+                .filter(is_news)
+                .map(|it| format!("{it:?}")),
+        );
         parts.join(", ")
     }
 
     /// How often one of the others was told that this node has left.
     fn evictions(&self, node: NodeNumber) -> usize {
-        self.of_others().map(|told| departures(told, node)).max().unwrap_or(0)
+        self.of_others()
+            .map(|told| departures(told, node))
+            .max()
+            .unwrap_or(0)
     }
 
     /// The callbacks of each node but the victim.
     fn of_others(&self) -> impl Iterator<Item = &[Callback]> + Clone {
-        self.callbacks.iter().filter(|(node, _)| **node != self.case.victim).map(|(_, told)| told.as_slice())
+        self.callbacks
+            .iter()
+            .filter(|(node, _)| **node != self.case.victim)
+            .map(|(_, told)| told.as_slice())
     }
 }
 
@@ -184,7 +217,10 @@ impl fmt::Display for Record {
         let seconds = |t_ns: u64| Duration::from_nanos(t_ns - self.began_ns).as_secs_f64();
         writeln!(f, "{:8.3} end of the fault", seconds(self.ended_ns))?;
         for (node, told) in &self.callbacks {
-            for callback in told.iter().filter(|callback| callback.kind != CallbackKind::Message) {
+            for callback in told
+                .iter()
+                .filter(|callback| callback.kind != CallbackKind::Message)
+            {
                 writeln!(f, "{:8.3} node {node}: {callback}", seconds(callback.t_ns))?;
             }
         }
@@ -224,8 +260,13 @@ impl fmt::Display for Callback {
                 write!(f, ", {name} {nodes:?}")?;
             }
         }
-        self.quorate
-            .map_or(Ok(()), |quorate| f.write_str(if quorate { ", quorate" } else { ", not quorate" }))
+        self.quorate.map_or(Ok(()), |quorate| {
+            f.write_str(if quorate {
+                ", quorate"
+            } else {
+                ", not quorate"
+            })
+        })
     }
 }
 
@@ -243,7 +284,12 @@ enum CallbackKind {
 
 impl CallbackKind {
     /// The callbacks that name a ring.
-    const WITH_RING: [Self; 4] = [Self::CpgRing, Self::Quorum, Self::QuorumNodes, Self::VotequorumNodes];
+    const WITH_RING: [Self; 4] = [
+        Self::CpgRing,
+        Self::Quorum,
+        Self::QuorumNodes,
+        Self::VotequorumNodes,
+    ];
 }
 
 /// Since when a client's last callback of each kind has had exactly these nodes, quorate and in one ring. With
@@ -256,7 +302,9 @@ pub(super) fn settled_at(
     let last = |kind| told.iter().rfind(|callback| callback.kind == kind);
     let ring = last(CallbackKind::CpgRing)?.ring;
     let mut latest = 0;
-    for kind in CallbackKind::WITH_RING.into_iter().chain([CallbackKind::CpgGroup, CallbackKind::Votequorum])
+    for kind in CallbackKind::WITH_RING
+        .into_iter()
+        .chain([CallbackKind::CpgGroup, CallbackKind::Votequorum])
     {
         let view = last(kind).filter(|view| {
             view.members == *nodes
@@ -267,7 +315,9 @@ pub(super) fn settled_at(
     }
     if messages_since_ns.is_some() {
         for node in nodes {
-            let message = told.iter().find(|it| it.sent_ns >= messages_since_ns && it.members.contains(node));
+            let message = told
+                .iter()
+                .find(|it| it.sent_ns >= messages_since_ns && it.members.contains(node));
             latest = latest.max(message?.t_ns);
         }
     }
@@ -276,18 +326,25 @@ pub(super) fn settled_at(
 
 /// How often a node has left, by the service that says so most often.
 fn departures(told: &[Callback], node: NodeNumber) -> usize {
-    let is_ever_missing =
-        told.iter().any(|callback| callback.ring.is_some() && !callback.members.contains(&node));
-    let listed = [CallbackKind::CpgGroup, CallbackKind::QuorumNodes].map(|kind| times_left(told, kind, node));
-    listed.into_iter().fold(usize::from(is_ever_missing), usize::max)
+    let is_ever_missing = told
+        .iter()
+        .any(|callback| callback.ring.is_some() && !callback.members.contains(&node));
+    let listed = [CallbackKind::CpgGroup, CallbackKind::QuorumNodes]
+        .map(|kind| times_left(told, kind, node));
+    listed
+        .into_iter()
+        .fold(usize::from(is_ever_missing), usize::max)
 }
 
 fn is_unlisted(told: &[Callback], node: NodeNumber) -> bool {
-    times_left(told, CallbackKind::CpgGroup, node) > times_left(told, CallbackKind::QuorumNodes, node)
+    times_left(told, CallbackKind::CpgGroup, node)
+        > times_left(told, CallbackKind::QuorumNodes, node)
 }
 
 fn times_left(told: &[Callback], kind: CallbackKind, node: NodeNumber) -> usize {
-    told.iter().filter(|callback| callback.kind == kind && callback.left.contains(&node)).count()
+    told.iter()
+        .filter(|callback| callback.kind == kind && callback.left.contains(&node))
+        .count()
 }
 
 /// Whether all services have announced the same rings with the same members, at most `apart` from each other.
@@ -295,8 +352,10 @@ fn is_in_step(told: &[Callback], old_ring: RingId, apart: Duration) -> bool {
     // Quorum may be lost and regained in the ring from before the fault.
     let is_new = |callback: &Callback| callback.ring != Some(old_ring);
     let [first, others @ ..] = CallbackKind::WITH_RING.map(|kind| {
-        let mut views: Vec<_> =
-            told.iter().filter(|callback| callback.kind == kind && is_new(callback)).collect();
+        let mut views: Vec<_> = told
+            .iter()
+            .filter(|callback| callback.kind == kind && is_new(callback))
+            .collect();
         views.dedup_by_key(|view| view.ring);
         views
     });
@@ -304,7 +363,9 @@ fn is_in_step(told: &[Callback], old_ring: RingId, apart: Duration) -> bool {
         (one.ring, &one.members) == (other.ring, &other.members)
             && Duration::from_nanos(one.t_ns.abs_diff(other.t_ns)) <= apart
     };
-    others.iter().all(|views| views.len() == first.len() && views.iter().zip(&first).all(is_same))
+    others
+        .iter()
+        .all(|views| views.len() == first.len() && views.iter().zip(&first).all(is_same))
 }
 
 /// The longest time between the callbacks of two services for one ring.

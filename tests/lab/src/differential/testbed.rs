@@ -6,7 +6,9 @@ use super::{
     Case, Disruption, Fault,
     record::{Callback, Record, settled_at},
 };
-use crate::{Cluster, Flavour, HANG, NodeNumber, Spec, compile, dialogue::Dialogue, eventually, now_ns};
+use crate::{
+    Cluster, Flavour, HANG, NodeNumber, Spec, compile, dialogue::Dialogue, eventually, now_ns,
+};
 
 pub(super) struct Testbed {
     case: Case,
@@ -24,12 +26,24 @@ impl Testbed {
             nodes: configuration.nodes,
             token_ms: None,
             hosts: !configuration.is_toml,
-            quorum: if configuration.nodes == 2 { "  two_node: 1\n" } else { "" }.to_owned(),
+            quorum: if configuration.nodes == 2 {
+                "  two_node: 1\n"
+            } else {
+                ""
+            }
+            .to_owned(),
             ..Spec::default()
         });
-        let mut testbed = Self { case, watchers: BTreeMap::new(), cluster };
+        let mut testbed = Self {
+            case,
+            watchers: BTreeMap::new(),
+            cluster,
+        };
         for node in case.nodes() {
-            testbed.cluster.node(node).edit_config(|text| testbed.configured(&text));
+            testbed
+                .cluster
+                .node(node)
+                .edit_config(|text| testbed.configured(&text));
             testbed.start_node(node);
         }
         testbed
@@ -38,10 +52,12 @@ impl Testbed {
     /// Dozens of daemons with real-time priority could starve the machine, so none gets it.
     fn configured(&self, text: &str) -> String {
         if !self.cluster.spec().has_own_files() {
-            let sections = "[quorum]\nprovider = \"corosync_votequorum\"\n\n[system]\nsched_rr = false\n";
+            let sections =
+                "[quorum]\nprovider = \"corosync_votequorum\"\n\n[system]\nsched_rr = false\n";
             return text.replace("[system]\n", sections);
         }
-        let line = |key, ms: Option<u32>| ms.map_or_else(String::new, |ms| format!("  {key}: {ms}\n"));
+        let line =
+            |key, ms: Option<u32>| ms.map_or_else(String::new, |ms| format!("  {key}: {ms}\n"));
         let token = line("token", self.case.configuration.token_ms);
         let consensus = line("consensus", self.case.configuration.consensus_ms);
         text.replace("totem {\n", &format!("totem {{\n{token}{consensus}"))
@@ -50,9 +66,13 @@ impl Testbed {
 
     fn start_node(&mut self, node: NodeNumber) {
         static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
-        let program = PROGRAM.get_or_init(|| compile("view_watch", &["-lcpg", "-lquorum", "-lvotequorum"]));
+        let program =
+            PROGRAM.get_or_init(|| compile("view_watch", &["-lcpg", "-lquorum", "-lvotequorum"]));
         self.cluster.start_node(node);
-        self.watchers.insert(node, Dialogue::start(&mut self.cluster.command(node, program)));
+        self.watchers.insert(
+            node,
+            Dialogue::start(&mut self.cluster.command(node, program)),
+        );
     }
 
     /// Waits until each daemon has served its client.
@@ -68,9 +88,18 @@ impl Testbed {
     /// If that does not happen.
     pub(super) fn wait_formed(&mut self) {
         let is_formed = self.wait_settled(None).is_some();
-        assert!(is_formed, "{}: the cluster of {} does not form", self.case, self.cluster.spec().flavour);
+        assert!(
+            is_formed,
+            "{}: the cluster of {} does not form",
+            self.case,
+            self.cluster.spec().flavour
+        );
         if self.case.is_busy {
-            let sender = self.case.others().next().and_then(|node| self.watchers.get_mut(&node));
+            let sender = self
+                .case
+                .others()
+                .next()
+                .and_then(|node| self.watchers.get_mut(&node));
             sender.expect("a node beside the victim").command("send");
         }
     }
@@ -80,11 +109,19 @@ impl Testbed {
         let victim = self.case.victim;
         // The other cluster may have taken long to form.
         self.wait_settled(None);
-        let old_ring = self.watchers[&victim].history().iter().rev().find_map(|callback| callback.ring);
+        let old_ring = self.watchers[&victim]
+            .history()
+            .iter()
+            .rev()
+            .find_map(|callback| callback.ring);
         let old_ring = old_ring.expect("the cluster has formed");
         let mut began_ns = now_ns();
         match self.case.fault {
-            Fault::Transient { disruption, lasts, times } => {
+            Fault::Transient {
+                disruption,
+                lasts,
+                times,
+            } => {
                 for time in 0..times {
                     self.disrupt(disruption, true);
                     thread::sleep(lasts);
@@ -113,13 +150,31 @@ impl Testbed {
             self.wait_settled(None);
         }
         // corosync may evict a node long after the fault has ended, but delivers no message until that is decided.
-        self.watchers.values_mut().for_each(|watcher| watcher.command("send"));
+        self.watchers
+            .values_mut()
+            .for_each(|watcher| watcher.command("send"));
         let settled_ns = self.wait_settled(Some(ended_ns));
         let since_fault = |watcher: &Dialogue<Callback>| {
-            watcher.history().iter().filter(|callback| callback.t_ns >= began_ns).cloned().collect()
+            watcher
+                .history()
+                .iter()
+                .filter(|callback| callback.t_ns >= began_ns)
+                .cloned()
+                .collect()
         };
-        let callbacks = self.watchers.iter().map(|(&node, watcher)| (node, since_fault(watcher))).collect();
-        Record { case: self.case, old_ring, began_ns, ended_ns, settled_ns, callbacks }
+        let callbacks = self
+            .watchers
+            .iter()
+            .map(|(&node, watcher)| (node, since_fault(watcher)))
+            .collect();
+        Record {
+            case: self.case,
+            old_ring,
+            began_ns,
+            ended_ns,
+            settled_ns,
+            callbacks,
+        }
     }
 
     fn disrupt(&mut self, disruption: Disruption, is_on: bool) {
@@ -160,13 +215,18 @@ impl Testbed {
             });
             // Every history is brought up to date, also if an earlier one has not settled.
             let times: Vec<_> = times.collect();
-            times.into_iter().try_fold(0, |latest, time| Some(latest.max(time?)))
+            times
+                .into_iter()
+                .try_fold(0, |latest, time| Some(latest.max(time?)))
         })
     }
 
     /// The logs of all daemons.
     pub(super) fn logs(&self) -> String {
-        let logs = self.case.nodes().map(|node| format!("-- node {node}\n{}", self.cluster.node(node).log()));
+        let logs = self
+            .case
+            .nodes()
+            .map(|node| format!("-- node {node}\n{}", self.cluster.node(node).log()));
         logs.collect::<Vec<_>>().concat()
     }
 }

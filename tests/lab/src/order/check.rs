@@ -15,7 +15,11 @@ pub enum Violation {
     /// Integrity: the sender is a member of the group.
     Outsider { at: Member, message: MessageId },
     /// While a sender stays in the group, its messages are delivered in order and without gaps.
-    Gap { at: Member, message: MessageId, expected: u64 },
+    Gap {
+        at: Member,
+        message: MessageId,
+        expected: u64,
+    },
     /// Total order: all clients deliver in one order. Each member of this cycle delivered its message before the
     /// message of the next entry.
     Order { circle: Vec<(Member, MessageId)> },
@@ -24,9 +28,19 @@ pub enum Violation {
     Synchrony { at: Member, and: Member, view: View },
     /// Clients that stay together are notified of the same views. After `view`, `at` was notified of `one` and `and` of
     /// `other`.
-    Views { at: Member, and: Member, view: View, one: View, other: View },
+    Views {
+        at: Member,
+        and: Member,
+        view: View,
+        one: View,
+        other: View,
+    },
     /// A safe message that was delivered while the ring was complete is delivered by every surviving member.
-    Safe { at: Member, by: Member, message: MessageId },
+    Safe {
+        at: Member,
+        by: Member,
+        message: MessageId,
+    },
     /// Self-delivery: a client delivers its own messages.
     NotReturned { at: Member, counter: u64 },
     /// A ring with quorum has a majority of all nodes, and all clients are notified of the same members of a ring.
@@ -38,7 +52,11 @@ pub enum Violation {
 pub fn check(logs: &[Log], nodes: usize, safe_is_promised: bool) -> Vec<Violation> {
     let mut found = Vec::new();
     integrity(logs, &mut found);
-    found.extend(circles(logs).into_iter().map(|circle| Violation::Order { circle }));
+    found.extend(
+        circles(logs)
+            .into_iter()
+            .map(|circle| Violation::Order { circle }),
+    );
     let histories: Vec<History<'_>> = logs.iter().map(History::new).collect();
     for together in by_view(&histories).values() {
         synchrony(together, &mut found);
@@ -73,7 +91,9 @@ fn integrity(logs: &[Log], found: &mut Vec<Violation>) {
                     members.clone_from(&view.members);
                     // A sender that was away may have sent messages that were not delivered here, so its count starts
                     // again.
-                    next.retain(|sender, _| members.contains(sender) && !view.joined.contains(sender));
+                    next.retain(|sender, _| {
+                        members.contains(sender) && !view.joined.contains(sender)
+                    });
                 }
                 Entry::Delivered { message, .. } => {
                     let message = *message;
@@ -82,7 +102,10 @@ fn integrity(logs: &[Log], found: &mut Vec<Violation>) {
                     }
                     // If a sender was killed, its log may lack the last messages that it sent, so only complete logs
                     // count.
-                    if tried.get(&message.sender).is_some_and(|&last| message.counter > last) {
+                    if tried
+                        .get(&message.sender)
+                        .is_some_and(|&last| message.counter > last)
+                    {
                         found.push(Violation::NotSent { at, message });
                     }
                     if !members.contains(&message.sender) {
@@ -90,7 +113,11 @@ fn integrity(logs: &[Log], found: &mut Vec<Violation>) {
                     }
                     let expected = *next.get(&message.sender).unwrap_or(&message.counter);
                     if message.counter != expected {
-                        found.push(Violation::Gap { at, message, expected });
+                        found.push(Violation::Gap {
+                            at,
+                            message,
+                            expected,
+                        });
                     }
                     next.insert(message.sender, message.counter + 1);
                 }
@@ -99,7 +126,12 @@ fn integrity(logs: &[Log], found: &mut Vec<Violation>) {
         }
         if log.ended {
             let own = tried.get(&at).copied().unwrap_or(0);
-            let missing = (1..=own).find(|&counter| !seen.contains(&MessageId { sender: at, counter }));
+            let missing = (1..=own).find(|&counter| {
+                !seen.contains(&MessageId {
+                    sender: at,
+                    counter,
+                })
+            });
             found.extend(missing.map(|counter| Violation::NotReturned { at, counter }));
         }
     }
@@ -132,9 +164,16 @@ impl<'a> History<'a> {
         let segments = views.iter().enumerate().map(|(index, &(place, view))| {
             let next = views.get(index + 1);
             let end = next.map_or(log.entries.len(), |&(place, _)| place);
-            Segment { view, next: next.map(|&(_, view)| view), entries: &log.entries[place + 1..end] }
+            Segment {
+                view,
+                next: next.map(|&(_, view)| view),
+                entries: &log.entries[place + 1..end],
+            }
         });
-        Self { me: log.me, segments: segments.collect() }
+        Self {
+            me: log.me,
+            segments: segments.collect(),
+        }
     }
 }
 
@@ -156,7 +195,10 @@ impl Segment<'_> {
         for entry in self.entries {
             match entry {
                 Entry::Tried { counter, .. } => drop(sent.insert(*counter, safe.len())),
-                Entry::Delivered { message, safe: is_safe } => {
+                Entry::Delivered {
+                    message,
+                    safe: is_safe,
+                } => {
                     if message.sender == me {
                         sure = sure.max(sent.get(&message.counter).copied().unwrap_or(0));
                     }
@@ -177,7 +219,10 @@ fn by_view<'a>(histories: &'a [History<'a>]) -> BTreeMap<&'a View, Vec<(Member, 
     let mut views: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for history in histories {
         for segment in &history.segments {
-            views.entry(segment.view).or_default().push((history.me, segment));
+            views
+                .entry(segment.view)
+                .or_default()
+                .push((history.me, segment));
         }
     }
     views
@@ -191,7 +236,11 @@ fn synchrony(together: &[(Member, &Segment<'_>)], found: &mut Vec<Violation>) {
         match chosen.get(next) {
             None => drop(chosen.insert(next, (me, segment.messages().collect()))),
             Some((other, messages)) if !segment.messages().eq(messages.iter().copied()) => {
-                found.push(Violation::Synchrony { at: me, and: *other, view: segment.view.clone() });
+                found.push(Violation::Synchrony {
+                    at: me,
+                    and: *other,
+                    view: segment.view.clone(),
+                });
             }
             Some(_) => {}
         }
@@ -203,7 +252,13 @@ fn synchrony(together: &[(Member, &Segment<'_>)], found: &mut Vec<Violation>) {
             let stayed = other.members.contains(&me) && !other.joined.contains(&me);
             if stayed && *other != next {
                 let (view, one, other) = (segment.view.clone(), next.clone(), (*other).clone());
-                found.push(Violation::Views { at: me, and: *and, view, one, other });
+                found.push(Violation::Views {
+                    at: me,
+                    and: *and,
+                    view,
+                    one,
+                    other,
+                });
             }
         }
     }
@@ -212,12 +267,24 @@ fn synchrony(together: &[(Member, &Segment<'_>)], found: &mut Vec<Violation>) {
 fn safe_delivery(together: &[(Member, &Segment<'_>)], found: &mut Vec<Violation>) {
     let mut sure: BTreeMap<MessageId, Member> = BTreeMap::new();
     for &(me, segment) in together {
-        sure.extend(segment.surely_safe(me).into_iter().map(|message| (message, me)));
+        sure.extend(
+            segment
+                .surely_safe(me)
+                .into_iter()
+                .map(|message| (message, me)),
+        );
     }
-    for &(me, segment) in together.iter().filter(|(_, segment)| segment.next.is_some()) {
+    for &(me, segment) in together
+        .iter()
+        .filter(|(_, segment)| segment.next.is_some())
+    {
         let seen: HashSet<MessageId> = segment.messages().collect();
         for (&message, &by) in sure.iter().filter(|(message, _)| !seen.contains(message)) {
-            found.push(Violation::Safe { at: me, by, message });
+            found.push(Violation::Safe {
+                at: me,
+                by,
+                message,
+            });
         }
     }
 }
@@ -226,7 +293,14 @@ fn safe_delivery(together: &[(Member, &Segment<'_>)], found: &mut Vec<Violation>
 fn quorum(logs: &[Log], nodes: usize, found: &mut Vec<Violation>) {
     let mut rings: BTreeMap<Ring, &BTreeSet<u32>> = BTreeMap::new();
     for entry in logs.iter().flat_map(|log| &log.entries) {
-        let Entry::Quorum { ring, quorate, nodes: members } = entry else { continue };
+        let Entry::Quorum {
+            ring,
+            quorate,
+            nodes: members,
+        } = entry
+        else {
+            continue;
+        };
         let known = *rings.entry(*ring).or_insert(members);
         let is_majority = members.len() * 2 > nodes;
         if known != members || (*quorate && !is_majority) {

@@ -13,11 +13,15 @@ pub(super) fn circles(logs: &[Log]) -> Vec<Vec<(Member, MessageId)>> {
     let mut found = Vec::new();
     loop {
         merge.run();
-        let Some(circle) = merge.circle().filter(|_| found.len() < CIRCLES_MAX) else { return found };
+        let Some(circle) = merge.circle().filter(|_| found.len() < CIRCLES_MAX) else {
+            return found;
+        };
         // Continue without these messages: the others may still have an order.
         circle.iter().for_each(|&(_, message)| merge.take(message));
-        let named =
-            circle.into_iter().map(|(log, message)| (logs[log].me, merge.names[message as usize])).collect();
+        let named = circle
+            .into_iter()
+            .map(|(log, message)| (logs[log].me, merge.names[message as usize]))
+            .collect();
         found.push(named);
     }
 }
@@ -128,7 +132,9 @@ impl Merge {
                 return Some(circle);
             }
             let log = self.log_with_later(message);
-            message = self.next(log).expect("a log that has something later has something next");
+            message = self
+                .next(log)
+                .expect("a log that has something later has something next");
             path.push((log, message));
         }
     }
@@ -138,7 +144,9 @@ impl Merge {
         let has_it_later = |&log: &usize| {
             self.next(log) != Some(message) && self.logs[log][self.taken[log]..].contains(&message)
         };
-        (0..self.logs.len()).find(has_it_later).expect("a message that is not ready comes later in some log")
+        (0..self.logs.len())
+            .find(has_it_later)
+            .expect("a message that is not ready comes later in some log")
     }
 }
 

@@ -34,8 +34,17 @@ pub(super) struct SharedDisk {
 
 impl SharedDisk {
     pub(super) fn new(path: PathBuf) -> Self {
-        let file = File::options().read(true).append(true).create(true).open(path).expect("open the disk");
-        Self { file, unfinished: String::new(), writers: Vec::new() }
+        let file = File::options()
+            .read(true)
+            .append(true)
+            .create(true)
+            .open(path)
+            .expect("open the disk");
+        Self {
+            file,
+            unfinished: String::new(),
+            writers: Vec::new(),
+        }
     }
 
     /// All processes that have written, in that order.
@@ -45,18 +54,24 @@ impl SharedDisk {
 
     /// Reads the new lines.
     pub(super) fn read(&mut self) -> Result<(), Violation> {
-        self.file.read_to_string(&mut self.unfinished).expect("read the disk");
+        self.file
+            .read_to_string(&mut self.unfinished)
+            .expect("read the disk");
         let end = self.unfinished.rfind('\n').map_or(0, |index| index + 1);
         let lines: String = self.unfinished.drain(..end).collect();
         for line in lines.lines() {
-            record(&mut self.writers, parse(line).unwrap_or_else(|| panic!("not a write: {line}")))?;
+            record(
+                &mut self.writers,
+                parse(line).unwrap_or_else(|| panic!("not a write: {line}")),
+            )?;
         }
         Ok(())
     }
 }
 
 fn record(writers: &mut Vec<Writer>, write: Writer) -> Result<(), Violation> {
-    let is_same = |known: &Writer| known.node == write.node && known.first_write == write.first_write;
+    let is_same =
+        |known: &Writer| known.node == write.node && known.first_write == write.first_write;
     match writers.iter().rposition(is_same) {
         None => writers.push(write),
         Some(index) if index + 1 == writers.len() => writers[index] = write,
@@ -88,9 +103,17 @@ mod tests {
     fn a_node_may_write_again_but_an_earlier_process_may_not() {
         let mut writers = Vec::new();
         let mut write = |line| record(&mut writers, parse(line).expect("a write"));
-        for line in ["node1 1.0 1.0", "node1 1.0 2.0", "node2 3.0 3.0", "node1 4.0 4.0"] {
+        for line in [
+            "node1 1.0 1.0",
+            "node1 1.0 2.0",
+            "node2 3.0 3.0",
+            "node1 4.0 4.0",
+        ] {
             assert!(write(line).is_ok(), "{line}");
         }
-        assert!(matches!(write("node2 3.0 5.0"), Err(Violation::TwoWriters(..))));
+        assert!(matches!(
+            write("node2 3.0 5.0"),
+            Err(Violation::TwoWriters(..))
+        ));
     }
 }

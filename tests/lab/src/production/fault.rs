@@ -48,14 +48,26 @@ impl Fault {
         self == Self::Split || (self == Self::Cut && topology == Topology::TwoNode)
     }
 
-    pub(super) fn inject(self, machines: &mut Containers, victim: NodeNumber, nodes: &[NodeNumber]) {
+    pub(super) fn inject(
+        self,
+        machines: &mut Containers,
+        victim: NodeNumber,
+        nodes: &[NodeNumber],
+    ) {
         let signal = |name: &str| {
             // sbd or pacemaker may reset the machine before the command returns, so its status says nothing.
             let script = format!("systemctl kill --kill-whom=main --signal={name} corosync");
-            machines.command(victim, &script).output().expect("run nsenter");
+            machines
+                .command(victim, &script)
+                .output()
+                .expect("run nsenter");
         };
         let cut_from = |all: &[NodeNumber]| {
-            let others: Vec<NodeNumber> = all.iter().copied().filter(|&other| other != victim).collect();
+            let others: Vec<NodeNumber> = all
+                .iter()
+                .copied()
+                .filter(|&other| other != victim)
+                .collect();
             machines.network().cut(&[victim], &others);
         };
         match self {

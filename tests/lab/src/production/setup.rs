@@ -68,11 +68,16 @@ impl Setup {
     }
 
     fn node_count(self) -> NodeNumber {
-        if self.topology == Topology::ThreeNodes { 3 } else { 2 }
+        if self.topology == Topology::ThreeNodes {
+            3
+        } else {
+            2
+        }
     }
 
     pub(super) fn create_machines(self) -> Containers {
-        let has_spare = self.has_spare || matches!(self.topology, Topology::Qdevice | Topology::Arbiter);
+        let has_spare =
+            self.has_spare || matches!(self.topology, Topology::Qdevice | Topology::Arbiter);
         let count = self.node_count() + NodeNumber::from(has_spare);
         let machines = Containers::create(count, self.links, PACKAGES);
         machines.configure_cluster(&self.corosync_conf(), &self.cib());
@@ -84,8 +89,11 @@ impl Setup {
         let all = machines.numbers();
         let nodes = self.nodes();
         fs::write(machines.shared().join("writer"), include_str!("writer")).expect("write a file");
-        fs::write(machines.shared().join("fence_switch"), include_str!("fence_switch"))
-            .expect("write a file");
+        fs::write(
+            machines.shared().join("fence_switch"),
+            include_str!("fence_switch"),
+        )
+        .expect("write a file");
         machines.power_on(&all);
         machines.run_on(&all, INSTALL);
         if self.flavour == Flavour::Ours {
@@ -94,14 +102,20 @@ impl Setup {
         match self.topology {
             Topology::ThreeNodes | Topology::TwoNode => {}
             Topology::Qdevice => {
-                machines.run(3, "mkdir -p /run/corosync-qnetd && systemd-run corosync-qnetd -f -s off");
+                machines.run(
+                    3,
+                    "mkdir -p /run/corosync-qnetd && systemd-run corosync-qnetd -f -s off",
+                );
                 machines.run_on(&nodes, "systemctl enable corosync-qdevice");
             }
             Topology::Arbiter => {
                 machines.run(3, "dpkg --install /opt/arbiter.deb");
                 machines.run_on(&nodes, "systemctl start corosync");
                 machines.wait_ring(&nodes);
-                machines.run(1, "corosyncctl arbiter add node3 | ssh node3 corosync-arbiter join");
+                machines.run(
+                    1,
+                    "corosyncctl arbiter add node3 | ssh node3 corosync-arbiter join",
+                );
             }
         }
         if self.fencing == Fencing::SbdWithDisk {
@@ -115,7 +129,10 @@ impl Setup {
             machines.run_on(&all, CONFINE_SBD);
             machines.run_on(&all, "systemctl enable sbd");
         }
-        machines.run_on(&nodes, "systemctl enable corosync pacemaker && systemctl start corosync pacemaker");
+        machines.run_on(
+            &nodes,
+            "systemctl enable corosync pacemaker && systemctl start corosync pacemaker",
+        );
         if self.topology == Topology::Qdevice {
             machines.run_on(&nodes, "systemctl start corosync-qdevice");
         }
@@ -158,8 +175,9 @@ impl Setup {
     }
 
     fn cib(self) -> String {
-        let pair =
-            |name: &str, value: &str| format!(r#"<nvpair id="fence-{name}" name="{name}" value="{value}"/>"#);
+        let pair = |name: &str, value: &str| {
+            format!(r#"<nvpair id="fence-{name}" name="{name}" value="{value}"/>"#)
+        };
         let device = |agent: &str, options: &str| {
             let hosts = pair("pcmk_host_list", "node1 node2 node3 node4");
             format!(
@@ -170,7 +188,9 @@ impl Setup {
         };
         let cib = include_str!("cib.xml");
         match self.fencing {
-            Fencing::DisklessSbd => cib.replace("<!-- option -->", &pair("stonith-watchdog-timeout", "10")),
+            Fencing::DisklessSbd => {
+                cib.replace("<!-- option -->", &pair("stonith-watchdog-timeout", "10"))
+            }
             Fencing::Power => {
                 let seconds = pair("seconds", &self.agent_seconds.to_string());
                 cib.replace("<!-- device -->", &device("fence_switch", &seconds))
@@ -189,7 +209,11 @@ impl Setup {
 
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, {:?}, {:?}", self.flavour, self.fencing, self.topology)?;
+        write!(
+            f,
+            "{}, {:?}, {:?}",
+            self.flavour, self.fencing, self.topology
+        )?;
         if !self.totem.is_empty() {
             write!(f, ", {}", self.totem)?;
         }
@@ -208,7 +232,9 @@ impl SbdDisk {
     pub(super) fn attach(machines: &mut Containers) -> Self {
         let image = machines.shared().join("sbd.img");
         fs::write(&image, vec![0; 2 << 20]).expect("write a file");
-        let path = run(Command::new("losetup").args(["--find", "--show"]).arg(image));
+        let path = run(Command::new("losetup")
+            .args(["--find", "--show"])
+            .arg(image));
         let device = fs::File::open(path.trim()).expect("open the loop device");
         run(Command::new("losetup").args(["--detach", path.trim()]));
         machines.bind(path.trim(), "/dev/sbd");

@@ -17,38 +17,63 @@ fn crmsh_makes_a_cluster_changes_it_and_removes_it() {
 
     // In version 4, Debian's `crm cluster join` expects the new node in the list already. `expected_votes` is still 1; `join`
     // corrects it when the node has started. Version 5 adds the node itself, and does not write that key.
-    let is_version_4 = machines.run(1, "dpkg-query --show --showformat '${Version}' crmsh").starts_with("4.");
+    let is_version_4 = machines
+        .run(1, "dpkg-query --show --showformat '${Version}' crmsh")
+        .starts_with("4.");
     if is_version_4 {
-        machines.run(1, "crm corosync add-node node2 node2 && crm corosync reload");
+        machines.run(
+            1,
+            "crm corosync add-node node2 node2 && crm corosync reload",
+        );
     } else {
         // It gives bash's arrays to `/bin/sh`.
         machines.run_on(&[1, 2], "ln -sf bash /usr/bin/sh");
     }
     let expects = |number, votes: &str| {
-        machines.run(number, &format!("corosync-quorumtool -s | grep -x 'Expected votes: *{votes}'"));
+        machines.run(
+            number,
+            &format!("corosync-quorumtool -s | grep -x 'Expected votes: *{votes}'"),
+        );
         if is_version_4 {
-            assert_eq!(machines.key(number, "quorum.expected_votes"), votes, "node{number}");
+            assert_eq!(
+                machines.key(number, "quorum.expected_votes"),
+                votes,
+                "node{number}"
+            );
         }
     };
-    machines.run(2, "PATH=/root/bin:$PATH crm cluster join -y -c node1 -i eth0");
+    machines.run(
+        2,
+        "PATH=/root/bin:$PATH crm cluster join -y -c node1 -i eth0",
+    );
     machines.wait_ring(&[1, 2]);
     for number in [1, 2] {
         expects(number, "2");
     }
 
-    machines.run(1, "crm corosync set totem.token 6000 && crm corosync push node2");
+    machines.run(
+        1,
+        "crm corosync set totem.token 6000 && crm corosync push node2",
+    );
     // All nodes ask at the same time. The exit status is 0 even if that fails.
     let text = machines.run(1, "crm cluster run 'crm corosync reload'");
     assert!(!text.contains("ERROR"), "{text}");
     for number in [1, 2] {
-        assert_eq!(machines.key(number, "runtime.config.totem.token"), "6000", "node{number}");
+        assert_eq!(
+            machines.key(number, "runtime.config.totem.token"),
+            "6000",
+            "node{number}"
+        );
     }
 
     machines.run(1, "crm cluster stop node2");
     machines.wait_ring(&[1]);
     machines.run(1, "crm cluster start node2");
     machines.wait_ring(&[1, 2]);
-    machines.run(1, r"until crm_mon -1 | grep -q 'Online: \[ node1 node2 \]'; do sleep 0.2; done");
+    machines.run(
+        1,
+        r"until crm_mon -1 | grep -q 'Online: \[ node1 node2 \]'; do sleep 0.2; done",
+    );
 
     machines.run(1, "crm cluster remove -y -c node2");
     machines.wait_ring(&[1]);
@@ -62,8 +87,14 @@ fn crmsh_makes_a_cluster_changes_it_and_removes_it() {
 fn with_ssh() -> Containers {
     let machines = Containers::boot(2, 1, PACKAGES);
     machines.install_daemon();
-    let key = machines.run(1, "ssh-keygen -q -t rsa -b 2048 -N '' -f /root/key && cat /root/key");
-    machines.run_on(&[1, 2], &format!("{PREPARE}\ncat >/root/.ssh/id_rsa <<'END'\n{key}\nEND\n{ADMIT}"));
+    let key = machines.run(
+        1,
+        "ssh-keygen -q -t rsa -b 2048 -N '' -f /root/key && cat /root/key",
+    );
+    machines.run_on(
+        &[1, 2],
+        &format!("{PREPARE}\ncat >/root/.ssh/id_rsa <<'END'\n{key}\nEND\n{ADMIT}"),
+    );
     machines
 }
 

@@ -2,7 +2,9 @@
 
 use std::{env, process::Output};
 
-use lab::{Client, ClientOptions, Cluster, Crypto, Flavour, Network, Report, Spec, sandbox, system_tests};
+use lab::{
+    Client, ClientOptions, Cluster, Crypto, Flavour, Network, Report, Spec, sandbox, system_tests,
+};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{DebianCorosync, Libcpg};
@@ -19,7 +21,10 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 
 /// Mixed sizes from 1 byte to 1 MiB, all nodes sending, every packet encrypted.
 fn libcpg_clients_on_three_nodes_see_one_total_order() {
-    let cluster = Cluster::start(Spec { crypto: Crypto::On, ..patient() });
+    let cluster = Cluster::start(Spec {
+        crypto: Crypto::On,
+        ..patient()
+    });
     let total = message_count();
     let reports = all_send(&cluster, total);
     check_total_order(&reports, total);
@@ -27,7 +32,10 @@ fn libcpg_clients_on_three_nodes_see_one_total_order() {
 }
 
 fn libcpg_clients_see_one_total_order_without_encryption() {
-    let cluster = Cluster::start(Spec { crypto: Crypto::Off, ..patient() });
+    let cluster = Cluster::start(Spec {
+        crypto: Crypto::Off,
+        ..patient()
+    });
     let total = message_count() / 5;
     let reports = all_send(&cluster, total);
     check_total_order(&reports, total);
@@ -36,11 +44,23 @@ fn libcpg_clients_see_one_total_order_without_encryption() {
 
 fn libcpgs_iteration_lists_the_groups_of_all_nodes() {
     let cluster = Cluster::start(Spec::default());
-    let mut clients = cluster.clients(&ClientOptions { group: "one".into(), ..ClientOptions::default() });
-    let others = cluster.clients(&ClientOptions { group: "another".into(), ..ClientOptions::default() });
-    let mut expected: Vec<_> =
-        (1..).zip(&others).map(|(node, it)| ("another".to_owned(), node, it.pid())).collect();
-    expected.extend((1..).zip(&clients).map(|(node, it)| ("one".to_owned(), node, it.pid())));
+    let mut clients = cluster.clients(&ClientOptions {
+        group: "one".into(),
+        ..ClientOptions::default()
+    });
+    let others = cluster.clients(&ClientOptions {
+        group: "another".into(),
+        ..ClientOptions::default()
+    });
+    let mut expected: Vec<_> = (1..)
+        .zip(&others)
+        .map(|(node, it)| ("another".to_owned(), node, it.pid()))
+        .collect();
+    expected.extend(
+        (1..)
+            .zip(&clients)
+            .map(|(node, it)| ("one".to_owned(), node, it.pid())),
+    );
     for client in &mut clients {
         let mut groups = client.groups();
         groups.sort();
@@ -50,14 +70,20 @@ fn libcpgs_iteration_lists_the_groups_of_all_nodes() {
 
 fn our_cpgtool_lists_the_groups_of_all_nodes() {
     let cluster = Cluster::start(Spec::default());
-    let clients = cluster.clients(&ClientOptions { group: "listed".into(), ..ClientOptions::default() });
+    let clients = cluster.clients(&ClientOptions {
+        group: "listed".into(),
+        ..ClientOptions::default()
+    });
     let output = cluster.run_on(2, sandbox::program("corosync-cpgtool"), NO_ARGUMENTS);
     check_list(&output, &clients);
 }
 
 fn debians_cpgtool_lists_the_groups_of_all_nodes() {
     let cluster = Cluster::start(Spec::default());
-    let clients = cluster.clients(&ClientOptions { group: "listed".into(), ..ClientOptions::default() });
+    let clients = cluster.clients(&ClientOptions {
+        group: "listed".into(),
+        ..ClientOptions::default()
+    });
     let output = cluster.run_on(2, "/usr/sbin/corosync-cpgtool", NO_ARGUMENTS);
     check_list(&output, &clients);
 }
@@ -76,11 +102,18 @@ fn check_list(output: &Output, clients: &[Client]) {
 fn debians_cfgtool_prints_node_addresses() {
     let cluster = Cluster::start(Spec::default());
     for node in 1..=3 {
-        let expected = (Some(0), format!("{}\n", Network::address(node)), String::new());
+        let expected = (
+            Some(0),
+            format!("{}\n", Network::address(node)),
+            String::new(),
+        );
         assert_eq!(cfgtool(&cluster, &["-a", &node.to_string()]), expected);
     }
     let (code, _, errors) = cfgtool(&cluster, &["-a", "9"]);
-    assert_eq!((code, errors.as_str()), (Some(1), "Could not get node address for nodeid 9\n"));
+    assert_eq!(
+        (code, errors.as_str()),
+        (Some(1), "Could not get node address for nodeid 9\n")
+    );
 }
 
 fn cfgtool(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String, String) {
@@ -90,12 +123,20 @@ fn cfgtool(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String, Strin
 /// A program's exit status, standard output and standard error.
 fn printed(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    (output.status.code(), text(&output.stdout), text(&output.stderr))
+    (
+        output.status.code(),
+        text(&output.stdout),
+        text(&output.stderr),
+    )
 }
 
 /// Tests the client and the harness: Debian's corosync must pass the same checks.
 fn the_checking_client_finds_no_fault_in_debians_corosync() {
-    let cluster = Cluster::start(Spec { flavour: Flavour::Debian, crypto: Crypto::On, ..patient() });
+    let cluster = Cluster::start(Spec {
+        flavour: Flavour::Debian,
+        crypto: Crypto::On,
+        ..patient()
+    });
     let total = message_count() / 5;
     let reports = all_send(&cluster, total);
     check_total_order(&reports, total);
@@ -105,12 +146,17 @@ fn the_checking_client_finds_no_fault_in_debians_corosync() {
 /// A long token timeout, so that a busy machine does not break the ring. After a change of the ring, some clients would
 /// miss messages.
 fn patient() -> Spec {
-    Spec { token_ms: Some(5000), ..Spec::default() }
+    Spec {
+        token_ms: Some(5000),
+        ..Spec::default()
+    }
 }
 
 /// The number of messages that all nodes send together: `MESSAGES`, or a default for every change.
 fn message_count() -> u64 {
-    let given = env::var("MESSAGES").ok().map(|text| text.parse().expect("MESSAGES is a number"));
+    let given = env::var("MESSAGES")
+        .ok()
+        .map(|text| text.parse().expect("MESSAGES is a number"));
     given.unwrap_or(50_000)
 }
 
@@ -125,7 +171,10 @@ fn all_send(cluster: &Cluster, total: u64) -> Vec<Report> {
         let share = total / count + u64::from(index < total % count);
         client.command(&format!("send {share}"));
     }
-    let reports = clients.iter_mut().map(|client| client.wait_reached(0)).collect();
+    let reports = clients
+        .iter_mut()
+        .map(|client| client.wait_reached(0))
+        .collect();
     clients.into_iter().map(Client::quit).for_each(drop);
     reports
 }
@@ -139,8 +188,16 @@ fn check_total_order(reports: &[Report], total: u64) {
 }
 
 fn print_throughput(name: &str, reports: &[Report]) {
-    let start = reports.iter().map(|report| report.first_send_ns).min().expect("a client");
-    let end = reports.iter().map(|report| report.last_delivery_ns).max().expect("a client");
+    let start = reports
+        .iter()
+        .map(|report| report.first_send_ns)
+        .min()
+        .expect("a client");
+    let end = reports
+        .iter()
+        .map(|report| report.last_delivery_ns)
+        .max()
+        .expect("a client");
     let seconds = (end - start) as f64 / 1e9;
     let (messages, bytes) = (reports[0].delivered as f64, reports[0].bytes as f64);
     println!(

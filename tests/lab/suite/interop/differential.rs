@@ -12,10 +12,11 @@ use lab::{
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{DebianCorosync, Libcpg, Libquorum};
-    let mut tests =
-        system_tests![[Libcpg, Libquorum, DebianCorosync] corosync_does_no_better_in_one_fault_of_each_kind];
+    let mut tests = system_tests![[Libcpg, Libquorum, DebianCorosync] corosync_does_no_better_in_one_fault_of_each_kind];
     if env::var_os(SELECTION).is_some() {
-        tests.extend(system_tests![[Libcpg, Libquorum, DebianCorosync] corosync_does_no_better_in_any_case]);
+        tests.extend(
+            system_tests![[Libcpg, Libquorum, DebianCorosync] corosync_does_no_better_in_any_case],
+        );
     }
     tests
 }
@@ -37,11 +38,18 @@ fn corosync_does_no_better_in_any_case() {
     let selection = env::var(SELECTION).expect("the test is listed only with a selection");
     let mut cases = all_cases();
     cases.retain(|case| case.to_string().contains(&selection));
-    assert!(!cases.is_empty(), "{SELECTION}: no case has {selection:?} in its name");
+    assert!(
+        !cases.is_empty(),
+        "{SELECTION}: no case has {selection:?} in its name"
+    );
     // Failover times are measured apart from the disruptions, whose clusters would compete for the CPUs.
-    let (deaths, others): (Vec<_>, Vec<_>) = cases.into_iter().partition(|case| case.fault.is_permanent());
-    let comparisons: Vec<_> =
-        [deaths, others].iter().flat_map(|part| compare(part, Duration::ZERO)).collect();
+    let (deaths, others): (Vec<_>, Vec<_>) = cases
+        .into_iter()
+        .partition(|case| case.fault.is_permanent());
+    let comparisons: Vec<_> = [deaths, others]
+        .iter()
+        .flat_map(|part| compare(part, Duration::ZERO))
+        .collect();
     print_figures(&comparisons);
     check(&comparisons);
 }
@@ -49,30 +57,78 @@ fn corosync_does_no_better_in_any_case() {
 fn all_cases() -> Vec<Case> {
     let mut cases = Vec::new();
     let mut add = |configuration, seconds: &[f64], more: &[Fault]| {
-        let disruptions =
-            Disruption::TOTAL.into_iter().flat_map(|it| seconds.iter().map(move |&s| once(it, s)));
-        let faults = disruptions.chain(more.iter().copied()).chain([Fault::PowerLoss, Fault::Kill]);
+        let disruptions = Disruption::TOTAL
+            .into_iter()
+            .flat_map(|it| seconds.iter().map(move |&s| once(it, s)));
+        let faults = disruptions
+            .chain(more.iter().copied())
+            .chain([Fault::PowerLoss, Fault::Kill]);
         cases.extend(faults.map(|fault| Case::new(configuration, fault)));
     };
-    let reboot = |seconds| Fault::Reboot { after: Duration::from_secs(seconds) };
-    let series = |seconds, times| Disruption::TOTAL.map(|disruption| repeated(disruption, seconds, times));
+    let reboot = |seconds| Fault::Reboot {
+        after: Duration::from_secs(seconds),
+    };
+    let series =
+        |seconds, times| Disruption::TOTAL.map(|disruption| repeated(disruption, seconds, times));
     // The longest pause that corosync may survive is token plus consensus, less a quarter of the token timeout: 7.1 s
     // with `token: 3000`, and 59.8 s with `token: 30000`.
-    add(Configuration::DEFAULT, &[0.3, 1.5, 4.0, 5.5, 12.0], &[reboot(1)]);
+    add(
+        Configuration::DEFAULT,
+        &[0.3, 1.5, 4.0, 5.5, 12.0],
+        &[reboot(1)],
+    );
     add(
         token(3000),
         &[0.3, 2.5, 5.0, 6.7, 60.0],
         &[series(0.3, 10), series(2.5, 4), series(10.0, 3)].concat(),
     );
     add(token(30_000), &[0.3, 10.0, 40.0, 60.0], &[reboot(10)]);
-    add(Configuration { consensus_ms: Some(10_000), ..token(2000) }, &[10.0], &[]);
-    add(Configuration { nodes: 2, ..token(3000) }, &[4.0, 10.0], &[reboot(1)]);
-    add(Configuration { nodes: 5, ..token(3000) }, &[6.5], &[reboot(1)]);
+    add(
+        Configuration {
+            consensus_ms: Some(10_000),
+            ..token(2000)
+        },
+        &[10.0],
+        &[],
+    );
+    add(
+        Configuration {
+            nodes: 2,
+            ..token(3000)
+        },
+        &[4.0, 10.0],
+        &[reboot(1)],
+    );
+    add(
+        Configuration {
+            nodes: 5,
+            ..token(3000)
+        },
+        &[6.5],
+        &[reboot(1)],
+    );
     // With its own file, our daemon is meant to be less patient.
-    add(Configuration { is_toml: true, ..Configuration::DEFAULT }, &[0.3], &[]);
-    for fault in Disruption::TOTAL.map(|it| once(it, 5.0)).into_iter().chain([Fault::PowerLoss, reboot(12)]) {
+    add(
+        Configuration {
+            is_toml: true,
+            ..Configuration::DEFAULT
+        },
+        &[0.3],
+        &[],
+    );
+    for fault in Disruption::TOTAL
+        .map(|it| once(it, 5.0))
+        .into_iter()
+        .chain([Fault::PowerLoss, reboot(12)])
+    {
         let case = Case::new(token(3000), fault);
-        cases.extend([Case { is_busy: true, ..case }, Case { victim: 1, ..case }]);
+        cases.extend([
+            Case {
+                is_busy: true,
+                ..case
+            },
+            Case { victim: 1, ..case },
+        ]);
     }
     for disruption in Disruption::PARTIAL {
         cases.extend([4.0, 20.0].map(|seconds| Case::new(token(3000), once(disruption, seconds))));
@@ -81,7 +137,10 @@ fn all_cases() -> Vec<Case> {
 }
 
 fn token(ms: u32) -> Configuration {
-    Configuration { token_ms: Some(ms), ..Configuration::DEFAULT }
+    Configuration {
+        token_ms: Some(ms),
+        ..Configuration::DEFAULT
+    }
 }
 
 fn once(disruption: Disruption, seconds: f64) -> Fault {
@@ -89,7 +148,11 @@ fn once(disruption: Disruption, seconds: f64) -> Fault {
 }
 
 fn repeated(disruption: Disruption, seconds: f64, times: u32) -> Fault {
-    Fault::Transient { disruption, lasts: Duration::from_secs_f64(seconds), times }
+    Fault::Transient {
+        disruption,
+        lasts: Duration::from_secs_f64(seconds),
+        times,
+    }
 }
 
 /// Runs the cases, and prints a row for each.
@@ -106,8 +169,15 @@ fn compare(cases: &[Case], slack: Duration) -> Vec<Comparison> {
 /// The clusters mostly wait, so memory is the limit: corosync locks about 80 MB on each node.
 fn parallel_cases() -> usize {
     let text = fs::read_to_string("/proc/meminfo").expect("read the kernel's memory statistics");
-    let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:")).expect("available memory");
-    let kilobytes: usize = line.trim_end_matches("kB").trim().parse().expect("a size in kB");
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix("MemAvailable:"))
+        .expect("available memory");
+    let kilobytes: usize = line
+        .trim_end_matches("kB")
+        .trim()
+        .parse()
+        .expect("a size in kB");
     (kilobytes / 600_000).clamp(1, 14)
 }
 
@@ -115,8 +185,14 @@ fn print_figures(comparisons: &[Comparison]) {
     let is_transient = |it: &&Comparison| matches!(it.case.fault, Fault::Transient { .. });
     let transient: Vec<_> = comparisons.iter().filter(is_transient).collect();
     let evictions = [Symptom::VictimEvicted, Symptom::BystanderEvicted].into();
-    let always = transient.iter().filter(|it| !it.worse.is_disjoint(&evictions)).count();
-    let sometimes = transient.iter().filter(|it| !it.sporadic.is_disjoint(&evictions)).count();
+    let always = transient
+        .iter()
+        .filter(|it| !it.worse.is_disjoint(&evictions))
+        .count();
+    let sometimes = transient
+        .iter()
+        .filter(|it| !it.sporadic.is_disjoint(&evictions))
+        .count();
     println!("\n| figure | target | result |\n|---|---|---|");
     println!(
         "| disruptions that cost a node which corosync keeps | 0 | {always} of {}; {sometimes} more in \
@@ -124,7 +200,9 @@ fn print_figures(comparisons: &[Comparison]) {
         transient.len()
     );
     for comparison in comparisons.iter().filter(|it| it.case.fault.is_permanent()) {
-        let Some((ours, theirs)) = comparison.failover() else { continue };
+        let Some((ours, theirs)) = comparison.failover() else {
+            continue;
+        };
         let (case, ours, theirs) = (comparison.case, ours.as_secs_f64(), theirs.as_secs_f64());
         println!(
             "| {case}: new quorate view | at most {} % of corosync's time | {:.1} %: {ours:.3} s and {theirs:.3} s |",
@@ -152,12 +230,19 @@ fn check(comparisons: &[Comparison]) {
             failures.push(format!("{case}: {undecided:?}"));
         }
     }
-    assert!(failures.is_empty(), "corosync does better: {}", failures.join("; "));
+    assert!(
+        failures.is_empty(),
+        "corosync does better: {}",
+        failures.join("; ")
+    );
 }
 
 /// Why our daemon may be worse in this way, if it may.
 fn decision(case: &Case, symptom: Symptom) -> Option<&'static str> {
-    DECISIONS.iter().find(|it| it.symptom == symptom && (it.applies)(case)).map(|it| it.reason)
+    DECISIONS
+        .iter()
+        .find(|it| it.symptom == symptom && (it.applies)(case))
+        .map(|it| it.reason)
 }
 
 /// A way in which our daemon is worse than corosync on purpose.

@@ -48,15 +48,30 @@ impl Nodes {
     }
 
     fn start(spec: Spec, totem: &str, dlm: Dlm, running: &[NodeNumber]) -> Self {
-        let mut cluster = Cluster::new(Spec { hosts: true, token_ms: None, ..spec });
+        let mut cluster = Cluster::new(Spec {
+            hosts: true,
+            token_ms: None,
+            ..spec
+        });
         // Commands distribute one file, so all nodes get the same. Each has a private /var/lib/corosync.
-        let state = cluster.node(1).directory().join("state").display().to_string();
-        let system =
-            if cluster.spec().flavour == Flavour::Debian { "system {\nsched_rr: no" } else { "system {" };
+        let state = cluster
+            .node(1)
+            .directory()
+            .join("state")
+            .display()
+            .to_string();
+        let system = if cluster.spec().flavour == Flavour::Debian {
+            "system {\nsched_rr: no"
+        } else {
+            "system {"
+        };
         let text = fs::read_to_string(cluster.node(1).config())
             .expect("read a configuration")
             .replace(&state, "/var/lib/corosync")
-            .replace("totem {", &format!("totem {{\n{totem}\ntoken_coefficient: 0"))
+            .replace(
+                "totem {",
+                &format!("totem {{\n{totem}\ntoken_coefficient: 0"),
+            )
             .replace("system {", system);
         for node in 1..=cluster.spec().nodes {
             cluster.node(node).edit_config(|_| text.clone());
@@ -82,7 +97,9 @@ impl Nodes {
 
     /// The node falls silent.
     fn power_off(&mut self, node: NodeNumber) {
-        let others: Vec<_> = (1..=self.cluster.spec().nodes).filter(|other| *other != node).collect();
+        let others: Vec<_> = (1..=self.cluster.spec().nodes)
+            .filter(|other| *other != node)
+            .collect();
         self.cluster.network().cut(&[node], &others);
         self.cluster.node_mut(node).kill();
         self.cluster.host(node).kill_all();
@@ -91,7 +108,9 @@ impl Nodes {
     /// Waits until `dlm_controld` on node 1 reports the loss of a node, after this position in its log.
     fn wait_lost(&self, node: NodeNumber, position: usize) {
         let line = format!("daemon remove {node} ");
-        self.dlm.wait("the loss of a node", || self.dlm.log(1)[position..].contains(&line));
+        self.dlm.wait("the loss of a node", || {
+            self.dlm.log(1)[position..].contains(&line)
+        });
     }
 
     /// Proves that these nodes have handled all earlier events, and can still change lockspaces.
@@ -106,23 +125,38 @@ impl Nodes {
     /// Runs one of our tools. Returns its output, as an error if it fails.
     fn run(&self, node: NodeNumber, line: &str) -> Result<String, String> {
         let mut words = line.split(' ');
-        let output = self.cluster.run_on(node, sandbox::program(words.next().expect("a program")), words);
+        let output = self.cluster.run_on(
+            node,
+            sandbox::program(words.next().expect("a program")),
+            words,
+        );
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        if output.status.success() { Ok(said) } else { Err(said) }
+        if output.status.success() {
+            Ok(said)
+        } else {
+            Err(said)
+        }
     }
 
     fn assert_refused(&self, node: NodeNumber, line: &str, reason: &str) {
         let said = self.run(node, line).expect_err(line);
-        assert!(said.contains(reason) && said.contains("systemctl stop dlm"), "{line}: {said}");
+        assert!(
+            said.contains(reason) && said.contains("systemctl stop dlm"),
+            "{line}: {said}"
+        );
     }
 }
 
 /// Starts `dlm_controld` and joins the lockspace as soon as the node's daemon has these members, without waiting for quorum.
 fn mount(cluster: &Cluster, dlm: &mut Dlm, node: NodeNumber, members: &[NodeNumber]) {
     dlm.wait("a ring", || {
-        let keys = cluster.run_on(node, "/usr/sbin/corosync-cmapctl", ["runtime.members."]).stdout;
+        let keys = cluster
+            .run_on(node, "/usr/sbin/corosync-cmapctl", ["runtime.members."])
+            .stdout;
         let keys = String::from_utf8_lossy(&keys);
-        members.iter().all(|member| keys.contains(&format!(".{member}.status (str) = joined")))
+        members
+            .iter()
+            .all(|member| keys.contains(&format!(".{member}.status (str) = joined")))
     });
     dlm.boot(cluster, node);
     dlm.join(node, SPACE);
@@ -133,7 +167,10 @@ fn a_crashed_node_is_fenced_and_the_lockspace_recovers() {
     nodes.crash(3);
     nodes.dlm.confirm_fencing(SPACE, &[1, 2]);
     nodes.dlm.wait_running(SPACE, &[1, 2]);
-    assert_eq!((nodes.dlm.fenced(), nodes.dlm.closed(1), nodes.dlm.closed(2)), (vec![3], vec![3], vec![3]));
+    assert_eq!(
+        (nodes.dlm.fenced(), nodes.dlm.closed(1), nodes.dlm.closed(2)),
+        (vec![3], vec![3], vec![3])
+    );
 }
 
 /// With an old connection, the kernel would discard the messages of the new incarnation, and its mount would hang.
@@ -148,7 +185,10 @@ fn a_node_that_returns_quickly_gets_new_connections_and_is_not_fenced() {
         mount(&nodes.cluster, &mut nodes.dlm, 3, &ALL);
         nodes.dlm.wait_running(SPACE, &ALL);
         closed.push(3);
-        assert_eq!([nodes.dlm.closed(1), nodes.dlm.closed(2)], [closed.as_slice(); 2]);
+        assert_eq!(
+            [nodes.dlm.closed(1), nodes.dlm.closed(2)],
+            [closed.as_slice(); 2]
+        );
     }
     assert!(nodes.dlm.fenced().is_empty(), "{:?}", nodes.dlm.fenced());
 }
@@ -163,11 +203,21 @@ fn a_node_joins_while_the_others_wait_for_a_silent_one() {
 
 /// `dlm_controld` ignores a node that was in the lockspace before the quorum service named it, and then waits for it forever.
 fn node_5_joins_after(fail: fn(&mut Nodes, NodeNumber)) {
-    let mut nodes = Nodes::start(Spec { nodes: 5, ..Spec::default() }, SHORT, Dlm::new(0), &[1, 2, 3, 4]);
+    let mut nodes = Nodes::start(
+        Spec {
+            nodes: 5,
+            ..Spec::default()
+        },
+        SHORT,
+        Dlm::new(0),
+        &[1, 2, 3, 4],
+    );
     fail(&mut nodes, 4);
     nodes.cluster.start_node(5);
     mount(&nodes.cluster, &mut nodes.dlm, 5, &[1, 2, 3, 5]);
-    nodes.dlm.wait("node 5 in the lockspace", || nodes.dlm.log(1).contains("joined nodeid 5"));
+    nodes.dlm.wait("node 5 in the lockspace", || {
+        nodes.dlm.log(1).contains("joined nodeid 5")
+    });
     nodes.dlm.confirm_fencing(SPACE, &[1, 2, 3]);
     nodes.dlm.wait_running(SPACE, &[1, 2, 3, 5]);
     assert_eq!(nodes.dlm.fenced(), [4]);
@@ -178,9 +228,9 @@ fn a_minority_stops_and_is_killed_when_it_returns() {
     nodes.cluster.network().cut(&[1], &[2, 3]);
     nodes.dlm.confirm_fencing(SPACE, &[2, 3]);
     nodes.dlm.wait_running(SPACE, &[2, 3]);
-    nodes
-        .dlm
-        .wait("node 1 alone", || nodes.dlm.closed(1).len() == 2 && nodes.dlm.members(1, SPACE).is_none());
+    nodes.dlm.wait("node 1 alone", || {
+        nodes.dlm.closed(1).len() == 2 && nodes.dlm.members(1, SPACE).is_none()
+    });
     nodes.cluster.network().heal();
     nodes.cluster.node_mut(1).wait_end();
     nodes.assert_alive(&[2, 3]);
@@ -193,7 +243,10 @@ fn a_pause_within_token_and_consensus_changes_nothing() {
     thread::sleep(Duration::from_secs(4));
     nodes.cluster.node_mut(3).resume();
     nodes.assert_alive(&ALL);
-    assert_eq!((nodes.dlm.fenced(), nodes.dlm.closed(1), nodes.dlm.closed(3)), (vec![], vec![], vec![]));
+    assert_eq!(
+        (nodes.dlm.fenced(), nodes.dlm.closed(1), nodes.dlm.closed(3)),
+        (vec![], vec![], vec![])
+    );
 }
 
 /// After a merge, `dlm_controld` kills the other side if it has had quorum since before it lost that side.
@@ -206,7 +259,10 @@ fn after_a_long_pause_only_the_paused_node_is_killed() {
     assert_only_node_3_is_killed(&mut nodes);
     let log = nodes.dlm.log(3).split_off(before);
     let first = log.lines().find(|line| line.contains("cluster quorum "));
-    assert!(first.is_none_or(|line| line.contains("cluster quorum 0")), "node 3 kept quorum: {log}");
+    assert!(
+        first.is_none_or(|line| line.contains("cluster quorum 0")),
+        "node 3 kept quorum: {log}"
+    );
 }
 
 /// It reads the return of quorum a second before the loss of the other nodes, and takes itself for the majority.
@@ -218,26 +274,49 @@ fn a_dlm_controld_that_resumes_after_its_daemon_kills_nobody() {
     nodes.cluster.node_mut(3).resume();
     // The others announce their state, and wait for that of node 3. They are paused so that they lose the race to kill.
     for node in [1, 2] {
-        nodes.dlm.wait("the merge", || nodes.dlm.log(node).contains("daemon joined 3 needs fencing"));
+        nodes.dlm.wait("the merge", || {
+            nodes
+                .dlm
+                .log(node)
+                .contains("daemon joined 3 needs fencing")
+        });
         nodes.dlm.pause(node);
     }
-    let has_quorum = || nodes.cluster.run_on(3, "/usr/sbin/corosync-quorumtool", ["-s"]).status.success();
+    let has_quorum = || {
+        nodes
+            .cluster
+            .run_on(3, "/usr/sbin/corosync-quorumtool", ["-s"])
+            .status
+            .success()
+    };
     nodes.dlm.wait("quorum on node 3", has_quorum);
 
     nodes.dlm.stall_before_groups(3);
     nodes.dlm.resume(3);
     let has_tried_both = || nodes.dlm.log(3).matches("tell corosync to remove").count() >= 2;
-    nodes.dlm.wait("the attempts to kill nodes 1 and 2", has_tried_both);
+    nodes
+        .dlm
+        .wait("the attempts to kill nodes 1 and 2", has_tried_both);
     nodes.dlm.resume(1);
     nodes.dlm.resume(2);
     assert_only_node_3_is_killed(&mut nodes);
 }
 
 fn assert_only_node_3_is_killed(nodes: &mut Nodes) {
-    let has_lost_it_twice = |node| nodes.dlm.log(node).matches("remove nodeid 3 reason").count() == 2;
+    let has_lost_it_twice = |node| {
+        nodes
+            .dlm
+            .log(node)
+            .matches("remove nodeid 3 reason")
+            .count()
+            == 2
+    };
     nodes.dlm.wait("the second loss of node 3", || {
         for node in [1, 2] {
-            assert!(nodes.cluster.node_mut(node).runs(), "node {node} was killed, although it had quorum");
+            assert!(
+                nodes.cluster.node_mut(node).runs(),
+                "node {node} was killed, although it had quorum"
+            );
         }
         has_lost_it_twice(1) && has_lost_it_twice(2)
     });
@@ -248,10 +327,22 @@ fn assert_only_node_3_is_killed(nodes: &mut Nodes) {
 }
 
 fn commands_that_would_break_the_dlm_are_refused() {
-    let spec = Spec { flavour: Flavour::Ours, ..Spec::default() };
+    let spec = Spec {
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    };
     let mut nodes = Nodes::start(spec, LONG, Dlm::new(0), &ALL);
-    let (old, new) = (Network::address(2).to_string(), Network::address(22).to_string());
-    assert!(nodes.cluster.run_on(2, "ip", ["address", "add", &new, "dev", "lo"]).status.success());
+    let (old, new) = (
+        Network::address(2).to_string(),
+        Network::address(22).to_string(),
+    );
+    assert!(
+        nodes
+            .cluster
+            .run_on(2, "ip", ["address", "add", &new, "dev", "lo"])
+            .status
+            .success()
+    );
     let move_node = format!("corosyncctl node move node2 {new}");
     let stops = [
         "corosyncctl restart node2",
@@ -265,20 +356,33 @@ fn commands_that_would_break_the_dlm_are_refused() {
     }
     let edit = |from: &str, to: &str| {
         for node in ALL {
-            nodes.cluster.node(node).edit_config(|text| text.replace(from, to));
+            nodes
+                .cluster
+                .node(node)
+                .edit_config(|text| text.replace(from, to));
         }
     };
     edit(&old, &new);
     nodes.assert_refused(1, "corosync-cfgtool -R", SPACE);
     edit(&new, &old);
-    nodes.run(1, "corosyncctl config set totem.token 21000").expect("other changes are possible");
+    nodes
+        .run(1, "corosyncctl config set totem.token 21000")
+        .expect("other changes are possible");
 
     nodes.dlm.leave(2, SPACE);
-    nodes.assert_refused(1, "corosyncctl restart node2", "dlm_controld runs on that node");
+    nodes.assert_refused(
+        1,
+        "corosyncctl restart node2",
+        "dlm_controld runs on that node",
+    );
     nodes.dlm.stop(2);
-    nodes.dlm.wait("the end of dlm_controld", || nodes.dlm.log(1).contains("daemon remove 2 "));
+    nodes.dlm.wait("the end of dlm_controld", || {
+        nodes.dlm.log(1).contains("daemon remove 2 ")
+    });
     nodes.assert_refused(1, &move_node, "on nodes 1, 3");
-    nodes.run(2, "corosync-cfgtool -H").expect("the DLM is stopped there");
+    nodes
+        .run(2, "corosync-cfgtool -H")
+        .expect("the DLM is stopped there");
     assert_eq!(nodes.cluster.node_mut(2).wait_end(), Ended::Exit(0));
     nodes.cluster.wait_ring(&[1, 3]);
     nodes.run(1, &move_node).expect("the node is down");
@@ -287,6 +391,13 @@ fn commands_that_would_break_the_dlm_are_refused() {
 }
 
 fn rrp_mode_selects_the_protocol_of_the_dlm() {
-    let spec = Spec { nodes: 1, ..Spec::default() };
-    assert!(Nodes::start(spec, "rrp_mode: passive", Dlm::new(0), &[1]).dlm.uses_sctp(1));
+    let spec = Spec {
+        nodes: 1,
+        ..Spec::default()
+    };
+    assert!(
+        Nodes::start(spec, "rrp_mode: passive", Dlm::new(0), &[1])
+            .dlm
+            .uses_sctp(1)
+    );
 }

@@ -12,7 +12,8 @@ use std::{
 };
 
 use lab::{
-    HANG, NodeNumber, containers::Containers, eventually, production::CONFINE_SBD, sandbox, system_tests,
+    HANG, NodeNumber, containers::Containers, eventually, production::CONFINE_SBD, sandbox,
+    system_tests,
 };
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
@@ -37,21 +38,41 @@ fn the_commands_for_two_nodes_do_what_the_guide_says() {
         "mkdir -m 700 /root/.ssh; cd /root/.ssh; ssh-keygen -q -t ed25519 -N '' -f id_ed25519; cat *.pub",
     );
     machines.run(1, "echo StrictHostKeyChecking no >/root/.ssh/config");
-    let allow = format!("mkdir -p /root/.ssh; echo '{}' >/root/.ssh/authorized_keys", key.trim());
-    let serve = "ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key; systemctl start ssh";
+    let allow = format!(
+        "mkdir -p /root/.ssh; echo '{}' >/root/.ssh/authorized_keys",
+        key.trim()
+    );
+    let serve =
+        "ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key; systemctl start ssh";
     machines.run_on(&[1, 2, 3], &format!("{allow}; {serve}"));
     // The machine has the files of this package, but its installation script has not run.
-    machines.run(3, "/var/lib/dpkg/info/corosync-qnetd.postinst configure; systemctl start corosync-qnetd");
-    follow(include_str!("../../../../docs/guide/two-nodes.md"), machines, 2);
+    machines.run(
+        3,
+        "/var/lib/dpkg/info/corosync-qnetd.postinst configure; systemctl start corosync-qnetd",
+    );
+    follow(
+        include_str!("../../../../docs/guide/two-nodes.md"),
+        machines,
+        2,
+    );
 }
 
 fn the_commands_for_a_virtual_ip_do_what_the_guide_says() {
     let machines = Containers::boot(3, 1, PACEMAKER_PACKAGES);
     machines.run_on(&[1, 2, 3], CONFINE_SBD);
-    follow(include_str!("../../../../docs/guide/pacemaker.md"), machines, 3);
+    follow(
+        include_str!("../../../../docs/guide/pacemaker.md"),
+        machines,
+        3,
+    );
 }
 
-const DEVICE_PACKAGES: &[&str] = &["corosync-qdevice", "corosync-qnetd", "openssh-client", "openssh-server"];
+const DEVICE_PACKAGES: &[&str] = &[
+    "corosync-qdevice",
+    "corosync-qnetd",
+    "openssh-client",
+    "openssh-server",
+];
 const PACEMAKER_PACKAGES: &[&str] = &["pcs", "resource-agents", "sbd"];
 
 const ERASE: &str = "systemctl stop corosync && rm -rf /etc/corosync/* /var/lib/corosync/*";
@@ -60,20 +81,32 @@ const ERASE: &str = "systemctl stop corosync && rm -rf /etc/corosync/* /var/lib/
 fn follow(pages: &str, machines: Containers, nodes: NodeNumber) {
     let each: Vec<_> = (1..=nodes).collect();
     machines.run_on(&each, "cp /opt/ours.deb /root/corosync-rs_1_amd64.deb");
-    let mut reader =
-        Reader { machines, each, editor: String::new(), said: String::new(), faults: Vec::new() };
+    let mut reader = Reader {
+        machines,
+        each,
+        editor: String::new(),
+        said: String::new(),
+        faults: Vec::new(),
+    };
     let (mut section, mut begin, mut commands) = (String::new(), Instant::now(), 0);
     for item in items(&of_these_machines(pages)) {
         match item {
             Item::Section(title) => {
                 if commands > 0 {
-                    println!("{:5.1} s for {commands} commands: {section}", begin.elapsed().as_secs_f64());
+                    println!(
+                        "{:5.1} s for {commands} commands: {section}",
+                        begin.elapsed().as_secs_f64()
+                    );
                 }
                 (section, begin, commands) = (title, Instant::now(), 0);
             }
             Item::Editor(command) => reader.editor = command,
             Item::NewMachine(number) => drop(reader.machines.run(number, ERASE)),
-            Item::Typed { place, command, answer } => {
+            Item::Typed {
+                place,
+                command,
+                answer,
+            } => {
                 commands += 1;
                 let command = complete(&command, &reader.said);
                 reader.run(&place, &command, &answer);
@@ -100,14 +133,20 @@ fn of_these_machines(guide: &str) -> String {
     for (number, name) in (1..).zip(MACHINES) {
         text = text.replace(name, &format!("node{number}"));
     }
-    NETWORKS.iter().fold(text, |text, (theirs, ours)| text.replace(theirs, ours))
+    NETWORKS
+        .iter()
+        .fold(text, |text, (theirs, ours)| text.replace(theirs, ours))
 }
 
 /// What the guide has for this test.
 #[derive(Debug, Eq, PartialEq)]
 enum Item {
     Section(String),
-    Typed { place: String, command: String, answer: Vec<String> },
+    Typed {
+        place: String,
+        command: String,
+        answer: Vec<String>,
+    },
     NewMachine(NodeNumber),
     Editor(String),
 }
@@ -125,7 +164,11 @@ fn items(guide: &str) -> Vec<Item> {
                     text.for_each(|line| command += &format!("\n{line}"));
                     command += "\nEND";
                 }
-                items.push(Item::Typed { place: place.to_owned(), command, answer: Vec::new() });
+                items.push(Item::Typed {
+                    place: place.to_owned(),
+                    command,
+                    answer: Vec::new(),
+                });
             } else if let Some(Item::Typed { answer, .. }) = items.last_mut()
                 // Only a terminal gets this prompt.
                 && line != "Invitation (input is hidden):"
@@ -136,9 +179,21 @@ fn items(guide: &str) -> Vec<Item> {
             }
         } else if let Some(title) = line.strip_prefix("## ") {
             items.push(Item::Section(title.to_owned()));
-        } else if let Some(comment) = line.strip_prefix("<!-- ").and_then(|line| line.strip_suffix(" -->")) {
-            items.extend(comment.strip_prefix("EDITOR=").map(|command| Item::Editor(command.to_owned())));
-            items.extend(comment.strip_prefix("new machine: ").and_then(number).map(Item::NewMachine));
+        } else if let Some(comment) = line
+            .strip_prefix("<!-- ")
+            .and_then(|line| line.strip_suffix(" -->"))
+        {
+            items.extend(
+                comment
+                    .strip_prefix("EDITOR=")
+                    .map(|command| Item::Editor(command.to_owned())),
+            );
+            items.extend(
+                comment
+                    .strip_prefix("new machine: ")
+                    .and_then(number)
+                    .map(Item::NewMachine),
+            );
         }
     }
     // The time of the last section is printed, too.
@@ -180,10 +235,15 @@ impl Reader {
     /// Runs a command on one machine or on all, and compares what it says. The state of a cluster may need some seconds until it
     /// is as the guide shows it.
     fn run(&mut self, place: &str, command: &str, answer: &[String]) {
-        let numbers: Vec<NodeNumber> = number(place).map_or_else(|| self.each.clone(), |number| vec![number]);
-        let shows =
-            ["status", "history", "key status", "arbiter list"].map(|word| format!("corosyncctl {word}"));
-        let of_pacemaker = ["pcs status", "crm_resource --resource vip --locate", "ip -brief address show"];
+        let numbers: Vec<NodeNumber> =
+            number(place).map_or_else(|| self.each.clone(), |number| vec![number]);
+        let shows = ["status", "history", "key status", "arbiter list"]
+            .map(|word| format!("corosyncctl {word}"));
+        let of_pacemaker = [
+            "pcs status",
+            "crm_resource --resource vip --locate",
+            "ip -brief address show",
+        ];
         let mut shows = shows.iter().map(String::as_str).chain(of_pacemaker);
         let is_repeatable = shows.any(|show| command.starts_with(show));
         let mut last = Vec::new();
@@ -192,12 +252,18 @@ impl Reader {
             let is_right = |(succeeds, said): &(bool, String)| *succeeds && is_shown(answer, said);
             last.iter().all(is_right).then_some(())
         };
-        let is_right = if is_repeatable { eventually(HANG, attempt).is_some() } else { attempt().is_some() };
+        let is_right = if is_repeatable {
+            eventually(HANG, attempt).is_some()
+        } else {
+            attempt().is_some()
+        };
         let said: Vec<String> = last.into_iter().map(|(_, said)| said).collect();
         if !is_right {
             let wanted = answer.join("\n");
-            self.faults
-                .push(format!("{place}# {command}\n{}\n-- instead of:\n{wanted}", said.join("\n--\n")));
+            self.faults.push(format!(
+                "{place}# {command}\n{}\n-- instead of:\n{wanted}",
+                said.join("\n--\n")
+            ));
         }
         self.said = said.concat();
     }
@@ -205,8 +271,14 @@ impl Reader {
     /// Whether the command succeeds on each machine, and what it prints.
     fn say(&self, numbers: &[NodeNumber], command: &str) -> Vec<(bool, String)> {
         let start = |&number: &NodeNumber| {
-            let mut shell = self.machines.command(number, &format!("cd /root\n{command}"));
-            shell.env("EDITOR", &self.editor).stdout(Stdio::piped()).spawn().expect("run nsenter")
+            let mut shell = self
+                .machines
+                .command(number, &format!("cd /root\n{command}"));
+            shell
+                .env("EDITOR", &self.editor)
+                .stdout(Stdio::piped())
+                .spawn()
+                .expect("run nsenter")
         };
         // All have to run before the first is waited for.
         let children: Vec<_> = numbers.iter().map(start).collect();
@@ -230,7 +302,10 @@ fn fits(guide: &[String], said: &[&str]) -> bool {
     match (guide, said) {
         ([], []) => true,
         ([any, rest @ ..], _) if any == "..." => {
-            fits(rest, said) || said.split_first().is_some_and(|(_, said)| fits(guide, said))
+            fits(rest, said)
+                || said
+                    .split_first()
+                    .is_some_and(|(_, said)| fits(guide, said))
         }
         ([line, guide @ ..], [other, said @ ..]) => is_same(line, other) && fits(guide, said),
         _ => false,
@@ -245,7 +320,10 @@ fn is_same(guide: &str, said: &str) -> bool {
         if is_cut && guide.peek().is_none() {
             return true;
         }
-        if said.next().is_none_or(|other| !is_cut && plain(word) != plain(other)) {
+        if said
+            .next()
+            .is_none_or(|other| !is_cut && plain(word) != plain(other))
+        {
             return false;
         }
     }
@@ -259,7 +337,8 @@ fn plain(word: &str) -> String {
     if core.contains(|letter: char| letter.is_ascii_digit()) && core.chars().all(is_number) {
         return format!("0{}", &word[core.len()..]);
     }
-    word.replace("seconds", "second").replace("incidents", "incident")
+    word.replace("seconds", "second")
+        .replace("incidents", "incident")
 }
 
 fn an_answer_may_differ_from_the_guide_in_its_numbers_and_in_what_is_left_out() {
@@ -269,6 +348,12 @@ fn an_answer_may_differ_from_the_guide_in_its_numbers_and_in_what_is_left_out() 
         "a\nb\nkey xyz1 of  12 nodes, 2.18\n\nend\n"
     ));
     assert!(!is_shown(&lines("all nodes"), "no nodes") && !is_shown(&[], "a line"));
-    assert!(is_same("changed 1 second ago: it ...", "changed 20 seconds ago: it was so"));
-    assert_eq!(complete("corosync-rs join", "Run:\nsecret\n"), "echo secret | corosync-rs join");
+    assert!(is_same(
+        "changed 1 second ago: it ...",
+        "changed 20 seconds ago: it was so"
+    ));
+    assert_eq!(
+        complete("corosync-rs join", "Run:\nsecret\n"),
+        "echo secret | corosync-rs join"
+    );
 }

@@ -8,30 +8,64 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 fn notifyd_reports_clients_links_members_and_quorum() {
-    let mut cluster = Cluster::start(Spec { links: 2, hosts: true, ..Spec::default() });
+    let mut cluster = Cluster::start(Spec {
+        links: 2,
+        hosts: true,
+        ..Spec::default()
+    });
     let mut command = cluster.command(1, "sh");
-    let notifyd = &mut Program::start(command.args(["-c", "exec /usr/sbin/corosync-notifyd -f -o -n 2>&1"]));
+    let notifyd =
+        &mut Program::start(command.args(["-c", "exec /usr/sbin/corosync-notifyd -f -o -n 2>&1"]));
     // It asks for quorum last, so it tracks everything by then.
     reports(notifyd, &["[1] is now quorate"]);
 
     let client = cluster.client(1, &ClientOptions::default());
     let pid = client.pid();
-    reports(notifyd, &[&format!(".{pid}.* is now connected to corosync")]);
+    reports(
+        notifyd,
+        &[&format!(".{pid}.* is now connected to corosync")],
+    );
     client.quit();
-    reports(notifyd, &[&format!(".{pid}.* is now disconnected from corosync")]);
+    reports(
+        notifyd,
+        &[&format!(".{pid}.* is now disconnected from corosync")],
+    );
 
     cluster.network().lose_on(1, 100);
-    reports(notifyd, &["link 1 to node 2 is now disconnected", "link 1 to node 3 is now disconnected"]);
+    reports(
+        notifyd,
+        &[
+            "link 1 to node 2 is now disconnected",
+            "link 1 to node 3 is now disconnected",
+        ],
+    );
     cluster.network().heal();
-    reports(notifyd, &["link 1 to node 2 is now operational", "link 1 to node 3 is now operational"]);
+    reports(
+        notifyd,
+        &[
+            "link 1 to node 2 is now operational",
+            "link 1 to node 3 is now operational",
+        ],
+    );
 
-    let member = |number, state| format!("[{number}] ip:{} {state}", Network::address_on(1, number));
+    let member =
+        |number, state| format!("[{number}] ip:{} {state}", Network::address_on(1, number));
     cluster.node_mut(3).kill();
-    reports(notifyd, &[&member(3, "left"), "link 0 to node 3 is now disconnected"]);
+    reports(
+        notifyd,
+        &[&member(3, "left"), "link 0 to node 3 is now disconnected"],
+    );
     cluster.node_mut(2).kill();
     reports(notifyd, &[&member(2, "left"), "[1] has lost quorum"]);
     cluster.start_node(3);
-    reports(notifyd, &[&member(3, "joined"), "link 0 to node 3 is now operational", "[1] is now quorate"]);
+    reports(
+        notifyd,
+        &[
+            &member(3, "joined"),
+            "link 0 to node 3 is now operational",
+            "[1] is now quorate",
+        ],
+    );
 }
 
 /// Waits for lines with these texts, in any order. `*` stands for anything.

@@ -36,11 +36,18 @@ fn a_resource_fails_over_within_five_seconds() {
         let others: Vec<_> = ALL.into_iter().filter(|&number| number != victim).collect();
         let target = View::wait_settled(&cluster, &others);
         let started_at = started_at(&cluster, target).expect("the resource runs there");
-        let failover = started_at.duration_since(killed_at).expect("it was started after the kill");
-        println!("the resource runs on node {target} {failover:.1?} after kill -9 on node {victim}");
+        let failover = started_at
+            .duration_since(killed_at)
+            .expect("it was started after the kill");
+        println!(
+            "the resource runs on node {target} {failover:.1?} after kill -9 on node {victim}"
+        );
         failover
     });
-    assert!(median(&failovers) < Duration::from_secs(5), "the failovers took {failovers:.1?}");
+    assert!(
+        median(&failovers) < Duration::from_secs(5),
+        "the failovers took {failovers:.1?}"
+    );
 }
 
 fn a_resource_moves_when_its_nodes_daemon_dies() {
@@ -56,12 +63,24 @@ fn a_resource_moves_when_its_nodes_daemon_dies() {
         cluster.start_node(victim);
         cluster.node_mut(victim).wait_ready();
         View::wait_settled(&cluster, &ALL);
-        assert!(pacemaker.is_running(victim), "pacemaker reconnects by itself");
+        assert!(
+            pacemaker.is_running(victim),
+            "pacemaker reconnects by itself"
+        );
     }
-    let needed: Vec<_> =
-        moved.iter().zip(&notified).map(|(moved, notified)| moved.saturating_sub(*notified)).collect();
-    println!("from kill -9 to the end of quorum's old membership, {}", Summary::new(&notified));
-    println!("from kill -9 to the resource running elsewhere, {}", Summary::new(&moved));
+    let needed: Vec<_> = moved
+        .iter()
+        .zip(&notified)
+        .map(|(moved, notified)| moved.saturating_sub(*notified))
+        .collect();
+    println!(
+        "from kill -9 to the end of quorum's old membership, {}",
+        Summary::new(&notified)
+    );
+    println!(
+        "from kill -9 to the resource running elsewhere, {}",
+        Summary::new(&moved)
+    );
     println!("of that, after the notification, {}", Summary::new(&needed));
 }
 
@@ -75,15 +94,23 @@ struct Failover {
 fn fail_over(cluster: &mut Cluster, victim: NodeNumber) -> Failover {
     let others: Vec<_> = ALL.into_iter().filter(|&number| number != victim).collect();
     let numbers: Vec<_> = others.iter().copied().map(u32::from).collect();
-    let mut watches: Vec<_> = others.iter().map(|&number| cluster.watch(number, 1, false)).collect();
+    let mut watches: Vec<_> = others
+        .iter()
+        .map(|&number| cluster.watch(number, 1, false))
+        .collect();
     let killed_at = (SystemTime::now(), cluster.node_mut(victim).kill());
-    let notified_at =
-        watches.iter_mut().map(|watch| watch.wait_quorum(0, true, &numbers)).max().expect("others");
+    let notified_at = watches
+        .iter_mut()
+        .map(|watch| watch.wait_quorum(0, true, &numbers))
+        .max()
+        .expect("others");
     let target = View::wait_settled(cluster, &others);
     let started_at = started_at(cluster, target).expect("the resource runs there");
     Failover {
         notified: Duration::from_nanos(notified_at.saturating_sub(killed_at.1)),
-        running: started_at.duration_since(killed_at.0).expect("it was started after the kill"),
+        running: started_at
+            .duration_since(killed_at.0)
+            .expect("it was started after the kill"),
     }
 }
 
@@ -91,16 +118,27 @@ fn a_resource_stops_in_a_minority_and_runs_once_after_the_merge() {
     let cluster = new_cluster();
     let _pacemaker = Pacemaker::start(&cluster);
     let isolated = View::wait_settled(&cluster, &ALL);
-    let others: Vec<_> = ALL.into_iter().filter(|&number| number != isolated).collect();
+    let others: Vec<_> = ALL
+        .into_iter()
+        .filter(|&number| number != isolated)
+        .collect();
 
     cluster.network().cut(&[isolated], &others);
     let cut_at = now_ns();
     View::wait(&cluster, isolated, "stop without quorum", |view| {
         !view.quorate && view.running_on.is_empty() && view.online == BTreeSet::from([isolated])
     });
-    let stopped = eventually(PATIENCE, || started_at(&cluster, isolated).is_none().then_some(()));
-    assert!(stopped.is_some(), "the resource still runs on node {isolated}, which has no quorum");
-    println!("stopped in the minority {} ms after the cut", (now_ns() - cut_at) / 1_000_000);
+    let stopped = eventually(PATIENCE, || {
+        started_at(&cluster, isolated).is_none().then_some(())
+    });
+    assert!(
+        stopped.is_some(),
+        "the resource still runs on node {isolated}, which has no quorum"
+    );
+    println!(
+        "stopped in the minority {} ms after the cut",
+        (now_ns() - cut_at) / 1_000_000
+    );
     let target = View::wait_settled(&cluster, &others);
     assert_eq!(running_on(&cluster), BTreeSet::from([target]));
 
@@ -169,16 +207,27 @@ enum Fault {
     DaemonRestarted,
 }
 
-const FAULTS: [Fault; 4] =
-    [Fault::DaemonKilled, Fault::Shutdown, Fault::PowerFailure, Fault::DaemonRestarted];
+const FAULTS: [Fault; 4] = [
+    Fault::DaemonKilled,
+    Fault::Shutdown,
+    Fault::PowerFailure,
+    Fault::DaemonRestarted,
+];
 
 fn new_cluster() -> Cluster {
-    Cluster::start(Spec { hosts: true, token_ms: None, ..Spec::default() })
+    Cluster::start(Spec {
+        hosts: true,
+        token_ms: None,
+        ..Spec::default()
+    })
 }
 
 fn count(variable: &str, otherwise: usize) -> usize {
     let given = env::var(variable).ok();
-    given.map_or(otherwise, |text| text.parse().unwrap_or_else(|_| panic!("{variable} is a number")))
+    given.map_or(otherwise, |text| {
+        text.parse()
+            .unwrap_or_else(|_| panic!("{variable} is a number"))
+    })
 }
 
 const ALL: [NodeNumber; 3] = [1, 2, 3];

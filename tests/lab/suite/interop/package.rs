@@ -38,24 +38,41 @@ fn only_a_selection_changes_the_daemon_and_corosyncs_files_survive_it() {
 
     let report = machine.run("dpkg --install /opt/ours.deb");
     assert!(report.contains("corosync stays in use"), "{report}");
-    assert!(report.contains("migrating-from-corosync.md in /usr/share/doc/corosync-rs"), "{report}");
+    assert!(
+        report.contains("migrating-from-corosync.md in /usr/share/doc/corosync-rs"),
+        "{report}"
+    );
     machine
         .run("dpkg --listfiles corosync-rs | grep -qx /usr/share/doc/corosync-rs/migrating-from-corosync.md");
-    assert_eq!(machine.daemon(), corosync, "the installation must not touch corosync");
+    assert_eq!(
+        machine.daemon(),
+        corosync,
+        "the installation must not touch corosync"
+    );
     machine.run("systemctl stop corosync");
     assert!(!is_ours(&machine.start_daemon()), "nor its next start");
     let refusal = machine.run("! corosync-select corosync-rs");
     assert!(refusal.contains("corosync is running"), "{refusal}");
 
-    machine.run("systemctl stop corosync && cp /lib/systemd/system/corosync.service /etc/systemd/system");
-    let refusal = machine.run("! corosync-select corosync-rs && rm /etc/systemd/system/corosync.service");
+    machine.run(
+        "systemctl stop corosync && cp /lib/systemd/system/corosync.service /etc/systemd/system",
+    );
+    let refusal =
+        machine.run("! corosync-select corosync-rs && rm /etc/systemd/system/corosync.service");
     assert!(refusal.contains("would hide the unit"), "{refusal}");
     machine.run("corosync-select corosync-rs");
     let ours = machine.start_daemon();
-    assert!(is_ours(&ours) && is_ours(&machine.run("corosync -v")), "{ours}");
+    assert!(
+        is_ours(&ours) && is_ours(&machine.run("corosync -v")),
+        "{ours}"
+    );
     machine.run(IS_INTACT);
     machine.run("dpkg --install /opt/ours.deb");
-    assert_eq!(machine.daemon(), ours, "an upgrade must not touch our daemon");
+    assert_eq!(
+        machine.daemon(),
+        ours,
+        "an upgrade must not touch our daemon"
+    );
     // pcs does the first, and an upgrade of corosync restarts the unit.
     machine.run(
         "systemctl disable corosync && systemctl enable corosync && dpkg --install /opt/corosync_3*.deb",
@@ -65,7 +82,10 @@ fn only_a_selection_changes_the_daemon_and_corosyncs_files_survive_it() {
     machine.run(IS_INTACT);
 
     let report = machine.run("dpkg --purge corosync-rs && ! systemctl is-active corosync");
-    assert!(report.contains("belongs to the distribution's corosync again"), "{report}");
+    assert!(
+        report.contains("belongs to the distribution's corosync again"),
+        "{report}"
+    );
     assert_eq!(machine.files(), files);
     machine.run(IS_INTACT);
     assert!(!is_ours(&machine.start_daemon()));
@@ -76,7 +96,10 @@ fn the_package_works_without_corosync_and_stays_selected_when_that_is_installed(
     machine.run("cd /opt && dpkg-repack corosync && dpkg --purge --force-depends corosync");
     machine.run("dpkg --install /opt/ours.deb && apt-get check && systemctl is-enabled corosync");
     // As on a Proxmox host that is in no cluster.
-    assert_eq!(machine.run("systemctl start corosync; systemctl is-active corosync || true"), "inactive");
+    assert_eq!(
+        machine.run("systemctl start corosync; systemctl is-active corosync || true"),
+        "inactive"
+    );
     machine.run(
         "corosyncctl init one 127.0.0.1 && systemctl start pacemaker && test -e /etc/logrotate.d/corosync-rs",
     );
@@ -92,13 +115,20 @@ fn the_package_works_without_corosync_and_stays_selected_when_that_is_installed(
     machine.configure();
     machine.run("sed -i 's/cluster_name: one/cluster_name: debian/' /etc/corosync/corosync.conf");
     let check = "corosyncctl takeover --back --check || true";
-    assert!(machine.run(check).contains("corosync would read /etc/corosync/corosync.conf"));
+    assert!(
+        machine
+            .run(check)
+            .contains("corosync would read /etc/corosync/corosync.conf")
+    );
     machine.run("sed -i 's/cluster_name: debian/cluster_name: one/' /etc/corosync/corosync.conf");
     let report = machine.run(check);
     assert!(!report.contains("would read"), "{report}");
-    let refusal =
-        machine.run("systemctl enable pacemaker && systemctl stop corosync && ! corosync-select corosync");
-    assert!(refusal.contains("corosync does not read /etc/corosync/corosync.toml"), "{refusal}");
+    let refusal = machine
+        .run("systemctl enable pacemaker && systemctl stop corosync && ! corosync-select corosync");
+    assert!(
+        refusal.contains("corosync does not read /etc/corosync/corosync.toml"),
+        "{refusal}"
+    );
     machine.run(
         "dpkg --remove corosync-rs && ! systemctl is-enabled corosync && ! systemctl is-enabled pacemaker",
     );
@@ -130,7 +160,10 @@ END
         done 2>/dev/null
         echo $left"#,
     );
-    assert!(report.parse::<u32>().is_ok_and(|steps| steps > 20), "{report}");
+    assert!(
+        report.parse::<u32>().is_ok_and(|steps| steps > 20),
+        "{report}"
+    );
     assert_eq!(machine.files(), files);
     machine.run(IS_INTACT);
 }
@@ -142,17 +175,23 @@ fn the_rpm_package_shadows_corosync_and_leaves_out_what_selinux_refuses() {
     let files = machine.files();
     let corosync = machine.start_daemon();
     // Debian 12 needs this option, and Debian 13 does not know it.
-    let force = machine.run("! rpm --force-debian --version >/dev/null 2>&1 || echo --force-debian");
+    let force =
+        machine.run("! rpm --force-debian --version >/dev/null 2>&1 || echo --force-debian");
     machine.run(&format!("rpm --install --nodeps {force} /opt/ours.rpm"));
     assert_eq!(machine.daemon(), corosync);
     machine.run("systemctl stop corosync && corosync-select corosync-rs && systemctl disable corosync && systemctl revert corosync");
     let ours = machine.start_daemon();
-    assert!(is_ours(&ours) && is_ours(&machine.run("/usr/local/sbin/corosync -v")), "{ours}");
+    assert!(
+        is_ours(&ours) && is_ours(&machine.run("/usr/local/sbin/corosync -v")),
+        "{ours}"
+    );
     machine
         .run("grep -P '^NoNewPrivs:\t0' /proc/$(systemctl show --property MainPID --value corosync)/status");
     machine.run(IS_INTACT);
 
-    machine.run(&format!("rpm --erase {force} corosync-rs && systemctl enable corosync"));
+    machine.run(&format!(
+        "rpm --erase {force} corosync-rs && systemctl enable corosync"
+    ));
     assert_eq!(machine.files(), files);
     assert!(!is_ours(&machine.start_daemon()));
 }
@@ -162,8 +201,14 @@ fn an_installation_reports_configuration_errors_and_restarts_no_daemon() {
     let corosync = machine.start_daemon();
     machine.run("sed -i 's/nodeid: 1/nodeid: one/' /etc/corosync/corosync.conf");
     let report = machine.run("dpkg --install /opt/ours.deb");
-    assert!(report.contains("/etc/corosync/corosync.conf:10:"), "{report}");
-    assert!(report.contains("Fix it before you start this daemon"), "{report}");
+    assert!(
+        report.contains("/etc/corosync/corosync.conf:10:"),
+        "{report}"
+    );
+    assert!(
+        report.contains("Fix it before you start this daemon"),
+        "{report}"
+    );
     assert_eq!(machine.daemon(), corosync);
 }
 
@@ -204,7 +249,10 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
     );
     let mut script = String::from("grep -q nameserver /etc/resolv.conf || echo no name server\n");
     for (number, attack) in ATTACKS.iter().enumerate() {
-        let _ = writeln!(script, "if {{ {attack}; }} >/dev/null 2>&1; then echo {number}; fi");
+        let _ = writeln!(
+            script,
+            "if {{ {attack}; }} >/dev/null 2>&1; then echo {number}; fi"
+        );
     }
     machine.run(&format!(
         "cat >/opt/attack <<'END'\n{script}END\nmkdir /etc/systemd/system/corosync.service.d && cd /etc/systemd/system &&
@@ -217,13 +265,25 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
     machine.run(
         "systemctl reload corosync && corosyncctl config set totem.token 2000 && corosyncctl key rotate",
     );
-    machine.0.wait(1, "grep -q ring /var/log/cluster/corosync.log");
+    machine
+        .0
+        .wait(1, "grep -q ring /var/log/cluster/corosync.log");
     // Not by `_COMM`: for a while, journald may remember the name that the process had before systemd executed the daemon.
-    machine.0.wait(1, "journalctl _TRANSPORT=journal SYSLOG_IDENTIFIER=corosync | grep -q ring");
-    assert_eq!(machine.run("cat /var/lib/corosync/worked"), "", "of {ATTACKS:#?}");
+    machine.0.wait(
+        1,
+        "journalctl _TRANSPORT=journal SYSLOG_IDENTIFIER=corosync | grep -q ring",
+    );
+    assert_eq!(
+        machine.run("cat /var/lib/corosync/worked"),
+        "",
+        "of {ATTACKS:#?}"
+    );
     assert_eq!(
         machine.run("sh /opt/attack | xargs"),
-        (0..ATTACKS.len()).map(|n| n.to_string()).collect::<Vec<_>>().join(" ")
+        (0..ATTACKS.len())
+            .map(|n| n.to_string())
+            .collect::<Vec<_>>()
+            .join(" ")
     );
 }
 
@@ -232,7 +292,10 @@ fn root_is_not_misled_by_files_that_the_daemon_can_write() {
     machine.0.install_daemon();
     machine.start_daemon();
     machine.run("echo restarting >/var/lib/corosync/restart");
-    machine.0.wait(1, "! test -e /var/lib/corosync/restart && ! test -e /var/lib/corosync-agent/status/step");
+    machine.0.wait(
+        1,
+        "! test -e /var/lib/corosync/restart && ! test -e /var/lib/corosync-agent/status/step",
+    );
     machine.run("! systemctl is-active pacemaker && corosyncctl takeover --back --check");
 
     // corosync appends the error, with the invalid value, to its log file.
@@ -257,7 +320,10 @@ fn without_pacemaker_only_a_restored_snapshot_starts_the_daemon_again() {
     };
     for (runs, status) in (1..).zip([1, 33]) {
         exit_with(status);
-        machine.0.wait(1, &format!("journalctl -u corosync-restart | grep -c Deactivated | grep -x {runs}"));
+        machine.0.wait(
+            1,
+            &format!("journalctl -u corosync-restart | grep -c Deactivated | grep -x {runs}"),
+        );
         machine.run("systemctl is-failed corosync");
     }
     exit_with(32);
@@ -271,7 +337,10 @@ fn commands_take_care_of_proxmox() {
     machine.start_daemon();
     machine.run("mkdir /etc/pve && cp /etc/corosync/corosync.conf /etc/pve/");
     let report = machine.run("corosyncctl config set totem.token 2000");
-    assert!(report.contains("cp /etc/corosync/corosync.conf /etc/pve/corosync.conf"), "{report}");
+    assert!(
+        report.contains("cp /etc/corosync/corosync.conf /etc/pve/corosync.conf"),
+        "{report}"
+    );
     let refusal = machine.run("! corosyncctl pause-expected --for 1m");
     assert!(refusal.contains("announce at most 30 s"), "{refusal}");
 }
@@ -300,8 +369,9 @@ fn the_arbiter_runs_without_privileges_keeps_its_clusters_and_is_purged() {
     machine.run(
         "corosyncctl arbiter add 127.0.0.1 | corosync-arbiter join && corosync-arbiter list | grep ' one$'",
     );
-    let served =
-        |count| format!("journalctl -u corosync-arbiter | grep -c 'serving a cluster' | grep -x {count}");
+    let served = |count| {
+        format!("journalctl -u corosync-arbiter | grep -c 'serving a cluster' | grep -x {count}")
+    };
     machine.0.wait(1, &served(1));
     machine.run("dpkg --install /opt/arbiter.deb");
     machine.0.wait(1, &served(2));
@@ -311,7 +381,10 @@ fn the_arbiter_runs_without_privileges_keeps_its_clusters_and_is_purged() {
          grep -P '^Uid:\t[1-9]' status && grep -P '^CapBnd:\t0+$' status && grep -P '^Seccomp:\t2' status",
     );
     machine.run("dpkg --purge corosync-arbiter && ! systemctl is-active corosync-arbiter");
-    assert_eq!(machine.run("find /var/lib -name 'corosync-arbiter*' -o -name '*.invitation'"), "");
+    assert_eq!(
+        machine.run("find /var/lib -name 'corosync-arbiter*' -o -name '*.invitation'"),
+        ""
+    );
 }
 
 fn an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one() {
@@ -319,21 +392,42 @@ fn an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one() {
         let script = format!(
             r"{list} | grep -E '/usr/(sbin|libexec/corosync-rs)/[a-z]|\.(service|mount|5|8)(\.gz)?$' | sed 's/.*\///; s/\.gz$//' | sort"
         );
-        let output = Command::new("sh").args(["-c", &script, "sh"]).arg(package).output().expect("run sh");
+        let output = Command::new("sh")
+            .args(["-c", &script, "sh"])
+            .arg(package)
+            .output()
+            .expect("run sh");
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
     let expected = names(r#"dpkg-deb --fsys-tarfile "$1" | tar --list"#, package());
-    assert!(expected.contains("corosync.service\n") && expected.contains("corosync-rs.8\n"), "{expected}");
+    assert!(
+        expected.contains("corosync.service\n") && expected.contains("corosync-rs.8\n"),
+        "{expected}"
+    );
     let rpm = build_package("rpm");
-    assert_eq!(names(r#"rpm --query --package --list "$1""#, &rpm), expected);
     assert_eq!(
-        names(r#"rpm --query --package --list "${1%/*}"/corosync-arbiter-*.rpm"#, &rpm),
+        names(r#"rpm --query --package --list "$1""#, &rpm),
+        expected
+    );
+    assert_eq!(
+        names(
+            r#"rpm --query --package --list "${1%/*}"/corosync-arbiter-*.rpm"#,
+            &rpm
+        ),
         "corosync-arbiter\ncorosync-arbiter.8\ncorosync-arbiter.service\n"
     );
-    let libevs = shell(r#"rpm --query --package --list --provides "${1%/*}"/libevs*.rpm"#, &rpm);
-    for name in
-        ["/libevs.so.4\n", "/libevs.so\n", "/evs.h\n", "/libevs.pc\n", "/evs_overview.3", "libevs.so.4()"]
-    {
+    let libevs = shell(
+        r#"rpm --query --package --list --provides "${1%/*}"/libevs*.rpm"#,
+        &rpm,
+    );
+    for name in [
+        "/libevs.so.4\n",
+        "/libevs.so\n",
+        "/evs.h\n",
+        "/libevs.pc\n",
+        "/evs_overview.3",
+        "libevs.so.4()",
+    ] {
         assert!(libevs.contains(name), "{name}: {libevs}");
     }
 }
@@ -355,7 +449,10 @@ fn the_example_of_the_manual_works_with_the_packages_of_libevs() {
 /// Runs a script in the test's directory, with a package as `$1` and the daemon as `$2`.
 fn shell(script: &str, package: &Path) -> String {
     let mut command = Command::new("sh");
-    command.args(["-ec", script, "sh"]).arg(package).arg(sandbox::program("corosync"));
+    command
+        .args(["-ec", script, "sh"])
+        .arg(package)
+        .arg(sandbox::program("corosync"));
     sandbox::run(command.current_dir(sandbox::root()))
 }
 
@@ -382,8 +479,12 @@ impl Machine {
     }
 
     fn configure(&self) {
-        self.run(&format!("printf %s '{CONFIGURATION}' >/etc/corosync/corosync.conf"));
-        self.run("head -c 256 /dev/urandom >/etc/corosync/authkey && chmod 400 /etc/corosync/authkey");
+        self.run(&format!(
+            "printf %s '{CONFIGURATION}' >/etc/corosync/corosync.conf"
+        ));
+        self.run(
+            "head -c 256 /dev/urandom >/etc/corosync/authkey && chmod 400 /etc/corosync/authkey",
+        );
     }
 
     fn run(&self, script: &str) -> String {

@@ -22,15 +22,24 @@ fn pcs_sets_up_a_cluster_changes_it_and_destroys_it() {
     machines.wait_ring(&[1, 2, 3]);
     machines.run(1, "pcs cluster config update totem token=6000");
     for number in 1..=3 {
-        let token: u32 = machines.key(number, "runtime.config.totem.token").parse().expect("milliseconds");
-        assert!(token >= 6000, "node{number} still has a token timeout of {token} ms");
+        let token: u32 = machines
+            .key(number, "runtime.config.totem.token")
+            .parse()
+            .expect("milliseconds");
+        assert!(
+            token >= 6000,
+            "node{number} still has a token timeout of {token} ms"
+        );
     }
     machines.run(1, "pcs quorum expected-votes 3");
     machines.run(1, "pcs quorum status");
 
     machines.run(1, "pcs cluster node remove node3");
     machines.wait_ring(&[1, 2]);
-    assert!(!machines.has_file(3, CONFIG), "node3 was removed, but still has its configuration");
+    assert!(
+        !machines.has_file(3, CONFIG),
+        "node3 was removed, but still has its configuration"
+    );
 
     machines.run(1, "pcs cluster stop --all");
     machines.run(1, "pcs quorum update wait_for_all=1");
@@ -53,7 +62,10 @@ fn pcs_changes_the_key_without_a_new_ring() {
 
     machines.run(1, "pcs cluster authkey corosync");
     let new_keys = machines.run_on(&[1, 2], KEY_DIGEST);
-    assert!(new_keys[0] == new_keys[1] && new_keys[0] != old_key, "{old_key} becomes {new_keys:?}");
+    assert!(
+        new_keys[0] == new_keys[1] && new_keys[0] != old_key,
+        "{old_key} becomes {new_keys:?}"
+    );
     assert_eq!(machines.wait_ring(&[1, 2]), ring);
 
     // A node that starts with the new key is admitted.
@@ -66,8 +78,14 @@ fn with_pcsd(count: NodeNumber) -> Containers {
     let machines = Containers::boot(count, 1, PACKAGES);
     machines.install_daemon();
     let numbers: Vec<_> = (1..=count).collect();
-    machines.run_on(&numbers, "echo hacluster:secret | chpasswd && systemctl start pcsd");
-    let names: String = numbers.iter().map(|number| format!(" node{number}")).collect();
+    machines.run_on(
+        &numbers,
+        "echo hacluster:secret | chpasswd && systemctl start pcsd",
+    );
+    let names: String = numbers
+        .iter()
+        .map(|number| format!(" node{number}"))
+        .collect();
     machines.run(1, &format!("pcs host auth{names} -u hacluster -p secret"));
     machines
 }

@@ -15,18 +15,24 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 
 /// `PROXMOX_CHANGES` sets the number of changes.
 fn a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere() {
-    let changes = env::var("PROXMOX_CHANGES").map_or(100, |text| text.parse().expect("a number of changes"));
+    let changes =
+        env::var("PROXMOX_CHANGES").map_or(100, |text| text.parse().expect("a number of changes"));
     let mut machines = Containers::boot(3, 1, &[]);
     machines.install_daemon();
     machines.delay_names(Duration::from_millis(40));
-    machines.run_on(&ALL, &format!("{}\n{KEY}\nsystemctl start corosync", write_config(1)));
+    machines.run_on(
+        &ALL,
+        &format!("{}\n{KEY}\nsystemctl start corosync", write_config(1)),
+    );
     let ring = machines.wait_ring(&ALL);
     for version in 2..changes + 2 {
         machines.run_on(&ALL, &write_config(version));
         machines.run_on(&ALL, "corosync-cfgtool -R");
         let applied = machines.run_on(&ALL, "corosync-cmapctl -g totem.config_version totem.token");
-        let expected =
-            format!("totem.config_version (u64) = {version}\ntotem.token (u32) = {}", token_ms(version));
+        let expected = format!(
+            "totem.config_version (u64) = {version}\ntotem.token (u32) = {}",
+            token_ms(version)
+        );
         assert_eq!(applied, [expected.as_str(); 3]);
     }
     assert_eq!(machines.wait_ring(&ALL), ring);
@@ -38,7 +44,9 @@ fn a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere() {
 fn write_config(version: u32) -> String {
     let mut nodes = String::new();
     for id in 1..=3 + version % 2 {
-        nodes.push_str(&format!("  node {{\n    name: node{id}\n    nodeid: {id}\n    quorum_votes: 1\n"));
+        nodes.push_str(&format!(
+            "  node {{\n    name: node{id}\n    nodeid: {id}\n    quorum_votes: 1\n"
+        ));
         nodes.push_str(&format!("    ring0_addr: node{id}\n  }}\n"));
     }
     let token = token_ms(version);

@@ -35,7 +35,11 @@ fn a_device_keeps_one_of_two_nodes_quorate_when_the_other_dies() {
         let survivor = 3 - victim;
         lose(&mut cluster, &mut watches, &[victim], survivor);
         let info = watches[usize::from(survivor) - 1].info();
-        assert_eq!((info.total, info.quorum, info.expected), (2, 2, 3), "{info:?}");
+        assert_eq!(
+            (info.total, info.quorum, info.expected),
+            (2, 2, 3),
+            "{info:?}"
+        );
 
         cluster.host(victim).clear();
         cluster.start_node(victim);
@@ -58,11 +62,18 @@ fn a_machine_that_loses_power_takes_no_quorum_from_the_other() {
     let cut_at = now_ns();
     cluster.network().set_interface(0, 2, false);
     let told_at = watches[0].wait_quorum(mark, true, &[1]);
-    println!("alone and quorate {} ms after the cut", (told_at - cut_at) / 1_000_000);
+    println!(
+        "alone and quorate {} ms after the cut",
+        (told_at - cut_at) / 1_000_000
+    );
     let lost = watches[0].history()[mark..]
         .iter()
         .any(|event| matches!(event, Watched::Quorum { quorate: false, .. }));
-    assert!(!lost, "quorum was lost meanwhile: {:#?}", &watches[0].history()[mark..]);
+    assert!(
+        !lost,
+        "quorum was lost meanwhile: {:#?}",
+        &watches[0].history()[mark..]
+    );
 }
 
 fn a_device_gives_its_vote_to_one_side_of_a_partition() {
@@ -109,36 +120,69 @@ fn a_lost_device_no_longer_counts_as_a_vote() {
 }
 
 fn a_device_behind_tls_keeps_one_of_two_nodes_quorate() {
-    let mut cluster = cluster_of(2, &DeviceSpec { tls: true, ..DeviceSpec::default() });
+    let mut cluster = cluster_of(
+        2,
+        &DeviceSpec {
+            tls: true,
+            ..DeviceSpec::default()
+        },
+    );
     let qnetd = Qnetd::start_with_tls(&cluster);
     let (mut watches, mut devices) = registered(&cluster, &qnetd);
     lose(&mut cluster, &mut watches, &[2], 1);
     let info = watches[0].info();
-    assert_eq!((info.total, info.quorum, info.expected), (2, 2, 3), "{info:?}");
+    assert_eq!(
+        (info.total, info.quorum, info.expected),
+        (2, 2, 3),
+        "{info:?}"
+    );
     assert!(devices[0].is_running());
 }
 
 fn the_last_of_three_nodes_is_quorate_by_the_algorithm_lms() {
-    let spec = DeviceSpec { algorithm: "lms", votes: None, ..DeviceSpec::default() };
+    let spec = DeviceSpec {
+        algorithm: "lms",
+        votes: None,
+        ..DeviceSpec::default()
+    };
     let mut cluster = cluster_of(3, &spec);
     let qnetd = Qnetd::start(&cluster);
-    let mut watches: Vec<_> = [1, 2, 3].map(|number| cluster.watch(number, 1, false)).into();
-    let mut devices: Vec<_> = [1, 2, 3].map(|number| Qdevice::start(&cluster, number)).into();
+    let mut watches: Vec<_> = [1, 2, 3]
+        .map(|number| cluster.watch(number, 1, false))
+        .into();
+    let mut devices: Vec<_> = [1, 2, 3]
+        .map(|number| Qdevice::start(&cluster, number))
+        .into();
     // With lms, the device has as many votes as nodes may be lost.
     wait_votes(&mut watches, 5);
     qnetd.wait_clients(&cluster, 3);
     lose(&mut cluster, &mut watches, &[2, 3], 1);
     let info = watches[0].info();
-    assert_eq!((info.total, info.quorum, info.expected), (3, 3, 5), "{info:?}");
+    assert_eq!(
+        (info.total, info.quorum, info.expected),
+        (3, 3, 5),
+        "{info:?}"
+    );
     assert!(devices[0].is_running());
 }
 
 fn the_half_whose_heuristics_pass_is_quorate_after_a_partition() {
     let heuristics =
         "      mode: on\n      interval: 1000\n      exec_healthy: /usr/bin/test -e /run/healthy\n";
-    let cluster = cluster_of(2, &DeviceSpec { heuristics, ..DeviceSpec::default() });
+    let cluster = cluster_of(
+        2,
+        &DeviceSpec {
+            heuristics,
+            ..DeviceSpec::default()
+        },
+    );
     // Without heuristics, node 1 would win, because its node id is lower.
-    assert!(cluster.run_on(2, "touch", ["/run/healthy"]).status.success());
+    assert!(
+        cluster
+            .run_on(2, "touch", ["/run/healthy"])
+            .status
+            .success()
+    );
     let qnetd = Qnetd::start(&cluster);
     let (mut watches, mut devices) = registered(&cluster, &qnetd);
     let marks: Vec<_> = watches.iter_mut().map(Watch::mark).collect();
@@ -146,13 +190,21 @@ fn the_half_whose_heuristics_pass_is_quorate_after_a_partition() {
     cluster.network().cut(&[1], &[2]);
     let told_at = watches[1].wait_quorum(marks[1], true, &[2]);
     watches[0].wait_quorum(marks[0], false, &[1]);
-    println!("alone and quorate {} ms after the cut", (told_at - cut_at) / 1_000_000);
+    println!(
+        "alone and quorate {} ms after the cut",
+        (told_at - cut_at) / 1_000_000
+    );
     assert!(!watches[0].info().quorate);
     assert!(devices.iter_mut().all(Qdevice::is_running));
 }
 
 /// Kills nodes together with their qdevices, and prints the time until the survivor is quorate.
-fn lose(cluster: &mut Cluster, watches: &mut [Watch], victims: &[NodeNumber], survivor: NodeNumber) {
+fn lose(
+    cluster: &mut Cluster,
+    watches: &mut [Watch],
+    victims: &[NodeNumber],
+    survivor: NodeNumber,
+) {
     let watch = &mut watches[usize::from(survivor) - 1];
     let mark = watch.mark();
     let mut killed_at = 0;
@@ -162,7 +214,10 @@ fn lose(cluster: &mut Cluster, watches: &mut [Watch], victims: &[NodeNumber], su
         cluster.host(victim).kill_all();
     }
     let told_at = watch.wait_quorum(mark, true, &[u32::from(survivor)]);
-    println!("alone and quorate {} ms after the kill", (told_at - killed_at) / 1_000_000);
+    println!(
+        "alone and quorate {} ms after the kill",
+        (told_at - killed_at) / 1_000_000
+    );
 }
 
 fn new_cluster() -> Cluster {
@@ -170,7 +225,12 @@ fn new_cluster() -> Cluster {
 }
 
 fn cluster_of(nodes: NodeNumber, device: &DeviceSpec) -> Cluster {
-    Cluster::start(Spec { hosts: true, nodes, quorum: qdevice::settings(device), ..Spec::default() })
+    Cluster::start(Spec {
+        hosts: true,
+        nodes,
+        quorum: qdevice::settings(device),
+        ..Spec::default()
+    })
 }
 
 /// Starts a watcher and a qdevice on each node. Returns when each node counts three votes.
@@ -181,9 +241,13 @@ fn registered(cluster: &Cluster, qnetd: &Qnetd) -> (Vec<Watch>, Vec<Qdevice>) {
     qnetd.wait_clients(cluster, 2);
     for watch in &mut watches {
         // One device's vote counts for both nodes, so the other one may still be registering.
-        let votes = || Some(watch.info()).filter(|info| info.flags & QDEVICE_FLAGS == QDEVICE_VOTES);
+        let votes =
+            || Some(watch.info()).filter(|info| info.flags & QDEVICE_FLAGS == QDEVICE_VOTES);
         let info = eventually(HANG, votes).expect("each device votes in the end");
-        assert!(info.quorate && info.quorum == 2 && info.expected == 3, "{info:?}");
+        assert!(
+            info.quorate && info.quorum == 2 && info.expected == 3,
+            "{info:?}"
+        );
     }
     (watches, devices)
 }

@@ -20,27 +20,46 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 fn resources_keep_running_and_the_maintenance_ends() {
     let cluster = Cluster::boot();
     // pcs and crmsh leave this behind, and it would take precedence.
-    cluster.nodes.run(1, "crm_attribute --name maintenance-mode --update false");
+    cluster
+        .nodes
+        .run(1, "crm_attribute --name maintenance-mode --update false");
     let report = cluster.nodes.run(1, "corosyncctl restart node2");
     assert!(report.ends_with("1 of 3 nodes have restarted"), "{report}");
     cluster.nodes.run(1, &format!("! {IS_IN_MAINTENANCE}"));
     cluster.check();
 
     // The administrator's maintenance stays. The tool dies during that of the restart.
-    cluster.nodes.run(1, "crm_attribute --name maintenance-mode --update true");
+    cluster
+        .nodes
+        .run(1, "crm_attribute --name maintenance-mode --update true");
     let daemon = cluster.nodes.run(1, DAEMON);
-    cluster.nodes.run(3, "corosyncctl restart node1 >/dev/null 2>&1 & echo $! >/run/tool");
-    cluster.nodes.wait(1, &format!("[ -e {STEP} ] || [ $({DAEMON}) != {daemon} ]"));
+    cluster.nodes.run(
+        3,
+        "corosyncctl restart node1 >/dev/null 2>&1 & echo $! >/run/tool",
+    );
+    cluster
+        .nodes
+        .wait(1, &format!("[ -e {STEP} ] || [ $({DAEMON}) != {daemon} ]"));
     cluster.nodes.run(3, "kill -KILL $(cat /run/tool) || true");
     cluster.nodes.wait(1, &format!("[ ! -e {STEP} ]"));
     assert_ne!(cluster.nodes.run(1, DAEMON), daemon);
-    assert_eq!(cluster.nodes.run(1, "crm_attribute --name maintenance-mode --query --quiet"), "true");
-    cluster.nodes.run(1, "crm_attribute --name maintenance-mode --delete");
+    assert_eq!(
+        cluster
+            .nodes
+            .run(1, "crm_attribute --name maintenance-mode --query --quiet"),
+        "true"
+    );
+    cluster
+        .nodes
+        .run(1, "crm_attribute --name maintenance-mode --delete");
     cluster.check();
 }
 
 fn many_rolling_restarts_of_which_half_are_killed() {
-    let rounds: u32 = env::var(ROUNDS).ok().and_then(|rounds| rounds.parse().ok()).expect("a number");
+    let rounds: u32 = env::var(ROUNDS)
+        .ok()
+        .and_then(|rounds| rounds.parse().ok())
+        .expect("a number");
     let cluster = Cluster::boot();
     let mut seconds = 0.0;
     for (round, on) in (0..rounds).zip(ALL.into_iter().cycle()) {
@@ -50,17 +69,30 @@ fn many_rolling_restarts_of_which_half_are_killed() {
             seconds = start.elapsed().as_secs_f64();
         } else {
             let after = seconds * f64::from(round) / f64::from(rounds);
-            let killed = format!("timeout -s KILL {after:.2} corosyncctl restart --rolling; status=$?");
-            let status = cluster.nodes.run(on, &format!("{killed} >/dev/null; echo; echo $status"));
-            assert!(matches!(status.lines().last(), Some("0" | "137")), "{status}");
+            let killed =
+                format!("timeout -s KILL {after:.2} corosyncctl restart --rolling; status=$?");
+            let status = cluster
+                .nodes
+                .run(on, &format!("{killed} >/dev/null; echo; echo $status"));
+            assert!(
+                matches!(status.lines().last(), Some("0" | "137")),
+                "{status}"
+            );
             println!("killed after {after:.1} s: {status:?}");
             // This query follows a request that was on its way.
             cluster.nodes.wait(on, "corosyncctl key status");
         }
         cluster.check();
         let after = cluster.nodes.run_on(&ALL, DAEMON);
-        let restarted = before.iter().zip(&after).filter(|(before, after)| before != after).count();
-        println!("round {round}: {restarted} nodes have restarted in {:.0?}", start.elapsed());
+        let restarted = before
+            .iter()
+            .zip(&after)
+            .filter(|(before, after)| before != after)
+            .count();
+        println!(
+            "round {round}: {restarted} nodes have restarted in {:.0?}",
+            start.elapsed()
+        );
         assert!(round % 2 == 1 || restarted == 3);
     }
 }
@@ -73,28 +105,41 @@ fn the_maintenance_lasts_until_the_node_is_back() {
         nodes.wait(2, "systemctl is-failed corosync");
     };
     fail_restart(&cluster.nodes);
-    cluster.nodes.run(2, "systemctl kill --signal KILL corosync-restart");
+    cluster
+        .nodes
+        .run(2, "systemctl kill --signal KILL corosync-restart");
     cluster.nodes.wait(1, "crm_mon -1 | grep -q 'OFFLINE.*node2' && timeout 5 crmadmin -S $(crmadmin -Dq 2>&1) | grep -q S_IDLE");
     cluster.nodes.run(1, IS_IN_MAINTENANCE);
-    cluster.nodes.run(2, "rm /etc/refuse && systemctl start corosync");
+    cluster
+        .nodes
+        .run(2, "rm /etc/refuse && systemctl start corosync");
     cluster.check();
 
     // A refusal of the node's service reaches the tool.
-    cluster.nodes.run(1, &format!("cibadmin --create --scope crm_config --xml-text '{FOREIGN_SET}'"));
+    cluster.nodes.run(
+        1,
+        &format!("cibadmin --create --scope crm_config --xml-text '{FOREIGN_SET}'"),
+    );
     let report = cluster.nodes.run(1, "! corosyncctl restart node3");
     assert!(report.contains("another restart or takeover"), "{report}");
-    cluster.nodes.run(1, &format!("cibadmin --delete --xml-text '{FOREIGN_SET}'"));
+    cluster
+        .nodes
+        .run(1, &format!("cibadmin --delete --xml-text '{FOREIGN_SET}'"));
     cluster.check();
     cluster.nodes.run(1, "corosyncctl restart node3");
 
     // The node loses its power in the middle.
     fail_restart(&cluster.nodes);
-    cluster.nodes.run(2, "rm /etc/refuse && systemctl enable corosync");
+    cluster
+        .nodes
+        .run(2, "rm /etc/refuse && systemctl enable corosync");
     cluster.nodes.cut_power(2);
     cluster.nodes.run(1, IS_IN_MAINTENANCE);
     cluster.nodes.power_on(&[2]);
     cluster.nodes.wait(2, &format!("[ ! -e {STEP} ]"));
-    cluster.nodes.run(1, "! cibadmin --query | grep corosync-maintenance");
+    cluster
+        .nodes
+        .run(1, "! cibadmin --query | grep corosync-maintenance");
 }
 
 struct Cluster {
@@ -120,9 +165,13 @@ impl Cluster {
     /// Waits until no restart is under way. Then pacemaker must supervise the same processes as before.
     fn check(&self) {
         for node in ALL {
-            self.nodes.wait(node, &format!("[ ! -e /var/lib/corosync/restart ] && [ ! -e {STEP} ]"));
+            self.nodes.wait(
+                node,
+                &format!("[ ! -e /var/lib/corosync/restart ] && [ ! -e {STEP} ]"),
+            );
         }
-        self.nodes.run(1, "! cibadmin --query | grep corosync-maintenance");
+        self.nodes
+            .run(1, "! cibadmin --query | grep corosync-maintenance");
         self.nodes.wait(1, IS_SUPERVISED);
         assert_eq!(self.nodes.run_on(&ALL, PROCESSES), self.processes);
         self.nodes.run_on(&ALL, "[ ! -e /run/fenced ]");

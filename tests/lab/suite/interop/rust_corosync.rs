@@ -14,5 +14,9 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 fn rust_corosync_sees_no_difference_to_corosync() {
-    assert_same_lines(&run_both(sandbox::rust_corosync(), &[&[]]), str::to_owned, &[]);
+    assert_same_lines(
+        &run_both(sandbox::rust_corosync(), &[&[]]),
+        str::to_owned,
+        &[],
+    );
 }

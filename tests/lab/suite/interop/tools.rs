@@ -87,7 +87,12 @@ fn cpgtool_prints_what_it_prints_with_corosync() {
 fn cmapctl_gets_sets_and_deletes_as_with_corosync() {
     let commands: &[&[&str]] = &[
         &["-g", "totem.token"],
-        &["-g", "totem.token", "totem.transport", "nodelist.local_node_pos"],
+        &[
+            "-g",
+            "totem.token",
+            "totem.transport",
+            "nodelist.local_node_pos",
+        ],
         &["-q", "-g", "nosuch.key"],
         &["-g", "nosuch.key"],
         &["-s", "test.u8", "u8", "7"],
@@ -133,7 +138,11 @@ fn cmapctl_gets_sets_and_deletes_as_with_corosync() {
         &["internal_configuration."],
     ];
     let pairs = run_both("/usr/sbin/corosync-cmapctl", commands);
-    assert_same_lines(&pairs, |line| mask_after(line, &["totem.keyfile"]), &OTHER_SERVICES);
+    assert_same_lines(
+        &pairs,
+        |line| mask_after(line, &["totem.keyfile"]),
+        &OTHER_SERVICES,
+    );
 }
 
 fn cmapctl_lists_the_keys_that_it_lists_with_corosync() {
@@ -147,19 +156,33 @@ fn cmapctl_lists_the_keys_that_it_lists_with_corosync() {
         "runtime.config.file",
         "logging.debug",
     ];
-    assert_same_sets(&run_both("/usr/sbin/corosync-cmapctl", &[&[]]), mask_value, &ABSENT_KEYS, &extra);
+    assert_same_sets(
+        &run_both("/usr/sbin/corosync-cmapctl", &[&[]]),
+        mask_value,
+        &ABSENT_KEYS,
+        &extra,
+    );
 }
 
 fn cmapctl_lists_the_statistics_that_it_lists_with_corosync() {
     // Either daemon has `schedmiss` only if the machine has kept it waiting.
-    let extra = [".quality", "_lost_percent", ".in_use", ".state_seconds", "stats.schedmiss."];
+    let extra = [
+        ".quality",
+        "_lost_percent",
+        ".in_use",
+        ".state_seconds",
+        "stats.schedmiss.",
+    ];
     let pairs = run_both("/usr/sbin/corosync-cmapctl", &[&["-m", "stats"]]);
     assert_same_sets(&pairs, mask_client, &ABSENT_STATISTICS, &extra);
 }
 
 /// Masks everything after one of these words.
 fn mask_after(line: &str, words: &[&str]) -> String {
-    match words.iter().find_map(|word| line.find(word).map(|at| at + word.len())) {
+    match words
+        .iter()
+        .find_map(|word| line.find(word).map(|at| at + word.len()))
+    {
         Some(end) => format!("{} (value)", &line[..end]),
         None => line.to_owned(),
     }
@@ -167,7 +190,8 @@ fn mask_after(line: &str, words: &[&str]) -> String {
 
 /// Removes the value from `key (type) = value`.
 fn mask_value(line: &str) -> String {
-    line.split_once(" = ").map_or_else(|| line.to_owned(), |(key, _)| key.to_owned())
+    line.split_once(" = ")
+        .map_or_else(|| line.to_owned(), |(key, _)| key.to_owned())
 }
 
 /// Like `mask_value`, and also masks the pid and the address in the keys of a client.

@@ -23,61 +23,95 @@ pub(super) fn tests() -> Vec<Test> {
 
 /// sbd has started with `two_node`, as pcs and crmsh write it, and must forget that.
 fn an_arbiter_is_added_and_removed_under_diskless_sbd() {
-    on_testbed(Setup { has_spare: true, ..Setup::new(DisklessSbd, TwoNode) }, |testbed| {
-        assert_refused(
-            testbed,
-            "corosyncctl restart node2",
-            "resets a node 5 s after the other one has gone",
-        );
-        assert_refused(testbed, "corosyncctl doctor", "with quorum.two_node, diskless sbd resets");
-        testbed.machines.run(3, "dpkg --install /opt/arbiter.deb");
-        testbed.operate(1, "corosyncctl arbiter add node3 | ssh node3 corosync-arbiter join")?;
-        testbed.outlast_watchdog()?;
-        testbed.fail_over(Fault::PowerLoss)?;
+    on_testbed(
+        Setup {
+            has_spare: true,
+            ..Setup::new(DisklessSbd, TwoNode)
+        },
+        |testbed| {
+            assert_refused(
+                testbed,
+                "corosyncctl restart node2",
+                "resets a node 5 s after the other one has gone",
+            );
+            assert_refused(
+                testbed,
+                "corosyncctl doctor",
+                "with quorum.two_node, diskless sbd resets",
+            );
+            testbed.machines.run(3, "dpkg --install /opt/arbiter.deb");
+            testbed.operate(
+                1,
+                "corosyncctl arbiter add node3 | ssh node3 corosync-arbiter join",
+            )?;
+            testbed.outlast_watchdog()?;
+            testbed.fail_over(Fault::PowerLoss)?;
 
-        testbed.operate(1, "corosyncctl restart --rolling")?;
-        assert_refused(testbed, "corosyncctl takeover --back", "corosync cannot use arbiters");
-        testbed.operate(1, "corosyncctl arbiter remove node3")?;
-        assert_refused(
-            testbed,
-            "corosyncctl config set quorum.two_node true",
-            "diskless sbd resets a node 5 s",
-        );
-        testbed.outlast_watchdog()
-    });
+            testbed.operate(1, "corosyncctl restart --rolling")?;
+            assert_refused(
+                testbed,
+                "corosyncctl takeover --back",
+                "corosync cannot use arbiters",
+            );
+            testbed.operate(1, "corosyncctl arbiter remove node3")?;
+            assert_refused(
+                testbed,
+                "corosyncctl config set quorum.two_node true",
+                "diskless sbd resets a node 5 s",
+            );
+            testbed.outlast_watchdog()
+        },
+    );
 }
 
 fn what_would_trip_the_watchdog_is_refused_and_a_node_is_removed_and_added() {
     on_testbed(Setup::new(DisklessSbd, ThreeNodes), |testbed| {
         let numbers = "sync_timeout (30000 ms) exceeds SBD_WATCHDOG_TIMEOUT (5 s)";
-        assert_refused(testbed, "corosyncctl config set quorum.device.model net", numbers);
+        assert_refused(
+            testbed,
+            "corosyncctl config set quorum.device.model net",
+            numbers,
+        );
         assert_refused(
             testbed,
             "corosyncctl pause-expected --for 30s",
             "within 10 s, also during a pause of 30 s",
         );
-        testbed.machines.run(1, "crm_attribute --name stonith-watchdog-timeout --update 6");
+        testbed.machines.run(
+            1,
+            "crm_attribute --name stonith-watchdog-timeout --update 6",
+        );
         assert_refused(
             testbed,
             "corosyncctl doctor",
             "after 6 s, but with SBD_WATCHDOG_TIMEOUT=5 its reset can take 10 s",
         );
-        testbed.machines.run(1, "crm_attribute --name stonith-watchdog-timeout --update 10");
+        testbed.machines.run(
+            1,
+            "crm_attribute --name stonith-watchdog-timeout --update 10",
+        );
 
         let leaver = if testbed.writer().node == 3 { 2 } else { 3 };
         let remove = format!("corosyncctl node remove node{leaver}");
         testbed.machines.run(leaver, "systemctl stop pacemaker");
         assert_refused(testbed, &remove, "5 s after its daemon has exited");
-        testbed.machines.run(leaver, "systemctl disable --now pacemaker corosync");
+        testbed
+            .machines
+            .run(leaver, "systemctl disable --now pacemaker corosync");
         testbed.nodes.retain(|&node| node != leaver);
-        testbed.operate(1, &format!("{remove} && crm_node --force --remove node{leaver}"))?;
+        testbed.operate(
+            1,
+            &format!("{remove} && crm_node --force --remove node{leaver}"),
+        )?;
 
-        testbed
-            .machines
-            .run(leaver, "rm /etc/corosync/corosync.conf /etc/corosync/authkey /var/lib/pacemaker/cib/*");
-        testbed
-            .machines
-            .run(1, &format!("corosyncctl node add node{leaver} | ssh node{leaver} corosync-rs join"));
+        testbed.machines.run(
+            leaver,
+            "rm /etc/corosync/corosync.conf /etc/corosync/authkey /var/lib/pacemaker/cib/*",
+        );
+        testbed.machines.run(
+            1,
+            &format!("corosyncctl node add node{leaver} | ssh node{leaver} corosync-rs join"),
+        );
         testbed.nodes.push(leaver);
         testbed.operate(leaver, "systemctl enable --now pacemaker")?;
         testbed.outlast_watchdog()
@@ -88,8 +122,13 @@ fn pcs_and_crmsh_manage_a_cluster_with_an_arbiter() {
     on_testbed(Setup::new(Power, Arbiter), |testbed| {
         let node = testbed.writer().node;
         let other = 3 - node;
-        testbed.machines.run_on(&[1, 2], "echo hacluster:secret | chpasswd && systemctl start pcsd");
-        testbed.machines.run(node, "pcs host auth node1 node2 -u hacluster -p secret");
+        testbed.machines.run_on(
+            &[1, 2],
+            "echo hacluster:secret | chpasswd && systemctl start pcsd",
+        );
+        testbed
+            .machines
+            .run(node, "pcs host auth node1 node2 -u hacluster -p secret");
         for command in [
             "pcs cluster disable --all",
             "pcs cluster enable --all",
@@ -102,18 +141,31 @@ fn pcs_and_crmsh_manage_a_cluster_with_an_arbiter() {
             "crm corosync status quorum",
         ] {
             let output = testbed.machines.run(node, command);
-            assert!(!output.to_lowercase().contains("error"), "{command}: {output}");
+            assert!(
+                !output.to_lowercase().contains("error"),
+                "{command}: {output}"
+            );
         }
-        testbed.operate(node, &format!("pcs cluster stop node{other} && pcs cluster start node{other}"))?;
+        testbed.operate(
+            node,
+            &format!("pcs cluster stop node{other} && pcs cluster start node{other}"),
+        )?;
         testbed.operate(other, "crm cluster stop && crm cluster start")?;
 
         // pcs writes two_node into the file here, and the arbiter must still decide.
-        testbed.machines.run(node, "pcs cluster stop --all && pcs quorum update wait_for_all=0");
-        testbed
-            .machines
-            .run(node, "grep 'two_node: 1' /etc/corosync/corosync.conf && pcs cluster start --all");
+        testbed.machines.run(
+            node,
+            "pcs cluster stop --all && pcs quorum update wait_for_all=0",
+        );
+        testbed.machines.run(
+            node,
+            "grep 'two_node: 1' /etc/corosync/corosync.conf && pcs cluster start --all",
+        );
         testbed.await_health()?;
-        testbed.machines.run(node, "corosync-quorumtool -s | grep '^Flags: *Quorate Qdevice'");
+        testbed.machines.run(
+            node,
+            "corosync-quorumtool -s | grep '^Flags: *Quorate Qdevice'",
+        );
         assert_eq!(testbed.machines.key(node, "quorum.two_node"), "0");
         Ok(())
     });

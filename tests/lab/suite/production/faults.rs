@@ -46,23 +46,44 @@ pub(super) fn tests() -> Vec<Test> {
 }
 
 fn diskless_sbd_protects_three_nodes() {
-    survive(Setup::new(DisklessSbd, ThreeNodes), &[Fault::Crash, Fault::CrashForGood, Fault::Hang]);
+    survive(
+        Setup::new(DisklessSbd, ThreeNodes),
+        &[Fault::Crash, Fault::CrashForGood, Fault::Hang],
+    );
 }
 
 fn diskless_sbd_protects_a_pair_with_an_arbiter() {
-    survive(Setup::new(DisklessSbd, Arbiter), &[Fault::Crash, Fault::Split]);
+    survive(
+        Setup::new(DisklessSbd, Arbiter),
+        &[Fault::Crash, Fault::Split],
+    );
 }
 
 fn diskless_sbd_protects_a_pair_with_qdevice() {
-    survive(Setup::new(DisklessSbd, Qdevice), &[Fault::Crash, Fault::CrashAndCut]);
+    survive(
+        Setup::new(DisklessSbd, Qdevice),
+        &[Fault::Crash, Fault::CrashAndCut],
+    );
 }
 
 fn diskless_sbd_protects_three_nodes_with_fast_detection() {
-    survive(Setup { totem: FAST, ..Setup::new(DisklessSbd, ThreeNodes) }, &[]);
+    survive(
+        Setup {
+            totem: FAST,
+            ..Setup::new(DisklessSbd, ThreeNodes)
+        },
+        &[],
+    );
 }
 
 fn diskless_sbd_protects_a_pair_with_fast_detection() {
-    survive(Setup { totem: FAST, ..Setup::new(DisklessSbd, Arbiter) }, &[]);
+    survive(
+        Setup {
+            totem: FAST,
+            ..Setup::new(DisklessSbd, Arbiter)
+        },
+        &[],
+    );
 }
 
 fn sbd_with_a_disk_protects_three_nodes() {
@@ -100,7 +121,13 @@ fn power_fencing_protects_a_pair_with_an_arbiter() {
 /// A daemon that came back would be in the ring when its power is switched off, and the ring would wait a minute for it. The
 /// unit of corosync-qdevice restarts after a failure, and starts corosync.service with it.
 fn a_crash_is_not_followed_by_a_token_timeout() {
-    let promotion = median_promotion(Setup { totem: LONG_TOKEN, ..Setup::new(Power, Qdevice) }, 1);
+    let promotion = median_promotion(
+        Setup {
+            totem: LONG_TOKEN,
+            ..Setup::new(Power, Qdevice)
+        },
+        1,
+    );
     assert!(promotion < Duration::from_secs(50), "{promotion:?}");
 }
 
@@ -109,12 +136,25 @@ fn promotion_is_sooner_than_with_corosync_by_default() {
 }
 
 fn promotion_is_sooner_than_with_corosync_with_a_long_token() {
-    compare_promotion(Setup { totem: LONG_TOKEN, ..Setup::new(Power, TwoNode) }, 3, 0.15);
+    compare_promotion(
+        Setup {
+            totem: LONG_TOKEN,
+            ..Setup::new(Power, TwoNode)
+        },
+        3,
+        0.15,
+    );
 }
 
 fn compare_promotion(setup: Setup, trials: usize, ratio_max: f64) {
     let ours = median_promotion(setup, trials);
-    let theirs = median_promotion(Setup { flavour: Flavour::Debian, ..setup }, trials);
+    let theirs = median_promotion(
+        Setup {
+            flavour: Flavour::Debian,
+            ..setup
+        },
+        trials,
+    );
     let ratio = ours.div_duration_f64(theirs);
     println!("median: {setup}: {ours:.1?}; corosync: {theirs:.1?}; ratio {ratio:.2}");
     assert!(ratio <= ratio_max);
@@ -122,22 +162,42 @@ fn compare_promotion(setup: Setup, trials: usize, ratio_max: f64) {
 
 /// From `kill -9` to the first write of the other node, with a fence agent that needs 5 s.
 fn median_promotion(setup: Setup, trials: usize) -> Duration {
-    on_testbed(Setup { agent_seconds: 5, ..setup }, |testbed| {
-        let mut times = Vec::new();
-        for _ in 0..trials {
-            times.push(trial(testbed, setup, Fault::Crash)?.expect("the resource has moved").promotion);
-        }
-        times.sort();
-        Ok(times[trials / 2])
-    })
+    on_testbed(
+        Setup {
+            agent_seconds: 5,
+            ..setup
+        },
+        |testbed| {
+            let mut times = Vec::new();
+            for _ in 0..trials {
+                times.push(
+                    trial(testbed, setup, Fault::Crash)?
+                        .expect("the resource has moved")
+                        .promotion,
+                );
+            }
+            times.sort();
+            Ok(times[trials / 2])
+        },
+    )
 }
 
 /// `sample`: the faults of the short run.
 fn survive(setup: Setup, sample: &[Fault]) {
-    let faults = rounds().map_or_else(|| sample.to_vec(), |rounds| Fault::all(setup.topology).repeat(rounds));
-    on_testbed(setup, |testbed| faults.iter().try_for_each(|&fault| trial(testbed, setup, fault).map(drop)));
+    let faults = rounds().map_or_else(
+        || sample.to_vec(),
+        |rounds| Fault::all(setup.topology).repeat(rounds),
+    );
+    on_testbed(setup, |testbed| {
+        faults
+            .iter()
+            .try_for_each(|&fault| trial(testbed, setup, fault).map(drop))
+    });
     if rounds().is_some() && setup.topology != Arbiter && setup.totem != FAST {
-        observe_corosync(Setup { flavour: Flavour::Debian, ..setup });
+        observe_corosync(Setup {
+            flavour: Flavour::Debian,
+            ..setup
+        });
     }
 }
 

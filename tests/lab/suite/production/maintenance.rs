@@ -43,40 +43,74 @@ fn two_node_with_an_sbd_disk_migrates_upgrades_and_rolls_back() {
 }
 
 fn migrate_upgrade_and_roll_back(setup: Setup) {
-    on_testbed(Setup { flavour: Flavour::Debian, ..setup }, |testbed| {
-        let nodes = testbed.nodes.clone();
-        testbed.machines.run_on(&nodes, r#"attrd_updater --name site --update 'a&b <"c">'"#);
-        // With this policy, a moment without quorum resets a node.
-        testbed.machines.run(1, "crm_attribute --name no-quorum-policy --update suicide");
-        testbed.operate(1, &format!("crm_ticket --ticket site --grant --force && {NEED_TICKET}"))?;
+    on_testbed(
+        Setup {
+            flavour: Flavour::Debian,
+            ..setup
+        },
+        |testbed| {
+            let nodes = testbed.nodes.clone();
+            testbed
+                .machines
+                .run_on(&nodes, r#"attrd_updater --name site --update 'a&b <"c">'"#);
+            // With this policy, a moment without quorum resets a node.
+            testbed
+                .machines
+                .run(1, "crm_attribute --name no-quorum-policy --update suicide");
+            testbed.operate(
+                1,
+                &format!("crm_ticket --ticket site --grant --force && {NEED_TICKET}"),
+            )?;
 
-        println!("{}", testbed.operate(1, "corosyncctl takeover")?);
-        testbed.machines.run_on(&nodes, "[ $(corosync-select --running) = corosync-rs ]");
-        testbed.machines.run_on(&nodes, "dpkg --install /opt/ours.deb");
-        println!("{}", testbed.operate(2, "corosyncctl restart --rolling")?);
-        testbed.machines.run_on(&nodes, "! readlink /proc/$(pidof -s corosync)/exe | grep deleted");
-        println!("{}", testbed.operate(2, "corosyncctl takeover --back")?);
-        testbed.machines.run_on(&nodes, "[ $(corosync-select --running) = corosync ]");
+            println!("{}", testbed.operate(1, "corosyncctl takeover")?);
+            testbed
+                .machines
+                .run_on(&nodes, "[ $(corosync-select --running) = corosync-rs ]");
+            testbed
+                .machines
+                .run_on(&nodes, "dpkg --install /opt/ours.deb");
+            println!("{}", testbed.operate(2, "corosyncctl restart --rolling")?);
+            testbed.machines.run_on(
+                &nodes,
+                "! readlink /proc/$(pidof -s corosync)/exe | grep deleted",
+            );
+            println!("{}", testbed.operate(2, "corosyncctl takeover --back")?);
+            testbed
+                .machines
+                .run_on(&nodes, "[ $(corosync-select --running) = corosync ]");
 
-        for value in
-            testbed.machines.run_on(&nodes, "crm_attribute --lifetime reboot --name site --query --quiet")
-        {
-            assert_eq!(value, r#"a&b <"c">"#);
-        }
-        testbed.outlast_watchdog()
-    });
+            for value in testbed.machines.run_on(
+                &nodes,
+                "crm_attribute --lifetime reboot --name site --query --quiet",
+            ) {
+                assert_eq!(value, r#"a&b <"c">"#);
+            }
+            testbed.outlast_watchdog()
+        },
+    );
 }
 
 /// Node 1 has this site's booth, and the third machine an arbitrator. The other site is down.
 fn a_takeover_keeps_a_ticket_of_booth() {
-    let setup = Setup { flavour: Flavour::Debian, has_spare: true, ..Setup::new(Power, TwoNode) };
+    let setup = Setup {
+        flavour: Flavour::Debian,
+        has_spare: true,
+        ..Setup::new(Power, TwoNode)
+    };
     on_testbed(setup, |testbed| {
         let library = compile("netlink_done", &["-shared", "-fPIC"]);
-        testbed.machines.copy(&library, 1, "/shared/netlink_done.so");
+        testbed
+            .machines
+            .copy(&library, 1, "/shared/netlink_done.so");
         testbed.machines.run_on(&[1, 2, 3], WRAP_BOOTH);
         let configuration = r"site=10.77.0.1\nsite=10.77.9.1\narbitrator=10.77.0.3\nticket=site\n";
-        testbed.machines.run_on(&[1, 2, 3], &format!("printf '{configuration}' >/etc/booth/booth.conf"));
-        testbed.machines.run_on(&[1, 3], "systemd-run booth daemon -S");
+        testbed.machines.run_on(
+            &[1, 2, 3],
+            &format!("printf '{configuration}' >/etc/booth/booth.conf"),
+        );
+        testbed
+            .machines
+            .run_on(&[1, 3], "systemd-run booth daemon -S");
         testbed.await_condition(1, "timeout 5 booth list")?;
         testbed.machines.run(1, "booth grant -F site");
         testbed.await_condition(1, IS_GRANTED)?;
@@ -87,12 +121,18 @@ fn a_takeover_keeps_a_ticket_of_booth() {
 
         // booth gives the ticket up while no pacemaker runs that it could tell. Another site may have it from then on.
         testbed.machines.run_on(&[1, 2], HOLD_PACEMAKER);
-        testbed.machines.run(2, "(corosyncctl takeover --back; echo status $?) >/run/report 2>&1 &");
+        testbed.machines.run(
+            2,
+            "(corosyncctl takeover --back; echo status $?) >/run/report 2>&1 &",
+        );
         testbed.await_condition(1, "test -e /shared/held")?;
         testbed.machines.run(1, "booth revoke site");
         testbed.await_condition(2, "rm -f /shared/held; grep ^status /run/report")?;
         let report = testbed.machines.run(2, "cat /run/report");
-        assert!(report.contains("it would fence node") && report.ends_with("status 4"), "{report}");
+        assert!(
+            report.contains("it would fence node") && report.ends_with("status 4"),
+            "{report}"
+        );
         testbed.machines.run(2, &format!("! {IS_GRANTED}"));
         testbed.operate(1, "booth grant -F site").map(drop)
     });
@@ -100,34 +140,60 @@ fn a_takeover_keeps_a_ticket_of_booth() {
 
 /// The scheduler is the judge, whatever the reason. Here, the resource is banned during the maintenance.
 fn the_maintenance_lasts_as_long_as_its_end_would_stop_the_resource() {
-    on_testbed(Setup { flavour: Flavour::Debian, ..Setup::new(Power, TwoNode) }, |testbed| {
-        let writer = testbed.writer();
-        let node = writer.node;
-        let other = 3 - node;
-        for command in ["corosyncctl takeover".to_owned(), format!("corosyncctl restart {other}")] {
-            // One pacemaker is held, so that the ban certainly comes during the maintenance.
-            testbed.machines.run(other, HOLD_PACEMAKER);
-            testbed.machines.run(node, &format!("({command}; echo status $?) >/run/report 2>&1 &"));
-            testbed.await_condition(node, "test -e /shared/held && cibadmin --query")?;
-            testbed.machines.run(node, &format!("crm_resource --ban --resource db-clone --node node{node}"));
-            testbed.machines.run(node, "rm /shared/held");
-            testbed.await_condition(node, "grep ^status /run/report")?;
+    on_testbed(
+        Setup {
+            flavour: Flavour::Debian,
+            ..Setup::new(Power, TwoNode)
+        },
+        |testbed| {
+            let writer = testbed.writer();
+            let node = writer.node;
+            let other = 3 - node;
+            for command in [
+                "corosyncctl takeover".to_owned(),
+                format!("corosyncctl restart {other}"),
+            ] {
+                // One pacemaker is held, so that the ban certainly comes during the maintenance.
+                testbed.machines.run(other, HOLD_PACEMAKER);
+                testbed.machines.run(
+                    node,
+                    &format!("({command}; echo status $?) >/run/report 2>&1 &"),
+                );
+                testbed.await_condition(node, "test -e /shared/held && cibadmin --query")?;
+                testbed.machines.run(
+                    node,
+                    &format!("crm_resource --ban --resource db-clone --node node{node}"),
+                );
+                testbed.machines.run(node, "rm /shared/held");
+                testbed.await_condition(node, "grep ^status /run/report")?;
 
-            let report = testbed.machines.run(node, "cat /run/report");
-            assert!(report.contains(&format!("it would demote db on node{node}, stop db")), "{report}");
-            assert!(report.ends_with("status 4"), "{report}");
-            testbed.machines.run(node, IS_IN_MAINTENANCE);
-            testbed.operate(node, "crm_resource --clear --resource db-clone")?;
-            await_agents(testbed)?;
-        }
-        // Without a probe, pacemaker would take the resource for stopped, and promote the other instance.
-        testbed.operate(node, "crm_attribute --name enable-startup-probes --update false")?;
-        let report = testbed.machines.run(other, &format!("! corosyncctl restart {node}"));
-        assert!(report.contains(&format!("it may still run on node{node}")), "{report}");
-        testbed.operate(node, "crm_attribute --name enable-startup-probes --delete")?;
-        assert_eq!(testbed.writer().first_write, writer.first_write);
-        Ok(())
-    });
+                let report = testbed.machines.run(node, "cat /run/report");
+                assert!(
+                    report.contains(&format!("it would demote db on node{node}, stop db")),
+                    "{report}"
+                );
+                assert!(report.ends_with("status 4"), "{report}");
+                testbed.machines.run(node, IS_IN_MAINTENANCE);
+                testbed.operate(node, "crm_resource --clear --resource db-clone")?;
+                await_agents(testbed)?;
+            }
+            // Without a probe, pacemaker would take the resource for stopped, and promote the other instance.
+            testbed.operate(
+                node,
+                "crm_attribute --name enable-startup-probes --update false",
+            )?;
+            let report = testbed
+                .machines
+                .run(other, &format!("! corosyncctl restart {node}"));
+            assert!(
+                report.contains(&format!("it may still run on node{node}")),
+                "{report}"
+            );
+            testbed.operate(node, "crm_attribute --name enable-startup-probes --delete")?;
+            assert_eq!(testbed.writer().first_write, writer.first_write);
+            Ok(())
+        },
+    );
 }
 
 /// Pacemaker takes the resource of that node for stopped, and would promote another one.
@@ -136,14 +202,24 @@ fn a_node_that_does_not_return_from_its_restart_keeps_the_resource() {
         let writer = testbed.writer();
         let node = writer.node;
         let other = node % 3 + 1;
-        testbed.machines.run(node, "chmod a-x /usr/libexec/corosync-rs/corosync");
-        testbed.machines.run(other, &format!("corosyncctl restart {node} >/dev/null 2>&1 &"));
+        testbed
+            .machines
+            .run(node, "chmod a-x /usr/libexec/corosync-rs/corosync");
+        testbed.machines.run(
+            other,
+            &format!("corosyncctl restart {node} >/dev/null 2>&1 &"),
+        );
         testbed.await_condition(node, "systemctl is-failed corosync")?;
-        testbed.machines.run(node, "systemctl kill --signal KILL corosync-restart");
+        testbed
+            .machines
+            .run(node, "systemctl kill --signal KILL corosync-restart");
         testbed.outlast_watchdog()?;
         testbed.machines.run(other, IS_IN_MAINTENANCE);
 
-        testbed.operate(node, "chmod a+x /usr/libexec/corosync-rs/corosync && systemctl start corosync")?;
+        testbed.operate(
+            node,
+            "chmod a+x /usr/libexec/corosync-rs/corosync && systemctl start corosync",
+        )?;
         assert_eq!(testbed.writer().first_write, writer.first_write);
         await_agents(testbed)
     });

@@ -60,25 +60,40 @@ fn soak(fencing: Fencing) {
     let seed = number("SEED").unwrap_or_else(|| fastrand::u32(..).into());
     println!("SEED={seed}");
     let mut random = fastrand::Rng::with_seed(seed);
-    on_testbed(Setup { links: 2, ..Setup::new(fencing, Topology::ThreeNodes) }, |testbed| {
-        let end = Instant::now() + Duration::from_secs(60 * number("SOAK_MINUTES").unwrap_or_default());
-        let mut deck = Vec::new();
-        while Instant::now() < end {
-            // Each round is played once before any is repeated.
-            if deck.is_empty() {
-                deck.extend([Round::LinkLoss, Round::PacketLoss]);
-                deck.extend(COMMANDS.map(Round::Command));
-                deck.extend(Fault::all(Topology::ThreeNodes).into_iter().map(Round::Failure));
-                random.shuffle(&mut deck);
+    on_testbed(
+        Setup {
+            links: 2,
+            ..Setup::new(fencing, Topology::ThreeNodes)
+        },
+        |testbed| {
+            let end = Instant::now()
+                + Duration::from_secs(60 * number("SOAK_MINUTES").unwrap_or_default());
+            let mut deck = Vec::new();
+            while Instant::now() < end {
+                // Each round is played once before any is repeated.
+                if deck.is_empty() {
+                    deck.extend([Round::LinkLoss, Round::PacketLoss]);
+                    deck.extend(COMMANDS.map(Round::Command));
+                    deck.extend(
+                        Fault::all(Topology::ThreeNodes)
+                            .into_iter()
+                            .map(Round::Failure),
+                    );
+                    random.shuffle(&mut deck);
+                }
+                let round = deck.pop().expect("it was filled");
+                let any = random.u8(1..=3);
+                let node = if random.bool() {
+                    testbed.writer().node
+                } else {
+                    any
+                };
+                println!("round: {fencing:?}: node{node}: {round:?}");
+                play(testbed, round, node, &mut random)?;
             }
-            let round = deck.pop().expect("it was filled");
-            let any = random.u8(1..=3);
-            let node = if random.bool() { testbed.writer().node } else { any };
-            println!("round: {fencing:?}: node{node}: {round:?}");
-            play(testbed, round, node, &mut random)?;
-        }
-        testbed.outlast_watchdog()
-    });
+            testbed.outlast_watchdog()
+        },
+    );
 }
 
 fn play(
@@ -91,7 +106,9 @@ fn play(
         Round::Command(command) => return testbed.operate(node, command).map(drop),
         Round::Failure(fault) => {
             // The fault may interrupt this change, so any outcome of it is right.
-            let mut change = testbed.machines.command(node % 3 + 1, "corosyncctl key rotate");
+            let mut change = testbed
+                .machines
+                .command(node % 3 + 1, "corosyncctl key rotate");
             let mut change = change.stdout(Stdio::null()).spawn().expect("run nsenter");
             let result = testbed.fail(node, fault);
             change.wait().expect("wait for a child");
@@ -111,5 +128,7 @@ fn play(
 }
 
 fn number(variable: &str) -> Option<u64> {
-    env::var(variable).ok().map(|text| text.parse().expect(variable))
+    env::var(variable)
+        .ok()
+        .map(|text| text.parse().expect(variable))
 }

@@ -60,9 +60,15 @@ fn the_preferred_node_wins_a_cut_and_by_default_the_lowest() {
         let mut pair = Pair::with(Tiebreaker::Arbiter);
         let mut failovers = vec![pair.fail_over(Fault::Cut, 1)];
         wait_list(&pair, 2, &["taken"]);
-        let doctor = pair.cluster.run_on(2, program("corosyncctl"), ["doctor"]).stdout;
+        let doctor = pair
+            .cluster
+            .run_on(2, program("corosyncctl"), ["doctor"])
+            .stdout;
         let doctor = String::from_utf8_lossy(&doctor);
-        assert!(doctor.contains("no quorum") && !doctor.contains("quorum force"), "{doctor}");
+        assert!(
+            doctor.contains("no quorum") && !doctor.contains("quorum force"),
+            "{doctor}"
+        );
         assert!(!doctor.contains("qdevice"), "{doctor}");
         pair.recover();
         let address = pair.arbiter.as_ref().expect("an arbiter").address();
@@ -90,13 +96,27 @@ fn a_lost_arbiter_is_a_warning_and_can_be_replaced_and_removed() {
         first.kill();
         pair.wait_votes(2);
         let finding = wait_finding(&pair.cluster, "arbiter_lost", 2).to_string();
-        assert!(finding.contains(&address) && finding.contains("warning"), "{finding}");
+        assert!(
+            finding.contains(&address) && finding.contains("warning"),
+            "{finding}"
+        );
         wait_incident(&pair.cluster, killed, &["the arbiter", &address]);
-        wait_metric(&pair.cluster, 1, &format!("corosync_arbiter_up{{address=\"{address}\"}} 0"));
-        for command in
-            [&["status"][..], &["doctor"], &["quorum", "explain"], &["top", "--once"], &["history"]]
-        {
-            let text = pair.cluster.run_on(1, program("corosyncctl"), command).stdout;
+        wait_metric(
+            &pair.cluster,
+            1,
+            &format!("corosync_arbiter_up{{address=\"{address}\"}} 0"),
+        );
+        for command in [
+            &["status"][..],
+            &["doctor"],
+            &["quorum", "explain"],
+            &["top", "--once"],
+            &["history"],
+        ] {
+            let text = pair
+                .cluster
+                .run_on(1, program("corosyncctl"), command)
+                .stdout;
             let text = String::from_utf8_lossy(&text);
             assert!(
                 text.contains(&address) && !text.contains("qdevice") && !text.contains("qnetd"),
@@ -117,19 +137,26 @@ fn a_lost_arbiter_is_a_warning_and_can_be_replaced_and_removed() {
             serde_json::from_str(&ctl(&pair.cluster, 1, &["history", "--json"])).expect("JSON");
         let mut incidents = history["incidents"].as_array().expect("a list").iter();
         assert!(
-            !incidents.any(|it| it["text"].to_string().contains(&address) && it["end_ms"].is_null()),
+            !incidents
+                .any(|it| it["text"].to_string().contains(&address) && it["end_ms"].is_null()),
             "{history:#}"
         );
         let listed = run(&mut second.command("list"));
         let key = listed.split(' ').next().expect("a word");
-        assert!(listed.ends_with("  test\n") && ctl(&pair.cluster, 2, &["arbiter", "list"]).contains(key));
+        assert!(
+            listed.ends_with("  test\n")
+                && ctl(&pair.cluster, 2, &["arbiter", "list"]).contains(key)
+        );
 
         ctl(&pair.cluster, 2, &["arbiter", "remove", &second.address()]);
         assert!(eventually(HANG, || (pair.watch(1).info().expected == 2).then_some(())).is_some());
         assert!(!ctl(&pair.cluster, 1, &["config", "show"]).contains("device"));
         run(second.command("leave").arg("test"));
         wait_log(&second, "no longer serving");
-        (Vec::from_iter(pair.has_gap(1, mark).then_some("a gap")), pair.cluster.longest_pause())
+        (
+            Vec::from_iter(pair.has_gap(1, mark).then_some("a gap")),
+            pair.cluster.longest_pause(),
+        )
     });
 }
 
@@ -143,7 +170,11 @@ fn two_of_three_arbiters_give_the_vote_and_one_does_not() {
     wait_list(&pair, 2, &["votes"; 3]);
     pair.wait_votes(3);
     arbiters[0].kill();
-    assert!(wait_finding(&pair.cluster, "arbiter_lost", 2).to_string().contains(":5501"));
+    assert!(
+        wait_finding(&pair.cluster, "arbiter_lost", 2)
+            .to_string()
+            .contains(":5501")
+    );
     pair.fail_over(Fault::Kill, 2);
 
     let mark = pair.watch(2).mark();
@@ -161,20 +192,38 @@ fn an_arbiter_replaces_two_node_and_not_corosync_qdevice() {
     pair.wait_votes(2);
     assert!(refusal(&pair, &["arbiter", "remove", "192.0.2.1"]).contains("is not an arbiter"));
 
-    let pair = Pair::start(Flavour::Ours, "[quorum.device]\nmodel = \"net\"\nvotes = 1\n");
+    let pair = Pair::start(
+        Flavour::Ours,
+        "[quorum.device]\nmodel = \"net\"\nvotes = 1\n",
+    );
     assert!(refusal(&pair, &["arbiter", "add", "192.0.2.1"]).contains("uses corosync-qdevice"));
 }
 
 /// Prints a table. `ARBITER_TRIALS` is the number of failovers with the arbiter; each other row has a sixth of that.
 fn failover_is_measured_beside_corosync_qdevice() -> Outcome {
-    let Some(trials) = env::var("ARBITER_TRIALS").ok().and_then(|text| text.parse::<usize>().ok()) else {
+    let Some(trials) = env::var("ARBITER_TRIALS")
+        .ok()
+        .and_then(|text| text.parse::<usize>().ok())
+    else {
         return Outcome::Skipped("`tests/run arbiter` runs it".to_owned());
     };
     let rows = [
         ("arbiter", Tiebreaker::Arbiter, trials),
-        ("arbiter, 200 ms and 10 % loss each way", Tiebreaker::DistantArbiter, trials / 6),
-        ("corosync-qdevice", Tiebreaker::Qdevice(Flavour::Ours), trials / 6),
-        ("Debian's corosync, corosync-qdevice", Tiebreaker::Qdevice(Flavour::Debian), trials / 6),
+        (
+            "arbiter, 200 ms and 10 % loss each way",
+            Tiebreaker::DistantArbiter,
+            trials / 6,
+        ),
+        (
+            "corosync-qdevice",
+            Tiebreaker::Qdevice(Flavour::Ours),
+            trials / 6,
+        ),
+        (
+            "Debian's corosync, corosync-qdevice",
+            Tiebreaker::Qdevice(Flavour::Debian),
+            trials / 6,
+        ),
     ];
     println!("Milliseconds from the fault to the survivor's quorate view: median (min to max)\n");
     println!("| device | power loss | cut | kill -9 | trials | gaps |\n|---|---|---|---|---|---|");
@@ -182,16 +231,37 @@ fn failover_is_measured_beside_corosync_qdevice() -> Outcome {
     for (name, tiebreaker, trials) in rows {
         let results = measure(tiebreaker, trials.max(FAULTS.len()));
         let cells = FAULTS.map(|fault| {
-            let times: Vec<_> = results.iter().filter(|it| it.0 == fault).map(|it| it.1.time).collect();
-            let Summary { min_ms, median_ms, max_ms, .. } = Summary::new(&times);
+            let times: Vec<_> = results
+                .iter()
+                .filter(|it| it.0 == fault)
+                .map(|it| it.1.time)
+                .collect();
+            let Summary {
+                min_ms,
+                median_ms,
+                max_ms,
+                ..
+            } = Summary::new(&times);
             format!("{median_ms:.0} ({min_ms:.0} to {max_ms:.0})")
         });
         let count = results.iter().filter(|it| it.1.has_gap).count();
-        println!("| {name} | {} | {} | {count} |", cells.join(" | "), results.len());
-        gaps += if tiebreaker == Tiebreaker::Arbiter { count } else { 0 };
+        println!(
+            "| {name} | {} | {} | {count} |",
+            cells.join(" | "),
+            results.len()
+        );
+        gaps += if tiebreaker == Tiebreaker::Arbiter {
+            count
+        } else {
+            0
+        };
     }
     let round_trip = |pair: Pair| {
-        let text = ctl(&pair.cluster, 1, &["bench", "--seconds", "5", "--share", "5", "--json"]);
+        let text = ctl(
+            &pair.cluster,
+            1,
+            &["bench", "--seconds", "5", "--share", "5", "--json"],
+        );
         serde_json::from_str::<Value>(&text).expect("JSON")["round_trip_median_us"].clone()
     };
     let without = round_trip(Pair::start(Flavour::Ours, ""));
@@ -210,7 +280,11 @@ fn measure(tiebreaker: Tiebreaker, trials: usize) -> Vec<(Fault, Failover)> {
     let next = AtomicUsize::new(0);
     let trial = |number: usize| {
         let fault = FAULTS[number % FAULTS.len()];
-        let survivor = if fault == Fault::Cut || number.is_multiple_of(2) { 1 } else { 2 };
+        let survivor = if fault == Fault::Cut || number.is_multiple_of(2) {
+            1
+        } else {
+            2
+        };
         let mut pair = Pair::with(tiebreaker);
         // Not a wait: the faults must come at all phases of the periodic timers.
         thread::sleep(Duration::from_millis(fastrand::u64(1_000..4_000)));
@@ -218,11 +292,17 @@ fn measure(tiebreaker: Tiebreaker, trials: usize) -> Vec<(Fault, Failover)> {
     };
     let work = || -> Vec<_> {
         let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        numbers.take_while(|number| *number < trials).map(trial).collect()
+        numbers
+            .take_while(|number| *number < trials)
+            .map(trial)
+            .collect()
     };
     thread::scope(|scope| {
         let workers: Vec<_> = (0..10).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().flat_map(|worker| worker.join().expect("each trial ends in a failover")).collect()
+        workers
+            .into_iter()
+            .flat_map(|worker| worker.join().expect("each trial ends in a failover"))
+            .collect()
     })
 }
 
@@ -230,7 +310,8 @@ fn measure(tiebreaker: Tiebreaker, trials: usize) -> Vec<(Fault, Failover)> {
 fn wait_list(pair: &Pair, number: u8, states: &[&str]) {
     let mut list = Value::Null;
     let is_shown = eventually(HANG, || {
-        list = serde_json::from_str(&ctl(&pair.cluster, number, &["arbiter", "list", "--json"])).ok()?;
+        list = serde_json::from_str(&ctl(&pair.cluster, number, &["arbiter", "list", "--json"]))
+            .ok()?;
         list["arbiters"]
             .as_array()?
             .iter()
@@ -249,6 +330,10 @@ fn wait_log(arbiter: &Arbiter, text: &str) {
 /// The message of a command that must change nothing.
 fn refusal(pair: &Pair, arguments: &[&str]) -> String {
     let output = pair.cluster.run_on(1, program("corosyncctl"), arguments);
-    assert_eq!((output.status.code(), &output.stdout[..]), (Some(8), &[][..]), "{output:?}");
+    assert_eq!(
+        (output.status.code(), &output.stdout[..]),
+        (Some(8), &[][..]),
+        "{output:?}"
+    );
     String::from_utf8_lossy(&output.stderr).into_owned()
 }

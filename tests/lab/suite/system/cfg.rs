@@ -13,7 +13,9 @@ use std::{
     thread,
 };
 
-use lab::{Cluster, Ended, Flavour, HANG, NodeNumber, Process, Spec, eventually, sandbox, system_tests};
+use lab::{
+    Cluster, Ended, Flavour, HANG, NodeNumber, Process, Spec, eventually, sandbox, system_tests,
+};
 use rustix::process::Signal;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
@@ -53,13 +55,20 @@ fn a_client_that_objects_keeps_a_node_up_unless_it_is_forced() {
         last = objector.line();
     }
     assert_eq!(last, "gone");
-    cluster.node(1).wait_log("new ring of nodes 1 and 3, without node 2");
+    cluster
+        .node(1)
+        .wait_log("new ring of nodes 1 and 3, without node 2");
 }
 
 fn a_client_that_agrees_or_goes_away_lets_a_node_end() {
     let mut cluster = Cluster::start(ours());
     // Silence is an objection after this time.
-    let (code, ..) = run(&cluster, 3, CMAPCTL, &["-s", "cfg.shutdown_timeout", "u32", "60000"]);
+    let (code, ..) = run(
+        &cluster,
+        3,
+        CMAPCTL,
+        &["-s", "cfg.shutdown_timeout", "u32", "60000"],
+    );
     assert_eq!(code, Some(0));
     let _agrees = Tracker::start(&cluster, 3, "yes");
     let leaves = Tracker::start(&cluster, 3, "silence");
@@ -85,67 +94,112 @@ fn a_signal_behind_the_shutdown_of_a_client_does_not_cut_the_goodbye_short() {
 fn silence_is_an_objection_after_the_time_that_the_map_has() {
     let mut cluster = Cluster::start(ours());
     let silent = Tracker::start(&cluster, 1, "silence");
-    let (code, ..) = run(&cluster, 1, CMAPCTL, &["-s", "cfg.shutdown_timeout", "u32", "200"]);
+    let (code, ..) = run(
+        &cluster,
+        1,
+        CMAPCTL,
+        &["-s", "cfg.shutdown_timeout", "u32", "200"],
+    );
     assert_eq!(code, Some(0));
     let (_, _, errors) = cfgtool(&cluster, 1, &["-H"]);
     assert_eq!(errors, "Could not shutdown (error = 10)\n");
     assert_eq!(silent.line(), "asked 0");
     assert!(cluster.node_mut(1).daemon().is_running());
-    cluster.node(1).wait_log("shutdown: decided stops=false objections=1");
+    cluster
+        .node(1)
+        .wait_log("shutdown: decided stops=false objections=1");
 }
 
 fn one_bad_file_is_named_on_every_node_and_changes_none() {
     let cluster = Cluster::start(ours());
     for number in 1..=3 {
-        cluster.node(number).edit_config(|text| text.replace("token = 1000", "token = 1500"));
+        cluster
+            .node(number)
+            .edit_config(|text| text.replace("token = 1000", "token = 1500"));
     }
-    cluster.node(2).edit_config(|text| text.replace("token = 1500", "tokn = 1500"));
+    cluster
+        .node(2)
+        .edit_config(|text| text.replace("token = 1500", "tokn = 1500"));
     for asker in [1, 2] {
         let (code, _, errors) = cfgtool(&cluster, asker, &["-R"]);
-        assert_eq!(errors, "Could not reload configuration. Error CS_ERR_INVALID_PARAM\n");
+        assert_eq!(
+            errors,
+            "Could not reload configuration. Error CS_ERR_INVALID_PARAM\n"
+        );
         assert_ne!(code, Some(0));
         for number in 1..=3 {
-            cluster.node(number).wait_log("unknown key `tokn`; did you mean `token`?");
-            cluster.node(number).wait_log("nothing has changed on any node");
+            cluster
+                .node(number)
+                .wait_log("unknown key `tokn`; did you mean `token`?");
+            cluster
+                .node(number)
+                .wait_log("nothing has changed on any node");
         }
     }
-    let line = format!("{}:6:1: unknown key `tokn`", cluster.node(2).config().display());
+    let line = format!(
+        "{}:6:1: unknown key `tokn`",
+        cluster.node(2).config().display()
+    );
     cluster.node(1).wait_log(&line);
     // The errors are also in cmap on every node.
     for number in 1..=3 {
         // The log lines may be those of the first reload, while this node still works on the second one.
         let keys = || run(&cluster, number, CMAPCTL, &["config."]).1;
-        let said = eventually(HANG, || Some(keys()).filter(|said| !said.contains("in_progress (u8) = 1")));
+        let said = eventually(HANG, || {
+            Some(keys()).filter(|said| !said.contains("in_progress (u8) = 1"))
+        });
         let said = said.unwrap_or_else(keys);
         let mut lines: Vec<&str> = said.lines().collect();
         lines.sort_unstable();
-        let [error, message, reloading, status, totem_reloading] = lines[..] else { panic!("{said}") };
-        assert!(error.starts_with(&format!("config.reload_error.2 (str) = {line}")), "{error}");
+        let [error, message, reloading, status, totem_reloading] = lines[..] else {
+            panic!("{said}")
+        };
         assert!(
-            message.starts_with(&format!("config.reload_error_message (str) = node 2: {line}")),
+            error.starts_with(&format!("config.reload_error.2 (str) = {line}")),
+            "{error}"
+        );
+        assert!(
+            message.starts_with(&format!(
+                "config.reload_error_message (str) = node 2: {line}"
+            )),
             "{message}"
         );
         assert_eq!(reloading, "config.reload_in_progress (u8) = 0");
         assert_eq!(status, "config.reload_status (i32) = 7");
-        assert_eq!(totem_reloading, "config.totemconfig_reload_in_progress (u8) = 0");
+        assert_eq!(
+            totem_reloading,
+            "config.totemconfig_reload_in_progress (u8) = 0"
+        );
     }
     for number in 1..=3 {
-        assert!(!cluster.node(number).log().contains("totem.token changes"), "node {number}");
+        assert!(
+            !cluster.node(number).log().contains("totem.token changes"),
+            "node {number}"
+        );
     }
 }
 
 fn a_good_file_on_every_node_is_applied_on_every_node() {
     let cluster = Cluster::start(ours());
     for number in 1..=3 {
-        cluster.node(number).edit_config(|text| text.replace("token = 1000", "token = 1500"));
+        cluster
+            .node(number)
+            .edit_config(|text| text.replace("token = 1000", "token = 1500"));
     }
     let (code, _, errors) = cfgtool(&cluster, 3, &["-R"]);
     assert_eq!((code, errors.as_str()), (Some(0), ""));
     for number in 1..=3 {
-        cluster.node(number).wait_log("changed: totem.token changes from 1000 ms to 1500 ms");
+        cluster
+            .node(number)
+            .wait_log("changed: totem.token changes from 1000 ms to 1500 ms");
     }
     for number in 1..=3 {
-        let (_, said, _) = run(&cluster, number, CMAPCTL, &["-g", "runtime.config.totem.token"]);
+        let (_, said, _) = run(
+            &cluster,
+            number,
+            CMAPCTL,
+            &["-g", "runtime.config.totem.token"],
+        );
         assert_eq!(said, "runtime.config.totem.token (u32) = 1500\n");
         let (_, said, _) = run(&cluster, number, CMAPCTL, &["-g", "config.reload_status"]);
         assert_eq!(said, "config.reload_status (i32) = 1\n");
@@ -159,7 +213,10 @@ fn a_good_file_on_every_node_is_applied_on_every_node() {
             .edit_config(|text| text.replace("cluster_name = \"test\"", "cluster_name = \"b\""));
     }
     let (_, _, errors) = cfgtool(&cluster, 1, &["-R"]);
-    assert_eq!(errors, "Could not reload configuration. Error CS_ERR_INVALID_PARAM\n");
+    assert_eq!(
+        errors,
+        "Could not reload configuration. Error CS_ERR_INVALID_PARAM\n"
+    );
     cluster.node(2).wait_log(
         "totem.cluster_name changes from test to b, but a reload cannot change it: change it on all nodes",
     );
@@ -169,7 +226,10 @@ fn a_new_cluster_key_reaches_all_nodes_and_is_there_after_a_restart() {
     let mut cluster = Cluster::start(ours());
     let ctl = |cluster: &Cluster, number: NodeNumber, arguments: &[&str]| {
         let output = cluster.run_on(number, sandbox::program("corosyncctl"), arguments);
-        (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
+        (
+            output.status.code(),
+            String::from_utf8_lossy(&output.stdout).into_owned(),
+        )
     };
     let key_of = |cluster: &Cluster, number: NodeNumber| {
         fs::read(cluster.node(number).directory().join("authkey")).expect("read a key file")
@@ -180,19 +240,32 @@ fn a_new_cluster_key_reaches_all_nodes_and_is_there_after_a_restart() {
             let absent = said.matches("not in the ring").count();
             (said.starts_with("Key in use") && absent == 3 - members).then_some(())
         };
-        assert!(eventually(HANG, all_are_there).is_some(), "{members} nodes in the ring");
+        assert!(
+            eventually(HANG, all_are_there).is_some(),
+            "{members} nodes in the ring"
+        );
     };
     let old = key_of(&cluster, 1);
     let (code, said) = ctl(&cluster, 2, &["key", "rotate"]);
-    assert_eq!((code, said.as_str()), (Some(0), "all nodes of the ring use the new cluster key\n"));
-    (1..=3).for_each(|number| cluster.node(number).wait_log("wrote the new cluster key to the key file"));
+    assert_eq!(
+        (code, said.as_str()),
+        (Some(0), "all nodes of the ring use the new cluster key\n")
+    );
+    (1..=3).for_each(|number| {
+        cluster
+            .node(number)
+            .wait_log("wrote the new cluster key to the key file")
+    });
     let new = key_of(&cluster, 1);
     assert_ne!(new, old);
     assert!((2..=3).all(|number| key_of(&cluster, number) == new));
     let (code, said) = ctl(&cluster, 3, &["key", "status"]);
     assert_eq!(code, Some(0), "{said}");
-    let fingerprint =
-        said.lines().next().and_then(|line| line.strip_prefix("Key in use: ")).expect("a fingerprint");
+    let fingerprint = said
+        .lines()
+        .next()
+        .and_then(|line| line.strip_prefix("Key in use: "))
+        .expect("a fingerprint");
     assert_eq!(said.matches(fingerprint).count(), 4, "{said}");
     assert!((1..=3).all(|number| !cluster.node(number).log().contains("datagram dropped")));
 
@@ -214,7 +287,9 @@ fn a_new_cluster_key_reaches_all_nodes_and_is_there_after_a_restart() {
     cluster.node(3).wait_log("unknown cluster key");
     cluster.node(1).wait_log("uses the former cluster key");
     let changed = || Some(key_of(&cluster, 1)).filter(|key| *key != new);
-    cluster.node(3).set_key(&eventually(HANG, changed).expect("node 1 writes the key"));
+    cluster
+        .node(3)
+        .set_key(&eventually(HANG, changed).expect("node 1 writes the key"));
     assert_eq!(ctl(&cluster, 3, &["reload"]).0, Some(0));
     present(&cluster, 3);
 }
@@ -223,28 +298,47 @@ fn a_key_that_needs_a_restart_holds_up_no_reload() {
     let mut cluster = Cluster::start(ours());
     let reload = |cluster: &Cluster, from: &str, to: &str| {
         for number in 1..=3 {
-            cluster.node(number).edit_config(|text| text.replace(from, to));
+            cluster
+                .node(number)
+                .edit_config(|text| text.replace(from, to));
         }
         let (code, _, errors) = cfgtool(cluster, 1, &["-R"]);
         assert_eq!((code, errors.as_str()), (Some(0), ""));
     };
     let value = |cluster: &Cluster, number: NodeNumber, key: &str| {
         let (_, said, _) = run(cluster, number, CMAPCTL, &["-g", key]);
-        said.trim().rsplit_once(" = ").map(|(_, value)| value.to_owned())
+        said.trim()
+            .rsplit_once(" = ")
+            .map(|(_, value)| value.to_owned())
     };
     let (needed, window) = ("config.restart_needed", "runtime.config.totem.window_size");
 
     reload(&cluster, "token = 1000", "token = 1500\nwindow_size = 300");
     for number in 1..=3 {
-        cluster.node(number).wait_log("changed: totem.token changes from 1000 ms to 1500 ms");
-        cluster.node(number).wait_log("totem.window_size changes from 512 to 300 when this node restarts");
-        assert_eq!(value(&cluster, number, needed).as_deref(), Some("totem.window_size"));
+        cluster
+            .node(number)
+            .wait_log("changed: totem.token changes from 1000 ms to 1500 ms");
+        cluster
+            .node(number)
+            .wait_log("totem.window_size changes from 512 to 300 when this node restarts");
+        assert_eq!(
+            value(&cluster, number, needed).as_deref(),
+            Some("totem.window_size")
+        );
         assert_eq!(value(&cluster, number, window).as_deref(), Some("512"));
-        assert_eq!(value(&cluster, number, "totem.window_size").as_deref(), Some("300"));
+        assert_eq!(
+            value(&cluster, number, "totem.window_size").as_deref(),
+            Some("300")
+        );
     }
-    let status = cluster.run_on(2, sandbox::program("corosyncctl"), ["status"]).stdout;
+    let status = cluster
+        .run_on(2, sandbox::program("corosyncctl"), ["status"])
+        .stdout;
     let status = String::from_utf8_lossy(&status);
-    assert!(status.contains(" needed on this node for totem.window_size\n"), "{status}");
+    assert!(
+        status.contains(" needed on this node for totem.window_size\n"),
+        "{status}"
+    );
 
     // A node that has the new value and nodes that wait for it agree on the next reload.
     let joins = |cluster: &Cluster| value(cluster, 1, "runtime.members.3.join_count");
@@ -253,24 +347,40 @@ fn a_key_that_needs_a_restart_holds_up_no_reload() {
     assert_eq!(cluster.node_mut(3).wait_end(), Ended::Exit(0));
     cluster.start_node(3);
     cluster.node_mut(3).wait_ready();
-    assert!(eventually(HANG, || (joins(&cluster) != before).then_some(())).is_some(), "node 3 is away");
+    assert!(
+        eventually(HANG, || (joins(&cluster) != before).then_some(())).is_some(),
+        "node 3 is away"
+    );
     reload(&cluster, "token = 1500", "token = 1600");
     for number in 1..=3 {
-        cluster.node(number).wait_log("changed: totem.token changes from 1500 ms to 1600 ms");
-        let told = cluster.node(number).log().matches("totem.window_size changes").count();
+        cluster
+            .node(number)
+            .wait_log("changed: totem.token changes from 1500 ms to 1600 ms");
+        let told = cluster
+            .node(number)
+            .log()
+            .matches("totem.window_size changes")
+            .count();
         assert_eq!(told, 1, "node {number} says it once");
     }
     assert_eq!(value(&cluster, 3, needed), None);
     assert_eq!(value(&cluster, 3, window).as_deref(), Some("300"));
-    assert_eq!(value(&cluster, 1, needed).as_deref(), Some("totem.window_size"));
+    assert_eq!(
+        value(&cluster, 1, needed).as_deref(),
+        Some("totem.window_size")
+    );
 }
 
 fn the_log_goes_to_another_place_after_a_reload() {
     let cluster = Cluster::start(ours());
     for number in 1..=3 {
         let file = cluster.node(number).directory().join("new.log");
-        let lines = format!("to_stderr = false\nto_logfile = true\nlogfile = {file:?}\ntimestamp = \"off\"");
-        cluster.node(number).edit_config(|text| text.replace("to_stderr = true", &lines));
+        let lines = format!(
+            "to_stderr = false\nto_logfile = true\nlogfile = {file:?}\ntimestamp = \"off\""
+        );
+        cluster
+            .node(number)
+            .edit_config(|text| text.replace("to_stderr = true", &lines));
     }
     assert_eq!(cfgtool(&cluster, 1, &["-R"]).0, Some(0));
     for number in 1..=3 {
@@ -278,19 +388,32 @@ fn the_log_goes_to_another_place_after_a_reload() {
         let written = eventually(HANG, || {
             assert_eq!(cfgtool(&cluster, number, &["-L"]).0, Some(0));
             let text = fs::read_to_string(cluster.node(number).directory().join("new.log")).ok()?;
-            text.lines().any(|line| line == " INFO driver: reopening the log").then_some(())
+            text.lines()
+                .any(|line| line == " INFO driver: reopening the log")
+                .then_some(())
         });
-        assert!(written.is_some(), "node {number}:\n{}", cluster.node(number).log());
+        assert!(
+            written.is_some(),
+            "node {number}:\n{}",
+            cluster.node(number).log()
+        );
     }
 }
 
 fn a_file_that_only_one_node_has_is_refused() {
     let cluster = Cluster::start(ours());
-    cluster.node(3).edit_config(|text| text.replace("token = 1000", "token = 1500"));
+    cluster
+        .node(3)
+        .edit_config(|text| text.replace("token = 1000", "token = 1500"));
     let (_, _, errors) = cfgtool(&cluster, 3, &["-R"]);
-    assert_eq!(errors, "Could not reload configuration. Error CS_ERR_INVALID_PARAM\n");
+    assert_eq!(
+        errors,
+        "Could not reload configuration. Error CS_ERR_INVALID_PARAM\n"
+    );
     for number in 1..=3 {
-        cluster.node(number).wait_log("totem.token is 1500 ms, but 1000 ms in the file of node 1");
+        cluster
+            .node(number)
+            .wait_log("totem.token is 1500 ms, but 1000 ms in the file of node 1");
     }
 }
 
@@ -301,7 +424,9 @@ fn a_node_joins_after_a_reload_and_without_a_restart_of_the_others() {
             let mut before = String::new();
             cluster.node(number).edit_config(|text| {
                 before.clone_from(&text);
-                let third = text.find("\n[[nodelist.node]]\nnodeid = 3").expect("there are three nodes");
+                let third = text
+                    .find("\n[[nodelist.node]]\nnodeid = 3")
+                    .expect("there are three nodes");
                 text[..third].to_owned()
             });
             before
@@ -318,18 +443,24 @@ fn a_node_joins_after_a_reload_and_without_a_restart_of_the_others() {
     assert_eq!((code, errors.as_str()), (Some(0), ""));
     cluster.start_node(3);
     for number in 1..=3 {
-        cluster.node(number).wait_log("new ring of nodes 1, 2 and 3");
+        cluster
+            .node(number)
+            .wait_log("new ring of nodes 1, 2 and 3");
     }
 }
 
 fn a_signal_reloads_too() {
     let mut cluster = Cluster::start(ours());
     for number in 1..=3 {
-        cluster.node(number).edit_config(|text| text.replace("token = 1000", "token = 1500"));
+        cluster
+            .node(number)
+            .edit_config(|text| text.replace("token = 1000", "token = 1500"));
     }
     cluster.node_mut(2).daemon().signal(Signal::HUP);
     for number in 1..=3 {
-        cluster.node(number).wait_log("changed: totem.token changes from 1000 ms to 1500 ms");
+        cluster
+            .node(number)
+            .wait_log("changed: totem.token changes from 1000 ms to 1500 ms");
     }
 }
 
@@ -343,14 +474,19 @@ fn the_log_is_opened_anew() {
 fn a_killed_node_names_the_node_that_killed_it() {
     let mut cluster = Cluster::start(ours());
     let (code, _, errors) = cfgtool(&cluster, 2, &["-k", "9"]);
-    assert_eq!((code, errors.as_str()), (Some(1), "Could not kill node (error = CS_ERR_NOT_EXIST)\n"));
+    assert_eq!(
+        (code, errors.as_str()),
+        (Some(1), "Could not kill node (error = CS_ERR_NOT_EXIST)\n")
+    );
     let (code, _, errors) = cfgtool(&cluster, 2, &["-k", "3"]);
     assert_eq!((code, errors.as_str()), (Some(0), ""));
     assert_eq!(cluster.node_mut(3).wait_end(), Ended::Exit(31));
     cluster.node(3).wait_log("Killed by node 2 : ");
     for number in [1, 2] {
         cluster.node(number).wait_log("node is killed node=3 by=2");
-        cluster.node(number).wait_log("new ring of nodes 1 and 2, without node 3");
+        cluster
+            .node(number)
+            .wait_log("new ring of nodes 1 and 2, without node 3");
     }
 }
 
@@ -364,7 +500,10 @@ impl Tracker {
     /// Starts the client on a node. It always gives this answer.
     fn start(cluster: &Cluster, number: NodeNumber, answer: &str) -> Self {
         let mut command = cluster.command(number, tracker_program());
-        command.arg(answer).stdin(Stdio::null()).stdout(Stdio::piped());
+        command
+            .arg(answer)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped());
         let mut process = Process::start(&mut command, &sandbox::root().join("tracker.log"));
         let output = process.stdout().expect("stdout is a pipe");
         let (said, lines) = channel();
@@ -375,14 +514,19 @@ impl Tracker {
                 }
             }
         });
-        let this = Self { lines, _process: process };
+        let this = Self {
+            lines,
+            _process: process,
+        };
         assert_eq!(this.line(), "tracking");
         this
     }
 
     /// The next line of the client's output.
     fn line(&self) -> String {
-        self.lines.recv_timeout(HANG).expect("the tracking program says something")
+        self.lines
+            .recv_timeout(HANG)
+            .expect("the tracking program says something")
     }
 }
 
@@ -393,9 +537,18 @@ fn tracker_program() -> &'static PathBuf {
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/c/cfg_track.c");
         let program = sandbox::root().join("cfg_track");
         let mut compiler = Command::new("gcc");
-        compiler.args(["-std=gnu11", "-O2", "-Wall", "-Wextra", "-Werror", "-o"]).arg(&program);
-        let output = compiler.args([source, "-lcfg"]).output().expect("a compiler");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        compiler
+            .args(["-std=gnu11", "-O2", "-Wall", "-Wextra", "-Werror", "-o"])
+            .arg(&program);
+        let output = compiler
+            .args([source, "-lcfg"])
+            .output()
+            .expect("a compiler");
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         program
     })
 }
@@ -405,11 +558,18 @@ const CFGTOOL: &str = "/usr/sbin/corosync-cfgtool";
 const CMAPCTL: &str = "/usr/sbin/corosync-cmapctl";
 
 fn ours() -> Spec {
-    Spec { flavour: Flavour::Ours, ..Spec::default() }
+    Spec {
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    }
 }
 
 /// Runs Debian's corosync-cfgtool on a node.
-fn cfgtool(cluster: &Cluster, number: NodeNumber, arguments: &[&str]) -> (Option<i32>, String, String) {
+fn cfgtool(
+    cluster: &Cluster,
+    number: NodeNumber,
+    arguments: &[&str],
+) -> (Option<i32>, String, String) {
     run(cluster, number, CFGTOOL, arguments)
 }
 
@@ -420,7 +580,11 @@ fn run(
     program: &str,
     arguments: &[&str],
 ) -> (Option<i32>, String, String) {
-    let Output { status, stdout, stderr } = cluster.run_on(number, program, arguments);
+    let Output {
+        status,
+        stdout,
+        stderr,
+    } = cluster.run_on(number, program, arguments);
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
     (status.code(), text(stdout), text(stderr))
 }

@@ -75,7 +75,9 @@ fn the_dead_one_of_two_nodes_with_a_device_is_removed_only_by_force() {
     let answer = story.run(1, "corosyncctl node remove node2");
     story.expect([Ring::quorate(&[1]).votes(2, 3).waits(false)]);
     answer.refused("force");
-    story.run(1, "corosyncctl node remove node2 --force").succeeded();
+    story
+        .run(1, "corosyncctl node remove node2 --force")
+        .succeeded();
     story.expect_whole(&[1]);
 }
 
@@ -116,8 +118,12 @@ fn a_forced_removal_gives_the_last_of_three_nodes_quorum() {
     let mut story = Story::begin(3, &listing(THREE));
     story.kill(&[2, 3]);
     story.expect([Ring::inquorate(&[1])]);
-    story.run(1, "corosyncctl node remove node2").refused("--force");
-    story.run(1, "corosyncctl node remove node2 --force").succeeded();
+    story
+        .run(1, "corosyncctl node remove node2")
+        .refused("--force");
+    story
+        .run(1, "corosyncctl node remove node2 --force")
+        .succeeded();
     story.expect([Ring::quorate(&[1])]);
     story.run(1, "corosyncctl node remove node3").succeeded();
     story.expect_whole(&[1]);
@@ -127,8 +133,12 @@ fn a_forced_removal_gives_the_last_of_two_nodes_quorum() {
     let mut story = Story::begin(2, &listing(&[1, 2]));
     story.stop(&[2]);
     story.expect([Ring::inquorate(&[1])]);
-    story.run(1, "corosyncctl node remove node2").refused("--force");
-    story.run(1, "corosyncctl node remove node2 --force").succeeded();
+    story
+        .run(1, "corosyncctl node remove node2")
+        .refused("--force");
+    story
+        .run(1, "corosyncctl node remove node2 --force")
+        .succeeded();
     story.expect_whole(&[1]);
     story.restart(&[1]);
     story.expect_whole(&[1]);
@@ -151,11 +161,17 @@ fn a_reload_that_waits_says_for_what_and_can_be_taken_back() {
     // Nodes 1 and 2 would have two of five votes.
     let heavy = listing(THREE).votes(3, 3);
     let answer = story.reload(&[1, 2], &heavy);
-    let waiting = story.expect([Ring::quorate(&[1, 2]).votes(2, 3).waits(true)]).waiting;
+    let waiting = story
+        .expect([Ring::quorate(&[1, 2]).votes(2, 3).waits(true)])
+        .waiting;
     answer.names(&waiting);
     for node in [1, 2] {
         story.cluster.node(node).wait_log(&waiting);
-        for line in ["corosyncctl status", "corosyncctl quorum explain", "corosyncctl doctor"] {
+        for line in [
+            "corosyncctl status",
+            "corosyncctl quorum explain",
+            "corosyncctl doctor",
+        ] {
             story.run(node, line).names(&waiting);
         }
     }
@@ -171,7 +187,9 @@ fn a_reload_that_waits_says_for_what_and_can_be_taken_back() {
 
 fn expected_votes_that_cannot_be_reached_are_refused() {
     let mut story = Story::begin(3, &listing(THREE));
-    story.run(1, "corosyncctl config set quorum.expected_votes 7").refused("expected_votes");
+    story
+        .run(1, "corosyncctl config set quorum.expected_votes 7")
+        .refused("expected_votes");
     story.run(1, "corosync-quorumtool -e 7").refused("expected");
     story.expect_whole(THREE);
 }
@@ -199,7 +217,9 @@ fn a_removal_that_full_disks_have_not_stored_makes_no_second_quorum() {
 
 /// A reload removes nodes 1 and 2, which keep running. Nodes 4 and 5 restart, and do not reach the others.
 fn remove_two_and_restart_two(story: &mut Story) {
-    story.reload(&[3, 4, 5, 1, 2], &listing(&[3, 4, 5])).succeeded();
+    story
+        .reload(&[3, 4, 5, 1, 2], &listing(&[3, 4, 5]))
+        .succeeded();
     story.expect([Ring::of(FIVE)]);
     story.stop(&[4, 5]);
     story.cut(THREE, &[4, 5]);
@@ -210,15 +230,31 @@ fn a_removal_that_a_power_cut_interrupts_can_be_finished() {
     let mut story = Story::begin(4, &listing(&[1, 2, 3, 4]));
     story.stop(&[4]);
     story.expect([Ring::quorate(THREE)]);
-    let mut tool = story.command(1, "corosyncctl node remove node4").spawn().expect("run a tool");
-    story.cluster.node(1).wait_log("wrote the new configuration file");
+    let mut tool = story
+        .command(1, "corosyncctl node remove node4")
+        .spawn()
+        .expect("run a tool");
+    story
+        .cluster
+        .node(1)
+        .wait_log("wrote the new configuration file");
     story.kill(&[3, 2, 1]);
     tool.wait().expect("the tool ends");
     story.start(THREE);
     story.expect_whole(THREE);
-    let is_everywhere = || THREE.iter().all(|&node| !story.file(node).contains("node4")).then_some(());
-    assert!(eventually(HANG, is_everywhere).is_some(), "a file still lists node 4");
-    story.run(2, "corosyncctl config set totem.join 60").succeeded();
+    let is_everywhere = || {
+        THREE
+            .iter()
+            .all(|&node| !story.file(node).contains("node4"))
+            .then_some(())
+    };
+    assert!(
+        eventually(HANG, is_everywhere).is_some(),
+        "a file still lists node 4"
+    );
+    story
+        .run(2, "corosyncctl config set totem.join 60")
+        .succeeded();
 }
 
 fn a_shorter_list_does_not_count_just_because_nodes_restart_with_it() {
@@ -260,7 +296,10 @@ fn a_node_that_could_win_with_the_device_is_not_replaced_behind_its_back() {
     story.start(&[3]);
     story.start_device(&[3]);
     story.expect([Ring::quorate(&[1, 3])]);
-    let answers = [story.run(1, "corosyncctl node remove node2"), story.edit(1, &listing(&[1, 3]))];
+    let answers = [
+        story.run(1, "corosyncctl node remove node2"),
+        story.edit(1, &listing(&[1, 3])),
+    ];
     story.expect([Ring::quorate(&[1, 3])]);
 
     story.stop_device(&[1, 3]);
@@ -324,14 +363,19 @@ fn a_device_that_a_minority_adds_gives_it_no_quorum() {
 fn tie_breakers_that_two_halves_choose_give_neither_quorum() {
     let four = listing(&[1, 2, 3, 4]);
     let breaker = |node: &str| {
-        four.clone().quorum("auto_tie_breaker = true").quorum(&format!("auto_tie_breaker_node = \"{node}\""))
+        four.clone()
+            .quorum("auto_tie_breaker = true")
+            .quorum(&format!("auto_tie_breaker_node = \"{node}\""))
     };
     let mut story = Story::begin(4, &four);
     story.cut(&[1, 2], &[3, 4]);
     story.expect([Ring::inquorate(&[1, 2]), Ring::inquorate(&[3, 4])]);
     let _ = story.reload(&[1, 2], &breaker("lowest"));
     let _ = story.reload(&[3, 4], &breaker("highest"));
-    story.expect([Ring::inquorate(&[1, 2]).waits(true), Ring::inquorate(&[3, 4]).waits(true)]);
+    story.expect([
+        Ring::inquorate(&[1, 2]).waits(true),
+        Ring::inquorate(&[3, 4]).waits(true),
+    ]);
     story.heal();
     story.expect([Ring::quorate(&[1, 2, 3, 4]).votes(4, 4)]);
     story.reload(&[1, 2, 3, 4], &breaker("highest")).succeeded();
@@ -366,7 +410,10 @@ fn a_node_that_was_replaced_at_another_address_stays_out() {
     story.start(&[4]);
     story.expect_whole(&[1, 2, 4]);
     story.start(&[3]);
-    story.cluster.node(3).wait_log("another live node uses this node id");
+    story
+        .cluster
+        .node(3)
+        .wait_log("another live node uses this node id");
     assert_eq!(story.cluster.node_mut(3).wait_end(), Ended::Exit(30));
     story.expect_whole(&[1, 2, 4]);
 }
@@ -460,7 +507,9 @@ fn one_of_two_nodes_gets_its_vote_back_after_losing_its_state() {
 }
 
 fn the_last_men_standing_stay_the_only_quorum_when_another_node_loses_its_state() {
-    let file = listing(FIVE).quorum("last_man_standing = true").quorum("last_man_standing_window = 500");
+    let file = listing(FIVE)
+        .quorum("last_man_standing = true")
+        .quorum("last_man_standing_window = 500");
     let mut story = Story::begin(5, &file);
     story.stop(&[4, 5]);
     story.expect([Ring::quorate(THREE).votes(3, 3)]);
@@ -516,7 +565,11 @@ fn a_join_behind_a_firewall_fails_and_costs_no_quorum() {
     let answer = join_as_a_service(&mut story, 2);
     story.expect([Ring::quorate(&[1]), Ring::inquorate(&[2])]);
     let text = answer.failed();
-    for part in ["firewall", &format!("UDP port {PORT}"), "corosyncctl node remove 2`"] {
+    for part in [
+        "firewall",
+        &format!("UDP port {PORT}"),
+        "corosyncctl node remove 2`",
+    ] {
         assert!(text.contains(part), "{text}");
     }
     story.stop(&[2]);
@@ -528,7 +581,9 @@ fn a_join_behind_a_firewall_fails_and_costs_no_quorum() {
 fn a_join_ends_when_the_machine_has_its_vote() {
     let mut story = Story::begin(2, &listing(&[1]));
     join_as_a_service(&mut story, 2).succeeded();
-    story.run(2, "corosyncctl status").names("2 present, 2 expected");
+    story
+        .run(2, "corosyncctl status")
+        .names("2 present, 2 expected");
     story.expect_whole(&[1, 2]);
     assert!(!story.cluster.node(1).log().contains("event=quorum_lost"));
 }
@@ -536,16 +591,29 @@ fn a_join_ends_when_the_machine_has_its_vote() {
 /// Invites a machine on node 1, and runs `corosync join` there as under systemd, whose part this function plays.
 fn join_as_a_service(story: &mut Story, machine: u8) -> Answer {
     let directory = story.cluster.node(machine).directory().to_owned();
-    sandbox::run(Command::new("mount").arg("--bind").arg(&directory).arg("/etc/corosync"));
+    sandbox::run(
+        Command::new("mount")
+            .arg("--bind")
+            .arg(&directory)
+            .arg("/etc/corosync"),
+    );
     fs::create_dir_all("/run/systemd/system").expect("make a directory");
     // `systemctl restart corosync` creates files with the names of its arguments.
     symlink("/usr/bin/touch", directory.join("systemctl")).expect("make a link");
     let mut command = story.command(machine, "corosync join");
     command.stdin(story.invite(1, &format!("node{machine}")));
     let path = format!("{}:/usr/bin", directory.display());
-    let tool = command.env("PATH", path).current_dir(&directory).spawn().expect("run a tool");
+    let tool = command
+        .env("PATH", path)
+        .current_dir(&directory)
+        .spawn()
+        .expect("run a tool");
     let is_asked = eventually(HANG, || directory.join("restart").exists().then_some(()));
-    assert!(is_asked.is_some(), "the service is not started: {:?}", tool.wait_with_output());
+    assert!(
+        is_asked.is_some(),
+        "the service is not started: {:?}",
+        tool.wait_with_output()
+    );
     story.start(&[machine]);
     Answer::of(tool)
 }
@@ -556,7 +624,11 @@ fn a_rolling_restart_waits_for_the_vote_of_the_device() {
     let assert_kept_quorum = |mut watch: Watch| {
         assert!(watch.info().quorate);
         let is_loss = |event: &Watched| matches!(event, Watched::Quorum { quorate: false, .. });
-        assert!(!watch.history().iter().any(is_loss), "{:#?}", watch.history());
+        assert!(
+            !watch.history().iter().any(is_loss),
+            "{:#?}",
+            watch.history()
+        );
     };
     let mut story = Story::begin(2, &listing(&[1, 2]).device(1));
     let _qnetd = Qnetd::start(&story.cluster);
@@ -564,13 +636,18 @@ fn a_rolling_restart_waits_for_the_vote_of_the_device() {
     story.expect([Ring::quorate(&[1, 2]).votes(3, 3)]);
 
     let watch = story.cluster.watch(1, 1, false);
-    let tool = story.command(1, "corosyncctl restart --rolling").spawn().expect("run a tool");
+    let tool = story
+        .command(1, "corosyncctl restart --rolling")
+        .spawn()
+        .expect("run a tool");
     assert_eq!(story.cluster.node_mut(2).wait_end(), RESTART);
     drop(second);
     story.start(&[2]);
     // The device of node 2 is slow to start. The daemons would refuse a second command, too.
     story.expect([Ring::quorate(&[1, 2])]);
-    story.run(1, "corosyncctl restart node1").refused("the quorum device does not vote for node 2");
+    story
+        .run(1, "corosyncctl restart node1")
+        .refused("the quorum device does not vote for node 2");
     assert_kept_quorum(watch);
 
     let watch = story.cluster.watch(2, 1, false);
@@ -581,6 +658,8 @@ fn a_rolling_restart_waits_for_the_vote_of_the_device() {
     story.expect([Ring::quorate(&[1, 2])]);
     let _first = Qdevice::start(&story.cluster, 1);
     Answer::of(tool).names("2 of 2 nodes have restarted");
-    story.run(1, "corosyncctl status").names("3 present, 3 expected");
+    story
+        .run(1, "corosyncctl status")
+        .names("3 present, 3 expected");
     assert_kept_quorum(watch);
 }

@@ -41,7 +41,11 @@ fn alone<T: Send>(act: impl FnOnce() -> T + Send) -> T {
 
 /// Always our daemon, because Debian's corosync has no evs service.
 fn cluster() -> Cluster {
-    Cluster::start(Spec { flavour: Flavour::Ours, nodes: 1, ..Spec::default() })
+    Cluster::start(Spec {
+        flavour: Flavour::Ours,
+        nodes: 1,
+        ..Spec::default()
+    })
 }
 
 fn group() -> GroupName {
@@ -56,19 +60,29 @@ fn joined() -> Client {
 }
 
 async fn task_joined() -> (AsyncClient, Events) {
-    let (client, mut events) =
-        Backoff::within(HANG).run_async(|| AsyncClient::connect(None)).await.expect("connected");
+    let (client, mut events) = Backoff::within(HANG)
+        .run_async(|| AsyncClient::connect(None))
+        .await
+        .expect("connected");
     client.join(group()).await.expect("joined");
-    assert!(matches!(task_event(&mut events).await, Event::ConfigurationChange { .. }));
+    assert!(matches!(
+        task_event(&mut events).await,
+        Event::ConfigurationChange { .. }
+    ));
     (client, events)
 }
 
 fn event(client: &Client) -> Event {
-    client.dispatch(Some(HANG)).expect("alive").expect("in time")
+    client
+        .dispatch(Some(HANG))
+        .expect("alive")
+        .expect("in time")
 }
 
 async fn task_event(events: &mut Events) -> Event {
-    let next = tokio::time::timeout(HANG, events.next()).await.expect("in time");
+    let next = tokio::time::timeout(HANG, events.next())
+        .await
+        .expect("in time");
     next.expect("not over").expect("alive")
 }
 
@@ -80,7 +94,9 @@ fn message(event: Event) -> Vec<u8> {
 }
 
 fn run(act: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
     runtime.expect("a runtime").block_on(act);
 }
 
@@ -90,14 +106,28 @@ fn names_and_lists_beyond_the_limits_are_refused() {
         assert!(GroupName::new(&[b'x'; GroupName::BYTES_MAX + 1]).is_none());
         // The service accepts names of this length, which C programs can use.
         let longest = Client::connect(None).expect("connected");
-        longest.join(GroupName::new(&[b'x'; GroupName::BYTES_MAX]).expect("short")).expect("joined");
+        longest
+            .join(GroupName::new(&[b'x'; GroupName::BYTES_MAX]).expect("short"))
+            .expect("joined");
 
         let map = cmap::Client::connect(None).expect("connected");
-        for key in ["", "ab", &"k".repeat(256), &"k".repeat(100_000), "no spaces"] {
+        for key in [
+            "",
+            "ab",
+            &"k".repeat(256),
+            &"k".repeat(100_000),
+            "no spaces",
+        ] {
             let refused = map.set(key, cmap::Value::U8(1));
-            assert!(matches!(refused, Err(Error::Service(CsError::NameTooLong))), "{key}: {refused:?}");
+            assert!(
+                matches!(refused, Err(Error::Service(CsError::NameTooLong))),
+                "{key}: {refused:?}"
+            );
             let found = map.get(key);
-            assert!(matches!(found, Err(Error::Service(CsError::NotExist))), "{key}: {found:?}");
+            assert!(
+                matches!(found, Err(Error::Service(CsError::NotExist))),
+                "{key}: {found:?}"
+            );
         }
 
         let client = evs::Client::connect(None).expect("connected");
@@ -106,19 +136,33 @@ fn names_and_lists_beyond_the_limits_are_refused() {
         let most = evs::CALL_GROUPS_MAX;
         client.join(&[]).expect("nothing to do");
         assert!(too_many(client.join(&groups[..=most])));
-        assert!(too_many(client.multicast_to(&groups[..=most], Guarantee::Safe, &b"x"[..])));
+        assert!(too_many(client.multicast_to(
+            &groups[..=most],
+            Guarantee::Safe,
+            &b"x"[..]
+        )));
         let endless: Vec<evs::Group> = (0..100_000).map(numbered).collect();
         assert!(matches!(client.join(&endless), Err(Error::TooBig { .. })));
-        assert!(matches!(client.leave(&groups[..1]), Err(Error::Service(CsError::NotExist))));
-        let refused = groups.chunks(most).position(|some| too_many(client.join(some)));
+        assert!(matches!(
+            client.leave(&groups[..1]),
+            Err(Error::Service(CsError::NotExist))
+        ));
+        let refused = groups
+            .chunks(most)
+            .position(|some| too_many(client.join(some)));
         assert_eq!(refused, Some(1000 / most), "a thousand, and none more");
         client.leave(&groups[..most]).expect("left");
-        client.multicast(Guarantee::Agreed, &b"x"[..]).expect("as good as before");
+        client
+            .multicast(Guarantee::Agreed, &b"x"[..])
+            .expect("as good as before");
 
         run(async {
             let (client, _events) = evs::AsyncClient::connect(None).await.expect("connected");
             assert!(too_many(client.join(&groups[..=most]).await));
-            client.join(&groups[..most]).await.expect("as good as before");
+            client
+                .join(&groups[..most])
+                .await
+                .expect("as good as before");
         });
     });
 }
@@ -131,22 +175,30 @@ fn numbered(number: u32) -> evs::Group {
 
 fn messages_of_no_bytes_of_the_most_and_of_one_more() {
     let most = ATOMIC_MESSAGE_BYTES_MAX;
-    let pattern = |bytes: usize| -> Vec<u8> { (0..bytes).map(|place| (place % 251) as u8).collect() };
+    let pattern =
+        |bytes: usize| -> Vec<u8> { (0..bytes).map(|place| (place % 251) as u8).collect() };
     alone(|| {
         let client = joined();
         for bytes in [0, 1, most - 1, most, most + 1] {
-            client.multicast(Guarantee::Safe, &pattern(bytes)).expect("sent");
+            client
+                .multicast(Guarantee::Safe, &pattern(bytes))
+                .expect("sent");
             assert!(message(event(&client)) == pattern(bytes), "{bytes} bytes");
         }
         let in_one_piece = client.try_multicast(Guarantee::Safe, &pattern(most + 1));
-        assert!(matches!(in_one_piece, Err(Error::TooBig { max, .. }) if max == most), "{in_one_piece:?}");
+        assert!(
+            matches!(in_one_piece, Err(Error::TooBig { max, .. }) if max == most),
+            "{in_one_piece:?}"
+        );
 
         client.finalize().expect("ended");
 
         let nodes = evs::Client::connect(None).expect("connected");
         nodes.join(&[numbered(1)]).expect("joined");
         for bytes in [0, evs::PAYLOAD_BYTES_MAX] {
-            nodes.multicast(Guarantee::Safe, pattern(bytes)).expect("sent");
+            nodes
+                .multicast(Guarantee::Safe, pattern(bytes))
+                .expect("sent");
             let delivered = loop {
                 match nodes.dispatch(Some(HANG)).expect("alive").expect("in time") {
                     evs::Event::Deliver { message, .. } => break message,
@@ -161,8 +213,14 @@ fn messages_of_no_bytes_of_the_most_and_of_one_more() {
         run(async {
             let (client, mut events) = task_joined().await;
             for bytes in [0, most, most + 1] {
-                client.multicast(Guarantee::Agreed, pattern(bytes)).await.expect("sent");
-                assert!(message(task_event(&mut events).await) == pattern(bytes), "{bytes} bytes");
+                client
+                    .multicast(Guarantee::Agreed, pattern(bytes))
+                    .await
+                    .expect("sent");
+                assert!(
+                    message(task_event(&mut events).await) == pattern(bytes),
+                    "{bytes} bytes"
+                );
             }
         });
     });
@@ -176,16 +234,24 @@ fn large_messages_for_many_clients_are_whole_and_let_queries_pass() {
         let connect = || evs::Client::connect(None).expect("connected");
         let group = numbered(1);
         let programs: Vec<evs::Client> = (0..PROGRAMS).map(|_| connect()).collect();
-        programs.iter().for_each(|program| program.join(&[group]).expect("joined"));
+        programs
+            .iter()
+            .for_each(|program| program.join(&[group]).expect("joined"));
         let (sender, map) = (connect(), cmap::Client::connect(None).expect("connected"));
         let longest = thread::scope(|scope| {
             let reader = scope.spawn(move || {
                 for number in 0..MESSAGES {
                     let message = vec![number; 1_000_000];
-                    sender.multicast_to(&[group], Guarantee::Agreed, message).expect("sent");
+                    sender
+                        .multicast_to(&[group], Guarantee::Agreed, message)
+                        .expect("sent");
                 }
                 let next = |program: &evs::Client| loop {
-                    match program.dispatch(Some(HANG)).expect("alive").expect("in time") {
+                    match program
+                        .dispatch(Some(HANG))
+                        .expect("alive")
+                        .expect("in time")
+                    {
                         evs::Event::Deliver { message, .. } => break message,
                         evs::Event::Configuration(_) => {}
                     }
@@ -213,7 +279,10 @@ fn what_one_clone_has_finalised_is_disconnected_for_all() {
             let clone = client.clone();
             client.finalize().await.expect("ended");
             assert!(matches!(clone.local_get().await, Err(Error::Disconnected)));
-            assert!(matches!(clone.join(group()).await, Err(Error::Disconnected)));
+            assert!(matches!(
+                clone.join(group()).await,
+                Err(Error::Disconnected)
+            ));
             let sent = clone.multicast(Guarantee::Agreed, &b"late"[..]).await;
             assert!(matches!(sent, Err(Error::Disconnected)), "{sent:?}");
             while events.next().await.expect("an end").is_ok() {}
@@ -227,7 +296,9 @@ fn a_client_may_end_its_own_connection_when_it_gets_an_event() {
     alone(|| {
         let client = joined();
         for number in 0..3_u8 {
-            client.multicast(Guarantee::Agreed, &[number]).expect("sent");
+            client
+                .multicast(Guarantee::Agreed, &[number])
+                .expect("sent");
         }
         assert_eq!(message(event(&client)), [0]);
         client.finalize().expect("ended with events unread");
@@ -235,7 +306,10 @@ fn a_client_may_end_its_own_connection_when_it_gets_an_event() {
         run(async {
             let (client, mut events) = task_joined().await;
             for number in 0..3_u8 {
-                client.multicast(Guarantee::Agreed, vec![number]).await.expect("sent");
+                client
+                    .multicast(Guarantee::Agreed, vec![number])
+                    .await
+                    .expect("sent");
             }
             let mut client = Some(client);
             let mut told = 0;
@@ -249,7 +323,10 @@ fn a_client_may_end_its_own_connection_when_it_gets_an_event() {
             // The program does not read its events any more.
             let (client, events) = task_joined().await;
             drop(events);
-            client.multicast(Guarantee::Agreed, &b"unread"[..]).await.expect("sent");
+            client
+                .multicast(Guarantee::Agreed, &b"unread"[..])
+                .await
+                .expect("sent");
             client.finalize().await.expect("ended");
         });
     });
@@ -260,21 +337,38 @@ fn a_child_is_told_that_the_connection_is_its_parents_and_may_have_its_own() {
         let client = joined();
         in_a_child(|| {
             assert!(matches!(client.local_get(), Err(Error::Forked)));
-            assert!(matches!(client.multicast(Guarantee::Agreed, b"x"), Err(Error::Forked)));
-            assert!(matches!(client.try_multicast(Guarantee::Agreed, b"x"), Err(Error::Forked)));
+            assert!(matches!(
+                client.multicast(Guarantee::Agreed, b"x"),
+                Err(Error::Forked)
+            ));
+            assert!(matches!(
+                client.try_multicast(Guarantee::Agreed, b"x"),
+                Err(Error::Forked)
+            ));
             assert!(matches!(client.dispatch(None), Err(Error::Forked)));
             assert_eq!(Error::Forked.code(), CsError::BadHandle);
             let own = Client::connect(None).expect("connected");
             own.join(group()).expect("joined");
-            let Event::ConfigurationChange { members, .. } = event(&own) else { panic!("not joined") };
+            let Event::ConfigurationChange { members, .. } = event(&own) else {
+                panic!("not joined")
+            };
             assert_eq!(members.len(), 2, "parent and child");
-            own.multicast(Guarantee::Safe, b"of the child").expect("sent");
+            own.multicast(Guarantee::Safe, b"of the child")
+                .expect("sent");
             assert_eq!(message(event(&own)), b"of the child");
         });
-        assert!(matches!(event(&client), Event::ConfigurationChange { .. }), "it has joined");
+        assert!(
+            matches!(event(&client), Event::ConfigurationChange { .. }),
+            "it has joined"
+        );
         assert_eq!(message(event(&client)), b"of the child");
-        assert!(matches!(event(&client), Event::ConfigurationChange { .. }), "it has gone");
-        client.multicast(Guarantee::Safe, b"of the parent").expect("sent");
+        assert!(
+            matches!(event(&client), Event::ConfigurationChange { .. }),
+            "it has gone"
+        );
+        client
+            .multicast(Guarantee::Safe, b"of the parent")
+            .expect("sent");
         assert_eq!(message(event(&client)), b"of the parent");
         client.finalize().expect("ended");
 
@@ -282,13 +376,22 @@ fn a_child_is_told_that_the_connection_is_its_parents_and_may_have_its_own() {
             let (client, mut events) = task_joined().await;
             in_a_child(|| {
                 let asked = poll_once(client.local_get());
-                assert!(matches!(asked, Poll::Ready(Err(Error::Forked))), "{asked:?}");
+                assert!(
+                    matches!(asked, Poll::Ready(Err(Error::Forked))),
+                    "{asked:?}"
+                );
                 let sent = poll_once(client.multicast(Guarantee::Agreed, &b"x"[..]));
                 assert!(matches!(sent, Poll::Ready(Err(Error::Forked))), "{sent:?}");
                 let next = poll_once(events.next());
-                assert!(matches!(next, Poll::Ready(Some(Err(Error::Forked)))), "{next:?}");
+                assert!(
+                    matches!(next, Poll::Ready(Some(Err(Error::Forked)))),
+                    "{next:?}"
+                );
             });
-            client.multicast(Guarantee::Safe, &b"of the parent"[..]).await.expect("sent");
+            client
+                .multicast(Guarantee::Safe, &b"of the parent"[..])
+                .await
+                .expect("sent");
             assert_eq!(message(task_event(&mut events).await), b"of the parent");
         });
     });
@@ -305,8 +408,9 @@ fn in_a_child(act: impl FnOnce()) {
         // SAFETY: ends this process, with nothing of the parent's undone.
         unsafe { libc::_exit(i32::from(!went_well)) }
     }
-    let (_, status) =
-        waitpid(Pid::from_raw(pid), WaitOptions::empty()).expect("a child").expect("it has ended");
+    let (_, status) = waitpid(Pid::from_raw(pid), WaitOptions::empty())
+        .expect("a child")
+        .expect("it has ended");
     assert_eq!(status.exit_status(), Some(0), "the child's asserts");
 }
 
@@ -325,7 +429,12 @@ fn signals_do_not_disturb_threads() {
                     assert_eq!(message(event(&client)), bytes);
                     assert_eq!(client.local_get().expect("an answer"), 1);
                 }
-                assert_eq!(client.dispatch(Some(Duration::from_millis(5))).expect("alive"), None);
+                assert_eq!(
+                    client
+                        .dispatch(Some(Duration::from_millis(5)))
+                        .expect("alive"),
+                    None
+                );
                 client.finalize().expect("ended");
             }
         });
@@ -340,7 +449,10 @@ fn signals_do_not_disturb_tasks() {
                     let (client, mut events) = task_joined().await;
                     for number in 0..50_u32 {
                         let bytes = (round * 50 + number).to_le_bytes();
-                        client.multicast(Guarantee::Safe, bytes.to_vec()).await.expect("sent");
+                        client
+                            .multicast(Guarantee::Safe, bytes.to_vec())
+                            .await
+                            .expect("sent");
                         assert_eq!(message(task_event(&mut events).await), bytes);
                     }
                     assert_eq!(client.local_get().await.expect("an answer"), 1);
@@ -362,7 +474,10 @@ fn under_signals(act: impl FnOnce() + Send) {
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = handler as libc::sighandler_t;
-        assert_eq!(libc::sigaction(libc::SIGUSR1, &raw const action, std::ptr::null_mut()), 0);
+        assert_eq!(
+            libc::sigaction(libc::SIGUSR1, &raw const action, std::ptr::null_mut()),
+            0
+        );
     }
     let before = SIGNALS.load(Ordering::Relaxed);
     let is_over = AtomicBool::new(false);
@@ -378,7 +493,9 @@ fn under_signals(act: impl FnOnce() + Send) {
             }
         });
         // SAFETY: this thread.
-        start.send(unsafe { libc::pthread_self() }).expect("the disturber waits");
+        start
+            .send(unsafe { libc::pthread_self() })
+            .expect("the disturber waits");
         let outcome = catch_unwind(AssertUnwindSafe(act));
         is_over.store(true, Ordering::Release);
         disturber.join().expect("it ends");
@@ -386,14 +503,20 @@ fn under_signals(act: impl FnOnce() + Send) {
             std::panic::resume_unwind(panic);
         }
     });
-    assert!(SIGNALS.load(Ordering::Relaxed) > before, "there were signals");
+    assert!(
+        SIGNALS.load(Ordering::Relaxed) > before,
+        "there were signals"
+    );
 }
 
 fn a_daemon_that_dies_is_a_disconnection_and_the_next_one_is_as_good() {
     let mut cluster = cluster();
     let connect = |cluster: &Cluster| cluster.network().node(1).enter(joined);
     let client = connect(&cluster);
-    let waiting = cluster.network().node(1).enter(|| Client::connect(None).expect("connected"));
+    let waiting = cluster
+        .network()
+        .node(1)
+        .enter(|| Client::connect(None).expect("connected"));
     let waiter = thread::spawn(move || waiting.dispatch(None));
     cluster.node_mut(1).kill();
     let waited = waiter.join().expect("no panic");
@@ -402,10 +525,19 @@ fn a_daemon_that_dies_is_a_disconnection_and_the_next_one_is_as_good() {
         assert!(matches!(client.dispatch(None), Err(Error::Disconnected)));
         assert!(matches!(client.local_get(), Err(Error::Disconnected)));
         assert!(matches!(client.leave(group()), Err(Error::Disconnected)));
-        assert!(matches!(client.multicast(Guarantee::Agreed, b"x"), Err(Error::Disconnected)));
-        assert!(matches!(client.try_multicast(Guarantee::Agreed, b"x"), Err(Error::Disconnected)));
+        assert!(matches!(
+            client.multicast(Guarantee::Agreed, b"x"),
+            Err(Error::Disconnected)
+        ));
+        assert!(matches!(
+            client.try_multicast(Guarantee::Agreed, b"x"),
+            Err(Error::Disconnected)
+        ));
     }
-    let refused = cluster.network().node(1).enter(|| Client::connect(None).map(drop));
+    let refused = cluster
+        .network()
+        .node(1)
+        .enter(|| Client::connect(None).map(drop));
     assert!(matches!(refused, Err(Error::NotRunning(_))), "{refused:?}");
 
     cluster.start_node(1);

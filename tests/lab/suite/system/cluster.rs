@@ -3,8 +3,8 @@
 use std::{thread, time::Duration};
 
 use lab::{
-    Client, ClientOptions, Cluster, Ended, Event, HANG, Report, Spec, StateFault, now_ns, sandbox, settle,
-    system_tests,
+    Client, ClientOptions, Cluster, Ended, Event, HANG, Report, Spec, StateFault, now_ns, sandbox,
+    settle, system_tests,
 };
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
@@ -24,25 +24,42 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 fn three_nodes_form_a_ring() {
-    let mut cluster = Cluster::new(Spec { token_ms: None, ..Spec::default() });
+    let mut cluster = Cluster::new(Spec {
+        token_ms: None,
+        ..Spec::default()
+    });
     let started_at = now_ns();
     for number in 1..=3 {
         cluster.start_node(number);
     }
     let options = ClientOptions::default();
-    let mut clients: Vec<_> = (1..=3).map(|number| cluster.client(number, &options)).collect();
-    let ring_at = clients.iter_mut().map(|client| client.wait_ring(0, &[1, 2, 3])).max().expect("a client");
-    println!("from the first start to a ring of three: {} ms", (ring_at - started_at) / 1_000_000);
+    let mut clients: Vec<_> = (1..=3)
+        .map(|number| cluster.client(number, &options))
+        .collect();
+    let ring_at = clients
+        .iter_mut()
+        .map(|client| client.wait_ring(0, &[1, 2, 3]))
+        .max()
+        .expect("a client");
+    println!(
+        "from the first start to a ring of three: {} ms",
+        (ring_at - started_at) / 1_000_000
+    );
     for number in 1..=3 {
         cluster.node_mut(number).wait_ready();
     }
-    clients.iter_mut().for_each(|client| client.wait_members(0, &[1, 2, 3]));
+    clients
+        .iter_mut()
+        .for_each(|client| client.wait_members(0, &[1, 2, 3]));
     assert_order(&settle(&mut clients));
 }
 
 fn survivors_of_a_killed_daemon_go_on_and_its_restart_merges_back() {
     // The token timeout is long, so that the load does not break the ring. The crash notice tells the survivors.
-    let mut cluster = Cluster::start(Spec { token_ms: Some(5000), ..Spec::default() });
+    let mut cluster = Cluster::start(Spec {
+        token_ms: Some(5000),
+        ..Spec::default()
+    });
     let mut clients = cluster.clients(&ClientOptions::default());
     for client in &mut clients {
         client.command("send 20000");
@@ -52,12 +69,34 @@ fn survivors_of_a_killed_daemon_go_on_and_its_restart_merges_back() {
 
     let killed_at = cluster.node_mut(3).kill();
     let mut orphan = clients.pop().expect("a client on node 3");
-    assert_eq!(orphan.process().wait(HANG), Some(Ended::Exit(3)), "its client sees that it died");
-    let departures: Vec<_> = clients.iter_mut().map(|client| client.wait_departure(0, 3)).collect();
-    let told_at = departures.iter().map(|departure| departure.t_ns).max().expect("a survivor");
-    println!("from kill -9 to the change at both survivors: {} ms", (told_at - killed_at) / 1_000_000);
-    assert!(departures.iter().all(|departure| departure.reason == NODE_DOWN), "{departures:?}");
-    assert_eq!(departures[0].place, departures[1].place, "at the same place in the order");
+    assert_eq!(
+        orphan.process().wait(HANG),
+        Some(Ended::Exit(3)),
+        "its client sees that it died"
+    );
+    let departures: Vec<_> = clients
+        .iter_mut()
+        .map(|client| client.wait_departure(0, 3))
+        .collect();
+    let told_at = departures
+        .iter()
+        .map(|departure| departure.t_ns)
+        .max()
+        .expect("a survivor");
+    println!(
+        "from kill -9 to the change at both survivors: {} ms",
+        (told_at - killed_at) / 1_000_000
+    );
+    assert!(
+        departures
+            .iter()
+            .all(|departure| departure.reason == NODE_DOWN),
+        "{departures:?}"
+    );
+    assert_eq!(
+        departures[0].place, departures[1].place,
+        "at the same place in the order"
+    );
     assert_order(&settle(&mut clients));
 
     cluster.start_node(3);
@@ -71,7 +110,10 @@ fn survivors_of_a_killed_daemon_go_on_and_its_restart_merges_back() {
 
 fn a_daemon_that_is_told_to_stop_leaves_at_once() {
     // If the survivors had to wait for this token timeout, the test would fail.
-    let mut cluster = Cluster::start(Spec { token_ms: Some(100_000), ..Spec::default() });
+    let mut cluster = Cluster::start(Spec {
+        token_ms: Some(100_000),
+        ..Spec::default()
+    });
     let mut clients = cluster.clients(&ClientOptions::default());
     let marks: Vec<_> = clients.iter_mut().map(Client::mark).collect();
 
@@ -80,9 +122,15 @@ fn a_daemon_that_is_told_to_stop_leaves_at_once() {
     clients.truncate(2);
     for (client, mark) in clients.iter_mut().zip(marks) {
         let departure = client.wait_departure(mark, 3);
-        assert_eq!(departure.reason, PROCESS_DOWN, "what corosync reports for an orderly stop");
+        assert_eq!(
+            departure.reason, PROCESS_DOWN,
+            "what corosync reports for an orderly stop"
+        );
         let ring_at = client.wait_ring(mark, &[1, 2]);
-        println!("notified {} ms after SIGTERM", (ring_at.max(departure.t_ns) - told_at) / 1_000_000);
+        println!(
+            "notified {} ms after SIGTERM",
+            (ring_at.max(departure.t_ns) - told_at) / 1_000_000
+        );
     }
     assert_order(&settle(&mut clients));
 }
@@ -104,7 +152,11 @@ fn a_partition_makes_two_rings_and_healing_makes_one() {
     let mut single = [third];
     settle(&mut single);
 
-    let marks: Vec<_> = pair.iter_mut().chain(&mut single).map(Client::mark).collect();
+    let marks: Vec<_> = pair
+        .iter_mut()
+        .chain(&mut single)
+        .map(Client::mark)
+        .collect();
     cluster.network().heal();
     for (client, mark) in pair.iter_mut().chain(&mut single).zip(marks) {
         client.wait_ring(mark, &[1, 2, 3]);
@@ -119,8 +171,9 @@ fn a_ring_is_whole_again_after_a_link_failed_in_one_direction() {
     let mut clients = cluster.clients(&ClientOptions::default());
     let mark = clients[0].mark();
     cluster.network().cut_one_way(&[1], &[3]);
-    clients[0]
-        .wait_after(mark, "change of the ring", |event| matches!(event, Event::Ring { .. }).then_some(()));
+    clients[0].wait_after(mark, "change of the ring", |event| {
+        matches!(event, Event::Ring { .. }).then_some(())
+    });
     cluster.network().heal();
     for client in &mut clients {
         client.wait_for_last_ring(&[1, 2, 3]);
@@ -158,14 +211,19 @@ fn a_pause_that_was_announced_changes_no_ring() {
     cluster.node_mut(3).resume();
     assert_order(&settle(&mut clients));
     for (client, mark) in clients.iter().zip(marks) {
-        let rings = client.history()[mark..].iter().filter(|event| matches!(event, Event::Ring { .. }));
+        let rings = client.history()[mark..]
+            .iter()
+            .filter(|event| matches!(event, Event::Ring { .. }));
         assert_eq!(rings.count(), 0, "{:?}", client.history());
     }
 }
 
 fn the_order_holds_while_a_tenth_of_all_packets_is_lost() {
     let cluster = Cluster::start(Spec::default());
-    let mut clients = cluster.clients(&ClientOptions { seed: 10, ..ClientOptions::default() });
+    let mut clients = cluster.clients(&ClientOptions {
+        seed: 10,
+        ..ClientOptions::default()
+    });
     cluster.network().split_batches();
     cluster.network().lose(10);
     for client in &mut clients {
@@ -239,20 +297,40 @@ fn assert_same_changes(clients: &mut [Client]) {
         .map(|client| {
             // The first changes differ, because the clients joined one after the other.
             let changes = client.history().iter().filter_map(|event| match event {
-                Event::Confchg { delivered, hash, members, left, joined, .. } => {
-                    Some((*delivered, hash.clone(), members.clone(), left.clone(), joined.clone()))
-                }
+                Event::Confchg {
+                    delivered,
+                    hash,
+                    members,
+                    left,
+                    joined,
+                    ..
+                } => Some((
+                    *delivered,
+                    hash.clone(),
+                    members.clone(),
+                    left.clone(),
+                    joined.clone(),
+                )),
                 _ => None,
             });
-            changes.skip_while(|change| change.2.len() < 3).skip(1).collect()
+            changes
+                .skip_while(|change| change.2.len() < 3)
+                .skip(1)
+                .collect()
         })
         .collect();
-    assert!(changes.windows(2).all(|pair| pair[0] == pair[1]), "{changes:#?}");
+    assert!(
+        changes.windows(2).all(|pair| pair[0] == pair[1]),
+        "{changes:#?}"
+    );
 }
 
 /// Asserts that the cluster works: new processes on all nodes join a group and agree on an order.
 fn assert_new_group_works(cluster: &Cluster) {
-    let mut clients = cluster.clients(&ClientOptions { group: "after".into(), ..ClientOptions::default() });
+    let mut clients = cluster.clients(&ClientOptions {
+        group: "after".into(),
+        ..ClientOptions::default()
+    });
     for client in &mut clients {
         client.command("send 500");
     }

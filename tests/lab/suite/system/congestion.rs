@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use lab::{ClientOptions, Cluster, Event, Flavour, HANG, Spec, assert_stable, sandbox, system_tests};
+use lab::{
+    ClientOptions, Cluster, Event, Flavour, HANG, Spec, assert_stable, sandbox, system_tests,
+};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
@@ -12,20 +14,35 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 
 fn full_load_does_not_evict_a_node_behind_a_slow_port_with_a_deep_queue() {
     assert_stable(Duration::ZERO, || {
-        let cluster = Cluster::start(Spec { flavour: Flavour::Ours, token_ms: None, ..Spec::default() });
+        let cluster = Cluster::start(Spec {
+            flavour: Flavour::Ours,
+            token_ms: None,
+            ..Spec::default()
+        });
         // A full queue takes 1.2 s, which is longer than the failure timeout.
         cluster.network().limit_port(3, 6.7, 1_000_000);
-        let mut clients = cluster.clients(&ClientOptions { size: Some(BYTES), ..ClientOptions::default() });
+        let mut clients = cluster.clients(&ClientOptions {
+            size: Some(BYTES),
+            ..ClientOptions::default()
+        });
         let marks: Vec<_> = clients.iter_mut().map(lab::Client::mark).collect();
-        clients.iter_mut().for_each(|client| client.command(&format!("expect {}", 2 * MESSAGES)));
-        clients[..2].iter_mut().for_each(|client| client.command(&format!("send {MESSAGES}")));
+        clients
+            .iter_mut()
+            .for_each(|client| client.command(&format!("expect {}", 2 * MESSAGES)));
+        clients[..2]
+            .iter_mut()
+            .for_each(|client| client.command(&format!("send {MESSAGES}")));
         let ends = clients.iter_mut().zip(marks).map(|(client, mark)| {
             let end = client.try_wait_after(mark, HANG, |event| {
                 matches!(event, Event::Ring { .. } | Event::Reached(_)).then(|| event.clone())
             });
             end.expect("all messages are delivered, or the ring changes")
         });
-        (ends.filter(|end| matches!(end, Event::Ring { .. })).collect(), cluster.longest_pause())
+        (
+            ends.filter(|end| matches!(end, Event::Ring { .. }))
+                .collect(),
+            cluster.longest_pause(),
+        )
     });
 }
 

@@ -17,7 +17,10 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 fn a_damped_node_is_shown_with_its_wait_and_a_command_admits_it() {
-    let cluster = Cluster::start(Spec { flavour: Flavour::Ours, ..Spec::default() });
+    let cluster = Cluster::start(Spec {
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    });
     let mut wait = 0;
     // On a busy machine a wait may end before everything was looked at. Then node 3 flaps again, and waits longer.
     for _ in 0..30 {
@@ -29,10 +32,13 @@ fn a_damped_node_is_shown_with_its_wait_and_a_command_admits_it() {
         let seen = eventually(HANG, || {
             let asked = Instant::now();
             let status = ctl(&cluster, 1, &["status"]);
-            let seconds =
-                status.split_once("flap damping: waits ").and_then(|(_, rest)| rest.split_once(' '));
+            let seconds = status
+                .split_once("flap damping: waits ")
+                .and_then(|(_, rest)| rest.split_once(' '));
             let seconds = seconds.map(|(seconds, _)| seconds.parse::<u64>().expect("seconds"));
-            seconds.or((!status.contains("not in the ring")).then_some(0)).map(|seconds| (asked, seconds))
+            seconds
+                .or((!status.contains("not in the ring")).then_some(0))
+                .map(|seconds| (asked, seconds))
         });
         let (asked, seconds) = seen.expect("node 3 neither joins nor is damped");
         wait = seconds;
@@ -40,13 +46,22 @@ fn a_damped_node_is_shown_with_its_wait_and_a_command_admits_it() {
             cluster.node(2).wait_log(
                 "node 3 was lost repeatedly or in a stall, so flap damping keeps it out of the ring for",
             );
+            cluster.node(3).wait_log(
+                "this node was lost repeatedly or in a stall, so flap damping keeps it out",
+            );
             cluster
-                .node(3)
-                .wait_log("this node was lost repeatedly or in a stall, so flap damping keeps it out");
-            cluster.node(1).wait_log("an administrator on node 2 ended flap damping for node 3");
-            let is_told =
-                || ctl(&cluster, 1, &["history"]).contains("flap damping set a wait of").then_some(());
-            assert!(eventually(HANG, is_told).is_some(), "{}", ctl(&cluster, 1, &["history"]));
+                .node(1)
+                .wait_log("an administrator on node 2 ended flap damping for node 3");
+            let is_told = || {
+                ctl(&cluster, 1, &["history"])
+                    .contains("flap damping set a wait of")
+                    .then_some(())
+            };
+            assert!(
+                eventually(HANG, is_told).is_some(),
+                "{}",
+                ctl(&cluster, 1, &["history"])
+            );
             return;
         }
     }
@@ -62,7 +77,11 @@ fn is_shown_and_admitted(cluster: &Cluster, end: Instant) -> bool {
     shows(3, &["status"], "this node, flap damping: waits")
         && shows(2, &["doctor"], "corosyncctl node admit 3")
         && shows(3, &["doctor"], "flap damping keeps it out of the ring")
-        && shows(3, &["node", "admit", "3"], "this node itself waits for admission")
+        && shows(
+            3,
+            &["node", "admit", "3"],
+            "this node itself waits for admission",
+        )
         && ctl(cluster, 2, &["node", "admit", "node3"]).contains("has joined the ring")
         && Instant::now() < end
 }

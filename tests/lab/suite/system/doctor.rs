@@ -7,8 +7,8 @@ use std::{
 };
 
 use lab::{
-    ClientOptions, Cluster, Ended, Flavour, HANG, NodeNumber, Spec, StateFault, eventually, median, sandbox,
-    system_tests,
+    ClientOptions, Cluster, Ended, Flavour, HANG, NodeNumber, Spec, StateFault, eventually, median,
+    sandbox, system_tests,
 };
 use serde_json::Value;
 
@@ -26,7 +26,10 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 fn ours() -> Spec {
-    Spec { flavour: Flavour::Ours, ..Spec::default() }
+    Spec {
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    }
 }
 
 fn each_fault_is_found_with_its_node() {
@@ -40,18 +43,33 @@ fn each_fault_is_found_with_its_node() {
     let began = Instant::now();
     let mut diagnosis = doctor(&cluster, 1).1;
     println!("the diagnosis took {} ms", began.elapsed().as_millis());
-    let faults =
-        ["file_differs", "packet_loss", "state_dir", "no_answer", "silent", "clocks", "config_differs"];
+    let faults = [
+        "file_differs",
+        "packet_loss",
+        "state_dir",
+        "no_answer",
+        "silent",
+        "clocks",
+        "config_differs",
+    ];
     // A busy node can be silent for a moment.
     let is_healthy = eventually(HANG, || {
         diagnosis = doctor(&cluster, 1).1;
-        faults.iter().all(|fault| nodes(&diagnosis, fault).is_empty()).then_some(())
+        faults
+            .iter()
+            .all(|fault| nodes(&diagnosis, fault).is_empty())
+            .then_some(())
     });
     assert!(is_healthy.is_some(), "{diagnosis:#}");
 
-    cluster.node(2).edit_config(|text| text.replace("token = 1000", "token = 1500"));
+    cluster
+        .node(2)
+        .edit_config(|text| text.replace("token = 1000", "token = 1500"));
     let found = wait_finding(&cluster, "file_differs", 2).to_string();
-    assert!(found.contains("totem.token is 1500 in the file, and 1000 in use"), "{found}");
+    assert!(
+        found.contains("totem.token is 1500 in the file, and 1000 in use"),
+        "{found}"
+    );
 
     cluster.node_mut(3).break_state(StateFault::Full);
     let found = wait_finding(&cluster, "state_dir", 3);
@@ -60,7 +78,10 @@ fn each_fault_is_found_with_its_node() {
 
     // Where the system refuses this priority, the finding is there from the start.
     let daemon = cluster.node_mut(1).daemon().pid().to_string();
-    let changed = Command::new("chrt").args(["--other", "--pid", "0", &daemon]).status().expect("run chrt");
+    let changed = Command::new("chrt")
+        .args(["--other", "--pid", "0", &daemon])
+        .status()
+        .expect("run chrt");
     assert!(changed.success(), "{changed}");
     wait_finding(&cluster, "no_real_time", 1);
 
@@ -87,10 +108,17 @@ fn a_node_without_a_daemon_and_one_without_a_ring_are_diagnosed() {
 }
 
 fn the_original_corosync_is_not_taken_for_a_daemon_that_is_down() {
-    let cluster = Cluster::start(Spec { flavour: Flavour::Debian, nodes: 1, ..Spec::default() });
+    let cluster = Cluster::start(Spec {
+        flavour: Flavour::Debian,
+        nodes: 1,
+        ..Spec::default()
+    });
     wait_finding_of_all(&cluster, 1, "not_taken_over");
     let advice = doctor(&cluster, 1).1.to_string();
-    assert!(advice.contains("takeover --check") && !advice.contains("systemctl"), "{advice}");
+    assert!(
+        advice.contains("takeover --check") && !advice.contains("systemctl"),
+        "{advice}"
+    );
 }
 
 fn a_user_who_may_only_read_gets_the_same_diagnosis() {
@@ -103,7 +131,16 @@ fn a_user_who_may_only_read_gets_the_same_diagnosis() {
     let tool = sandbox::root().join("corosyncctl");
     fs::copy(sandbox::program("corosyncctl"), &tool).expect("copy a tool");
     let tool = tool.to_string_lossy().into_owned();
-    let as_user = ["--reuid", "4711", "--regid", "4711", "--clear-groups", tool.as_str(), "doctor", "--json"];
+    let as_user = [
+        "--reuid",
+        "4711",
+        "--regid",
+        "4711",
+        "--clear-groups",
+        tool.as_str(),
+        "doctor",
+        "--json",
+    ];
     let mut diagnosis = Value::Null;
     let is_whole = eventually(HANG, || {
         diagnosis = parse(&cluster.run_on(1, "setpriv", as_user)).1;
@@ -111,7 +148,8 @@ fn a_user_who_may_only_read_gets_the_same_diagnosis() {
     });
     assert!(is_whole.is_some(), "{diagnosis:#}");
     for (command, field) in [("status", "view"), ("history", "events")] {
-        let answer = parse(&cluster.run_on(1, "setpriv", [&as_user[..6], &[command, "--json"]].concat())).1;
+        let answer =
+            parse(&cluster.run_on(1, "setpriv", [&as_user[..6], &[command, "--json"]].concat())).1;
         assert!(!answer[field].is_null(), "{answer:#}");
     }
 }
@@ -119,7 +157,11 @@ fn a_user_who_may_only_read_gets_the_same_diagnosis() {
 fn the_members_and_what_they_send_are_shown() {
     let cluster = Cluster::start(ours());
     wait_whole(&cluster);
-    let output = cluster.run_on(1, sandbox::program("corosyncctl"), ["top", "--once", "--interval", "0.5"]);
+    let output = cluster.run_on(
+        1,
+        sandbox::program("corosyncctl"),
+        ["top", "--once", "--interval", "0.5"],
+    );
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     for line in [
         "3 of 3 nodes",
@@ -132,8 +174,12 @@ fn the_members_and_what_they_send_are_shown() {
     ] {
         assert!(text.contains(line), "{line}: {text}");
     }
-    let (code, view) = parse(&cluster.run_on(1, sandbox::program("corosyncctl"), ["top", "--json"]));
-    assert_eq!((code, &view["view"]["members"]), (Some(0), &serde_json::json!([1, 2, 3])));
+    let (code, view) =
+        parse(&cluster.run_on(1, sandbox::program("corosyncctl"), ["top", "--json"]));
+    assert_eq!(
+        (code, &view["view"]["members"]),
+        (Some(0), &serde_json::json!([1, 2, 3]))
+    );
 }
 
 fn the_round_trip_of_bench_rises_with_the_network_delay() {
@@ -159,39 +205,75 @@ fn the_round_trip_of_bench_rises_with_the_network_delay() {
     }
     println!("round trips: {direct:?}, and {delayed:?} with a delay of {DELAY:?} each way");
     let includes_delay = delayed.iter().all(|time| *time >= 2 * DELAY);
-    assert!(includes_delay, "the round trip does not include the way to node 3 and back");
-    assert!(median(&delayed) > median(&direct), "the delay does not raise the round trip");
+    assert!(
+        includes_delay,
+        "the round trip does not include the way to node 3 and back"
+    );
+    assert!(
+        median(&delayed) > median(&direct),
+        "the delay does not raise the round trip"
+    );
 }
 
 fn bench_stops_when_other_clients_send() {
     let cluster = Cluster::start(ours());
     wait_whole(&cluster);
-    let bench = || cluster.run_on(1, sandbox::program("corosyncctl"), ["bench", "--seconds", "5", "--json"]);
+    let bench = || {
+        cluster.run_on(
+            1,
+            sandbox::program("corosyncctl"),
+            ["bench", "--seconds", "5", "--json"],
+        )
+    };
     let (code, results) = parse(&bench());
     assert_eq!(code, Some(0), "{results:#}");
-    for figure in ["round_trip_median_us", "small_messages_per_second", "large_messages_per_second"] {
-        assert!(results[figure].as_f64().is_some_and(|figure| figure > 0.0), "{results:#}");
+    for figure in [
+        "round_trip_median_us",
+        "small_messages_per_second",
+        "large_messages_per_second",
+    ] {
+        assert!(
+            results[figure].as_f64().is_some_and(|figure| figure > 0.0),
+            "{results:#}"
+        );
     }
     println!("{results:#}");
 
-    let options = ClientOptions { size: Some(64), verify: false, ..ClientOptions::default() };
+    let options = ClientOptions {
+        size: Some(64),
+        verify: false,
+        ..ClientOptions::default()
+    };
     let mut sender = cluster.client(2, &options);
     sender.wait_members(0, &[2]);
     sender.command("send 10000000");
     let (code, refused) = parse(&bench());
     assert_eq!(code, Some(1), "{refused:#}");
-    assert!(refused["error"].as_str().is_some_and(|text| text.contains("other clients send")), "{refused:#}");
+    assert!(
+        refused["error"]
+            .as_str()
+            .is_some_and(|text| text.contains("other clients send")),
+        "{refused:#}"
+    );
 }
 
 /// The exit status and the diagnosis of a node.
 fn doctor(cluster: &Cluster, number: NodeNumber) -> (Option<i32>, Value) {
-    parse(&cluster.run_on(number, sandbox::program("corosyncctl"), ["doctor", "--json"]))
+    parse(&cluster.run_on(
+        number,
+        sandbox::program("corosyncctl"),
+        ["doctor", "--json"],
+    ))
 }
 
 /// Waits until all three nodes are in one ring, and report.
 fn wait_whole(cluster: &Cluster) {
     let is_whole = || (reported(&doctor(cluster, 1).1) == 3).then_some(());
-    assert!(eventually(HANG, is_whole).is_some(), "{:#}", doctor(cluster, 1).1);
+    assert!(
+        eventually(HANG, is_whole).is_some(),
+        "{:#}",
+        doctor(cluster, 1).1
+    );
 }
 
 /// The number of nodes that have reported.
@@ -200,7 +282,8 @@ fn reported(diagnosis: &Value) -> usize {
 }
 
 fn parse(output: &Output) -> (Option<i32>, Value) {
-    let value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"));
+    let value = serde_json::from_slice(&output.stdout)
+        .unwrap_or_else(|error| panic!("{error}: {output:?}"));
     (output.status.code(), value)
 }
 
@@ -209,30 +292,48 @@ fn findings(diagnosis: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn codes(diagnosis: &Value) -> Vec<&str> {
-    findings(diagnosis).filter_map(|finding| finding["cause"].as_str()).collect()
+    findings(diagnosis)
+        .filter_map(|finding| finding["cause"].as_str())
+        .collect()
 }
 
 /// The nodes that findings with this code name.
 fn nodes(diagnosis: &Value, code: &str) -> Vec<u64> {
     let named = findings(diagnosis).filter(|finding| finding["cause"] == code);
-    named.flat_map(|finding| finding["nodes"].as_array()).flatten().filter_map(Value::as_u64).collect()
+    named
+        .flat_map(|finding| finding["nodes"].as_array())
+        .flatten()
+        .filter_map(Value::as_u64)
+        .collect()
 }
 
 /// Waits until node 1 finds this fault at a node. Returns the finding.
 pub(crate) fn wait_finding(cluster: &Cluster, code: &str, node: u64) -> Value {
     let found = eventually(HANG, || {
         let (_, diagnosis) = doctor(cluster, 1);
-        findings(&diagnosis).find(|finding| finding["cause"] == code && names(finding, node)).cloned()
+        findings(&diagnosis)
+            .find(|finding| finding["cause"] == code && names(finding, node))
+            .cloned()
     });
     found.unwrap_or_else(|| panic!("no {code} of node {node}: {:#}", doctor(cluster, 1).1))
 }
 
 fn names(finding: &Value, node: u64) -> bool {
-    finding["nodes"].as_array().is_some_and(|nodes| nodes.iter().any(|other| other.as_u64() == Some(node)))
+    finding["nodes"]
+        .as_array()
+        .is_some_and(|nodes| nodes.iter().any(|other| other.as_u64() == Some(node)))
 }
 
 /// Waits until a node has this finding about the whole cluster.
 fn wait_finding_of_all(cluster: &Cluster, number: NodeNumber, code: &str) {
-    let found = eventually(HANG, || codes(&doctor(cluster, number).1).contains(&code).then_some(()));
-    assert!(found.is_some(), "no {code}: {:#}", doctor(cluster, number).1);
+    let found = eventually(HANG, || {
+        codes(&doctor(cluster, number).1)
+            .contains(&code)
+            .then_some(())
+    });
+    assert!(
+        found.is_some(),
+        "no {code}: {:#}",
+        doctor(cluster, number).1
+    );
 }

@@ -9,7 +9,8 @@ use std::{
 };
 
 use lab::{
-    Cluster, Ended, EvsClient, EvsLibrary, EvsReport, Flavour, HANG, Process, Spec, sandbox, system_tests,
+    Cluster, Ended, EvsClient, EvsLibrary, EvsReport, Flavour, HANG, Process, Spec, sandbox,
+    system_tests,
 };
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
@@ -36,20 +37,31 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 fn the_library_has_its_name_and_its_symbols_their_version() {
     let prefix = EvsLibrary::installed().prefix();
     let library = prefix.join("lib/libevs.so.4.0.0");
-    let symbols =
-        said(Command::new("nm").args(["-D", "--defined-only", "--with-symbol-versions"]).arg(&library));
+    let symbols = said(
+        Command::new("nm")
+            .args(["-D", "--defined-only", "--with-symbol-versions"])
+            .arg(&library),
+    );
     let mut functions: Vec<&str> = symbols
         .lines()
         .filter_map(|line| line.split_whitespace().nth(2))
         .filter(|&symbol| symbol != "COROSYNC_EVS_2.0")
         .collect();
     functions.sort_unstable();
-    let mut expected: Vec<String> =
-        FUNCTIONS.iter().map(|name| format!("{name}@@COROSYNC_EVS_2.0")).collect();
+    let mut expected: Vec<String> = FUNCTIONS
+        .iter()
+        .map(|name| format!("{name}@@COROSYNC_EVS_2.0"))
+        .collect();
     expected.sort_unstable();
-    assert_eq!(functions, expected, "the functions of the manual and nothing else");
+    assert_eq!(
+        functions, expected,
+        "the functions of the manual and nothing else"
+    );
     let dynamic = said(Command::new("readelf").arg("-d").arg(&library));
-    assert!(dynamic.contains("Library soname: [libevs.so.4]"), "{dynamic}");
+    assert!(
+        dynamic.contains("Library soname: [libevs.so.4]"),
+        "{dynamic}"
+    );
     for function in FUNCTIONS.iter().chain(&["evs_overview"]) {
         let page = prefix.join(format!("share/man/man3/{function}.3"));
         assert!(page.exists(), "{function} has a manual page");
@@ -61,22 +73,35 @@ fn c_programs_on_three_nodes_see_one_order_whatever_they_ask_for() {
     let mut clients = joined_everywhere(&cluster);
     for client in &mut clients {
         let first = client.wait_after(0, "conf");
-        assert!(first.starts_with("conf regular ring=1.") && first.contains(" members=1,2,3 "), "{first}");
+        assert!(
+            first.starts_with("conf regular ring=1.") && first.contains(" members=1,2,3 "),
+            "{first}"
+        );
     }
     for (client, guarantee) in clients.iter_mut().zip([UNORDERED, AGREED, SAFE]) {
         client.command(&format!("send {guarantee} {MESSAGES} 500"));
     }
-    let reports: Vec<EvsReport> =
-        clients.iter_mut().map(|client| client.wait_delivered(3 * MESSAGES)).collect();
-    assert!(reports.iter().all(|report| *report == reports[0]), "{reports:?}");
+    let reports: Vec<EvsReport> = clients
+        .iter_mut()
+        .map(|client| client.wait_delivered(3 * MESSAGES))
+        .collect();
+    assert!(
+        reports.iter().all(|report| *report == reports[0]),
+        "{reports:?}"
+    );
 
     // The largest messages, sent as safe by all clients.
     for client in &mut clients {
         client.command(&format!("send {SAFE} 5 1046528"));
     }
-    let reports: Vec<EvsReport> =
-        clients.iter_mut().map(|client| client.wait_delivered(3 * MESSAGES + 15)).collect();
-    assert!(reports.iter().all(|report| *report == reports[0]), "{reports:?}");
+    let reports: Vec<EvsReport> = clients
+        .iter_mut()
+        .map(|client| client.wait_delivered(3 * MESSAGES + 15))
+        .collect();
+    assert!(
+        reports.iter().all(|report| *report == reports[0]),
+        "{reports:?}"
+    );
 
     // A client that has left the group receives no messages, but still receives configurations.
     clients[0].command("leave order");
@@ -98,7 +123,11 @@ fn survivors_of_a_killed_node_see_the_same_messages_and_configurations_and_its_r
     let marks: Vec<usize> = clients.iter_mut().map(EvsClient::mark).collect();
     cluster.node_mut(3).kill();
     let mut orphan = clients.pop().expect("a client on node 3");
-    assert_eq!(orphan.process().wait(HANG), Some(Ended::Exit(3)), "its program sees that it died");
+    assert_eq!(
+        orphan.process().wait(HANG),
+        Some(Ended::Exit(3)),
+        "its program sees that it died"
+    );
 
     let mut changes = Vec::new();
     for (client, mark) in clients.iter_mut().zip(&marks) {
@@ -107,8 +136,14 @@ fn survivors_of_a_killed_node_see_the_same_messages_and_configurations_and_its_r
         let [transitional, regular] = &change[..] else {
             panic!("one change is two configurations: {change:?}")
         };
-        assert!(transitional.starts_with("conf transitional ring=1."), "{transitional}");
-        assert!(transitional.contains(" members=1,2 left=3 joined= "), "{transitional}");
+        assert!(
+            transitional.starts_with("conf transitional ring=1."),
+            "{transitional}"
+        );
+        assert!(
+            transitional.contains(" members=1,2 left=3 joined= "),
+            "{transitional}"
+        );
         assert!(regular.contains(" members=1,2 left= joined= "), "{regular}");
         assert_ne!(ring(transitional), ring(regular));
         changes.push(change);
@@ -122,9 +157,15 @@ fn survivors_of_a_killed_node_see_the_same_messages_and_configurations_and_its_r
     cluster.node_mut(3).wait_ready();
     for (client, mark) in clients.iter_mut().zip(&marks) {
         let regular = client.wait_after(*mark, "conf regular");
-        assert!(regular.contains(" members=1,2,3 left= joined=3 "), "{regular}");
+        assert!(
+            regular.contains(" members=1,2,3 left= joined=3 "),
+            "{regular}"
+        );
         let transitional = client.configurations(*mark).remove(0);
-        assert!(transitional.contains(" members=1,2 left= joined= "), "{transitional}");
+        assert!(
+            transitional.contains(" members=1,2 left= joined= "),
+            "{transitional}"
+        );
     }
     let mut late = joined(&cluster, 3);
     clients[0].command(&format!("send {SAFE} 100 200"));
@@ -183,7 +224,14 @@ fn valgrind_finds_no_fault_in_any_of_it() {
     let program = EvsLibrary::installed().compile("evs_hostile");
     let program = program.to_str().expect("a path of ours");
     for case in CASES {
-        check(case, &patiently(&cluster, "valgrind".as_ref(), VALGRIND.into_iter().chain([program, case])));
+        check(
+            case,
+            &patiently(
+                &cluster,
+                "valgrind".as_ref(),
+                VALGRIND.into_iter().chain([program, case]),
+            ),
+        );
     }
 }
 
@@ -204,16 +252,26 @@ fn restart(wrapper: &[&str]) {
     let log = sandbox::root().join("clients.log");
     let output = sandbox::root().join("restart.out");
     let program = EvsLibrary::installed().compile("evs_hostile");
-    let words: Vec<&OsStr> =
-        wrapper.iter().map(OsStr::new).chain([program.as_os_str(), OsStr::new("restart")]).collect();
+    let words: Vec<&OsStr> = wrapper
+        .iter()
+        .map(OsStr::new)
+        .chain([program.as_os_str(), OsStr::new("restart")])
+        .collect();
     let mut command = cluster.command(1, words[0]);
-    command.args(&words[1..]).stdout(File::create(&output).expect("make a file"));
+    command
+        .args(&words[1..])
+        .stdout(File::create(&output).expect("make a file"));
     let mut process = Process::start(&mut command, &log);
     wait_for_line(&mut process, &output, "ready");
     cluster.node_mut(1).kill();
     wait_for_line(&mut process, &output, "dead");
     cluster.start_node(1);
-    assert_eq!(process.wait(HANG), Some(Ended::Exit(0)), "{}", process.log());
+    assert_eq!(
+        process.wait(HANG),
+        Some(Ended::Exit(0)),
+        "{}",
+        process.log()
+    );
 }
 
 /// Waits for a line in a file. A file has no event for that, so this function polls, and also detects the end of the
@@ -221,15 +279,28 @@ fn restart(wrapper: &[&str]) {
 fn wait_for_line(process: &mut Process, file: &Path, line: &str) {
     let deadline = Instant::now() + HANG;
     while !fs::read_to_string(file).is_ok_and(|text| text.lines().any(|has| has == line)) {
-        assert!(process.wait(Duration::from_millis(20)).is_none(), "{}", process.log());
-        assert!(Instant::now() < deadline, "no \"{line}\": {}", process.log());
+        assert!(
+            process.wait(Duration::from_millis(20)).is_none(),
+            "{}",
+            process.log()
+        );
+        assert!(
+            Instant::now() < deadline,
+            "no \"{line}\": {}",
+            process.log()
+        );
     }
 }
 
 /// A cluster of our daemons, because Debian's corosync has no evs service. The token timeout is long, so that a busy
 /// machine does not break the ring.
 fn spec(nodes: u8) -> Spec {
-    Spec { flavour: Flavour::Ours, nodes, token_ms: Some(5000), ..Spec::default() }
+    Spec {
+        flavour: Flavour::Ours,
+        nodes,
+        token_ms: Some(5000),
+        ..Spec::default()
+    }
 }
 
 fn joined(cluster: &Cluster, number: u8) -> EvsClient {
@@ -240,7 +311,9 @@ fn joined(cluster: &Cluster, number: u8) -> EvsClient {
 }
 
 fn joined_everywhere(cluster: &Cluster) -> Vec<EvsClient> {
-    (1..=cluster.spec().nodes).map(|number| joined(cluster, number)).collect()
+    (1..=cluster.spec().nodes)
+        .map(|number| joined(cluster, number))
+        .collect()
 }
 
 /// Waits until all messages that these clients had to send are delivered to all of them in one order. No other client
@@ -259,7 +332,9 @@ fn settle(clients: &mut [EvsClient]) {
 
 /// Returns `1.24` for `conf regular ring=1.24 ..`.
 fn ring(line: &str) -> &str {
-    line.split(' ').find_map(|word| word.strip_prefix("ring=")).expect("a configuration names its ring")
+    line.split(' ')
+        .find_map(|word| word.strip_prefix("ring="))
+        .expect("a configuration names its ring")
 }
 
 /// Runs a program on the first node with a time limit.
@@ -269,17 +344,33 @@ fn patiently<'a>(
     arguments: impl IntoIterator<Item = &'a str>,
 ) -> Output {
     let program = program.to_str().expect("a path of ours");
-    cluster.run_on(1, "timeout", ["--kill-after=5", "300", program].into_iter().chain(arguments))
+    cluster.run_on(
+        1,
+        "timeout",
+        ["--kill-after=5", "300", program]
+            .into_iter()
+            .chain(arguments),
+    )
 }
 
 fn check(case: &str, output: &Output) {
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{case}: {}: {errors}", output.status);
+    assert!(
+        output.status.success(),
+        "{case}: {}: {errors}",
+        output.status
+    );
 }
 
 fn said(command: &mut Command) -> String {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    let output = command
+        .output()
+        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    assert!(
+        output.status.success(),
+        "{command:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -296,10 +387,22 @@ const FUNCTIONS: [&str; 11] = [
     "evs_context_get",
     "evs_context_set",
 ];
-const CASES: [&str; 8] =
-    ["limits", "sizes", "finalized", "dispatches", "in_callbacks", "forks", "signalled", "threads"];
-const VALGRIND: [&str; 4] =
-    ["--quiet", "--error-exitcode=99", "--leak-check=full", "--errors-for-leak-kinds=definite"];
+const CASES: [&str; 8] = [
+    "limits",
+    "sizes",
+    "finalized",
+    "dispatches",
+    "in_callbacks",
+    "forks",
+    "signalled",
+    "threads",
+];
+const VALGRIND: [&str; 4] = [
+    "--quiet",
+    "--error-exitcode=99",
+    "--leak-check=full",
+    "--errors-for-leak-kinds=definite",
+];
 const UNORDERED: u32 = 0;
 const AGREED: u32 = 2;
 const SAFE: u32 = 3;

@@ -20,7 +20,11 @@ const PYTHON_PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients
 
 fn cluster() -> Cluster {
     // This configuration names a quorum provider. A busy machine does not break the ring so soon.
-    Cluster::start(Spec { hosts: true, token_ms: Some(2000), ..Spec::default() })
+    Cluster::start(Spec {
+        hosts: true,
+        token_ms: Some(2000),
+        ..Spec::default()
+    })
 }
 
 fn the_python_package_passes_its_own_tests() {
@@ -28,11 +32,16 @@ fn the_python_package_passes_its_own_tests() {
     let python = sandbox::python().expect("the test needs the package");
     let tests = format!("{PYTHON_PACKAGE}/tests");
     let mut program = cluster.command(2, python);
-    let output =
-        program.args(["-m", "unittest", "discover", "--verbose", &tests]).output().expect("run Python");
+    let output = program
+        .args(["-m", "unittest", "discover", "--verbose", &tests])
+        .output()
+        .expect("run Python");
     // unittest reports on standard error.
     let report = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && !report.contains("Ran 0 tests"), "{report}");
+    assert!(
+        output.status.success() && !report.contains("Ran 0 tests"),
+        "{report}"
+    );
 }
 
 fn the_example_of_each_service_runs() {
@@ -40,11 +49,18 @@ fn the_example_of_each_service_runs() {
     let run = |example: &str, arguments: &[&str]| {
         let output = cluster.run_on(2, sandbox::example(example), arguments);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(output.status.success(), "{example}: {text}{}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{example}: {text}{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         text
     };
     let said = run("cpg", &[]);
-    assert!(said.contains("1 members") && said.contains("says hello from"), "{said}");
+    assert!(
+        said.contains("1 members") && said.contains("says hello from"),
+        "{said}"
+    );
     assert!(run("evs", &[]).ends_with("node 2 says hello\n"));
     assert!(run("quorum", &["--once"]).contains(": go\n"));
     let said = run("votequorum", &[]);
@@ -59,5 +75,8 @@ fn the_example_of_each_service_runs() {
         "{said}"
     );
     let said = run("cfg", &[]);
-    assert!(said.starts_with("this is node 2\n") && said.contains("node 3 answers at 10.77.0.3\n"), "{said}");
+    assert!(
+        said.starts_with("this is node 2\n") && said.contains("node 3 answers at 10.77.0.3\n"),
+        "{said}"
+    );
 }

@@ -47,7 +47,12 @@ const NODES: NodeNumber = 4;
 
 impl Trial {
     fn new() -> Self {
-        let spec = Spec { flavour: Flavour::Ours, nodes: NODES, links: 2, ..Spec::default() };
+        let spec = Spec {
+            flavour: Flavour::Ours,
+            nodes: NODES,
+            links: 2,
+            ..Spec::default()
+        };
         let mut cluster = Cluster::new(spec);
         // One dropped packet must not be a whole batch.
         cluster.network().split_batches();
@@ -57,7 +62,11 @@ impl Trial {
             cluster.node(number).edit_config(|text| text + section);
             cluster.start_node(number);
         }
-        let mut trial = Self { cluster, faults: 0, missing: Vec::new() };
+        let mut trial = Self {
+            cluster,
+            faults: 0,
+            missing: Vec::new(),
+        };
         trial.wait_whole(NODES);
         trial
     }
@@ -65,13 +74,19 @@ impl Trial {
     /// Injects a fault, and waits until the history and the metrics show it. If they do not, the others are played nevertheless.
     /// Returns the time of the injection.
     fn play(&mut self, fault: &Fault<'_>, inject: impl FnOnce(&mut Cluster)) -> SystemTime {
-        let Fault { name, words, sample: (number, sample) } = *fault;
+        let Fault {
+            name,
+            words,
+            sample: (number, sample),
+        } = *fault;
         let (begin, before) = (SystemTime::now(), value(&self.cluster, number, sample));
         inject(&mut self.cluster);
         let told = find_incident(&self.cluster, begin, words);
         let moves = || (value(&self.cluster, number, sample) != before).then_some(());
         if eventually(HANG, moves).is_none() {
-            self.missing.push(format!("{name}: on node {number}, {sample} stays at {before:?}"));
+            self.missing.push(format!(
+                "{name}: on node {number}, {sample} stays at {before:?}"
+            ));
         }
         self.faults += 1;
         let time = begin.elapsed().unwrap_or_default().as_secs_f64();
@@ -102,7 +117,10 @@ fn the_first_lines_of_the_history_name_cause_and_node_of_each_fault_and_a_metric
     outsiders(&mut trial);
     partition(&mut trial);
     assert!(trial.missing.is_empty(), "{}", trial.missing.join("\n\n"));
-    println!("{0} of {0} faults are named, and each has moved its metric", trial.faults);
+    println!(
+        "{0} of {0} faults are named, and each has moved its metric",
+        trial.faults
+    );
 }
 
 /// Cables, switches and addresses.
@@ -112,17 +130,25 @@ fn network(trial: &mut Trial) {
         words: &["link 0 of node 2 (node2) is down"],
         sample: (1, "corosync_link_up{node=\"2\",link=\"0\"}"),
     };
-    trial.play(&link, |cluster| cluster.network().set_interface(0, 2, false));
+    trial.play(&link, |cluster| {
+        cluster.network().set_interface(0, 2, false)
+    });
     trial.cluster.network().set_interface(0, 2, true);
 
     let narrow = Fault {
         name: "a path carries smaller packets",
         words: &["link 0 between node 3 (node3) and", "a reduced path MTU"],
-        sample: (1, "corosync_last_event_timestamp_seconds{kind=\"path_mtu\",node=\"3\",cause=\"path_mtu\"}"),
+        sample: (
+            1,
+            "corosync_last_event_timestamp_seconds{kind=\"path_mtu\",node=\"3\",cause=\"path_mtu\"}",
+        ),
     };
     // An idle ring has no large packets that could be lost.
     let mut load = trial.cluster.command(1, program("corosyncctl"));
-    let mut load = load.args(["bench", "--seconds", "10"]).spawn().expect("run a tool");
+    let mut load = load
+        .args(["bench", "--seconds", "10"])
+        .spawn()
+        .expect("run a tool");
     trial.play(&narrow, |cluster| cluster.network().set_port_mtu(3, 1400));
     load.kill().expect("it is a child");
     load.wait().expect("it is a child");
@@ -131,15 +157,24 @@ fn network(trial: &mut Trial) {
     let losses = Fault {
         name: "30 % of the packets are lost",
         words: &["node 4 (node4)", " packets"],
-        sample: (1, "corosync_last_event_timestamp_seconds{kind=\"losses\",node=\"4\",cause=\"losses\"}"),
+        sample: (
+            1,
+            "corosync_last_event_timestamp_seconds{kind=\"losses\",node=\"4\",cause=\"losses\"}",
+        ),
     };
     trial.play(&losses, |cluster| cluster.network().lose_of(4, 30));
     trial.heal(NODES);
 
     let one_way = Fault {
         name: "one direction is cut",
-        words: &["packets from node 2 (node2) to nodes", "in the other direction arrive"],
-        sample: (1, "corosync_last_event_timestamp_seconds{kind=\"peer_down\",node=\"2\",cause=\"silent\"}"),
+        words: &[
+            "packets from node 2 (node2) to nodes",
+            "in the other direction arrive",
+        ],
+        sample: (
+            1,
+            "corosync_last_event_timestamp_seconds{kind=\"peer_down\",node=\"2\",cause=\"silent\"}",
+        ),
     };
     trial.play(&one_way, |cluster| {
         cluster.network().cut_one_way(&[2], &[1, 3, 4]);
@@ -163,7 +198,11 @@ fn network(trial: &mut Trial) {
         wait_metric(cluster, 3, "corosync_ring_members 1");
     });
     trial.heal(NODES);
-    wait_incident(&trial.cluster, injected, &["the network between node 3 (node3) and", "was down"]);
+    wait_incident(
+        &trial.cluster,
+        injected,
+        &["the network between node 3 (node3) and", "was down"],
+    );
 
     let address = Fault {
         name: "another machine has the address",
@@ -199,8 +238,15 @@ fn machines(trial: &mut Trial) {
     };
     trial.play(&overdue, |cluster| {
         // A ring that has just formed refuses it.
-        let announce = || ctl(cluster, &["pause-expected", "--node", "3", "--for", "2s"]).status.success();
-        assert!(eventually(HANG, || announce().then_some(())).is_some(), "the others do not wait for node 3");
+        let announce = || {
+            ctl(cluster, &["pause-expected", "--node", "3", "--for", "2s"])
+                .status
+                .success()
+        };
+        assert!(
+            eventually(HANG, || announce().then_some(())).is_some(),
+            "the others do not wait for node 3"
+        );
         cluster.node_mut(3).pause();
         // The metrics may still show the ring of the previous pause.
         wait_metric(cluster, 1, "corosync_events_total{kind=\"pause_over\"}");
@@ -212,14 +258,21 @@ fn machines(trial: &mut Trial) {
     let killed = Fault {
         name: "a daemon is killed",
         words: &["orosync on node 2 (node2) crashed"],
-        sample: (1, "corosync_last_event_timestamp_seconds{kind=\"peer_down\",node=\"2\",cause=\"crashed\"}"),
+        sample: (
+            1,
+            "corosync_last_event_timestamp_seconds{kind=\"peer_down\",node=\"2\",cause=\"crashed\"}",
+        ),
     };
     let injected = trial.play(&killed, |cluster| {
         cluster.node_mut(2).kill();
     });
     trial.cluster.start_node(2);
     trial.wait_whole(NODES);
-    wait_incident(&trial.cluster, injected, &["orosync on node 2 (node2) crashed or was killed"]);
+    wait_incident(
+        &trial.cluster,
+        injected,
+        &["orosync on node 2 (node2) crashed or was killed"],
+    );
 
     let gone = Fault {
         name: "a machine loses its power",
@@ -236,14 +289,22 @@ fn machines(trial: &mut Trial) {
 
     let differs = Fault {
         name: "a file differs at a reload",
-        words: &["reload was refused because of node 2 (node2)", "cluster_name"],
+        words: &[
+            "reload was refused because of node 2 (node2)",
+            "cluster_name",
+        ],
         sample: (1, "corosync_events_total{kind=\"reload_refused\"}"),
     };
     trial.play(&differs, |cluster| {
-        cluster.node(2).edit_config(|text| text.replace("\"test\"", "\"other\""));
+        cluster
+            .node(2)
+            .edit_config(|text| text.replace("\"test\"", "\"other\""));
         assert!(!ctl(cluster, &["reload"]).status.success());
     });
-    trial.cluster.node(2).edit_config(|text| text.replace("\"other\"", "\"test\""));
+    trial
+        .cluster
+        .node(2)
+        .edit_config(|text| text.replace("\"other\"", "\"test\""));
 
     let disk = Fault {
         name: "a disk is read-only",
@@ -309,7 +370,11 @@ fn outsiders(trial: &mut Trial) {
 
     let port = Fault {
         name: "another program has the UDP port",
-        words: &["ode 4 (node4)", "no socket on link 1", "its UDP port is in use"],
+        words: &[
+            "ode 4 (node4)",
+            "no socket on link 1",
+            "its UDP port is in use",
+        ],
         sample: (4, "corosync_socket_open{link=\"1\"}"),
     };
     let taken = trial.cluster.network().node(4).enter(|| {
@@ -324,14 +389,22 @@ fn outsiders(trial: &mut Trial) {
 
     let removed = Fault {
         name: "a removed node runs again",
-        words: &["packets from node 4 to", "the sender is not in the node list"],
-        sample: (1, "corosync_dropped_packets_total{reason=\"unknown_sender\"}"),
+        words: &[
+            "packets from node 4 to",
+            "the sender is not in the node list",
+        ],
+        sample: (
+            1,
+            "corosync_dropped_packets_total{reason=\"unknown_sender\"}",
+        ),
     };
     trial.play(&removed, |cluster| {
         // Each node of these tests has a key file of its own, so `corosyncctl node remove` is refused.
         for number in 1..=3 {
             cluster.node(number).edit_config(|text| {
-                let (others, last) = text.rsplit_once("\n[[nodelist.node]]").expect("a list of nodes");
+                let (others, last) = text
+                    .rsplit_once("\n[[nodelist.node]]")
+                    .expect("a list of nodes");
                 let behind = last.find("\n[").map_or("", |at| &last[at..]);
                 format!("{others}{behind}")
             });
@@ -377,7 +450,11 @@ fn partition(trial: &mut Trial) {
         (1..=3).for_each(|number| wait_metric(cluster, number, "corosync_ring_members 1"));
     });
     trial.heal(3);
-    wait_incident(&trial.cluster, injected, &["the network between all nodes was down"]);
+    wait_incident(
+        &trial.cluster,
+        injected,
+        &["the network between all nodes was down"],
+    );
 }
 
 /// Lets a daemon run for a tenth of the time, until it has noticed that.
@@ -407,7 +484,9 @@ fn take_address(cluster: &Cluster, node: NodeNumber, others: &[NodeNumber]) {
             ip(&format!("address add {address}/24 dev br{link}"));
             ip(&format!("-oneline link show dev br{link}"))
         });
-        let (_, hardware) = shown.split_once("link/ether ").expect("a bridge has an address");
+        let (_, hardware) = shown
+            .split_once("link/ether ")
+            .expect("a bridge has an address");
         let hardware = hardware.split(' ').next().expect("a word");
         for &other in others {
             let neighbour = format!("neigh replace {address} lladdr {hardware} dev eth{link}");
@@ -419,17 +498,30 @@ fn take_address(cluster: &Cluster, node: NodeNumber, others: &[NodeNumber]) {
 fn give_address_back(cluster: &Cluster, node: NodeNumber, others: &[NodeNumber]) {
     for link in 0..2 {
         let address = Network::address_on(link, node);
-        cluster.network().outside().enter(|| ip(&format!("address del {address}/24 dev br{link}")));
+        cluster
+            .network()
+            .outside()
+            .enter(|| ip(&format!("address del {address}/24 dev br{link}")));
         for &other in others {
-            cluster.network().node(other).enter(|| ip(&format!("neigh del {address} dev eth{link}")));
+            cluster
+                .network()
+                .node(other)
+                .enter(|| ip(&format!("neigh del {address} dev eth{link}")));
         }
     }
 }
 
 /// Runs `ip` in the network namespace of this thread. Returns what it prints.
 fn ip(arguments: &str) -> String {
-    let output = Command::new("ip").args(arguments.split(' ')).output().expect("run ip");
-    assert!(output.status.success(), "ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
+    let output = Command::new("ip")
+        .args(arguments.split(' '))
+        .output()
+        .expect("run ip");
+    assert!(
+        output.status.success(),
+        "ip {arguments}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -441,7 +533,11 @@ fn ctl(cluster: &Cluster, arguments: &[&str]) -> Output {
 /// The value of a sample in the metrics of a node. `None`: it has no such sample, or no daemon.
 fn value(cluster: &Cluster, number: NodeNumber, sample: &str) -> Option<String> {
     let text = cluster.metrics(number);
-    text.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' ').map(str::to_owned))
+    text.lines().find_map(|line| {
+        line.strip_prefix(sample)?
+            .strip_prefix(' ')
+            .map(str::to_owned)
+    })
 }
 
 /// Counts how often a node has reported that its machine is slow.

@@ -4,8 +4,8 @@
 use std::{cell::RefCell, fs, process::Command, time::Duration};
 
 use lab::{
-    ClientOptions, Cluster, Event, Flavour, HANG, Network, NodeNumber, PORT, Spec, assert_stable, compile,
-    eventually,
+    ClientOptions, Cluster, Event, Flavour, HANG, Network, NodeNumber, PORT, Spec, assert_stable,
+    compile, eventually,
     sandbox::{self, program},
     system_tests,
 };
@@ -69,19 +69,33 @@ struct Scene {
 fn play_with(prepare: impl Fn(&mut Cluster), incident: impl Fn(&mut Scene)) {
     assert_stable(Duration::ZERO, || {
         let totem = "\n[quorum]\nprovider = \"corosync_votequorum\"\n".to_owned();
-        let mut cluster = Cluster::new(Spec { flavour: Flavour::Ours, totem, ..Spec::default() });
+        let mut cluster = Cluster::new(Spec {
+            flavour: Flavour::Ours,
+            totem,
+            ..Spec::default()
+        });
         prepare(&mut cluster);
         for number in ALL {
             cluster.start_node(number);
         }
         let (cuts, faults, false_statements) = Default::default();
-        let mut scene = Scene { cluster, cuts, faults, down: None, false_statements };
+        let mut scene = Scene {
+            cluster,
+            cuts,
+            faults,
+            down: None,
+            false_statements,
+        };
         scene.wait_whole();
         incident(&mut scene);
         scene.check_all();
         // A pause that belongs to the incident is no reason to play it again.
-        let others = ALL.into_iter().filter(|&number| !scene.faults.contains(&("paused", number)));
-        let pause = others.map(|number| scene.cluster.node(number).longest_pause()).max();
+        let others = ALL
+            .into_iter()
+            .filter(|&number| !scene.faults.contains(&("paused", number)));
+        let pause = others
+            .map(|number| scene.cluster.node(number).longest_pause())
+            .max();
         (scene.false_statements.take(), pause.unwrap_or_default())
     });
 }
@@ -121,17 +135,30 @@ fn a_node_is_shut_down_and_returns() {
 fn a_client_hangs() {
     play(|scene| {
         scene.faults.push(("client_dropped", 2));
-        let options = ClientOptions { size: Some(60_000), verify: false, ..ClientOptions::default() };
-        let (mut sender, mut sleeper) =
-            (scene.cluster.client(1, &options), scene.cluster.client(2, &options));
-        sleeper.wait_for("its own membership", |event| matches!(event, Event::Confchg { .. }).then_some(()));
+        let options = ClientOptions {
+            size: Some(60_000),
+            verify: false,
+            ..ClientOptions::default()
+        };
+        let (mut sender, mut sleeper) = (
+            scene.cluster.client(1, &options),
+            scene.cluster.client(2, &options),
+        );
+        sleeper.wait_for("its own membership", |event| {
+            matches!(event, Event::Confchg { .. }).then_some(())
+        });
         sleeper.process().signal(Signal::STOP);
         sender.command("send 1000000");
         wait_metric(&scene.cluster, 2, "corosync_client_cut_offs_total ");
         drop(sender);
         for number in [1, 2] {
-            let finding = scene.wait_finding(number, &["client_dropped"], &[2]).to_string();
-            assert!(finding.contains(&format!("process {}", sleeper.pid())), "{finding}");
+            let finding = scene
+                .wait_finding(number, &["client_dropped"], &[2])
+                .to_string();
+            assert!(
+                finding.contains(&format!("process {}", sleeper.pid())),
+                "{finding}"
+            );
         }
     });
 }
@@ -189,7 +216,10 @@ fn a_cable_flaps() {
         let finding = scene.wait_finding(1, &["interface"], &[3]).to_string();
         assert!(finding.contains("carrier"), "{finding}");
         let incident = scene.wait(1, "history", &["interface"], &[3]);
-        assert_eq!(incident["count"], 3, "one cable is one incident: {incident:#}");
+        assert_eq!(
+            incident["count"], 3,
+            "one cable is one incident: {incident:#}"
+        );
     });
 }
 
@@ -204,29 +234,47 @@ fn a_daemon_restarts_while_its_cable_is_out() {
         wait_metric(&scene.cluster, 3, "corosync_ring_members 1");
         scene.wait_finding(3, &["interface"], &[3]);
         let is_open = || {
-            scene.text(1, "doctor").contains("was stopped, and is still down or unreachable").then_some(())
+            scene
+                .text(1, "doctor")
+                .contains("was stopped, and is still down or unreachable")
+                .then_some(())
         };
-        assert!(eventually(HANG, is_open).is_some(), "{}", scene.text(1, "doctor"));
-        let started = scene.ask(3, &["status"])["host"]["time_ms"].as_i64().expect("a time");
+        assert!(
+            eventually(HANG, is_open).is_some(),
+            "{}",
+            scene.text(1, "doctor")
+        );
+        let started = scene.ask(3, &["status"])["host"]["time_ms"]
+            .as_i64()
+            .expect("a time");
         scene.cluster.network().set_cable(3, true);
         scene.wait_whole();
         scene.wait(1, "history", &["interface"], &[3]);
         let stop = scene.wait(1, "history", &["stopped"], &[3]);
-        assert!(stop["end_ms"].as_i64().is_some_and(|end| end < started), "{stop:#}");
+        assert!(
+            stop["end_ms"].as_i64().is_some_and(|end| end < started),
+            "{stop:#}"
+        );
     });
 }
 
 fn the_ring_waits_for_a_stalled_member() {
     let patient = |cluster: &mut Cluster| {
         for number in ALL {
-            cluster.node(number).edit_config(|text| text.replace("token = 1000", "token = 60000"));
+            cluster
+                .node(number)
+                .edit_config(|text| text.replace("token = 1000", "token = 60000"));
         }
     };
     play_with(patient, |scene| {
         scene.cluster.node_mut(3).pause();
         let line = "the token is overdue; members that are silent: 3";
         let is_shown = || scene.text(1, "status").contains(line).then_some(());
-        assert!(eventually(HANG, is_shown).is_some(), "{}", scene.text(1, "status"));
+        assert!(
+            eventually(HANG, is_shown).is_some(),
+            "{}",
+            scene.text(1, "status")
+        );
         scene.cluster.node_mut(3).resume();
     });
 }
@@ -239,15 +287,21 @@ fn a_daemon_is_killed_and_restarts_at_once() {
         for number in [1, 3] {
             scene.wait_finding(number, &["crash"], &[3]);
         }
-        let alert = "corosync_finding{cause=\"crash\",severity=\"warning\",node=\"3\",name=\"node3\"} 1";
+        let alert =
+            "corosync_finding{cause=\"crash\",severity=\"warning\",node=\"3\",name=\"node3\"} 1";
         wait_metric(&scene.cluster, 3, alert);
     });
 }
 
 fn a_client_floods() {
     play(|scene| {
-        let mut sender =
-            scene.cluster.client(2, &ClientOptions { size: Some(64), ..ClientOptions::default() });
+        let mut sender = scene.cluster.client(
+            2,
+            &ClientOptions {
+                size: Some(64),
+                ..ClientOptions::default()
+            },
+        );
         sender.command("send 1000000000");
         let is_named = || {
             let top = scene.ask(2, &["top", "--interval", "0.2"]);
@@ -255,7 +309,11 @@ fn a_client_floods() {
             (busiest["client"]["pid"] == sender.pid() && busiest["requests"].as_f64() > Some(100.0))
                 .then_some(())
         };
-        assert!(eventually(HANG, is_named).is_some(), "{:#}", scene.ask(2, &["top"]));
+        assert!(
+            eventually(HANG, is_named).is_some(),
+            "{:#}",
+            scene.ask(2, &["top"])
+        );
         scene.check(1);
     });
 }
@@ -277,12 +335,20 @@ fn one_direction_between_two_nodes_is_lost() {
 fn a_clock_is_set_back() {
     let step = sandbox::root().join("step");
     let library = compile("clock_step", &["-shared", "-fPIC"]);
-    let variables = [format!("LD_PRELOAD={}", library.display()), format!("CLOCK_STEP={}", step.display())];
-    let prepare =
-        |cluster: &mut Cluster| cluster.node_mut(3).start_through(["env", &variables[0], &variables[1]]);
+    let variables = [
+        format!("LD_PRELOAD={}", library.display()),
+        format!("CLOCK_STEP={}", step.display()),
+    ];
+    let prepare = |cluster: &mut Cluster| {
+        cluster
+            .node_mut(3)
+            .start_through(["env", &variables[0], &variables[1]])
+    };
     play_with(prepare, |scene| {
         scene.faults = vec![("clock_set", 3), ("clocks", 3), ("stopped", 3)];
-        let began = scene.ask(1, &["status"])["host"]["started_ms"].as_u64().expect("a time");
+        let began = scene.ask(1, &["status"])["host"]["started_ms"]
+            .as_u64()
+            .expect("a time");
         fs::write(&step, "").expect("make a file");
         for number in [1, 3] {
             scene.wait_finding(number, &["clocks", "clock_set"], &[3]);
@@ -296,8 +362,11 @@ fn a_clock_is_set_back() {
         scene.wait(1, "history", &["clock_set"], &[3]);
         scene.wait(1, "history", &["stopped"], &[3]);
         let history = scene.ask(1, &["history"]);
-        let is_right =
-            |event: &Value| event["time_ms"].as_u64().is_some_and(|time| time.abs_diff(began) < 1_800_000);
+        let is_right = |event: &Value| {
+            event["time_ms"]
+                .as_u64()
+                .is_some_and(|time| time.abs_diff(began) < 1_800_000)
+        };
         assert!(list(&history["events"]).all(is_right), "{history:#}");
     });
 }
@@ -307,8 +376,10 @@ fn a_host_loses_its_route_its_address_and_its_way_through_the_filter() {
         scene.isolate(3);
         scene.faults = vec![("interface", 3), ("packet_filter", 3)];
         let shows = |scene: &Scene, cause: &str, kind: &str| {
-            let is_shown =
-                || (scene.ask(3, &["status"])["host"]["network"][0]["fault"]["kind"] == kind).then_some(());
+            let is_shown = || {
+                (scene.ask(3, &["status"])["host"]["network"][0]["fault"]["kind"] == kind)
+                    .then_some(())
+            };
             assert!(
                 eventually(HANG, is_shown).is_some(),
                 "no {kind}: {:#}",
@@ -328,23 +399,43 @@ fn a_host_loses_its_route_its_address_and_its_way_through_the_filter() {
         shows(scene, "interface", "interface_down");
         scene.run(3, "nft", "flush ruleset");
         scene.run(3, "ip", "link set eth0 up");
-        scene.run(3, "ip", &format!("address add {}/24 dev eth0", Network::address(3)));
+        scene.run(
+            3,
+            "ip",
+            &format!("address add {}/24 dev eth0", Network::address(3)),
+        );
         scene.wait_whole();
-        let is_over = || scene.ask(3, &["status"])["host"]["network"][0]["fault"].is_null().then_some(());
-        assert!(eventually(HANG, is_over).is_some(), "{:#}", scene.ask(3, &["status"])["host"]);
+        let is_over = || {
+            scene.ask(3, &["status"])["host"]["network"][0]["fault"]
+                .is_null()
+                .then_some(())
+        };
+        assert!(
+            eventually(HANG, is_over).is_some(),
+            "{:#}",
+            scene.ask(3, &["status"])["host"]
+        );
     });
 }
 
 impl Scene {
     /// Notes that no packet passes between this node and the others.
     fn isolate(&mut self, number: NodeNumber) {
-        self.cuts.extend(ALL.into_iter().flat_map(|other| [(number, other), (other, number)]));
+        self.cuts.extend(
+            ALL.into_iter()
+                .flat_map(|other| [(number, other), (other, number)]),
+        );
     }
 
     fn firewall(&self, number: NodeNumber, hook: &str, verdict: &str) {
-        let chain =
-            format!("chain {hook} {{ type filter hook {hook} priority 0; udp dport {PORT} {verdict}; }}");
-        self.run(number, "nft", &format!("table inet firewall {{ {chain}; }}"));
+        let chain = format!(
+            "chain {hook} {{ type filter hook {hook} priority 0; udp dport {PORT} {verdict}; }}"
+        );
+        self.run(
+            number,
+            "nft",
+            &format!("table inet firewall {{ {chain}; }}"),
+        );
     }
 
     fn run(&self, number: NodeNumber, program: &str, arguments: &str) {
@@ -376,18 +467,31 @@ impl Scene {
     /// Waits until the ring of each node has this size.
     fn wait_rings(&self, sizes: &[usize; 3]) {
         for (number, size) in ALL.into_iter().zip(sizes) {
-            wait_metric(&self.cluster, number, &format!("corosync_ring_members {size}"));
+            wait_metric(
+                &self.cluster,
+                number,
+                &format!("corosync_ring_members {size}"),
+            );
         }
     }
 
     fn ask(&self, number: NodeNumber, arguments: &[&str]) -> Value {
-        let output = self.cluster.run_on(number, program("corosyncctl"), [arguments, &["--json"]].concat());
+        let output = self.cluster.run_on(
+            number,
+            program("corosyncctl"),
+            [arguments, &["--json"]].concat(),
+        );
         serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
     }
 
     fn text(&self, number: NodeNumber, command: &str) -> String {
-        let output = self.cluster.run_on(number, program("corosyncctl"), [command]);
-        format!("node{number}# corosyncctl {command}\n{}", String::from_utf8_lossy(&output.stdout))
+        let output = self
+            .cluster
+            .run_on(number, program("corosyncctl"), [command]);
+        format!(
+            "node{number}# corosyncctl {command}\n{}",
+            String::from_utf8_lossy(&output.stdout)
+        )
     }
 
     fn wait_finding(&self, number: NodeNumber, causes: &[&str], nodes: &[NodeNumber]) -> Value {
@@ -395,12 +499,22 @@ impl Scene {
     }
 
     /// Waits until a command names one of these causes at these nodes. What it says until then must be true as well.
-    fn wait(&self, number: NodeNumber, command: &str, causes: &[&str], nodes: &[NodeNumber]) -> Value {
+    fn wait(
+        &self,
+        number: NodeNumber,
+        command: &str,
+        causes: &[&str],
+        nodes: &[NodeNumber],
+    ) -> Value {
         let is_meant = |it: &Value| {
             causes.iter().any(|cause| it["cause"] == *cause)
-                && nodes.iter().all(|node| numbers(&it["nodes"]).contains(node))
+                && nodes
+                    .iter()
+                    .all(|node| numbers(&it["nodes"]).contains(node))
         };
-        let found = eventually(HANG, || self.statements(number, command).into_iter().find(is_meant));
+        let found = eventually(HANG, || {
+            self.statements(number, command).into_iter().find(is_meant)
+        });
         let found = found.unwrap_or_else(|| {
             panic!(
                 "no {causes:?} of {nodes:?}:\n{}\n{}",
@@ -419,15 +533,21 @@ impl Scene {
     }
 
     fn check_all(&self) {
-        ALL.into_iter().filter(|&number| self.down != Some(number)).for_each(|number| self.check(number));
+        ALL.into_iter()
+            .filter(|&number| self.down != Some(number))
+            .for_each(|number| self.check(number));
     }
 
     /// The findings or incidents that a command shows. Those that are false are noted.
     fn statements(&self, number: NodeNumber, command: &str) -> Vec<Value> {
         let answer = self.ask(number, &[command]);
-        let statements: Vec<Value> =
-            list(&answer["findings"]).chain(list(&answer["incidents"])).cloned().collect();
-        let false_ones = statements.iter().filter(|statement| !self.is_true(number, statement));
+        let statements: Vec<Value> = list(&answer["findings"])
+            .chain(list(&answer["incidents"]))
+            .cloned()
+            .collect();
+        let false_ones = statements
+            .iter()
+            .filter(|statement| !self.is_true(number, statement));
         for statement in false_ones.map(|it| format!("{command} on node {number}: {}", words(it))) {
             let mut noted = self.false_statements.borrow_mut();
             if !noted.contains(&statement) {
@@ -441,18 +561,29 @@ impl Scene {
         let cause = statement["cause"].as_str().expect("a cause");
         let (nodes, peers) = (numbers(&statement["nodes"]), numbers(&statement["peers"]));
         let remedy = statement["remedy"]["text"].as_str().unwrap_or_default();
-        let concerned = if nodes.is_empty() { &[asked][..] } else { &nodes };
-        let starts =
-            remedy.contains("systemctl start corosync") || remedy.contains("systemctl restart corosync");
+        let concerned = if nodes.is_empty() {
+            &[asked][..]
+        } else {
+            &nodes
+        };
+        let starts = remedy.contains("systemctl start corosync")
+            || remedy.contains("systemctl restart corosync");
         if starts && !concerned.iter().all(|&node| self.down == Some(node)) {
             return false;
         }
         let all_paths = |is_so: &dyn Fn(NodeNumber, NodeNumber) -> bool| {
-            nodes.iter().all(|&node| peers.iter().all(|&peer| node == peer || is_so(node, peer)))
+            nodes
+                .iter()
+                .all(|&node| peers.iter().all(|&peer| node == peer || is_so(node, peer)))
         };
         let is_cut = |from, to| self.cuts.contains(&(from, to));
         // The machine of the test may pause any daemon.
-        let was_paused = |node| self.cluster.node(node).log().contains("was not scheduled for");
+        let was_paused = |node| {
+            self.cluster
+                .node(node)
+                .log()
+                .contains("was not scheduled for")
+        };
         let was_gone = |node| {
             was_paused(node)
                 || ["paused", "crash", "stopped"]
@@ -462,7 +593,9 @@ impl Scene {
         match cause {
             // Without a daemon, the file in /etc/corosync is checked. These nodes have none there.
             "no_daemon" | "bad_file" => self.down == Some(asked),
-            "one_way" | "address_taken" => all_paths(&|from, to| is_cut(from, to) && !is_cut(to, from)),
+            "one_way" | "address_taken" => {
+                all_paths(&|from, to| is_cut(from, to) && !is_cut(to, from))
+            }
             "silent" => all_paths(&|from, to| is_cut(from, to) || was_gone(from)),
             "port_closed" => all_paths(&|at, from| is_cut(from, at) || was_gone(at)),
             "disconnected" | "packet_loss" => {
@@ -474,7 +607,9 @@ impl Scene {
             "restarted" => nodes.iter().all(|&node| was_gone(node)),
             _ => {
                 ANY_TIME.contains(&cause)
-                    || concerned.iter().all(|&node| self.faults.contains(&(cause, node)))
+                    || concerned
+                        .iter()
+                        .all(|&node| self.faults.contains(&(cause, node)))
             }
         }
     }
@@ -489,5 +624,7 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn numbers(value: &Value) -> Vec<NodeNumber> {
-    list(value).filter_map(|node| node.as_u64()?.try_into().ok()).collect()
+    list(value)
+        .filter_map(|node| node.as_u64()?.try_into().ok())
+        .collect()
 }

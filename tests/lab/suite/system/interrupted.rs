@@ -23,7 +23,11 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 const ALL: [NodeNumber; 5] = [1, 2, 3, 4, 5];
 
 /// What a node logs when it has the last verdict.
-const DECIDED: [&str; 3] = ["configuration reloaded", "are still running", "this node is removed"];
+const DECIDED: [&str; 3] = [
+    "configuration reloaded",
+    "are still running",
+    "this node is removed",
+];
 
 /// The exit status of a command whose outcome is unknown.
 const UNKNOWN: Option<i32> = Some(5);
@@ -33,7 +37,9 @@ fn a_repeated_rotation_keeps_the_key_that_a_lost_node_uses() {
     let key = |cluster: &Cluster, number| {
         fs::read(cluster.node(number).directory().join("authkey")).expect("a key")
     };
-    cluster.node(5).wait_log("wrote the new cluster key to the key file");
+    cluster
+        .node(5)
+        .wait_log("wrote the new cluster key to the key file");
     let new = key(&cluster, 5);
     assert_ne!(key(&cluster, 1), new);
     let (again, refusal) = ctl(&cluster, 4, &["key", "rotate"]);
@@ -44,15 +50,25 @@ fn a_repeated_rotation_keeps_the_key_that_a_lost_node_uses() {
 
     cluster.network().heal();
     wait_members(&cluster, &ALL);
-    let have_it = || ALL.iter().all(|&number| key(&cluster, number) == new).then_some(());
-    assert!(eventually(HANG, have_it).is_some(), "all key files have the new key");
+    let have_it = || {
+        ALL.iter()
+            .all(|&number| key(&cluster, number) == new)
+            .then_some(())
+    };
+    assert!(
+        eventually(HANG, have_it).is_some(),
+        "all key files have the new key"
+    );
     assert_eq!(code, UNKNOWN, "{said}");
     succeed(&cluster, 1, &["key", "rotate"]);
 }
 
 fn a_node_that_alone_has_decided_its_removal_stays_in_the_cluster() {
     let (cluster, (code, said)) = cut_at_the_decision(&["node", "remove", "node5"], &[5]);
-    assert!(code == UNKNOWN && !said.contains("nothing has changed"), "{code:?}: {said}");
+    assert!(
+        code == UNKNOWN && !said.contains("nothing has changed"),
+        "{code:?}: {said}"
+    );
     cluster.network().heal();
     wait_members(&cluster, &ALL);
     for number in ALL {
@@ -62,7 +78,10 @@ fn a_node_that_alone_has_decided_its_removal_stays_in_the_cluster() {
 
 fn a_removal_that_a_minority_has_installed_is_completed_after_the_heal() {
     let (cluster, (code, said)) = cut_at_the_decision(&["node", "remove", "node3"], &[4, 5]);
-    assert!(code == UNKNOWN && !said.contains("nothing has changed"), "{code:?}: {said}");
+    assert!(
+        code == UNKNOWN && !said.contains("nothing has changed"),
+        "{code:?}: {said}"
+    );
     wait_config(&cluster, 5, |text| !text.contains("node3"));
     cluster.network().heal();
     wait_members(&cluster, &[1, 2, 4, 5]);
@@ -72,13 +91,22 @@ fn a_removal_that_a_minority_has_installed_is_completed_after_the_heal() {
             let (code, said) = ctl(&cluster, number, &["status"]);
             (code == Some(0) && !said.contains("node3")).then_some(())
         };
-        assert!(eventually(HANG, is_applied).is_some(), "{}", ctl(&cluster, number, &["status"]).1);
+        assert!(
+            eventually(HANG, is_applied).is_some(),
+            "{}",
+            ctl(&cluster, number, &["status"]).1
+        );
     }
-    assert_ne!(ctl(&cluster, 3, &["status"]).0, Some(0), "node 3 has left, or is outside without quorum");
+    assert_ne!(
+        ctl(&cluster, 3, &["status"]).0,
+        Some(0),
+        "node 3 has left, or is outside without quorum"
+    );
 }
 
 fn of_two_files_with_one_version_that_of_the_quorate_side_wins() {
-    let (mut cluster, (code, said)) = cut_at_the_decision(&["config", "set", "totem.token", "3200"], &[4, 5]);
+    let (mut cluster, (code, said)) =
+        cut_at_the_decision(&["config", "set", "totem.token", "3200"], &[4, 5]);
     wait_config(&cluster, 5, |text| text.contains("token = 3200"));
     cluster.wait_quorum(&[1]);
     succeed(&cluster, 1, &["config", "set", "totem.token", "4000"]);
@@ -95,11 +123,17 @@ fn of_two_files_with_one_version_that_of_the_quorate_side_wins() {
 }
 
 fn the_edited_file_of_a_returning_node_replaces_no_other() {
-    let mut cluster = start(&Spec { flavour: Flavour::Ours, nodes: 4, ..Spec::default() });
+    let mut cluster = start(&Spec {
+        flavour: Flavour::Ours,
+        nodes: 4,
+        ..Spec::default()
+    });
     succeed(&cluster, 1, &["config", "set", "totem.token", "1500"]);
     wait_config(&cluster, 4, |text| text.contains("token = 1500"));
-    let edit =
-        |text: String| text.replace("config_version = 1", "config_version = 9").replace("= 1500", "= 2000");
+    let edit = |text: String| {
+        text.replace("config_version = 1", "config_version = 9")
+            .replace("= 1500", "= 2000")
+    };
     cluster.node(4).edit_config(edit);
     restart(&mut cluster, 4);
     wait_members(&cluster, &[1, 2, 3, 4]);
@@ -115,15 +149,29 @@ fn the_edited_file_of_a_returning_node_replaces_no_other() {
     cluster.start_node(1);
     wait_members(&cluster, &[1, 4]);
     let has_warned = || (cluster.node(1).log().matches(WARNING).count() > before).then_some(());
-    assert!(eventually(HANG, has_warned).is_some(), "{}", cluster.node(1).log());
+    assert!(
+        eventually(HANG, has_warned).is_some(),
+        "{}",
+        cluster.node(1).log()
+    );
     for number in 1..=3 {
-        assert!(file(&cluster, number).contains("token = 1500"), "node {number}");
+        assert!(
+            file(&cluster, number).contains("token = 1500"),
+            "node {number}"
+        );
     }
-    assert!(file(&cluster, 4).contains("token = 2000"), "the edit stays, too");
+    assert!(
+        file(&cluster, 4).contains("token = 2000"),
+        "the edit stays, too"
+    );
 }
 
 fn an_outdated_node_gets_the_agreed_file_after_a_power_cut() {
-    let mut cluster = start(&Spec { flavour: Flavour::Ours, nodes: 5, ..Spec::default() });
+    let mut cluster = start(&Spec {
+        flavour: Flavour::Ours,
+        nodes: 5,
+        ..Spec::default()
+    });
     stop(&mut cluster, 5);
     wait_members(&cluster, &[1, 2, 3, 4]);
     for number in 1..=4 {
@@ -144,7 +192,10 @@ fn an_outdated_node_gets_the_agreed_file_after_a_power_cut() {
 }
 
 fn a_node_without_quorum_changes_its_file_only_by_force() {
-    let cluster = start(&Spec { flavour: Flavour::Ours, ..Spec::default() });
+    let cluster = start(&Spec {
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    });
     cluster.network().cut(&[3], &[1, 2]);
     wait_members(&cluster, &[3]);
     // As from a tool that has seen quorum just before the partition.
@@ -153,7 +204,13 @@ fn a_node_without_quorum_changes_its_file_only_by_force() {
     let replace = || Client::new(None, HANG).run(&Command::ReplaceConfig { text, force: false });
     let answer = cluster.network().node(3).enter(replace);
     assert!(
-        matches!(answer, Err(ClientError::Daemon(Error { kind: ErrorKind::NoQuorum, .. }))),
+        matches!(
+            answer,
+            Err(ClientError::Daemon(Error {
+                kind: ErrorKind::NoQuorum,
+                ..
+            }))
+        ),
         "{answer:?}"
     );
     for command in [
@@ -162,7 +219,10 @@ fn a_node_without_quorum_changes_its_file_only_by_force() {
         &["node", "remove", "node1"],
     ] {
         let (code, said) = ctl(&cluster, 3, command);
-        assert!(code == Some(3) && said.contains("--force"), "{command:?}: {code:?} {said}");
+        assert!(
+            code == Some(3) && said.contains("--force"),
+            "{command:?}: {code:?} {said}"
+        );
     }
     assert_eq!(file(&cluster, 3), before);
     for name in ["corosync.toml.new", "authkey.new"] {
@@ -179,26 +239,45 @@ fn a_node_without_quorum_changes_its_file_only_by_force() {
 ///
 /// Node 5's packets are delayed, so its verdict is the last one, and the token that makes it safe reaches the others late. If
 /// the machine is too busy to cut within that delay, everything starts again.
-fn cut_at_the_decision(command: &[&str], minority: &[NodeNumber]) -> (Cluster, (Option<i32>, String)) {
+fn cut_at_the_decision(
+    command: &[&str],
+    minority: &[NodeNumber],
+) -> (Cluster, (Option<i32>, String)) {
     const ATTEMPTS: usize = 5;
-    let majority: Vec<NodeNumber> = ALL.into_iter().filter(|number| !minority.contains(number)).collect();
+    let majority: Vec<NodeNumber> = ALL
+        .into_iter()
+        .filter(|number| !minority.contains(number))
+        .collect();
     for _ in 0..ATTEMPTS {
-        let cluster =
-            start(&Spec { flavour: Flavour::Ours, nodes: 5, token_ms: Some(3000), ..Spec::default() });
+        let cluster = start(&Spec {
+            flavour: Flavour::Ours,
+            nodes: 5,
+            token_ms: Some(3000),
+            ..Spec::default()
+        });
         let has_decided = |number| {
             let log = cluster.node(number).log();
             DECIDED.iter().any(|line| log.contains(line))
         };
         cluster.network().delay(5, Duration::from_millis(400));
         let mut tool = cluster.command(4, sandbox::program("corosyncctl"));
-        let tool =
-            tool.args(command).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("run a tool");
-        assert!(eventually(2 * HANG, || has_decided(5).then_some(())).is_some(), "{}", cluster.node(5).log());
+        let tool = tool
+            .args(command)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("run a tool");
+        assert!(
+            eventually(2 * HANG, || has_decided(5).then_some(())).is_some(),
+            "{}",
+            cluster.node(5).log()
+        );
         cluster.network().cut(minority, &majority);
         let output = tool.wait_with_output().expect("it ends");
         wait_members(&cluster, &majority);
         if !majority.iter().any(|&number| has_decided(number)) {
-            let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+            let said =
+                String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
             return (cluster, (output.status.code(), said));
         }
         println!("the cut came too late");
@@ -210,7 +289,9 @@ fn cut_at_the_decision(command: &[&str], minority: &[NodeNumber]) -> (Cluster, (
 fn start(spec: &Spec) -> Cluster {
     let (mut cluster, numbers): (_, Vec<NodeNumber>) = (prepare(spec), (1..=spec.nodes).collect());
     for &number in &numbers {
-        cluster.node(number).edit_config(|text| text + "\n[quorum]\nprovider = \"corosync_votequorum\"\n");
+        cluster
+            .node(number)
+            .edit_config(|text| text + "\n[quorum]\nprovider = \"corosync_votequorum\"\n");
     }
     start_nodes(&mut cluster, &numbers);
     cluster
@@ -233,8 +314,18 @@ fn restart(cluster: &mut Cluster, number: NodeNumber) {
 /// Waits until a node uses this value of `totem.token`.
 fn wait_token(cluster: &Cluster, number: NodeNumber, token_ms: u32) {
     let uses_it = || {
-        let output = cluster.run_on(number, sandbox::program("corosync-cmapctl"), ["-g", "totem.token"]);
-        String::from_utf8_lossy(&output.stdout).ends_with(&format!(" = {token_ms}\n")).then_some(())
+        let output = cluster.run_on(
+            number,
+            sandbox::program("corosync-cmapctl"),
+            ["-g", "totem.token"],
+        );
+        String::from_utf8_lossy(&output.stdout)
+            .ends_with(&format!(" = {token_ms}\n"))
+            .then_some(())
     };
-    assert!(eventually(2 * HANG, uses_it).is_some(), "node {number}:\n{}", cluster.node(number).log());
+    assert!(
+        eventually(2 * HANG, uses_it).is_some(),
+        "node {number}:\n{}",
+        cluster.node(number).log()
+    );
 }

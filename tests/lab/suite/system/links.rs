@@ -62,7 +62,10 @@ fn endure(faults: &[LinkFault]) {
             trials.strike(fault);
             trials.work(FAULT);
             let noticed = trials.recover();
-            println!("{fault:?}: no message for {} ms at most", noticed.gap.as_millis());
+            println!(
+                "{fault:?}: no message for {} ms at most",
+                noticed.gap.as_millis()
+            );
             changes.extend(noticed.changes);
         }
         changes
@@ -83,7 +86,10 @@ fn no_change(endure: impl Fn(&mut LinkTrials) -> Vec<Event>) {
 fn finish(mut trials: LinkTrials, changes: Vec<Event>) -> (Vec<Event>, Duration) {
     if changes.is_empty() {
         let reports = settle(trials.clients());
-        assert!(reports.iter().all(|report| report.hash == reports[0].hash), "{reports:#?}");
+        assert!(
+            reports.iter().all(|report| report.hash == reports[0].hash),
+            "{reports:#?}"
+        );
     }
     (changes, trials.cluster().longest_pause())
 }
@@ -91,7 +97,11 @@ fn finish(mut trials: LinkTrials, changes: Vec<Event>) -> (Vec<Event>, Duration)
 /// Waits until node 1 sends over this link.
 fn wait_in_use(trials: &LinkTrials, link: LinkNumber) {
     let is_used = eventually(2 * HANG, || (trials.link_in_use() == link).then_some(()));
-    assert!(is_used.is_some(), "link {link} is not in use:\n{}", trials.cluster().node(1).log());
+    assert!(
+        is_used.is_some(),
+        "link {link} is not in use:\n{}",
+        trials.cluster().node(1).log()
+    );
 }
 
 fn a_second_network_is_added_by_a_reload_and_replaces_the_first() {
@@ -108,8 +118,13 @@ fn a_second_network_is_added_by_a_reload_and_replaces_the_first() {
 
 /// Three daemons that were started with one link, and have got a second one by a reload.
 fn add_a_network() -> Cluster {
-    let mut cluster = Cluster::new(Spec { links: 2, flavour: Flavour::Ours, ..Spec::default() });
-    let whole = |number| fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
+    let mut cluster = Cluster::new(Spec {
+        links: 2,
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    });
+    let whole =
+        |number| fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
     let files: Vec<String> = (1..=3).map(whole).collect();
     for number in 1..=3 {
         cluster.node(number).edit_config(|text| {
@@ -151,7 +166,11 @@ fn wait_links(cluster: &Cluster, number: NodeNumber, tool: &Path, states: [&str;
         text = String::from_utf8_lossy(&output.stdout).into_owned();
         (links(&text) == wanted).then_some(())
     });
-    assert!(shown.is_some(), "{} does not show {wanted:?}, but:\n{text}", tool.display());
+    assert!(
+        shown.is_some(),
+        "{} does not show {wanted:?}, but:\n{text}",
+        tool.display()
+    );
 }
 
 /// The states of the other nodes for each link in the output of `corosync-cfgtool -s`.
@@ -162,9 +181,14 @@ fn links(text: &str) -> BTreeMap<String, Vec<String>> {
         if line.starts_with("LINK ID") {
             link = line.trim().to_owned();
         } else if line.contains("nodeid:")
-            && let Some((_, state)) = line.rsplit_once('\t').filter(|(_, state)| *state != "localhost")
+            && let Some((_, state)) = line
+                .rsplit_once('\t')
+                .filter(|(_, state)| *state != "localhost")
         {
-            links.entry(link.clone()).or_insert_with(Vec::new).push(state.trim().to_owned());
+            links
+                .entry(link.clone())
+                .or_insert_with(Vec::new)
+                .push(state.trim().to_owned());
         }
     }
     links

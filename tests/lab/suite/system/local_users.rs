@@ -13,7 +13,8 @@ use corosync_client::{
     cpg::{Client, Event, GroupName},
 };
 use lab::{
-    Cluster, Flavour, HANG, Network, PORT, Program, Spec, become_user, eventually, sandbox, system_tests,
+    Cluster, Flavour, HANG, Network, PORT, Program, Spec, become_user, eventually, sandbox,
+    system_tests,
 };
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
@@ -32,11 +33,19 @@ const ATTACKER: u32 = 4711;
 const BYSTANDER: u32 = 4712;
 
 fn cluster(nodes: u8) -> Cluster {
-    let cluster =
-        Cluster::start(Spec { flavour: Flavour::Ours, nodes, token_ms: Some(5000), ..Spec::default() });
+    let cluster = Cluster::start(Spec {
+        flavour: Flavour::Ours,
+        nodes,
+        token_ms: Some(5000),
+        ..Spec::default()
+    });
     for (node, uid) in (1..=nodes).flat_map(|node| [(node, ATTACKER), (node, BYSTANDER)]) {
         let key = format!("uidgid.uid.{uid}");
-        let granted = cluster.run_on(node, "/usr/sbin/corosync-cmapctl", ["-s", &key, "str", "use"]);
+        let granted = cluster.run_on(
+            node,
+            "/usr/sbin/corosync-cmapctl",
+            ["-s", &key, "str", "use"],
+        );
         assert!(granted.status.success(), "{granted:?}");
     }
     cluster
@@ -58,21 +67,29 @@ fn is_served(cluster: &Cluster, uid: u32) -> bool {
             if uid != 0 {
                 become_user(uid);
             }
-            Client::connect(None).and_then(|client| client.local_get()).is_ok()
+            Client::connect(None)
+                .and_then(|client| client.local_get())
+                .is_ok()
         })
     });
-    eventually(HANG, || client.is_finished().then_some(())).is_some() && client.join().expect("no panic")
+    eventually(HANG, || client.is_finished().then_some(())).is_some()
+        && client.join().expect("no panic")
 }
 
 /// Waits until a thread of the daemon waits for a lock in the kernel.
 fn wait_blocked(daemon: u32) {
     let is_blocked = || {
-        let mut threads = fs::read_dir(format!("/proc/{daemon}/task")).expect("it runs").flatten();
+        let mut threads = fs::read_dir(format!("/proc/{daemon}/task"))
+            .expect("it runs")
+            .flatten();
         threads.find(|thread| {
             fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(") D "))
         })
     };
-    assert!(eventually(HANG, is_blocked).is_some(), "the attack blocks no thread");
+    assert!(
+        eventually(HANG, is_blocked).is_some(),
+        "the attack blocks no thread"
+    );
 }
 
 /// The daemon exits, so that the next one can start, although one of its threads is blocked.
@@ -82,12 +99,20 @@ fn assert_frees_its_sockets(cluster: &mut Cluster) {
         UdpSocket::bind((Network::address(1), PORT)).is_ok()
             && matches!(Client::connect(None), Err(Error::NotRunning(_)))
     };
-    assert!(cluster.network().node(1).enter(|| eventually(HANG, || is_free().then_some(()))).is_some());
+    assert!(
+        cluster
+            .network()
+            .node(1)
+            .enter(|| eventually(HANG, || is_free().then_some(())))
+            .is_some()
+    );
 }
 
 fn a_user_who_locks_a_file_of_its_connection_delays_nobody_else() {
     let mut cluster = cluster(1);
-    let Some(_attacker) = attack(&cluster, "file") else { return };
+    let Some(_attacker) = attack(&cluster, "file") else {
+        return;
+    };
     wait_blocked(cluster.node_mut(1).daemon().pid());
     assert!(is_served(&cluster, 0) && is_served(&cluster, BYSTANDER));
     assert_frees_its_sockets(&mut cluster);
@@ -96,7 +121,9 @@ fn a_user_who_locks_a_file_of_its_connection_delays_nobody_else() {
 fn a_user_who_locks_the_base_directory_does_not_keep_root_out() {
     let mut cluster = cluster(1);
     assert!(is_served(&cluster, BYSTANDER));
-    let Some(_attacker) = attack(&cluster, "directory") else { return };
+    let Some(_attacker) = attack(&cluster, "directory") else {
+        return;
+    };
     wait_blocked(cluster.node_mut(1).daemon().pid());
     assert!(is_served(&cluster, 0) && is_served(&cluster, BYSTANDER));
     assert_frees_its_sockets(&mut cluster);
@@ -107,7 +134,9 @@ fn a_user_who_locks_proc_keeps_nobody_out() {
     // This process can still use the entries of `/proc` that it has looked up before.
     let daemon = cluster.node_mut(1).daemon().pid();
     fs::metadata(format!("/proc/{daemon}/task")).expect("it runs");
-    let Some(_attacker) = attack(&cluster, "proc") else { return };
+    let Some(_attacker) = attack(&cluster, "proc") else {
+        return;
+    };
     wait_blocked(daemon);
     assert!(is_served(&cluster, 0) && is_served(&cluster, BYSTANDER));
     cluster.node(1).wait_log("was disconnected");
@@ -119,9 +148,21 @@ fn corosyncs_cmapctl_prints_no_control_character_of_a_process_name() {
     // On a very busy machine, the daemon does not wait for the name.
     let shows_name = || {
         let _attacker = attack(&cluster, "name");
-        let stats = cluster.run_on(1, "/usr/sbin/corosync-cmapctl", ["-m", "stats", "stats.ipcs."]).stdout;
-        assert!(stats.iter().all(|byte| matches!(byte, b'\n' | b' '..=b'~')), "{}", stats.escape_ascii());
-        String::from_utf8_lossy(&stats).contains(r"procname (str) = \x1b[2J\nx\x9b").then_some(())
+        let stats = cluster
+            .run_on(
+                1,
+                "/usr/sbin/corosync-cmapctl",
+                ["-m", "stats", "stats.ipcs."],
+            )
+            .stdout;
+        assert!(
+            stats.iter().all(|byte| matches!(byte, b'\n' | b' '..=b'~')),
+            "{}",
+            stats.escape_ascii()
+        );
+        String::from_utf8_lossy(&stats)
+            .contains(r"procname (str) = \x1b[2J\nx\x9b")
+            .then_some(())
     };
     assert!(eventually(HANG, shows_name).is_some());
 }
@@ -136,7 +177,8 @@ fn a_user_who_joins_floods_and_leaves_gets_no_slow_reader_of_root_disconnected()
         let client = Client::connect_within(None, HANG).expect("connected");
         // All clients have the same process id, and the daemon may not have noticed yet that the last one is gone.
         let join = || {
-            Some(client.join(group)).filter(|joined| !matches!(joined, Err(Error::Service(CsError::Exist))))
+            Some(client.join(group))
+                .filter(|joined| !matches!(joined, Err(Error::Service(CsError::Exist))))
         };
         eventually(HANG, join).expect("in time").expect("joined");
         client
@@ -180,9 +222,19 @@ fn a_user_who_joins_floods_and_leaves_gets_no_slow_reader_of_root_disconnected()
         }
         assert!(is_connected, "the reader was disconnected");
     });
-    while matches!(reader.try_multicast(Guarantee::Agreed, b"end"), Err(Error::WouldBlock)) {
-        reader.dispatch(Some(Duration::from_millis(10))).expect("connected");
+    while matches!(
+        reader.try_multicast(Guarantee::Agreed, b"end"),
+        Err(Error::WouldBlock)
+    ) {
+        reader
+            .dispatch(Some(Duration::from_millis(10)))
+            .expect("connected");
     }
-    let next = || reader.dispatch(Some(HANG)).expect("connected").expect("an event");
+    let next = || {
+        reader
+            .dispatch(Some(HANG))
+            .expect("connected")
+            .expect("an event")
+    };
     while !matches!(next(), Event::Deliver { message, .. } if message[..] == *b"end") {}
 }

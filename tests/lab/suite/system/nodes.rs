@@ -14,7 +14,9 @@ use std::{
     time::Instant,
 };
 
-use lab::{Cluster, Ended, Flavour, HANG, Network, NodeNumber, Spec, eventually, sandbox, system_tests};
+use lab::{
+    Cluster, Ended, Flavour, HANG, Network, NodeNumber, Spec, eventually, sandbox, system_tests,
+};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpSocket,
@@ -40,45 +42,83 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 fn a_new_machine_is_a_member_after_two_commands() {
-    let mut cluster = three_and_a_machine(&Spec { flavour: Flavour::Ours, nodes: 4, ..Spec::default() });
+    let mut cluster = three_and_a_machine(&Spec {
+        flavour: Flavour::Ours,
+        nodes: 4,
+        ..Spec::default()
+    });
     let begin = Instant::now();
     let line = invite(&cluster, &["node", "add", "node4"]);
     let said = join(&cluster, &line).expect("the invitation is valid");
-    assert!(said.contains("This machine is node 4 \"node4\" of the cluster \"test\"."), "{said}");
+    assert!(
+        said.contains("This machine is node 4 \"node4\" of the cluster \"test\"."),
+        "{said}"
+    );
     cluster.start_node(4);
     wait_members(&cluster, &[1, 2, 3, 4]);
-    println!("from an installed package to a member: {:.1} s", begin.elapsed().as_secs_f64());
+    println!(
+        "from an installed package to a member: {:.1} s",
+        begin.elapsed().as_secs_f64()
+    );
     for number in 1..=4 {
-        let texts = ["name = \"node4\"\nring0_addr = \"10.77.0.4\"\n", "config_version = 1\n"];
-        wait_config(&cluster, number, |text| texts.iter().all(|part| text.contains(part)));
+        let texts = [
+            "name = \"node4\"\nring0_addr = \"10.77.0.4\"\n",
+            "config_version = 1\n",
+        ];
+        wait_config(&cluster, number, |text| {
+            texts.iter().all(|part| text.contains(part))
+        });
     }
-    let key = |number| fs::read(cluster.node(number).directory().join("authkey")).expect("read a key");
+    let key =
+        |number| fs::read(cluster.node(number).directory().join("authkey")).expect("read a key");
     assert_eq!(key(4), key(1));
 }
 
 fn a_corosync_conf_is_changed_in_the_same_way() {
-    let spec = Spec { flavour: Flavour::Ours, nodes: 4, hosts: true, ..Spec::default() };
+    let spec = Spec {
+        flavour: Flavour::Ours,
+        nodes: 4,
+        hosts: true,
+        ..Spec::default()
+    };
     let mut cluster = three_and_a_machine(&spec);
     // As in the files of pcs.
     let logging = "logging {\n  to_logfile: yes\n  logfile: /var/log/corosync/corosync.log\n";
-    (1..=3).for_each(|number| cluster.node(number).edit_config(|text| text.replace("logging {\n", logging)));
+    (1..=3).for_each(|number| {
+        cluster
+            .node(number)
+            .edit_config(|text| text.replace("logging {\n", logging))
+    });
     let line = invite(&cluster, &["node", "add", "node4"]);
     let said = join(&cluster, &line).expect("the invitation is valid");
-    assert!(said.contains("were not copied") && said.contains("logging.logfile"), "{said}");
+    assert!(
+        said.contains("were not copied") && said.contains("logging.logfile"),
+        "{said}"
+    );
     cluster.start_node(4);
     wait_members(&cluster, &[1, 2, 3, 4]);
     succeed(&cluster, 4, &["config", "set", "totem.token", "1500"]);
     succeed(&cluster, 1, &["node", "remove", "node4"]);
     assert_eq!(cluster.node_mut(4).wait_end(), Ended::Exit(0));
     wait_members(&cluster, &[1, 2, 3]);
-    wait_config(&cluster, 2, |text| text.contains("  token: 1500\n") && !text.contains("node4"));
-    wait_config(&cluster, 2, |text| text.contains("logfile: /var/log/corosync/corosync.log"));
+    wait_config(&cluster, 2, |text| {
+        text.contains("  token: 1500\n") && !text.contains("node4")
+    });
+    wait_config(&cluster, 2, |text| {
+        text.contains("logfile: /var/log/corosync/corosync.log")
+    });
 }
 
 fn a_machine_joins_before_the_previous_one_has_started() {
-    let mut cluster = prepare(&Spec { flavour: Flavour::Ours, hosts: true, ..Spec::default() });
+    let mut cluster = prepare(&Spec {
+        flavour: Flavour::Ours,
+        hosts: true,
+        ..Spec::default()
+    });
     cluster.node(1).edit_config(|text| {
-        let start = text.find("  node {\n    nodeid: 2").expect("there are three nodes");
+        let start = text
+            .find("  node {\n    nodeid: 2")
+            .expect("there are three nodes");
         format!("{}}}\n", &text[..start])
     });
     for number in [2, 3] {
@@ -90,20 +130,31 @@ fn a_machine_joins_before_the_previous_one_has_started() {
     let [mut second, mut third] = [2, 3].map(|number| {
         let line = invite(&cluster, &["node", "add", &format!("node{number}")]);
         let mut command = cluster.command(number, sandbox::program("corosync"));
-        command.args(["join", "--directory"]).arg(cluster.node(number).directory()).stdin(input(&line));
+        command
+            .args(["join", "--directory"])
+            .arg(cluster.node(number).directory())
+            .stdin(input(&line));
         command
     });
     assert!(second.status().expect("run the daemon's program").success());
     // The second node does not run yet, which costs the first one no quorum.
     let third = third.output().expect("run the daemon's program");
-    assert!(third.status.success(), "{}", String::from_utf8_lossy(&third.stderr));
+    assert!(
+        third.status.success(),
+        "{}",
+        String::from_utf8_lossy(&third.stderr)
+    );
     cluster.start_node(2);
     cluster.start_node(3);
     wait_members(&cluster, &[1, 2, 3]);
 }
 
 fn an_invitation_works_once_and_not_for_ever() {
-    let cluster = three_and_a_machine(&Spec { flavour: Flavour::Ours, nodes: 4, ..Spec::default() });
+    let cluster = three_and_a_machine(&Spec {
+        flavour: Flavour::Ours,
+        nodes: 4,
+        ..Spec::default()
+    });
     let refused = |line: &str, wanted: &str| {
         let mut said = String::new();
         // A node that is busy may not answer at once, and one that has stopped to listen may just do so.
@@ -114,7 +165,10 @@ fn an_invitation_works_once_and_not_for_ever() {
         assert!(is_refused.is_some(), "{said}");
         let files = fs::read_dir(cluster.node(4).directory()).expect("a directory");
         let names: Vec<_> = files.flatten().map(|file| file.file_name()).collect();
-        assert!(!names.iter().any(|name| name == "authkey"), "a refused machine gets no key: {names:?}");
+        assert!(
+            !names.iter().any(|name| name == "authkey"),
+            "a refused machine gets no key: {names:?}"
+        );
     };
     let first = invite(&cluster, &["node", "add", "node4"]);
     let wrong = first.replace(&first[first.len() - 6..], "aaaaaa");
@@ -139,27 +193,50 @@ fn an_invitation_works_once_and_not_for_ever() {
 }
 
 fn a_second_use_of_an_invitation_raises_an_alarm_on_both_sides() {
-    let cluster = three_and_a_machine(&Spec { flavour: Flavour::Ours, nodes: 4, ..Spec::default() });
+    let cluster = three_and_a_machine(&Spec {
+        flavour: Flavour::Ours,
+        nodes: 4,
+        ..Spec::default()
+    });
     let line = invite(&cluster, &["node", "add", "node4"]);
     join(&cluster, &line).expect("the thief is first");
     let directory = sandbox::root().join("second");
     let mut command = cluster.command(3, sandbox::program("corosync"));
-    let second = command.args(["join", "--directory"]).arg(&directory).stdin(input(&line)).output();
-    let said = String::from_utf8_lossy(&second.expect("run the daemon's program").stderr).into_owned();
+    let second = command
+        .args(["join", "--directory"])
+        .arg(&directory)
+        .stdin(input(&line))
+        .output();
+    let said =
+        String::from_utf8_lossy(&second.expect("run the daemon's program").stderr).into_owned();
     let alarm = "invitation for node4 was used from 10.77.0.4 at 20";
-    for part in [alarm, "again from 10.77.0.3", "consider the cluster key known"] {
+    for part in [
+        alarm,
+        "again from 10.77.0.3",
+        "consider the cluster key known",
+    ] {
         assert!(said.contains(part), "{said}");
     }
     assert_eq!(fs::read_dir(&directory).expect("a directory").count(), 0);
 
     cluster.node(1).wait_log(alarm);
-    let history =
-        eventually(HANG, || Some(ctl(&cluster, 2, &["history"]).1).filter(|said| said.contains(alarm)));
+    let history = eventually(HANG, || {
+        Some(ctl(&cluster, 2, &["history"]).1).filter(|said| said.contains(alarm))
+    });
     let history = history.expect("the history of the cluster has the alarm");
     let (code, said) = ctl(&cluster, 1, &["node", "revoke", "node4"]);
-    assert!(code == Some(1) && said.contains("was already used"), "{said}");
-    let map = cluster.run_on(1, sandbox::program("corosync-cmapctl"), ["-m", "icmap"]).stdout;
-    for text in [history, cluster.node(1).log(), String::from_utf8_lossy(&map).into_owned()] {
+    assert!(
+        code == Some(1) && said.contains("was already used"),
+        "{said}"
+    );
+    let map = cluster
+        .run_on(1, sandbox::program("corosync-cmapctl"), ["-m", "icmap"])
+        .stdout;
+    for text in [
+        history,
+        cluster.node(1).log(),
+        String::from_utf8_lossy(&map).into_owned(),
+    ] {
         assert!(!text.is_empty() && !text.contains(&line[..24]), "{text}");
     }
 }
@@ -169,44 +246,77 @@ fn a_machine_joins_while_hundreds_of_strangers_keep_connecting() {
     // Each of the strangers' addresses has a silent connection, and one that sends a byte. The first has many more.
     let sources = (0..STRANGERS).flat_map(|number| [(number, 0), (number, 1), (0, 0)]);
     let source = |number: u8| Ipv4Addr::new(10, 77, 0, 20 + number);
-    let mut cluster = three_and_a_machine(&Spec { flavour: Flavour::Ours, nodes: 4, ..Spec::default() });
-    let script: String = (0..STRANGERS).map(|it| format!("addr add {}/24 dev eth0\n", source(it))).collect();
-    sandbox::run(cluster.command(3, "ip").args(["-batch", "-"]).stdin(input(script.trim_end())));
+    let mut cluster = three_and_a_machine(&Spec {
+        flavour: Flavour::Ours,
+        nodes: 4,
+        ..Spec::default()
+    });
+    let script: String = (0..STRANGERS)
+        .map(|it| format!("addr add {}/24 dev eth0\n", source(it)))
+        .collect();
+    sandbox::run(
+        cluster
+            .command(3, "ip")
+            .args(["-batch", "-"])
+            .stdin(input(script.trim_end())),
+    );
     let line = invite(&cluster, &["node", "add", "node4"]);
     let table = format!("/proc/{}/fd", cluster.node_mut(1).daemon().pid());
     let descriptors = || fs::read_dir(&table).map(Iterator::count);
     let before = descriptors();
 
-    let (connected, port) = (Arc::new(AtomicUsize::new(0)), SocketAddr::from((Network::address(1), 5405)));
+    let (connected, port) = (
+        Arc::new(AtomicUsize::new(0)),
+        SocketAddr::from((Network::address(1), 5405)),
+    );
     let stranger = |(number, bytes): (u8, usize)| {
         let connected = Arc::clone(&connected);
         async move {
             loop {
                 let socket = TcpSocket::new_v4().expect("a socket");
-                let Ok(()) = socket.bind((source(number), 0).into()) else { return };
-                let Ok(mut stream) = socket.connect(port).await else { return };
+                let Ok(()) = socket.bind((source(number), 0).into()) else {
+                    return;
+                };
+                let Ok(mut stream) = socket.connect(port).await else {
+                    return;
+                };
                 connected.fetch_add(1, Ordering::Relaxed);
                 let _ = stream.write_all(&[0][..bytes]).await;
-                assert!(!matches!(stream.read(&mut [0]).await, Ok(1)), "a stranger gets no reply");
+                assert!(
+                    !matches!(stream.read(&mut [0]).await, Ok(1)),
+                    "a stranger gets no reply"
+                );
             }
         }
     };
     thread::scope(|scope| {
-        let ((_running, stopped), namespace) = (oneshot::channel::<()>(), cluster.network().node(3));
+        let ((_running, stopped), namespace) =
+            (oneshot::channel::<()>(), cluster.network().node(3));
         scope.spawn(move || {
             namespace.enter(|| {
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+                let runtime = tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build();
                 runtime.expect("a runtime").block_on(async {
-                    sources.map(stranger).for_each(|task| drop(tokio::spawn(task)));
+                    sources
+                        .map(stranger)
+                        .for_each(|task| drop(tokio::spawn(task)));
                     let _ = stopped.await;
                 });
             });
         });
-        let are_back = || (connected.load(Ordering::Relaxed) > 4 * usize::from(STRANGERS)).then_some(());
-        assert!(eventually(HANG, are_back).is_some(), "the strangers are not displaced");
+        let are_back =
+            || (connected.load(Ordering::Relaxed) > 4 * usize::from(STRANGERS)).then_some(());
+        assert!(
+            eventually(HANG, are_back).is_some(),
+            "the strangers are not displaced"
+        );
         // Only root can see the descriptors of a process that has disabled core dumps.
         if let (Ok(before), Ok(now)) = (before, descriptors()) {
-            assert!(now < before + 100, "{before} descriptors before, and now {now}");
+            assert!(
+                now < before + 100,
+                "{before} descriptors before, and now {now}"
+            );
         }
         join(&cluster, &line).expect("the invitation is valid");
     });
@@ -214,7 +324,11 @@ fn a_machine_joins_while_hundreds_of_strangers_keep_connecting() {
 
 fn a_node_moves_and_is_renamed_and_removed_while_the_others_go_on() {
     // The token timeout is long, so that a busy machine does not break the ring.
-    let mut cluster = start(&Spec { flavour: Flavour::Ours, token_ms: Some(5000), ..Spec::default() });
+    let mut cluster = start(&Spec {
+        flavour: Flavour::Ours,
+        token_ms: Some(5000),
+        ..Spec::default()
+    });
     let before = ring(&cluster);
     let add = cluster.run_on(3, "ip", ["addr", "add", "10.77.0.33/24", "dev", "eth0"]);
     assert!(add.status.success(), "{add:?}");
@@ -225,23 +339,38 @@ fn a_node_moves_and_is_renamed_and_removed_while_the_others_go_on() {
         let is_there = said.contains("node 3 \"gamma\"") && said.contains("10.77.0.33");
         (is_there && !said.contains("not in the ring")).then_some(())
     };
-    assert!(eventually(HANG, shown).is_some(), "{}", ctl(&cluster, 1, &["status"]).1);
+    assert!(
+        eventually(HANG, shown).is_some(),
+        "{}",
+        ctl(&cluster, 1, &["status"]).1
+    );
     assert_eq!(ring(&cluster), before, "the ring stays");
 
     succeed(&cluster, 1, &["node", "remove", "gamma"]);
     assert_eq!(cluster.node_mut(3).wait_end(), Ended::Exit(0));
     wait_members(&cluster, &[1, 2]);
     let left = fs::read_to_string(cluster.node(3).config()).expect("read what is left");
-    assert!(left.starts_with("# This node was removed from the cluster \"test\"."), "{left}");
+    assert!(
+        left.starts_with("# This node was removed from the cluster \"test\"."),
+        "{left}"
+    );
     let (code, said) = ctl(&cluster, 1, &["node", "remove", "gamma"]);
     assert_eq!(code, Some(1), "{said}");
 }
 
 fn running_nodes_are_removed_down_to_one_that_has_quorum() {
-    let mut cluster = start(&Spec { flavour: Flavour::Ours, hosts: true, ..Spec::default() });
+    let mut cluster = start(&Spec {
+        flavour: Flavour::Ours,
+        hosts: true,
+        ..Spec::default()
+    });
     // Node 3 removes itself.
     for (asker, removed) in [(3, 3), (1, 2)] {
-        succeed(&cluster, asker, &["node", "remove", &format!("node{removed}")]);
+        succeed(
+            &cluster,
+            asker,
+            &["node", "remove", &format!("node{removed}")],
+        );
         assert_eq!(cluster.node_mut(removed).wait_end(), Ended::Exit(0));
     }
     wait_members(&cluster, &[1]);
@@ -249,7 +378,11 @@ fn running_nodes_are_removed_down_to_one_that_has_quorum() {
 }
 
 fn a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes() {
-    let mut cluster = three_and_a_machine(&Spec { flavour: Flavour::Ours, nodes: 4, ..Spec::default() });
+    let mut cluster = three_and_a_machine(&Spec {
+        flavour: Flavour::Ours,
+        nodes: 4,
+        ..Spec::default()
+    });
     cluster.node_mut(2).terminate();
     assert_eq!(cluster.node_mut(2).wait_end(), Ended::Exit(0));
     wait_members(&cluster, &[1, 3]);
@@ -261,10 +394,15 @@ fn a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_a
 
     cluster.start_node(2);
     wait_members(&cluster, &[1, 2, 3, 4]);
-    wait_config(&cluster, 2, |text| text.contains("token = 1700") && text.contains("node4"));
+    wait_config(&cluster, 2, |text| {
+        text.contains("token = 1700") && text.contains("node4")
+    });
     let old = cluster.node(2).directory().join("corosync.toml.old");
     let old = fs::read_to_string(old).expect("read a file");
-    assert!(old.contains("token = 1000") && !old.contains("node4"), "{old}");
+    assert!(
+        old.contains("token = 1000") && !old.contains("node4"),
+        "{old}"
+    );
     let mut said = String::new();
     let is_applied = eventually(HANG, || {
         let asked = ["-g", "runtime.config.totem.token"];
@@ -276,17 +414,27 @@ fn a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_a
 }
 
 fn a_change_is_applied_everywhere_or_nowhere() {
-    let cluster = start(&Spec { flavour: Flavour::Ours, ..Spec::default() });
+    let cluster = start(&Spec {
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    });
     let (code, said) = ctl(&cluster, 1, &["config", "set", "totem.tokn", "1500"]);
     assert_eq!(code, Some(8), "{said}");
     assert!(said.contains("did you mean totem.token?"), "{said}");
-    let (code, said) = ctl(&cluster, 1, &["config", "set", "totem.cluster_name", "other"]);
+    let (code, said) = ctl(
+        &cluster,
+        1,
+        &["config", "set", "totem.cluster_name", "other"],
+    );
     assert_eq!(code, Some(8), "{said}");
     assert!(said.contains("a reload cannot change it"), "{said}");
     // Only the machine of node 3 can know that.
     let (code, said) = ctl(&cluster, 1, &["node", "move", "node3", "10.77.0.99"]);
     assert_eq!(code, Some(8), "{said}");
-    assert!(said.contains("node 3: ") && said.contains("no interface of this node has it"), "{said}");
+    assert!(
+        said.contains("node 3: ") && said.contains("no interface of this node has it"),
+        "{said}"
+    );
     for number in 1..=3 {
         let text = fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
         assert!(!text.contains("config_version"), "node {number}: {text}");
@@ -297,28 +445,50 @@ fn a_change_is_applied_everywhere_or_nowhere() {
     fs::copy(config, config.with_file_name("edit.corosync.toml")).expect("copy a configuration");
     let mut command = cluster.command(2, sandbox::program("corosyncctl"));
     let editor = "sed -i s/1000/1500/";
-    let output = command.args(["config", "edit"]).env("EDITOR", editor).env_remove("VISUAL").output();
+    let output = command
+        .args(["config", "edit"])
+        .env("EDITOR", editor)
+        .env_remove("VISUAL")
+        .output();
     let output = output.expect("run a tool");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     for number in 1..=3 {
-        cluster.node(number).wait_log("changed: totem.token changes from 1000 ms to 1500 ms");
-        cluster.node(number).wait_log("wrote the new configuration file");
+        cluster
+            .node(number)
+            .wait_log("changed: totem.token changes from 1000 ms to 1500 ms");
+        cluster
+            .node(number)
+            .wait_log("wrote the new configuration file");
         let text = fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
-        assert!(text.contains("token = 1500\n") && text.contains("config_version = 1\n"), "{text}");
+        assert!(
+            text.contains("token = 1500\n") && text.contains("config_version = 1\n"),
+            "{text}"
+        );
     }
 }
 
 fn nodes_keep_their_own_local_settings_through_changes_and_catching_up() {
-    let mut cluster = start(&Spec { flavour: Flavour::Ours, ..Spec::default() });
+    let mut cluster = start(&Spec {
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    });
     // The local settings of a device leave a file together with the device, so all nodes have one.
     for number in 1..=3 {
-        cluster.node(number).edit_config(|text| text + "\n[quorum.device]\ntimeout = 10000\n");
+        cluster
+            .node(number)
+            .edit_config(|text| text + "\n[quorum.device]\ntimeout = 10000\n");
     }
     for number in [1, 2] {
         let local = format!(
             "[quorum.device.heuristics]\nexec_{number} = \"/bin/of-{number}\"\n[[uidgid]]\nuid = 471{number}\n"
         );
-        cluster.node(number).edit_config(|text| format!("{text}\n{local}"));
+        cluster
+            .node(number)
+            .edit_config(|text| format!("{text}\n{local}"));
     }
     succeed(&cluster, 1, &["reload"]);
     succeed(&cluster, 1, &["config", "set", "totem.token", "1500"]);
@@ -328,17 +498,21 @@ fn nodes_keep_their_own_local_settings_through_changes_and_catching_up() {
     succeed(&cluster, 3, &["config", "set", "totem.token", "1700"]);
     cluster.start_node(2);
     wait_members(&cluster, &[1, 2, 3]);
-    cluster.node(2).wait_log("changed: totem.token changes from 1500 ms to 1700 ms");
+    cluster
+        .node(2)
+        .wait_log("changed: totem.token changes from 1500 ms to 1700 ms");
 
     for number in 1..=3 {
         let asked = ["quorum.device.heuristics.", "uidgid.config."];
-        let keys = cluster.run_on(number, sandbox::program("corosync-cmapctl"), asked).stdout;
+        let keys = cluster
+            .run_on(number, sandbox::program("corosync-cmapctl"), asked)
+            .stdout;
         let file = fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
         assert!(file.contains("token = 1700"), "node {number}: {file}");
         for text in [String::from_utf8_lossy(&keys).as_ref(), &file] {
             for other in [1, 2] {
-                let has =
-                    [format!("/bin/of-{other}"), format!("471{other}")].map(|part| text.contains(&part));
+                let has = [format!("/bin/of-{other}"), format!("471{other}")]
+                    .map(|part| text.contains(&part));
                 assert_eq!(has, [other == number; 2], "node {number}: {text}");
             }
         }
@@ -346,20 +520,31 @@ fn nodes_keep_their_own_local_settings_through_changes_and_catching_up() {
 }
 
 fn a_change_is_made_neither_from_an_older_file_nor_without_quorum() {
-    let mut cluster = start(&Spec { flavour: Flavour::Ours, hosts: true, ..Spec::default() });
+    let mut cluster = start(&Spec {
+        flavour: Flavour::Ours,
+        hosts: true,
+        ..Spec::default()
+    });
     let read = |cluster: &Cluster, number| {
         fs::read_to_string(cluster.node(number).config()).expect("read a configuration")
     };
     let older = read(&cluster, 1);
     succeed(&cluster, 1, &["config", "set", "totem.token", "1500"]);
-    (1..=3).for_each(|number| cluster.node(number).wait_log("wrote the new configuration file"));
+    (1..=3).for_each(|number| {
+        cluster
+            .node(number)
+            .wait_log("wrote the new configuration file")
+    });
     // A program that manages files puts its own one back.
     cluster.node(1).edit_config(|_| older);
     let (code, said) = ctl(&cluster, 1, &["config", "set", "totem.join", "60"]);
     assert_eq!(code, Some(8), "{said}");
     assert!(said.contains("the file is outdated"), "{said}");
     let text = read(&cluster, 2);
-    assert!(text.contains("token: 1500\n") && !text.contains("join: 60"), "{text}");
+    assert!(
+        text.contains("token: 1500\n") && !text.contains("join: 60"),
+        "{text}"
+    );
 
     for number in [1, 3] {
         cluster.node_mut(number).terminate();
@@ -368,18 +553,32 @@ fn a_change_is_made_neither_from_an_older_file_nor_without_quorum() {
     wait_members(&cluster, &[2]);
     // An editor that is called nevertheless fails, and the status is 1.
     let mut command = cluster.command(2, sandbox::program("corosyncctl"));
-    let output = command.args(["config", "edit"]).env("EDITOR", "false").env_remove("VISUAL").output();
+    let output = command
+        .args(["config", "edit"])
+        .env("EDITOR", "false")
+        .env_remove("VISUAL")
+        .output();
     let output = output.expect("run a tool");
-    assert_eq!(output.status.code(), Some(3), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(
+        output.status.code(),
+        Some(3),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 fn a_change_does_not_undo_what_was_edited_while_its_node_was_away() {
-    let mut cluster = start(&Spec { flavour: Flavour::Ours, ..Spec::default() });
+    let mut cluster = start(&Spec {
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    });
     cluster.node_mut(3).terminate();
     assert_eq!(cluster.node_mut(3).wait_end(), Ended::Exit(0));
     wait_members(&cluster, &[1, 2]);
     for number in [1, 2] {
-        cluster.node(number).edit_config(|text| text.replace("token = 1000", "token = 1500"));
+        cluster
+            .node(number)
+            .edit_config(|text| text.replace("token = 1000", "token = 1500"));
     }
     succeed(&cluster, 1, &["reload"]);
     cluster.start_node(3);
@@ -387,14 +586,22 @@ fn a_change_does_not_undo_what_was_edited_while_its_node_was_away() {
 
     let (code, said) = ctl(&cluster, 3, &["config", "set", "totem.join", "60"]);
     assert_eq!(code, Some(8), "{said}");
-    assert!(said.contains("node 1: ") && said.contains("but both have config_version 0"), "{said}");
+    assert!(
+        said.contains("node 1: ") && said.contains("but both have config_version 0"),
+        "{said}"
+    );
     // What the answer recommends.
     succeed(&cluster, 1, &["config", "set", "totem.config_version", "1"]);
     succeed(&cluster, 3, &["config", "set", "totem.join", "60"]);
     for number in 1..=3 {
-        let text = || fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
+        let text =
+            || fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
         let has_both = || text().contains("token = 1500\n") && text().contains("join = 60\n");
-        assert!(eventually(HANG, || has_both().then_some(())).is_some(), "node {number}: {}", text());
+        assert!(
+            eventually(HANG, || has_both().then_some(())).is_some(),
+            "node {number}: {}",
+            text()
+        );
     }
 }
 
@@ -420,7 +627,9 @@ fn start(spec: &Spec) -> Cluster {
 fn three_and_a_machine(spec: &Spec) -> Cluster {
     let mut cluster = prepare(spec);
     for number in 1..=3 {
-        cluster.node(number).edit_config(|text| without_node4(&text));
+        cluster
+            .node(number)
+            .edit_config(|text| without_node4(&text));
     }
     for file in [spec.file_name(), "authkey"] {
         fs::remove_file(cluster.node(4).directory().join(file)).expect("remove a file");
@@ -434,7 +643,9 @@ fn without_node4(text: &str) -> String {
     match text.find("\n[[nodelist.node]]\nnodeid = 4") {
         Some(start) => text[..start].to_owned(),
         None => {
-            let start = text.find("  node {\n    nodeid: 4").expect("there are four nodes");
+            let start = text
+                .find("  node {\n    nodeid: 4")
+                .expect("there are four nodes");
             format!("{}}}\n", &text[..start])
         }
     }
@@ -456,7 +667,11 @@ fn invite(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = cluster.run_on(1, sandbox::program("corosyncctl"), arguments);
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}{errors}\n{}", cluster.node(1).log());
+    assert!(
+        output.status.success(),
+        "{said}{errors}\n{}",
+        cluster.node(1).log()
+    );
     said.trim_end().to_owned()
 }
 
@@ -470,46 +685,83 @@ pub(super) fn input(line: &str) -> PipeReader {
 /// Runs `corosync join` on machine 4. Returns what it says.
 fn join(cluster: &Cluster, invitation: &str) -> Result<String, String> {
     let mut command = cluster.command(4, sandbox::program("corosync"));
-    command.args(["join", "--directory"]).arg(cluster.node(4).directory()).stdin(input(invitation));
+    command
+        .args(["join", "--directory"])
+        .arg(cluster.node(4).directory())
+        .stdin(input(invitation));
     let output = command.output().expect("run the daemon's program");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    if output.status.success() { Ok(said) } else { Err(said) }
+    if output.status.success() {
+        Ok(said)
+    } else {
+        Err(said)
+    }
 }
 
 /// Runs corosyncctl. Returns its exit status and all that it prints.
-pub(super) fn ctl(cluster: &Cluster, number: NodeNumber, arguments: &[&str]) -> (Option<i32>, String) {
+pub(super) fn ctl(
+    cluster: &Cluster,
+    number: NodeNumber,
+    arguments: &[&str],
+) -> (Option<i32>, String) {
     let mut command = cluster.command(number, sandbox::program("corosyncctl"));
-    let output = command.args(arguments).stdout(Stdio::piped()).output().expect("run a tool");
+    let output = command
+        .args(arguments)
+        .stdout(Stdio::piped())
+        .output()
+        .expect("run a tool");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    (output.status.code(), text(&output.stdout) + &text(&output.stderr))
+    (
+        output.status.code(),
+        text(&output.stdout) + &text(&output.stderr),
+    )
 }
 
 pub(super) fn succeed(cluster: &Cluster, number: NodeNumber, arguments: &[&str]) {
     let (code, said) = ctl(cluster, number, arguments);
-    assert_eq!(code, Some(0), "{arguments:?}: {said}\n{}", cluster.node(number).log());
+    assert_eq!(
+        code,
+        Some(0),
+        "{arguments:?}: {said}\n{}",
+        cluster.node(number).log()
+    );
 }
 
 /// Waits until all these nodes are in one ring, without others, and have decided on quorum.
 pub(super) fn wait_members(cluster: &Cluster, numbers: &[NodeNumber]) {
     let members = |number: NodeNumber| {
-        let output = cluster.run_on(number, sandbox::program("corosyncctl"), ["status", "--json"]);
+        let output = cluster.run_on(
+            number,
+            sandbox::program("corosyncctl"),
+            ["status", "--json"],
+        );
         let status: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
-        let members = status["view"]["members"].as_array()?.iter().filter_map(serde_json::Value::as_u64);
+        let members = status["view"]["members"]
+            .as_array()?
+            .iter()
+            .filter_map(serde_json::Value::as_u64);
         Some(members.collect::<Vec<u64>>())
     };
     let wanted: Vec<u64> = numbers.iter().map(|number| u64::from(*number)).collect();
     let are_together = || {
-        let all = numbers.iter().all(|&number| members(number).as_ref() == Some(&wanted));
+        let all = numbers
+            .iter()
+            .all(|&number| members(number).as_ref() == Some(&wanted));
         (all && numbers.iter().all(|&number| cluster.has_decided(number))).then_some(())
     };
     let found = eventually(2 * HANG, are_together);
-    assert!(found.is_some(), "{numbers:?} are not together:\n{}", cluster.node(numbers[0]).log());
+    assert!(
+        found.is_some(),
+        "{numbers:?} are not together:\n{}",
+        cluster.node(numbers[0]).log()
+    );
 }
 
 /// The identifier of node 1's ring.
 fn ring(cluster: &Cluster) -> serde_json::Value {
     let output = cluster.run_on(1, sandbox::program("corosyncctl"), ["status", "--json"]);
-    let status: serde_json::Value = serde_json::from_slice(&output.stdout).expect("the status of a ring");
+    let status: serde_json::Value =
+        serde_json::from_slice(&output.stdout).expect("the status of a ring");
     status["view"]["ring"].clone()
 }
 

@@ -38,12 +38,24 @@ struct Run {
 }
 
 fn what_clients_were_promised_holds_through_faults() {
-    let number =
-        |name: &str, default: u64| env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
+    let number = |name: &str, default: u64| {
+        env::var(name)
+            .ok()
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(default)
+    };
     let (seconds, seed) = (number("ORDER_SECONDS", 60), number("ORDER_SEED", 1));
-    let cluster = Cluster::start(Spec { nodes: NODES, hosts: true, ..Spec::default() });
-    let mut run =
-        Run { cluster, clients: Vec::new(), logs: Vec::new(), random: fastrand::Rng::with_seed(seed) };
+    let cluster = Cluster::start(Spec {
+        nodes: NODES,
+        hosts: true,
+        ..Spec::default()
+    });
+    let mut run = Run {
+        cluster,
+        clients: Vec::new(),
+        logs: Vec::new(),
+        random: fastrand::Rng::with_seed(seed),
+    };
     for node in 1..=NODES {
         (0..CLIENTS).for_each(|_| run.start_client(node));
     }
@@ -63,7 +75,10 @@ fn what_clients_were_promised_holds_through_faults() {
     run.cluster.network().heal();
     let is_ours = Flavour::under_test() == Flavour::Ours;
     let stragglers = run.stragglers();
-    assert!(!is_ours || stragglers.is_empty(), "seed {seed}: the group is not whole again: {stragglers:#?}");
+    assert!(
+        !is_ours || stragglers.is_empty(),
+        "seed {seed}: the group is not whole again: {stragglers:#?}"
+    );
     if is_ours {
         run.end_orderly();
     }
@@ -77,13 +92,26 @@ fn what_clients_were_promised_holds_through_faults() {
         violations.len()
     );
     if is_ours {
-        assert!(violations.is_empty(), "seed {seed}: {:#?}", &violations[..violations.len().min(5)]);
+        assert!(
+            violations.is_empty(),
+            "seed {seed}: {:#?}",
+            &violations[..violations.len().min(5)]
+        );
     } else {
         // Violations by Debian's corosync are printed, but do not fail the test.
-        println!("not whole again: {stragglers:#?}\n{:#?}", &violations[..violations.len().min(20)]);
-        logged.iter().filter(|_| !stragglers.is_empty()).for_each(|lines| println!("{lines}"));
+        println!(
+            "not whole again: {stragglers:#?}\n{:#?}",
+            &violations[..violations.len().min(20)]
+        );
+        logged
+            .iter()
+            .filter(|_| !stragglers.is_empty())
+            .for_each(|lines| println!("{lines}"));
     }
-    assert!(deliveries >= wanted, "{deliveries} deliveries, fewer than {wanted}");
+    assert!(
+        deliveries >= wanted,
+        "{deliveries} deliveries, fewer than {wanted}"
+    );
 }
 
 impl Run {
@@ -102,11 +130,16 @@ impl Run {
             0 => {
                 self.cluster.node_mut(node).kill();
                 // The clients detect the loss of their daemon and exit. Their logs end there.
-                let (mut theirs, others) =
-                    self.clients.drain(..).partition::<Vec<_>, _>(|(at, _)| *at == node);
+                let (mut theirs, others) = self
+                    .clients
+                    .drain(..)
+                    .partition::<Vec<_>, _>(|(at, _)| *at == node);
                 self.clients = others;
                 for (_, client) in &mut theirs {
-                    client.process().wait(HANG).expect("a client without its daemon ends");
+                    client
+                        .process()
+                        .wait(HANG)
+                        .expect("a client without its daemon ends");
                 }
                 self.cluster.start_node(node);
                 (0..CLIENTS).for_each(|_| self.start_client(node));
@@ -156,11 +189,18 @@ impl Run {
         let mut found = Vec::new();
         for (node, client) in &mut self.clients {
             let left = deadline.saturating_duration_since(Instant::now());
-            let told =
-                eventually(left, || client.history().last().is_some_and(|line| *line == whole).then_some(()));
+            let told = eventually(left, || {
+                client
+                    .history()
+                    .last()
+                    .is_some_and(|line| *line == whole)
+                    .then_some(())
+            });
             if told.is_none() {
                 let (pid, last) = (client.process().pid(), client.history().last().cloned());
-                found.push(format!("node {node}, process {pid}, last notification: {last:?}"));
+                found.push(format!(
+                    "node {node}, process {pid}, last notification: {last:?}"
+                ));
             }
         }
         found
@@ -170,15 +210,22 @@ impl Run {
     fn last_words(&self, node: NodeNumber) -> String {
         let log = self.cluster.node(node).log();
         let lines: Vec<&str> = log.lines().collect();
-        format!("node {node}:\n{}", lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n"))
+        format!(
+            "node {node}:\n{}",
+            lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n")
+        )
     }
 
     /// Ends all clients gracefully.
     fn end_orderly(&mut self) {
         for command in ["stop", "quit"] {
-            self.clients.iter_mut().for_each(|(_, client)| client.say(command));
+            self.clients
+                .iter_mut()
+                .for_each(|(_, client)| client.say(command));
             if command == "stop" {
-                self.clients.iter_mut().for_each(|(_, client)| client.wait_line("drained"));
+                self.clients
+                    .iter_mut()
+                    .for_each(|(_, client)| client.wait_line("drained"));
             }
         }
         for (_, client) in &mut self.clients {

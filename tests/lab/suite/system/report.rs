@@ -25,39 +25,89 @@ fn the_page_works_in_a_browser_without_a_network_and_its_picture_can_be_zoomed()
     fs::write(place.join(".history/00000001.jsonl"), HISTORY).expect("write a history");
     let page = place.join("report.html");
     let mut report = Command::new(program("corosyncctl"));
-    report.arg("report").arg(&page).args(["--since", "2027-01-01 00:00", "--state-dir"]).arg(&place);
+    report
+        .arg("report")
+        .arg(&page)
+        .args(["--since", "2027-01-01 00:00", "--state-dir"])
+        .arg(&place);
     let report = report.output().expect("run a tool");
     assert!(report.status.success(), "{report:?}");
 
     let text = fs::read_to_string(&page).expect("a page");
     let end = "</body></html>\n";
-    let text = text.strip_suffix(end).expect("it is whole").to_owned() + "<script>" + USE + "</script>" + end;
+    let text = text.strip_suffix(end).expect("it is whole").to_owned()
+        + "<script>"
+        + USE
+        + "</script>"
+        + end;
     let used = place.join("used.html");
     fs::write(&used, text).expect("write a page");
     let mut browser = Command::new("chromium-headless-shell");
     // Its own sandbox needs privileges that a test may not have.
-    browser.args(["--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--enable-logging=stderr"]);
-    browser.arg(format!("--user-data-dir={}", place.join("browser").display())).arg("--dump-dom").arg(&used);
-    let browser = browser.stdin(Stdio::null()).output().expect("run a browser");
+    browser.args([
+        "--no-sandbox",
+        "--disable-gpu",
+        "--disable-dev-shm-usage",
+        "--enable-logging=stderr",
+    ]);
+    browser
+        .arg(format!(
+            "--user-data-dir={}",
+            place.join("browser").display()
+        ))
+        .arg("--dump-dom")
+        .arg(&used);
+    let browser = browser
+        .stdin(Stdio::null())
+        .output()
+        .expect("run a browser");
     let errors = String::from_utf8_lossy(&browser.stderr);
-    let console: Vec<&str> = errors.lines().filter(|line| line.contains(":CONSOLE:")).collect();
+    let console: Vec<&str> = errors
+        .lines()
+        .filter(|line| line.contains(":CONSOLE:"))
+        .collect();
     // The last script writes one line itself. So a browser that shows no errors would be noticed.
-    assert!(matches!(console[..], [line] if line.contains("the page was used")), "{console:#?}\n{errors}");
+    assert!(
+        matches!(console[..], [line] if line.contains("the page was used")),
+        "{console:#?}\n{errors}"
+    );
 
     let shown = String::from_utf8_lossy(&browser.stdout).into_owned();
-    let result = shown.split("<pre id=\"result\">").nth(1).and_then(|rest| rest.split("</pre>").next());
+    let result = shown
+        .split("<pre id=\"result\">")
+        .nth(1)
+        .and_then(|rest| rest.split("</pre>").next());
     let result: Value = serde_json::from_str(result.expect("the script has ended")).expect("JSON");
     println!("{result:#}");
-    assert_eq!(result["requests"], serde_json::json!([]), "the page needs no other file");
-    assert_eq!(result["colours"]["bars"], result["colours"]["legend"], "bars have the colours of the legend");
+    assert_eq!(
+        result["requests"],
+        serde_json::json!([]),
+        "the page needs no other file"
+    );
+    assert_eq!(
+        result["colours"]["bars"], result["colours"]["legend"],
+        "bars have the colours of the legend"
+    );
     let width = |step: &str| result[step]["width"].as_f64().expect("a number");
     let times = |step: &str| result[step]["times"].as_str().expect("a text");
     let is_near = |one: f64, other: f64| (one / other - 1.0).abs() < 0.01;
-    assert!(is_near(width("button"), 2.0 * width("whole")), "a button shows half of the time");
+    assert!(
+        is_near(width("button"), 2.0 * width("whole")),
+        "a button shows half of the time"
+    );
     assert_eq!(times("all"), times("whole"), "another one shows all again");
-    assert!(is_near(width("wheel"), 1.3 * width("whole")), "the wheel zooms");
-    assert!(is_near(width("drag"), width("wheel")) && times("drag") != times("wheel"), "dragging moves");
-    assert!(width("show") > 2.0 * width("drag"), "the button of an incident shows its time");
+    assert!(
+        is_near(width("wheel"), 1.3 * width("whole")),
+        "the wheel zooms"
+    );
+    assert!(
+        is_near(width("drag"), width("wheel")) && times("drag") != times("wheel"),
+        "dragging moves"
+    );
+    assert!(
+        width("show") > 2.0 * width("drag"),
+        "the button of an incident shows its time"
+    );
 }
 
 /// Does what a reader does, and writes what follows into the page. `picture` and `ticks` are those of the page's own script.

@@ -35,7 +35,11 @@ const OUTSIDER: u32 = 4711;
 const AS_OUTSIDER: [&str; 5] = ["--reuid", "4711", "--regid", "4711", "--clear-groups"];
 
 fn alone() -> Cluster {
-    Cluster::start(Spec { flavour: Flavour::Ours, nodes: 1, ..Spec::default() })
+    Cluster::start(Spec {
+        flavour: Flavour::Ours,
+        nodes: 1,
+        ..Spec::default()
+    })
 }
 
 /// Gives the outsider this right.
@@ -50,9 +54,15 @@ fn a_user_may_do_what_its_right_says_and_the_log_says_how_to_permit_more() {
     let grant = |right| grant(&cluster, right);
     let may = |program: &str, arguments: &[&str]| {
         let program = format!("/usr/sbin/{program}");
-        let words = AS_OUTSIDER.into_iter().chain([program.as_str()]).chain(arguments.iter().copied());
+        let words = AS_OUTSIDER
+            .into_iter()
+            .chain([program.as_str()])
+            .chain(arguments.iter().copied());
         let Output { status, stdout, .. } = cluster.run_on(1, "setpriv", words);
-        println!("{program} {arguments:?}: {status}: {}", String::from_utf8_lossy(&stdout));
+        println!(
+            "{program} {arguments:?}: {status}: {}",
+            String::from_utf8_lossy(&stdout)
+        );
         status.success()
     };
     let set: (&str, &[&str]) = ("corosync-cmapctl", &["-s", "my.key", "u8", "1"]);
@@ -61,7 +71,11 @@ fn a_user_may_do_what_its_right_says_and_the_log_says_how_to_permit_more() {
     assert!(may("corosync-cmapctl", &["-g", "totem.version"]));
     assert!(may("corosync-cfgtool", &["-s"]));
     assert!(may("corosync-cpgtool", &[]));
-    for (program, arguments) in [set, ("corosync-cfgtool", &["-R"]), ("corosync-cfgtool", &["-k", "1"])] {
+    for (program, arguments) in [
+        set,
+        ("corosync-cfgtool", &["-R"]),
+        ("corosync-cfgtool", &["-k", "1"]),
+    ] {
         assert!(!may(program, arguments), "{program} {arguments:?}");
     }
     let node = cluster.node(1);
@@ -83,21 +97,45 @@ fn every_request_beyond_a_users_right_is_refused() {
         (Service::Votequorum, &[1, 2, 5, 6, 7, 8, 9]),
     ];
     let totem = "\n[quorum]\nprovider = \"corosync_votequorum\"\n".to_owned();
-    let cluster = Cluster::start(Spec { flavour: Flavour::Ours, nodes: 1, totem, ..Spec::default() });
-    for (right, beyond) in [("read", &NEED_USE[..]), ("read", &NEED_MORE), ("use", &NEED_MORE)] {
+    let cluster = Cluster::start(Spec {
+        flavour: Flavour::Ours,
+        nodes: 1,
+        totem,
+        ..Spec::default()
+    });
+    for (right, beyond) in [
+        ("read", &NEED_USE[..]),
+        ("read", &NEED_MORE),
+        ("use", &NEED_MORE),
+    ] {
         grant(&cluster, right);
         cluster.network().node(1).enter(|| {
             become_user(OUTSIDER);
             for (service, ids) in beyond {
                 for id in *ids {
-                    assert_eq!(answer(*service, *id), CsError::Access as u32, "{right}: {service} {id}");
+                    assert_eq!(
+                        answer(*service, *id),
+                        CsError::Access as u32,
+                        "{right}: {service} {id}"
+                    );
                 }
             }
         });
     }
-    let replace = Command::ReplaceConfig { text: String::new(), force: false };
-    let commands = [Command::Admit { node: 1 }, replace, Command::Invite(admin::Invitation::default())];
-    for (right, expected) in [("read", [true; 3]), ("use", [true; 3]), ("manage", [false, true, true])] {
+    let replace = Command::ReplaceConfig {
+        text: String::new(),
+        force: false,
+    };
+    let commands = [
+        Command::Admit { node: 1 },
+        replace,
+        Command::Invite(admin::Invitation::default()),
+    ];
+    for (right, expected) in [
+        ("read", [true; 3]),
+        ("use", [true; 3]),
+        ("manage", [false, true, true]),
+    ] {
         grant(&cluster, right);
         let are_forbidden = cluster.network().node(1).enter(|| {
             become_user(OUTSIDER);
@@ -106,8 +144,10 @@ fn every_request_beyond_a_users_right_is_refused() {
         });
         assert_eq!(are_forbidden, expected, "{right}");
     }
-    let works =
-        cluster.network().node(1).enter(|| Client::connect(None).and_then(|client| client.local_get()));
+    let works = cluster
+        .network()
+        .node(1)
+        .enter(|| Client::connect(None).and_then(|client| client.local_get()));
     assert!(matches!(works, Ok(1)), "{works:?}");
 }
 
@@ -118,9 +158,16 @@ fn answer(service: Service, id: u8) -> u32 {
     bytes[0] = id;
     bytes[8..12].copy_from_slice(&(BYTES as u32).to_ne_bytes());
     let mut connection = Connection::open(None, service).expect("the user may connect");
-    let sent = connection.requests.try_send(&bytes[..], Urgency::Other).expect("connected");
+    let sent = connection
+        .requests
+        .try_send(&bytes[..], Urgency::Other)
+        .expect("connected");
     assert!(matches!(sent, Sent::Yes));
-    let reply = connection.replies.wait(HANG).expect("connected").expect("a reply");
+    let reply = connection
+        .replies
+        .wait(HANG)
+        .expect("connected")
+        .expect("a reply");
     u32::from_ne_bytes(reply[16..20].try_into().expect("four bytes"))
 }
 
@@ -137,12 +184,24 @@ print('received', len(stream.recv(100)), flush=True)
     let mut cluster = alone();
     cluster.node_mut(1).kill();
     let mut command = cluster.command(1, "setpriv");
-    let mut squatter = Program::start(command.args(AS_OUTSIDER).args(["/usr/bin/python3", "-c", SQUATTER]));
+    let mut squatter =
+        Program::start(
+            command
+                .args(AS_OUTSIDER)
+                .args(["/usr/bin/python3", "-c", SQUATTER]),
+        );
     squatter.wait_line("listens");
-    let refused = cluster.network().node(1).enter(|| Client::connect(None).map(drop));
+    let refused = cluster
+        .network()
+        .node(1)
+        .enter(|| Client::connect(None).map(drop));
     match refused {
         Err(Error::Impostor(impostor)) => {
-            assert_eq!((impostor.uid, impostor.socket.as_str()), (OUTSIDER, "cpg"), "{impostor}");
+            assert_eq!(
+                (impostor.uid, impostor.socket.as_str()),
+                (OUTSIDER, "cpg"),
+                "{impostor}"
+            );
         }
         other => panic!("{other:?}"),
     }
@@ -150,7 +209,10 @@ print('received', len(stream.recv(100)), flush=True)
     drop(squatter);
     cluster.start_node(1);
     cluster.node_mut(1).wait_ready();
-    let connected = cluster.network().node(1).enter(|| Client::connect(None).map(drop));
+    let connected = cluster
+        .network()
+        .node(1)
+        .enter(|| Client::connect(None).map(drop));
     assert!(connected.is_ok(), "{connected:?}");
 }
 
@@ -169,7 +231,14 @@ fn metrics_and_history_need_a_right() {
     };
     let both = || {
         become_user(OUTSIDER);
-        ["/metrics", "/health", "/v1/node", "/v1/members", "/v1/history"].map(request)
+        [
+            "/metrics",
+            "/health",
+            "/v1/node",
+            "/v1/members",
+            "/v1/history",
+        ]
+        .map(request)
     };
     assert_eq!(cluster.network().node(1).enter(both), ["403"; 5]);
     grant(&cluster, "read");

@@ -72,14 +72,24 @@ struct Soak {
 }
 
 fn the_cluster_outlasts_random_faults_and_administration() -> Outcome {
-    let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
+    let number = |name| {
+        env::var(name)
+            .ok()
+            .map(|text| text.parse::<u64>().expect(name))
+    };
     let Some(minutes) = number("SOAK_MINUTES") else {
         return Outcome::Skipped("it takes an hour: see tests/run soak".to_owned());
     };
     let seed = number("SEED").unwrap_or_else(|| fastrand::u32(..).into());
     let mut random = fastrand::Rng::with_seed(seed);
-    let mut soak = Soak { testbed: Testbed::start(seed, random.fork()), random, tokens: vec![TOKEN_MS] };
-    let result = panic::catch_unwind(AssertUnwindSafe(|| soak.run(Duration::from_secs(60 * minutes))));
+    let mut soak = Soak {
+        testbed: Testbed::start(seed, random.fork()),
+        random,
+        tokens: vec![TOKEN_MS],
+    };
+    let result = panic::catch_unwind(AssertUnwindSafe(|| {
+        soak.run(Duration::from_secs(60 * minutes))
+    }));
     let table = soak.testbed.figures.table(result.is_ok());
     println!("\n{table}");
     if let Err(panic) = result {
@@ -124,7 +134,11 @@ impl Soak {
         let any = self.choose(&nodes);
         let mortal = self.choose(&without(&nodes, &[ELDEST]));
         let is_aimed = self.random.bool();
-        let mortal = self.testbed.resource_on.filter(|_| is_aimed).unwrap_or(mortal);
+        let mortal = self
+            .testbed
+            .resource_on
+            .filter(|_| is_aimed)
+            .unwrap_or(mortal);
         let others = without(&nodes, &[mortal]);
         match round {
             Round::Kill => self.amid_a_command(&others, |soak| {
@@ -154,7 +168,8 @@ impl Soak {
                 let minority = sides[..self.random.usize(1..=2)].to_vec();
                 let rest = without(&nodes, &minority);
                 self.amid_a_command(&nodes, |soak| {
-                    soak.testbed.note(format_args!("cutting {minority:?} from {rest:?}"));
+                    soak.testbed
+                        .note(format_args!("cutting {minority:?} from {rest:?}"));
                     soak.testbed.cluster.network().cut(&minority, &rest);
                     soak.hold(&rest);
                     soak.testbed.cluster.network().heal();
@@ -165,7 +180,8 @@ impl Soak {
                 self.random.shuffle(&mut to);
                 to.truncate(self.random.usize(1..=to.len()));
                 self.amid_a_command(&nodes, |soak| {
-                    soak.testbed.note(format_args!("dropping packets from {any} to {to:?}"));
+                    soak.testbed
+                        .note(format_args!("dropping packets from {any} to {to:?}"));
                     soak.testbed.cluster.network().cut_one_way(&[any], &to);
                     soak.wait_and_heal();
                 });
@@ -181,7 +197,8 @@ impl Soak {
             }
             Round::PacketLoss => self.amid_a_command(&nodes, |soak| {
                 let percent = soak.random.u8(1..=20);
-                soak.testbed.note(format_args!("dropping {percent} % of all packets"));
+                soak.testbed
+                    .note(format_args!("dropping {percent} % of all packets"));
                 soak.testbed.cluster.network().lose(percent);
                 soak.wait_and_heal();
             }),
@@ -194,14 +211,17 @@ impl Soak {
             }
             Round::KeyRotation => {
                 let before = self.testbed.key();
-                self.testbed.undisturbed(|testbed| drop(testbed.succeed(any, "key rotate")));
+                self.testbed
+                    .undisturbed(|testbed| drop(testbed.succeed(any, "key rotate")));
                 assert_ne!(self.testbed.key(), before, "the key is new");
             }
             Round::Restart => {
                 // In production, a unit does this in pacemaker's maintenance mode.
                 self.testbed.stop_pacemaker(mortal);
                 let asked = self.choose(&others);
-                let tool = self.testbed.start_tool(asked, &format!("restart node{mortal}"));
+                let tool = self
+                    .testbed
+                    .start_tool(asked, &format!("restart node{mortal}"));
                 self.testbed.await_exit(mortal, Ended::Exit(33));
                 self.testbed.boot(mortal);
                 self.testbed.finish_tool(tool, &[0]);
@@ -222,12 +242,21 @@ impl Soak {
     fn amid_a_command(&mut self, nodes: &[NodeNumber], fault: impl FnOnce(&mut Self)) {
         let (node, token, kind) = (self.choose(nodes), self.new_token(), self.random.usize(..6));
         let setting = format!("config set totem.token {token}");
-        let line = [&setting, &setting, "key rotate", "doctor", "status", "history"][kind];
+        let line = [
+            &setting,
+            &setting,
+            "key rotate",
+            "doctor",
+            "status",
+            "history",
+        ][kind];
         let tool = self.testbed.start_tool(node, line);
         std::thread::sleep(self.time(0, 150));
         fault(self);
         // Also a refusal, no quorum, an unfinished or unknown outcome, a timeout, and the findings of `doctor`.
-        let (status, _) = self.testbed.finish_tool(tool, &[0, 1, 3, 4, 5, 6, 8, 10, 11]);
+        let (status, _) = self
+            .testbed
+            .finish_tool(tool, &[0, 1, 3, 4, 5, 6, 8, 10, 11]);
         match status {
             _ if line != setting => {}
             0 => self.tokens = vec![token],
@@ -276,5 +305,9 @@ impl Soak {
 }
 
 fn without(nodes: &[NodeNumber], left_out: &[NodeNumber]) -> Vec<NodeNumber> {
-    nodes.iter().copied().filter(|node| !left_out.contains(node)).collect()
+    nodes
+        .iter()
+        .copied()
+        .filter(|node| !left_out.contains(node))
+        .collect()
 }

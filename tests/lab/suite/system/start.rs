@@ -21,61 +21,90 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 const TOOLS: [(&str, &[&str], &str); 4] = [
     ("corosync-quorumtool", &["-s"], "Quorate:          No"),
     ("corosync-cfgtool", &["-s"], "10.77.0.1"),
-    ("corosync-cmapctl", &["runtime.quorum.pending"], "this node's address 10.77.0.1"),
+    (
+        "corosync-cmapctl",
+        &["runtime.quorum.pending"],
+        "this node's address 10.77.0.1",
+    ),
     ("corosync-cpgtool", &[], "Group Name"),
 ];
 
 fn every_tool_answers_before_a_node_has_its_address_and_its_ring() {
-    let mut cluster = Cluster::new(Spec { flavour: Flavour::Ours, ..Spec::default() });
+    let mut cluster = Cluster::new(Spec {
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    });
     change_address(&cluster, "del");
     for number in 1..=3 {
         let section = "\n[quorum]\nprovider = \"corosync_votequorum\"\n";
         // Without its address, the node is found by its number.
         let system = format!("[system]\nlocal_nodeid = {number}\n");
-        cluster.node(number).edit_config(|text| text.replace("[system]\n", &system) + section);
+        cluster
+            .node(number)
+            .edit_config(|text| text.replace("[system]\n", &system) + section);
         cluster.start_node(number);
     }
     for number in 2..=3 {
         cluster.node_mut(number).wait_ready();
     }
-    cluster.node(1).wait_log("no interface has this node's address yet");
+    cluster
+        .node(1)
+        .wait_log("no interface has this node's address yet");
 
     let mut longest = Duration::ZERO;
     for (tool, arguments, expected) in TOOLS {
-        for program in [PathBuf::from("/usr/sbin").join(tool), sandbox::program(tool)] {
+        for program in [
+            PathBuf::from("/usr/sbin").join(tool),
+            sandbox::program(tool),
+        ] {
             let (answer, took) = ask(&cluster, &program, arguments);
             assert!(answer.contains(expected), "{}: {answer}", program.display());
             longest = longest.max(took);
         }
     }
     let (status, took) = ask(&cluster, &sandbox::program("corosyncctl"), &["status"]);
-    assert!(status.contains("waiting for this node's address 10.77.0.1"), "{status}");
+    assert!(
+        status.contains("waiting for this node's address 10.77.0.1"),
+        "{status}"
+    );
     println!("the slowest tool took {} ms", longest.max(took).as_millis());
-    assert!(!cluster.node_mut(1).is_ready_within(Duration::ZERO), "it is in no ring");
+    assert!(
+        !cluster.node_mut(1).is_ready_within(Duration::ZERO),
+        "it is in no ring"
+    );
 
     change_address(&cluster, "add");
     cluster.node_mut(1).wait_ready();
     let quorumtool = sandbox::program("corosync-quorumtool");
     let whole = eventually(HANG, || {
         let (answer, _) = ask(&cluster, &quorumtool, &["-s"]);
-        (answer.contains("Nodes:            3") && answer.contains("Quorate:          Yes")).then_some(())
+        (answer.contains("Nodes:            3") && answer.contains("Quorate:          Yes"))
+            .then_some(())
     });
     assert!(whole.is_some(), "{}", cluster.node(1).log());
 
-    let working_directory = PathBuf::from(format!("/proc/{}/cwd", cluster.node_mut(1).daemon().pid()));
+    let working_directory =
+        PathBuf::from(format!("/proc/{}/cwd", cluster.node_mut(1).daemon().pid()));
     let state = cluster.node(1).directory().join("state");
-    let is_there = eventually(HANG, || (working_directory.read_link().ok()? == state).then_some(()));
+    let is_there = eventually(HANG, || {
+        (working_directory.read_link().ok()? == state).then_some(())
+    });
     assert!(is_there.is_some(), "{:?}", working_directory.read_link());
 }
 
 fn a_node_that_only_its_address_identifies_waits_for_it() {
     // Neither a number nor the name of this machine tells which node of the list it is.
-    let mut cluster = Cluster::new(Spec { flavour: Flavour::Ours, ..Spec::default() });
+    let mut cluster = Cluster::new(Spec {
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    });
     change_address(&cluster, "del");
     for number in 1..=3 {
         cluster.start_node(number);
     }
-    cluster.node(1).wait_log("cannot identify this node in the node list");
+    cluster
+        .node(1)
+        .wait_log("cannot identify this node in the node list");
     change_address(&cluster, "add");
     cluster.node_mut(1).wait_ready();
 }
@@ -84,7 +113,10 @@ fn a_node_that_only_its_address_identifies_waits_for_it() {
 fn change_address(cluster: &Cluster, action: &str) {
     let address = format!("{}/24", Network::address(1));
     let status = cluster.network().node(1).enter(|| {
-        Command::new("ip").args(["addr", action, &address, "dev", "eth0"]).status().expect("run ip")
+        Command::new("ip")
+            .args(["addr", action, &address, "dev", "eth0"])
+            .status()
+            .expect("run ip")
     });
     assert!(status.success(), "ip addr {action} {address}");
 }
@@ -94,7 +126,14 @@ fn ask(cluster: &Cluster, program: &Path, arguments: &[&str]) -> (String, Durati
     let limit = HANG.as_secs().to_string();
     let start = Instant::now();
     let mut command = cluster.command(1, "timeout");
-    command.arg(limit).arg(program).args(arguments).stdout(Stdio::piped());
+    command
+        .arg(limit)
+        .arg(program)
+        .args(arguments)
+        .stdout(Stdio::piped());
     let output = command.output().expect("run timeout, a part of coreutils");
-    (String::from_utf8_lossy(&output.stdout).into_owned(), start.elapsed())
+    (
+        String::from_utf8_lossy(&output.stdout).into_owned(),
+        start.elapsed(),
+    )
 }

@@ -40,20 +40,28 @@ fn changes_are_quick_during(fault: StateFault, reason: &str) {
     // Each change has its own median, because a daemon might wait for its disk only in the first one.
     for change in 0..CHANGES {
         let took = runs.each_ref().map(|run| run[change]);
-        assert!(median(&took) < CHANGE_MAX, "{fault:?}: change {change} took {took:?}");
+        assert!(
+            median(&took) < CHANGE_MAX,
+            "{fault:?}: change {change} took {took:?}"
+        );
     }
 }
 
 /// Node 2 ends and starts repeatedly while node 3 cannot store anything. All nodes must keep running, including node 3.
 /// Returns the time of each change.
 fn time_changes(fault: StateFault, reason: &str) -> Vec<Duration> {
-    let mut cluster = Cluster::new(Spec { token_ms: None, ..Spec::default() });
+    let mut cluster = Cluster::new(Spec {
+        token_ms: None,
+        ..Spec::default()
+    });
     cluster.node_mut(3).put_state_on_tmpfs();
     for number in 1..=3 {
         cluster.start_node(number);
     }
     let mut clients = [1, 3].map(|number| cluster.client(number, &ClientOptions::default()));
-    clients.iter_mut().for_each(|client| client.wait_for_last_ring(&[1, 2, 3]));
+    clients
+        .iter_mut()
+        .for_each(|client| client.wait_for_last_ring(&[1, 2, 3]));
     cluster.node_mut(3).break_state(fault);
 
     let mut took = Vec::new();
@@ -63,19 +71,30 @@ fn time_changes(fault: StateFault, reason: &str) -> Vec<Duration> {
             0 => (cluster.node_mut(2).kill(), &[1, 3]),
             _ => (cluster.start_node(2), &[1, 2, 3]),
         };
-        let told = clients.iter_mut().zip(marks).map(|(client, mark)| client.wait_ring(mark, members));
+        let told = clients
+            .iter_mut()
+            .zip(marks)
+            .map(|(client, mark)| client.wait_ring(mark, members));
         let told = told.max().expect("two clients");
         took.push(Duration::from_nanos(told.saturating_sub(since)));
     }
     cluster.node(3).wait_log(reason);
     let log = cluster.node(3).log();
-    let lines: Vec<_> =
-        log.lines().filter(|line| line.contains("state directory") && line.contains(reason)).collect();
+    let lines: Vec<_> = log
+        .lines()
+        .filter(|line| line.contains("state directory") && line.contains(reason))
+        .collect();
     assert_eq!(lines.len(), 1, "{lines:#?}");
-    assert!(lines[0].contains("/state") && lines[0].contains("a restart is not needed"), "{}", lines[0]);
+    assert!(
+        lines[0].contains("/state") && lines[0].contains("a restart is not needed"),
+        "{}",
+        lines[0]
+    );
 
     cluster.node_mut(3).fix_state(fault);
-    cluster.node(3).wait_log("the state directory can be written again");
+    cluster
+        .node(3)
+        .wait_log("the state directory can be written again");
     clients.iter().for_each(assert_no_ring_twice);
     took
 }
@@ -93,20 +112,27 @@ fn a_daemon_starts_into_its_cluster_whatever_is_wrong_with_its_state_directory()
         cluster.node_mut(3).wait_ready();
         cluster.node(3).wait_log("a restart is not needed");
         cluster.node_mut(3).fix_state(fault);
-        cluster.node(3).wait_log("the state directory can be written again");
+        cluster
+            .node(3)
+            .wait_log("the state directory can be written again");
         assert_no_ring_twice(&client);
     }
 }
 
 fn a_daemon_killed_at_any_moment_finds_a_good_record_and_repeats_no_ring() {
-    let mut cluster = Cluster::start(Spec { token_ms: Some(400), ..Spec::default() });
+    let mut cluster = Cluster::start(Spec {
+        token_ms: Some(400),
+        ..Spec::default()
+    });
     let mut client = cluster.client(1, &ClientOptions::default());
     client.wait_ring(0, &[1, 2, 3]);
     let mut highest = mark_of(&cluster);
     for round in 0..KILLS {
         // Most kills happen during the start, when the daemon writes; some after it has joined a ring.
         let wait = if round % 8 == 7 { 600 } else { round * 7 % 40 };
-        cluster.node_mut(3).is_ready_within(Duration::from_millis(wait));
+        cluster
+            .node_mut(3)
+            .is_ready_within(Duration::from_millis(wait));
         cluster.node_mut(3).kill();
         let mark = mark_of(&cluster);
         assert!(mark >= highest, "round {round}: {mark:x} after {highest:x}");
@@ -122,18 +148,27 @@ fn a_daemon_killed_at_any_moment_finds_a_good_record_and_repeats_no_ring() {
 const KILLS: u64 = 48;
 
 fn a_daemon_that_finds_no_good_record_says_so_and_repeats_no_ring() {
-    let mut cluster = Cluster::start(Spec { token_ms: Some(400), ..Spec::default() });
+    let mut cluster = Cluster::start(Spec {
+        token_ms: Some(400),
+        ..Spec::default()
+    });
     let mut client = cluster.client(1, &ClientOptions::default());
     client.wait_ring(0, &[1, 2, 3]);
     let yesterday = fs::read(record(&cluster)).expect("read a record");
     let damages: [(&str, Damage); 5] = [
-        ("loaded the ring sequence from the state directory", |cluster, yesterday| {
-            fs::write(record(cluster), yesterday).expect("write a record");
-        }),
+        (
+            "loaded the ring sequence from the state directory",
+            |cluster, yesterday| {
+                fs::write(record(cluster), yesterday).expect("write a record");
+            },
+        ),
         ("this is the first start of this node", |cluster, _| {
-            fs::remove_dir_all(cluster.node(3).directory().join("state")).expect("remove a directory");
+            fs::remove_dir_all(cluster.node(3).directory().join("state"))
+                .expect("remove a directory");
         }),
-        ("bytes long instead of", |cluster, _| fs::write(record(cluster), "").expect("write a file")),
+        ("bytes long instead of", |cluster, _| {
+            fs::write(record(cluster), "").expect("write a file")
+        }),
         ("its content is damaged", |cluster, yesterday| {
             fs::write(record(cluster), vec![b'x'; yesterday.len()]).expect("write a file");
         }),
@@ -174,7 +209,10 @@ fn record(cluster: &Cluster) -> PathBuf {
 /// The ring sequence in node 3's record. The record must exist and be complete.
 fn mark_of(cluster: &Cluster) -> u64 {
     let text = fs::read_to_string(record(cluster)).expect("read a record");
-    let mark = text.split(' ').find_map(|word| word.strip_prefix("mark=")).expect("it has a mark");
+    let mark = text
+        .split(' ')
+        .find_map(|word| word.strip_prefix("mark="))
+        .expect("it has a mark");
     u64::from_str_radix(mark, 16).expect("a number")
 }
 

@@ -39,14 +39,23 @@ fn the_python_program_does_what_the_page_says() {
 
 /// Follows the sections with these titles.
 fn follow(is_wanted: fn(&str) -> bool) {
-    let page = fs::read_to_string(format!("{REPOSITORY}/docs/guide/tutorial.md")).expect("read the page");
+    let page =
+        fs::read_to_string(format!("{REPOSITORY}/docs/guide/tutorial.md")).expect("read the page");
     let mut cluster = None;
-    for section in page.split("\n## ").filter(|section| section.lines().next().is_some_and(is_wanted)) {
+    for section in page
+        .split("\n## ")
+        .filter(|section| section.lines().next().is_some_and(is_wanted))
+    {
         // Each section stops its programs.
         let mut terminals = BTreeMap::new();
         let parts: Vec<_> = section.split("```").collect();
         for [before, block] in parts.as_chunks().0 {
-            let comment = |kind| before.strip_suffix(" -->\n")?.rsplit_once(kind).map(|(_, name)| name);
+            let comment = |kind| {
+                before
+                    .strip_suffix(" -->\n")?
+                    .rsplit_once(kind)
+                    .map(|(_, name)| name)
+            };
             let (language, text) = block.split_once('\n').expect("a block has lines");
             if let Some(file) = comment("<!-- file: ") {
                 save(file, text);
@@ -57,20 +66,28 @@ fn follow(is_wanted: fn(&str) -> bool) {
                     current = name;
                     terminals.insert(name, Terminal::run(command, name == "shell"));
                 } else {
-                    terminals.get_mut(current).expect("output follows a command").expect(line);
+                    terminals
+                        .get_mut(current)
+                        .expect("output follows a command")
+                        .expect(line);
                 }
             }
         }
         cluster = terminals.remove("cluster").or(cluster);
     }
-    cluster.expect("the page starts a cluster").expect("All nodes have stopped...");
+    cluster
+        .expect("the page starts a cluster")
+        .expect("All nodes have stopped...");
 }
 
 /// A file of the repository must be the same as on the page.
 fn save(file: &str, text: &str) {
     let name = Path::new(file).file_name().expect("a file's name");
     if name != file {
-        assert_eq!(fs::read_to_string(Path::new(REPOSITORY).join(file)).expect("read an example"), text);
+        assert_eq!(
+            fs::read_to_string(Path::new(REPOSITORY).join(file)).expect("read an example"),
+            text
+        );
     }
     fs::write(sandbox::root().join(name), text).expect("save a program");
 }
@@ -80,31 +97,61 @@ struct Terminal(Child, Receiver<String>);
 
 impl Terminal {
     fn run(line: &str, must_succeed: bool) -> Self {
-        let programs =
-            [Some(sandbox::program("corosync")), Some(sandbox::example("counter")), sandbox::python()];
-        let path = programs.iter().flatten().filter_map(|program| program.parent()).map(Path::to_owned);
-        let path = env::join_paths(path.chain(env::split_paths(&env::var_os("PATH").unwrap_or_default())));
+        let programs = [
+            Some(sandbox::program("corosync")),
+            Some(sandbox::example("counter")),
+            sandbox::python(),
+        ];
+        let path = programs
+            .iter()
+            .flatten()
+            .filter_map(|program| program.parent())
+            .map(Path::to_owned);
+        let path =
+            env::join_paths(path.chain(env::split_paths(&env::var_os("PATH").unwrap_or_default())));
         let libraries = EvsLibrary::installed().prefix().join("lib");
         let mut command = Command::new("sh");
-        command.args(["-c", &format!("exec {line} 2>&1")]).current_dir(sandbox::root());
+        command
+            .args(["-c", &format!("exec {line} 2>&1")])
+            .current_dir(sandbox::root());
         command
             .env("PATH", path.expect("no colons"))
             .env("TMPDIR", sandbox::root())
             .env("PYTHONUNBUFFERED", "1");
-        command.env("PKG_CONFIG_PATH", libraries.join("pkgconfig")).env("LD_LIBRARY_PATH", libraries);
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("run sh");
-        let (output, (sender, lines)) =
-            (BufReader::new(child.stdout.take().expect("piped")), mpsc::channel());
-        thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        command
+            .env("PKG_CONFIG_PATH", libraries.join("pkgconfig"))
+            .env("LD_LIBRARY_PATH", libraries);
+        let mut child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("run sh");
+        let (output, (sender, lines)) = (
+            BufReader::new(child.stdout.take().expect("piped")),
+            mpsc::channel(),
+        );
+        thread::spawn(move || {
+            output
+                .lines()
+                .map_while(Result::ok)
+                .try_for_each(|line| sender.send(line))
+        });
         if must_succeed {
-            assert!(child.wait().expect("wait").success(), "{line}: {:#?}", Vec::from_iter(&lines));
+            assert!(
+                child.wait().expect("wait").success(),
+                "{line}: {:#?}",
+                Vec::from_iter(&lines)
+            );
         }
         Self(child, lines)
     }
 
     fn expect(&mut self, wanted: &str) {
         let (deadline, mut skipped) = (Instant::now() + HANG, Vec::new());
-        while let Ok(line) = self.1.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+        while let Ok(line) = self
+            .1
+            .recv_timeout(deadline.saturating_duration_since(Instant::now()))
+        {
             if matches(wanted, &line) {
                 return;
             }
@@ -124,8 +171,9 @@ impl Drop for Terminal {
 /// Counts above 1 depend on timing.
 fn matches(wanted: &str, line: &str) -> bool {
     let vague = |line: &str| {
-        let (count, rest) =
-            line.strip_prefix("count ").map(|rest| rest.split_once(',').unwrap_or((rest, "")))?;
+        let (count, rest) = line
+            .strip_prefix("count ")
+            .map(|rest| rest.split_once(',').unwrap_or((rest, "")))?;
         Some((count == "1", rest.to_owned()))
     };
     match wanted.strip_suffix("...") {

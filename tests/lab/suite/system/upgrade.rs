@@ -31,7 +31,9 @@ struct Load {
 
 fn each_node_of_a_loaded_ring_is_upgraded_and_no_message_is_lost() -> sandbox::Outcome {
     let Some(last) = env::var_os("LAST_RELEASE") else {
-        return sandbox::Outcome::Skipped("no last release is built: see tests/run upgrade".to_owned());
+        return sandbox::Outcome::Skipped(
+            "no last release is built: see tests/run upgrade".to_owned(),
+        );
     };
     // The token timeout is long, so that the load does not break the ring. Nodes that leave do not need it.
     let spec = Spec {
@@ -42,7 +44,11 @@ fn each_node_of_a_loaded_ring_is_upgraded_and_no_message_is_lost() -> sandbox::O
         build: Some(last.into()),
         ..Spec::default()
     };
-    let mut load = Load { cluster: Cluster::start(spec), clients: Vec::new(), logs: Vec::new() };
+    let mut load = Load {
+        cluster: Cluster::start(spec),
+        clients: Vec::new(),
+        logs: Vec::new(),
+    };
     (1..=NODES).for_each(|node| load.start_client(node));
     load.wait_whole();
     for node in 1..=NODES {
@@ -60,16 +66,27 @@ fn each_node_of_a_loaded_ring_is_upgraded_and_no_message_is_lost() -> sandbox::O
     let logs = load.logs();
     let deliveries: usize = logs.iter().map(Log::deliveries).sum();
     println!("{deliveries} deliveries to {} clients", logs.len());
-    assert!(logs.iter().all(|log| log.ended), "each client has got all its messages back");
+    assert!(
+        logs.iter().all(|log| log.ended),
+        "each client has got all its messages back"
+    );
     let violations = check(&logs, NODES.into(), true);
-    assert!(violations.is_empty(), "{:#?}", &violations[..violations.len().min(5)]);
+    assert!(
+        violations.is_empty(),
+        "{:#?}",
+        &violations[..violations.len().min(5)]
+    );
     for log in &logs {
         let quorum = log.entries.iter().filter_map(|entry| match entry {
             Entry::Quorum { quorate, .. } => Some(*quorate),
             _ => None,
         });
         let told: Vec<bool> = quorum.skip_while(|quorate| !quorate).collect();
-        assert!(!told.is_empty() && told.iter().all(|quorate| *quorate), "quorum at {:?}: {told:?}", log.me);
+        assert!(
+            !told.is_empty() && told.iter().all(|quorate| *quorate),
+            "quorum at {:?}: {told:?}",
+            log.me
+        );
     }
     sandbox::Outcome::Holds
 }
@@ -85,7 +102,11 @@ impl Load {
 
     /// Ends the client of a node when all its messages have come back to it.
     fn end_client(&mut self, node: NodeNumber) {
-        let place = self.clients.iter().position(|(at, _)| *at == node).expect("each node has a client");
+        let place = self
+            .clients
+            .iter()
+            .position(|(at, _)| *at == node)
+            .expect("each node has a client");
         let (_, mut client) = self.clients.remove(place);
         client.say("stop");
         client.wait_line("drained");
@@ -97,7 +118,9 @@ impl Load {
     fn wait_whole(&mut self) {
         let whole = format!("members {NODES}");
         for (node, client) in &mut self.clients {
-            let told = eventually(HANG, || (client.history().last() == Some(&whole)).then_some(()));
+            let told = eventually(HANG, || {
+                (client.history().last() == Some(&whole)).then_some(())
+            });
             assert!(
                 told.is_some(),
                 "node {node}: {:?}\n{}",
@@ -118,15 +141,25 @@ impl Load {
 
 fn one_command_restarts_all_nodes_one_after_the_other() {
     // The token timeout is long, so that a busy machine does not look like an announced pause.
-    let spec = Spec { flavour: Flavour::Ours, hosts: true, token_ms: Some(5000), ..Spec::default() };
+    let spec = Spec {
+        flavour: Flavour::Ours,
+        hosts: true,
+        token_ms: Some(5000),
+        ..Spec::default()
+    };
     let mut cluster = Cluster::start(spec);
     let are_together = || {
         let output = cluster.run_on(1, sandbox::program("corosyncctl"), ["status", "--json"]);
         let status: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
-        (status["view"]["members"] == serde_json::json!([1, 2, 3]) && status["view"]["is_quorate"] == true)
+        (status["view"]["members"] == serde_json::json!([1, 2, 3])
+            && status["view"]["is_quorate"] == true)
             .then_some(())
     };
-    assert!(eventually(HANG, are_together).is_some(), "{}", cluster.node(1).log());
+    assert!(
+        eventually(HANG, are_together).is_some(),
+        "{}",
+        cluster.node(1).log()
+    );
 
     // A node that would not come back keeps running.
     let good = fs::read_to_string(cluster.node(3).config()).expect("read a configuration");
@@ -135,7 +168,10 @@ fn one_command_restarts_all_nodes_one_after_the_other() {
     cluster.node(3).edit_config(|_| good);
     let said = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(1), "{said}");
-    assert!(said.contains("its configuration file cannot be used"), "{said}");
+    assert!(
+        said.contains("its configuration file cannot be used"),
+        "{said}"
+    );
 
     // A restart would end the ring, and with it the wait for a node.
     let announce = |time: &str| {
@@ -146,11 +182,17 @@ fn one_command_restarts_all_nodes_one_after_the_other() {
     announce("10m");
     let refused = cluster.run_on(1, sandbox::program("corosyncctl"), ["restart", "node3"]);
     let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && said.contains("was announced"), "{said}");
+    assert!(
+        !refused.status.success() && said.contains("was announced"),
+        "{said}"
+    );
     announce("0s");
 
     let mut command = cluster.command(1, sandbox::program("corosyncctl"));
-    command.args(["restart", "--rolling", "--json"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+        .args(["restart", "--rolling", "--json"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     let tool = command.spawn().expect("run a tool");
     for node in [2, 3, 1] {
         // This test is the service manager of all nodes.
@@ -164,11 +206,14 @@ fn one_command_restarts_all_nodes_one_after_the_other() {
         cluster.start_node(node);
     }
     let output = tool.wait_with_output().expect("the tool ends");
-    let said =
-        String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
+    let said = String::from_utf8_lossy(&output.stdout).into_owned()
+        + &String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
     let result: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     println!("{result}");
     let restarted = result["restarted"].as_array().into_iter().flatten();
-    assert!(restarted.map(|node| &node["nodeid"]).eq([2, 3, 1]), "{said}");
+    assert!(
+        restarted.map(|node| &node["nodeid"]).eq([2, 3, 1]),
+        "{said}"
+    );
 }

@@ -14,9 +14,12 @@ use super::ms;
 
 /// The links detect the loss of a member before the token timeout. The ring must not wait for that member's consent.
 pub(crate) fn a_member_known_to_be_down_is_not_waited_for() {
-    let mut rings = Rings::formed(&Case::of(3).tweak(|_, settings| settings.token_timeout = ms(1500)));
+    let mut rings =
+        Rings::formed(&Case::of(3).tweak(|_, settings| settings.token_timeout = ms(1500)));
     rings.crash(3);
-    let took = rings.run_while(ms(6000), |rings| rings.monitor.members(1) != [1, 2]).expect("1 and 2 go on");
+    let took = rings
+        .run_while(ms(6000), |rings| rings.monitor.members(1) != [1, 2])
+        .expect("1 and 2 go on");
     assert!(took < ms(1800), "it took {took:?}");
     rings.finish();
 }
@@ -45,15 +48,25 @@ pub(crate) fn what_members_said_before_the_installation_is_old() {
             Frame::MergeDetect(notice) => notice.encode(&mut bytes),
             _ => return Fate::Pass,
         }
-        notes.borrow_mut().push((passing.from, passing.to, bytes.freeze()));
+        notes
+            .borrow_mut()
+            .push((passing.from, passing.to, bytes.freeze()));
         Fate::Pass
     };
     // Two rings that merge send merge-detects to each other.
-    rings.fault(|passing| if (passing.from == 3) != (passing.to == 3) { Fate::Lose } else { Fate::Pass });
+    rings.fault(|passing| {
+        if (passing.from == 3) != (passing.to == 3) {
+            Fate::Lose
+        } else {
+            Fate::Pass
+        }
+    });
     rings.run_for(ms(5000));
     rings.fault(record);
     rings
-        .run_while(ms(5000), |rings| (1..=3).any(|node| rings.monitor.members(node) != [1, 2, 3]))
+        .run_while(ms(5000), |rings| {
+            (1..=3).any(|node| rings.monitor.members(node) != [1, 2, 3])
+        })
         .expect("they merge");
     rings.end_fault();
     rings.run_for(ms(2000));
@@ -65,7 +78,11 @@ pub(crate) fn what_members_said_before_the_installation_is_old() {
         rings.run_for(ms(20));
     }
     rings.run_for(ms(3000));
-    assert_eq!(rings.monitor.rings_most(), before, "an old frame changed the ring");
+    assert_eq!(
+        rings.monitor.rings_most(),
+        before,
+        "an old frame changed the ring"
+    );
     rings.finish();
 }
 
@@ -76,8 +93,13 @@ pub(crate) fn a_member_that_gathers_is_followed() {
     };
     let mut rings = Rings::formed(&Case::of(3).tweak(impatient));
     let lost = rings.now() + ms(350);
-    rings
-        .fault(move |passing| if passing.is_token() && passing.now < lost { Fate::Lose } else { Fate::Pass });
+    rings.fault(move |passing| {
+        if passing.is_token() && passing.now < lost {
+            Fate::Lose
+        } else {
+            Fate::Pass
+        }
+    });
     rings.send(2, 100, Guarantee::Agreed);
     rings.send(3, 100, Guarantee::Safe);
     let took = rings.run_until_delivered(ms(9000));
@@ -127,7 +149,10 @@ pub(crate) fn a_commit_token_of_an_earlier_ring_forms_none() {
 /// meanwhile, but the timeout is over when the node continues. It must read the pending datagrams, with the token,
 /// before it checks timers.
 pub(crate) fn what_came_during_a_pause_is_read_before_the_clock() {
-    let options = Options { timing: Timing::for_token(ms(2000)), ..Options::default() };
+    let options = Options {
+        timing: Timing::for_token(ms(2000)),
+        ..Options::default()
+    };
     let mut world = World::with_options(seed!(), ["a", "b", "c"], options);
     world.start(0);
     let identities: Vec<_> = world.nodes().iter().map(|node| &node.identity).collect();

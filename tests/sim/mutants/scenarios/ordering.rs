@@ -12,14 +12,23 @@ use super::ms;
 /// retransmission.
 pub(crate) fn frames_that_the_token_overtakes_are_not_asked_for() {
     let mut rings = Rings::formed(&Case::of(4));
-    rings.fault(|passing| if passing.is_data() { Fate::Late(HOP) } else { Fate::Pass });
+    rings.fault(|passing| {
+        if passing.is_data() {
+            Fate::Late(HOP)
+        } else {
+            Fate::Pass
+        }
+    });
     for _ in 0..20 {
         rings.send(1, 1200, Guarantee::Agreed);
         rings.send(3, 1200, Guarantee::Agreed);
         rings.run_for(ms(1));
     }
     rings.run_until_delivered(ms(1000));
-    assert_eq!(rings.monitor.counts.data_again, 0, "frames sent again though none was lost");
+    assert_eq!(
+        rings.monitor.counts.data_again, 0,
+        "frames sent again though none was lost"
+    );
     rings.finish();
 }
 
@@ -27,12 +36,21 @@ pub(crate) fn frames_that_the_token_overtakes_are_not_asked_for() {
 /// pass again, the node must receive it at once.
 pub(crate) fn a_token_that_carries_requests_is_not_held() {
     let mut rings = Rings::formed(&Case::of(4));
-    rings.fault(|passing| if passing.is_data() && passing.to == 3 { Fate::Lose } else { Fate::Pass });
+    rings.fault(|passing| {
+        if passing.is_data() && passing.to == 3 {
+            Fate::Lose
+        } else {
+            Fate::Pass
+        }
+    });
     rings.send(2, 100, Guarantee::Agreed);
     rings.run_for(ms(100));
     rings.end_fault();
     let took = rings.run_until_delivered(ms(5000));
-    assert!(took < ms(5), "the frame that could not pass before took {took:?}");
+    assert!(
+        took < ms(5),
+        "the frame that could not pass before took {took:?}"
+    );
     rings.finish();
 }
 
@@ -40,8 +58,9 @@ pub(crate) fn a_token_that_carries_requests_is_not_held() {
 /// catches up does not prove that the other has its frame, too. All messages are safe, so a frame that counts as stable
 /// too early is detected.
 pub(crate) fn what_counts_as_held_by_all_is_held_by_all() {
-    let pairs =
-        (1..=3).flat_map(|one| (1..=3).map(move |other| (one, other))).filter(|(one, other)| one != other);
+    let pairs = (1..=3)
+        .flat_map(|one| (1..=3).map(move |other| (one, other)))
+        .filter(|(one, other)| one != other);
     for (one, other) in pairs {
         for (copies_one, copies_other) in (1..=4).flat_map(|i| (1..=4).map(move |j| (i, j))) {
             let mut rings = Rings::formed(&Case::of(3));
@@ -117,7 +136,12 @@ pub(crate) fn a_visit_is_complete_before_a_gather() {
         }
         let members = [1, 2, 3].map(|node| rings.member(node));
         let ring_seq = fixtures::ring_seq(rings.ring(1));
-        let join = fixtures::join(ring_seq, fixtures::next_serial(rings.ring_mut(1)), &members, &[]);
+        let join = fixtures::join(
+            ring_seq,
+            fixtures::next_serial(rings.ring_mut(1)),
+            &members,
+            &[],
+        );
         rings.interrupt_after_frames(2, frames, members[0], join.freeze());
         rings.run_for(ms(3000));
         assert_eq!(rings.monitor.rings_most(), 2, "the join made them gather");
@@ -127,11 +151,15 @@ pub(crate) fn a_visit_is_complete_before_a_gather() {
 
 /// One member does not offer acceleration, so no member may send frames after the token.
 pub(crate) fn one_plain_member_makes_a_plain_ring() {
-    let mut rings = Rings::formed(&Case::of(3).tweak(|node, settings| settings.accelerated = node != 2));
+    let mut rings =
+        Rings::formed(&Case::of(3).tweak(|node, settings| settings.accelerated = node != 2));
     for _ in 0..200 {
         rings.send(1, 1200, Guarantee::Agreed);
     }
     rings.run_until_delivered(ms(1000));
-    assert_eq!(rings.monitor.counts.data_after_token, 0, "frames followed the token");
+    assert_eq!(
+        rings.monitor.counts.data_after_token, 0,
+        "frames followed the token"
+    );
     rings.finish();
 }

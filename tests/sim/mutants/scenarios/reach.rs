@@ -52,7 +52,13 @@ pub(crate) fn a_node_that_one_end_denies_is_left_out() {
 /// when its frames arrive.
 pub(crate) fn a_silent_node_is_left_out_until_its_frames_arrive() {
     let mut rings = Rings::formed(&Case::of(3));
-    rings.fault(|passing| if passing.from == 3 { Fate::Lose } else { Fate::Pass });
+    rings.fault(|passing| {
+        if passing.from == 3 {
+            Fate::Lose
+        } else {
+            Fate::Pass
+        }
+    });
     rings.run_for(ms(6000));
     assert_eq!(rings.monitor.members(1), [1, 2]);
     rings.end_fault();
@@ -119,7 +125,9 @@ pub(crate) fn a_commit_token_skips_no_member() {
     let by_third = Rc::new(Cell::new(0_u32));
     let (note, passed_on) = (Rc::clone(&proposal), Rc::clone(&by_third));
     rings.fault(move |passing| {
-        let Frame::CommitToken(token) = passing.frame else { return Fate::Pass };
+        let Frame::CommitToken(token) = passing.frame else {
+            return Fate::Pass;
+        };
         if passing.from == 3 {
             passed_on.set(passed_on.get() + 1);
         }
@@ -129,7 +137,9 @@ pub(crate) fn a_commit_token_skips_no_member() {
         Fate::Lose
     });
     let proposed = Rc::clone(&proposal);
-    rings.run_while(ms(2000), |_| proposed.borrow().is_none()).expect("a ring is proposed");
+    rings
+        .run_while(ms(2000), |_| proposed.borrow().is_none())
+        .expect("a ring is proposed");
     let frame = proposal.borrow().clone().expect("it was just looked at");
     rings.inject(rings.member(1), 3, &frame);
     rings.run_for(HOP * 4);
@@ -149,7 +159,11 @@ pub(crate) fn a_token_skips_no_member() {
             token.encode(&mut bytes);
             note.replace(Some(bytes.freeze()));
         }
-        if passing.to == 2 { Fate::Lose } else { Fate::Pass }
+        if passing.to == 2 {
+            Fate::Lose
+        } else {
+            Fate::Pass
+        }
     });
     let message = rings.send(1, 100, Guarantee::Safe);
     for _ in 0..50 {
@@ -178,14 +192,24 @@ pub(crate) fn only_the_next_member_can_stop_the_repair_of_a_token() {
         _ => Fate::Pass,
     });
     rings.send(1, 100, Guarantee::Agreed);
-    rings.run_while(ms(1000), |_| ring.get().is_none()).expect("the token goes round");
+    rings
+        .run_while(ms(1000), |_| ring.get().is_none())
+        .expect("the token goes round");
     let mut ack = BytesMut::new();
-    TokenAck { ring: ring.get().expect("it was just looked at"), token_seq: u64::MAX }.encode(&mut ack);
+    TokenAck {
+        ring: ring.get().expect("it was just looked at"),
+        token_seq: u64::MAX,
+    }
+    .encode(&mut ack);
     rings.inject(rings.member(3), 1, &ack);
     rings.run_for(HOP);
     rings.end_fault();
     rings.run_for(ms(4000));
-    assert_eq!(rings.monitor.rings_most(), before, "the token was not repaired");
+    assert_eq!(
+        rings.monitor.rings_most(),
+        before,
+        "the token was not repaired"
+    );
     rings.finish();
 }
 
@@ -203,8 +227,15 @@ pub(crate) fn only_members_can_request_the_token() {
     rings.run_for(ms(2000));
     let mut call = BytesMut::new();
     let ring = ring.get().expect("the token goes round");
-    HoldCancel { ring, token_seq: u64::MAX }.encode(&mut call);
-    let stranger = Member { node: NodeId::new(9).expect("not zero"), boot: BootId(99) };
+    HoldCancel {
+        ring,
+        token_seq: u64::MAX,
+    }
+    .encode(&mut call);
+    let stranger = Member {
+        node: NodeId::new(9).expect("not zero"),
+        boot: BootId(99),
+    };
     let before = rings.monitor.counts.tokens;
     for _ in 0..100 {
         rings.inject(stranger, 1, &call);
@@ -218,7 +249,11 @@ pub(crate) fn only_members_can_request_the_token() {
 /// Only the complete rule of two visits handles this case: a member lowers the aru after the token has left this node.
 pub(crate) fn what_was_lowered_since_counts() {
     let mut rings = Rings::formed(&Case::of(3));
-    let first = rings.monitor.visits.last().map_or(Seq(0), |visit| Seq(visit.seq));
+    let first = rings
+        .monitor
+        .visits
+        .last()
+        .map_or(Seq(0), |visit| Seq(visit.seq));
     rings.fault(move |passing| match passing.frame {
         Frame::Regular(regular) if passing.to == 3 && regular.head.seq > first => Fate::Lose,
         _ => Fate::Pass,

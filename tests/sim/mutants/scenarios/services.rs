@@ -44,7 +44,12 @@ pub(crate) fn what_was_queued_for_an_abandoned_barrier_does_not_count() {
     let groups: Vec<&'static str> = (0..150).map(|n| &*format!("{n:0>120}").leak()).collect();
     let seed = seed!();
     let returns = || {
-        let options = Options { netmtu: 576, max_messages: 1, groups: groups.clone(), ..Options::default() };
+        let options = Options {
+            netmtu: 576,
+            max_messages: 1,
+            groups: groups.clone(),
+            ..Options::default()
+        };
         let mut world = World::started(seed.clone(), ["a", "b", "c"], options);
         world.run_until_operational();
         world.crash("c");
@@ -66,9 +71,18 @@ pub(crate) fn what_was_queued_for_an_abandoned_barrier_does_not_count() {
 /// test interferes.
 fn end_of_barrier(mut world: World, members: usize) -> Instant {
     let start = world.now();
-    while world.rings().get(&0).cloned().flatten().is_none_or(|(_, nodes)| nodes.len() < members) {
+    while world
+        .rings()
+        .get(&0)
+        .cloned()
+        .flatten()
+        .is_none_or(|(_, nodes)| nodes.len() < members)
+    {
         world.run_for(STEP);
-        assert!(world.now().since(start) < ms(5000), "the returned node is not in the ring");
+        assert!(
+            world.now().since(start) < ms(5000),
+            "the returned node is not in the ring"
+        );
     }
     world.now()
 }
@@ -82,7 +96,10 @@ pub(crate) fn what_a_program_sent_before_it_left_is_heard() {
     let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.sends("a", 300, 1_000, Guarantee::Agreed);
-    let leaves = world.clients().find(|client| client.node == 0 && !client.watcher).map(|client| client.id);
+    let leaves = world
+        .clients()
+        .find(|client| client.node == 0 && !client.watcher)
+        .map(|client| client.id);
     world.depart(leaves.expect("a program on node a"));
     world.run_for(ms(500));
     world.finish();
@@ -90,8 +107,11 @@ pub(crate) fn what_a_program_sent_before_it_left_is_heard() {
 
 /// Node A has three of five votes. It announces a pause, but it is cut off and starts again.
 pub(crate) fn nobody_waits_for_a_node_that_may_have_quorum_alone() {
-    let options =
-        Options { quorum: Some(votes::Options::default()), votes: vec![3, 1, 1], ..Options::default() };
+    let options = Options {
+        quorum: Some(votes::Options::default()),
+        votes: vec![3, 1, 1],
+        ..Options::default()
+    };
     let mut world = World::started(seed!(), ["a", "b", "c"], options);
     world.run_until_operational();
     world.run_until_quorate(&["a", "b", "c"], ms(5000));
@@ -112,8 +132,15 @@ pub(crate) fn nobody_waits_for_a_node_that_may_have_quorum_alone() {
 pub(crate) fn a_piece_of_another_message_ends_none() {
     let mut assembler = Assembler::new(100);
     let sender = NodeId::new(1).expect("not zero");
-    let piece = |message, offset| Fragment { message, offset, total: 6 };
-    assert_eq!(assembler.push(sender, piece(1, 0), &Bytes::from_static(b"abc"), b"abc"), None);
+    let piece = |message, offset| Fragment {
+        message,
+        offset,
+        total: 6,
+    };
+    assert_eq!(
+        assembler.push(sender, piece(1, 0), &Bytes::from_static(b"abc"), b"abc"),
+        None
+    );
     assert_eq!(
         assembler.push(sender, piece(3, 3), &Bytes::from_static(b"xyz"), b"xyz"),
         None,
@@ -132,12 +159,18 @@ pub(crate) fn a_member_without_a_grant_of_its_own_has_no_quorum() {
 
 /// A node claims only from the arbiters of its voter set. But a vote that it has reported outlasts a change of that set.
 pub(crate) fn only_the_arbiters_of_the_voter_set_count() {
-    let options =
-        votes::Options { node: 1, nodes: vec![votes::Voter { node: 1, votes: 1 }], ..Default::default() };
+    let options = votes::Options {
+        node: 1,
+        nodes: vec![votes::Voter { node: 1, votes: 1 }],
+        ..Default::default()
+    };
     let (settings, _) = options.check().expect("valid options");
     let mut report =
-        votes::NodeVotes::new(settings, votes::VoteHistory::FirstStart, votes::DiskId(1)).vote_report();
-    let voters = "version=0.1 expected=3 device=1 arbiters=7 1:1:1 2:1:2".parse().expect("a voter set");
+        votes::NodeVotes::new(settings, votes::VoteHistory::FirstStart, votes::DiskId(1))
+            .vote_report();
+    let voters = "version=0.1 expected=3 device=1 arbiters=7 1:1:1 2:1:2"
+        .parse()
+        .expect("a voter set");
     report.known.decided = Some(std::sync::Arc::new(voters));
     for (arbiters, is_quorate) in [(7, true), (8, false), (0, false)] {
         report.device = votes::Device {
@@ -148,6 +181,10 @@ pub(crate) fn only_the_arbiters_of_the_voter_set_count() {
             master_wins: false,
             arbiters,
         };
-        assert_eq!(votes::evaluate(std::slice::from_ref(&report)).is_quorate(), is_quorate, "{arbiters}");
+        assert_eq!(
+            votes::evaluate(std::slice::from_ref(&report)).is_quorate(),
+            is_quorate,
+            "{arbiters}"
+        );
     }
 }

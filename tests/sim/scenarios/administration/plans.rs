@@ -9,17 +9,35 @@ use sim::{
 };
 
 pub(crate) fn a_full_disk_refuses_a_change_for_all_nodes() {
-    let tally = holds(3, &[(0, fault(0, Fault::FullEtc, 3000)), (100, change(1, Change::Token(15)))]);
+    let tally = holds(
+        3,
+        &[
+            (0, fault(0, Fault::FullEtc, 3000)),
+            (100, change(1, Change::Token(15))),
+        ],
+    );
     assert_eq!(tally.of("config set", "refused"), 1, "{tally}");
 }
 
 pub(crate) fn a_partition_without_quorum_changes_nothing() {
-    let tally = holds(3, &[(0, fault(0, Fault::Isolation, 6000)), (3000, change(0, Change::Token(15)))]);
+    let tally = holds(
+        3,
+        &[
+            (0, fault(0, Fault::Isolation, 6000)),
+            (3000, change(0, Change::Token(15))),
+        ],
+    );
     assert_eq!(tally.of("config set", "refused"), 1, "{tally}");
 }
 
 pub(crate) fn votes_that_would_end_quorum_are_refused() {
-    let tally = holds(3, &[(0, fault(2, Fault::PowerCut, 6000)), (3000, change(0, Change::Votes(2, 3)))]);
+    let tally = holds(
+        3,
+        &[
+            (0, fault(2, Fault::PowerCut, 6000)),
+            (3000, change(0, Change::Votes(2, 3))),
+        ],
+    );
     assert_eq!(tally.of("config set", "refused"), 1, "{tally}");
 }
 
@@ -27,7 +45,10 @@ pub(crate) fn votes_that_would_end_quorum_are_refused() {
 pub(crate) fn a_change_that_is_cut_at_its_decision_is_reported_truly_and_settles() {
     let mut tally = Tally::default();
     for (on, other, cut) in cuts_at_the_decision() {
-        let (first, second) = (change(on, Change::Token(15)), change(other, Change::Tie(Tie::Highest)));
+        let (first, second) = (
+            change(on, Change::Token(15)),
+            change(other, Change::Tie(Tie::Highest)),
+        );
         tally += &holds(3, &[(0, cut), (0, first), (3000, second)]);
     }
     assert!(tally.of("config set", "unknown") > 0, "{tally}");
@@ -45,31 +66,64 @@ pub(crate) fn a_rotation_that_is_cut_at_its_decision_is_reported_truly_and_settl
 pub(crate) fn a_node_that_loses_power_before_it_has_written_the_key_adopts_it() {
     // If the first node to apply it is lost, the others may never decide.
     for skips in 0..3 {
-        holds(3, &[(0, cut(Stage::Apply, skips, 0, Fault::PowerCut)), (0, rotate(2))]);
+        holds(
+            3,
+            &[
+                (0, cut(Stage::Apply, skips, 0, Fault::PowerCut)),
+                (0, rotate(2)),
+            ],
+        );
     }
 }
 
 pub(crate) fn a_key_that_a_full_disk_refuses_is_written_later() {
-    holds(3, &[(0, cut(Stage::Apply, 0, 0, Fault::FullEtc)), (0, rotate(2))]);
+    holds(
+        3,
+        &[(0, cut(Stage::Apply, 0, 0, Fault::FullEtc)), (0, rotate(2))],
+    );
 }
 
 pub(crate) fn no_key_is_rotated_while_a_node_is_off() {
-    let tally = holds(3, &[(0, fault(2, Fault::PowerCut, 6000)), (3000, rotate(0))]);
+    let tally = holds(
+        3,
+        &[(0, fault(2, Fault::PowerCut, 6000)), (3000, rotate(0))],
+    );
     assert_eq!(tally.of("key rotate", "refused"), 1, "{tally}");
 }
 
 /// Node 1 cannot store the voter set without node 2, so the vote of that node is still needed.
 pub(crate) fn no_key_is_rotated_while_a_removed_node_is_still_a_voter() {
-    let (full, off) = (fault(0, Fault::FullVar, 12_000), fault(1, Fault::PowerCut, 12_000));
-    let tally = holds(3, &[(0, full), (0, off), (6000, change(2, Change::Remove(1))), (7000, rotate(2))]);
+    let (full, off) = (
+        fault(0, Fault::FullVar, 12_000),
+        fault(1, Fault::PowerCut, 12_000),
+    );
+    let tally = holds(
+        3,
+        &[
+            (0, full),
+            (0, off),
+            (6000, change(2, Change::Remove(1))),
+            (7000, rotate(2)),
+        ],
+    );
     assert_eq!(tally.of("key rotate", "refused"), 1, "{tally}");
 }
 
 /// The file without node 1 is installed, but the voter set cannot be stored.
 pub(crate) fn a_removal_that_loses_power_before_its_votes_are_stored_settles() {
     for node in 0..2 {
-        let (full, blackout) = (fault(node, Fault::FullVar, 3000), fault(0, Fault::Blackout, 3000));
-        holds(2, &[(0, full), (10, change(0, Change::Remove(0))), (1000, blackout)]);
+        let (full, blackout) = (
+            fault(node, Fault::FullVar, 3000),
+            fault(0, Fault::Blackout, 3000),
+        );
+        holds(
+            2,
+            &[
+                (0, full),
+                (10, change(0, Change::Remove(0))),
+                (1000, blackout),
+            ],
+        );
     }
 }
 
@@ -77,25 +131,52 @@ pub(crate) fn a_removal_that_loses_power_before_its_votes_are_stored_settles() {
 pub(crate) fn a_removal_that_only_one_node_knows_to_be_decided_settles() {
     for (alone, step) in (1..3).flat_map(|alone| (0..20).map(move |step| (alone, step))) {
         let cut = cut(Stage::Store, 2, 400 * step, Fault::Partition(1 << alone));
-        holds(3, &[(0, cut), (0, change(0, Change::Remove(0))), (1000, fault(alone, Fault::Crash, 100))]);
+        holds(
+            3,
+            &[
+                (0, cut),
+                (0, change(0, Change::Remove(0))),
+                (1000, fault(alone, Fault::Crash, 100)),
+            ],
+        );
     }
 }
 
 /// Node 2 is gone before node 3 can write the file, so the first reload that would apply it is refused.
 pub(crate) fn a_list_that_waits_applies_although_a_disk_was_full() {
     let full = cut(Stage::Apply, 1, 0, Fault::FullEtc);
-    holds(3, &[(0, full), (0, change(0, Change::Remove(1))), (500, Step::Lose(1))]);
+    holds(
+        3,
+        &[
+            (0, full),
+            (0, change(0, Change::Remove(1))),
+            (500, Step::Lose(1)),
+        ],
+    );
 }
 
 pub(crate) fn the_node_with_most_of_the_votes_can_be_removed() {
-    let tally = holds(2, &[(0, change(0, Change::Votes(0, 2))), (1000, change(1, Change::Remove(0)))]);
+    let tally = holds(
+        2,
+        &[
+            (0, change(0, Change::Votes(0, 2))),
+            (1000, change(1, Change::Remove(0))),
+        ],
+    );
     assert_eq!(tally.of("node remove (running)", "applied"), 1, "{tally}");
 }
 
 /// Nodes 1 and 2 are away while node 2 is removed and a new node comes. Then node 1 meets node 2 before the others.
 pub(crate) fn an_outdated_node_that_meets_a_removed_one_finds_the_cluster() {
     let away = fault(0, Fault::Partition(0b11), 9000);
-    holds(5, &[(0, away), (4000, change(2, Change::Remove(1))), (5000, change(2, Change::Add(5)))]);
+    holds(
+        5,
+        &[
+            (0, away),
+            (4000, change(2, Change::Remove(1))),
+            (5000, change(2, Change::Add(5))),
+        ],
+    );
 }
 
 /// Node 3 is away while node 4 comes, and until its removal is interrupted. So no file of node 3 lists that voter.
@@ -109,7 +190,10 @@ pub(crate) fn a_node_that_has_never_listed_a_voter_reaches_it() {
                 (100, change(0, Change::Add(2))),
                 (2000, change(0, Change::Add(3))),
                 (6000, change(0, Change::Remove(1))),
-                (9000, cut(Stage::Store, 0, 400 * step, Fault::Partition(1 << 3))),
+                (
+                    9000,
+                    cut(Stage::Store, 0, 400 * step, Fault::Partition(1 << 3)),
+                ),
                 (9000, change(0, Change::Remove(3))),
             ],
         );
@@ -118,7 +202,12 @@ pub(crate) fn a_node_that_has_never_listed_a_voter_reaches_it() {
 }
 
 pub(crate) fn an_edit_on_one_node_stays_there() {
-    let edit = HandEdit { change: Change::Token(15), raises_version: true, copies: 0, then: Then::Restart };
+    let edit = HandEdit {
+        change: Change::Token(15),
+        raises_version: true,
+        copies: 0,
+        then: Then::Restart,
+    };
     holds(3, &[(0, Step::Edit(0, edit))]);
 }
 
@@ -134,7 +223,10 @@ fn cuts_at_the_decision() -> impl Iterator<Item = (usize, usize, Step)> {
 /// Fails the test unless all properties hold.
 #[track_caller]
 fn holds(nodes: usize, steps: &[(u64, Step)]) -> Tally {
-    let outcome = administration::run(Seed::of_test("simulator::administration"), &Plan::of(nodes, steps));
+    let outcome = administration::run(
+        Seed::of_test("simulator::administration"),
+        &Plan::of(nodes, steps),
+    );
     if let Some(violation) = outcome.violations.first() {
         panic!("{violation}\n{steps:?}");
     }

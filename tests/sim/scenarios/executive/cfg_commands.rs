@@ -20,7 +20,11 @@ impl Net {
         net.run_for(Duration::from_secs(1));
         for node in 1..=nodes {
             net.with(node, |executive, now| {
-                executive.handle_client(now, ADMIN, ClientChange::Joined(Service::Cfg, ClientProcess::ROOT));
+                executive.handle_client(
+                    now,
+                    ADMIN,
+                    ClientChange::Joined(Service::Cfg, ClientProcess::ROOT),
+                );
             });
             net.take(node);
         }
@@ -28,18 +32,25 @@ impl Net {
     }
 
     fn command(&mut self, node: u32, request: cfg::Request) {
-        self.with(node, |executive, now| executive.handle_request(now, ADMIN, Request::Cfg(request)));
+        self.with(node, |executive, now| {
+            executive.handle_request(now, ADMIN, Request::Cfg(request))
+        });
     }
 
     /// Each node that was asked to check its configuration submits the result `found`.
     fn check(&mut self, found: impl Fn(u32) -> Checked) {
         for node in self.running() {
-            let check = self.effects[&node].iter().rev().find_map(|effect| match effect {
-                Effect::Check(check) => Some(*check),
-                _ => None,
-            });
+            let check = self.effects[&node]
+                .iter()
+                .rev()
+                .find_map(|effect| match effect {
+                    Effect::Check(check) => Some(*check),
+                    _ => None,
+                });
             let Some(check) = check else { continue };
-            self.with(node, |executive, now| executive.handle_done(now, Done::Checked(check, found(node))));
+            self.with(node, |executive, now| {
+                executive.handle_done(now, Done::Checked(check, found(node)))
+            });
         }
     }
 
@@ -72,11 +83,17 @@ fn answered(effects: &[Effect], command: cfg::Command) -> Option<CsError> {
 fn a_program_that_commands_without_end_is_refused_until_the_token_comes() {
     let mut net = Net::administered(2);
     // In this test, node 2 does not carry out the kill.
-    let kill = || cfg::Request::KillNode { nodeid: 2, reason: String::new() };
+    let kill = || cfg::Request::KillNode {
+        nodeid: 2,
+        reason: String::new(),
+    };
     let refused = |net: &mut Net| {
         (0..100).for_each(|_| net.command(1, kill()));
         let effects = net.take(1);
-        replies(&effects).into_iter().filter(|reply| **reply == Reply::Refused(CsError::TryAgain)).count()
+        replies(&effects)
+            .into_iter()
+            .filter(|reply| **reply == Reply::Refused(CsError::TryAgain))
+            .count()
     };
     // Sixteen commands wait for the token. A held token may have taken some before.
     assert!((80..=84).contains(&refused(&mut net)));
@@ -97,9 +114,20 @@ fn a_reload_takes_a_new_node_into_the_ring_and_another_one_out_of_the_list() {
     net.check(|node| good(node, 3));
     net.run_for(Duration::from_millis(200));
     let effects = net.take(1);
-    assert!(effects.iter().any(|effect| matches!(effect, Effect::Apply(_))));
-    assert_eq!(answered(&effects, cfg::Command::ReloadConfig), Some(CsError::Ok));
-    assert!(statuses(&effects).last().is_some_and(|status| status.starts_with("2 of 3 nodes")));
+    assert!(
+        effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Apply(_)))
+    );
+    assert_eq!(
+        answered(&effects, cfg::Command::ReloadConfig),
+        Some(CsError::Ok)
+    );
+    assert!(
+        statuses(&effects)
+            .last()
+            .is_some_and(|status| status.starts_with("2 of 3 nodes"))
+    );
     net.start(3, settings(3, 3));
     net.run_for(Duration::from_secs(3));
     assert_eq!([net.members(1), net.members(2), net.members(3)], [3; 3]);
@@ -116,7 +144,11 @@ fn a_reload_takes_a_new_node_into_the_ring_and_another_one_out_of_the_list() {
     assert_eq!([net.applied(1), net.applied(2)], [Some(true); 2]);
     net.start(3, settings(3, 3));
     net.run_for(Duration::from_secs(5));
-    assert_eq!([net.members(1), net.members(2), net.members(3)], [2, 2, 1], "it does not disturb the others");
+    assert_eq!(
+        [net.members(1), net.members(2), net.members(3)],
+        [2, 2, 1],
+        "it does not disturb the others"
+    );
 }
 
 #[test]
@@ -145,11 +177,15 @@ fn a_node_that_was_away_gets_the_newer_file_although_it_does_not_know_all_nodes(
     let mut net = Net::administered_as(1, |node, _| settings(node, 3));
     net.start(3, settings(3, 3));
     for node in [1, 3] {
-        net.with(node, |executive, now| executive.keep_file(now, agreed(9, &text)));
+        net.with(node, |executive, now| {
+            executive.keep_file(now, agreed(9, &text))
+        });
     }
     net.run_for(Duration::from_secs(3));
     net.start(2, settings(2, 2));
-    net.with(2, |executive, now| executive.keep_file(now, agreed(8, &Bytes::new())));
+    net.with(2, |executive, now| {
+        executive.keep_file(now, agreed(8, &Bytes::new()))
+    });
     net.run_for(Duration::from_secs(5));
     let files = |effects: Vec<Effect>| {
         let file = |effect| match effect {
@@ -182,8 +218,15 @@ fn a_node_with_an_outdated_configuration_joins_and_gets_the_newer_file() {
     net.run_for(Duration::from_secs(5));
 
     assert_eq!([net.members(1), net.members(2), net.members(3)], [3; 3]);
-    let rings = net.events.iter().filter(|(id, event)| *id == 1 && matches!(event, NodeEvent::Ring { .. }));
-    assert_eq!(rings.count(), 1, "it costs the others one change, like any node that starts");
+    let rings = net
+        .events
+        .iter()
+        .filter(|(id, event)| *id == 1 && matches!(event, NodeEvent::Ring { .. }));
+    assert_eq!(
+        rings.count(),
+        1,
+        "it costs the others one change, like any node that starts"
+    );
     for node in 1..=3 {
         let taken = net.take(node).into_iter().find_map(|effect| match effect {
             Effect::TakeFile(text, _) => Some(text),
@@ -206,7 +249,10 @@ fn times_that_a_reload_changes_hold_in_the_ring_that_stands() {
         Checked::Good(Box::new(settings))
     });
     net.run_for(Duration::from_millis(500));
-    assert_eq!([net.applied(1), net.applied(2), net.applied(3)], [Some(true); 3]);
+    assert_eq!(
+        [net.applied(1), net.applied(2), net.applied(3)],
+        [Some(true); 3]
+    );
     net.crash(3);
     net.run_for(Duration::from_millis(3_500));
     assert_eq!(net.members(1), 3, "the old timeouts have passed");
@@ -226,7 +272,11 @@ fn a_shorter_timeout_applies_to_the_first_failover() {
     let before = net.executive(1).quorate_in(net.now()).expect("quorum");
     net.isolate(3);
     net.run_for(second * 2);
-    assert!(net.executive(1).quorate_in(net.now()).is_some_and(|view| view != before));
+    assert!(
+        net.executive(1)
+            .quorate_in(net.now())
+            .is_some_and(|view| view != before)
+    );
 }
 
 #[test]
@@ -239,7 +289,10 @@ fn a_ring_keeps_its_quorum_whatever_becomes_of_its_times() {
         net.run_for(second / 5);
         net.check(|node| Checked::Good(Box::new(voting(node, 3, after))));
         net.run_for(second / 2);
-        assert_eq!([net.applied(1), net.applied(2), net.applied(3)], [Some(true); 3]);
+        assert_eq!(
+            [net.applied(1), net.applied(2), net.applied(3)],
+            [Some(true); 3]
+        );
         // The ring is idle, so the token is held for as long as it may be.
         for _ in 0..400 {
             net.run_for(second / 20);
@@ -263,8 +316,14 @@ fn a_ring_keeps_its_quorum_whatever_becomes_of_its_times() {
                 formed.get_or_insert(now);
             }
         }
-        let (lost, formed) = (lost.expect("it loses quorum"), formed.expect("the others keep it"));
-        assert!(lost <= formed, "{before:?} to {after:?}: lost at {lost:?}, formed at {formed:?}");
+        let (lost, formed) = (
+            lost.expect("it loses quorum"),
+            formed.expect("the others keep it"),
+        );
+        assert!(
+            lost <= formed,
+            "{before:?} to {after:?}: lost at {lost:?}, formed at {formed:?}"
+        );
     }
 }
 
@@ -288,8 +347,14 @@ fn a_reload_does_not_shorten_the_lease_of_a_ring_that_needs_a_poor_link() {
         for node in [1, 2] {
             let executive = net.executive(node);
             assert_eq!(executive.ring().token_timeout(), after * 4, "node {node}");
-            assert!(executive.quorate_in(net.now() + after * 3).is_some(), "node {node}, {after:?}");
-            assert!(executive.quorate_in(net.now() + after * 5).is_none(), "node {node}, {after:?}");
+            assert!(
+                executive.quorate_in(net.now() + after * 3).is_some(),
+                "node {node}, {after:?}"
+            );
+            assert!(
+                executive.quorate_in(net.now() + after * 5).is_none(),
+                "node {node}, {after:?}"
+            );
         }
     }
 }
@@ -306,7 +371,10 @@ fn a_member_that_dies_during_a_reload_leaves_all_others_as_they_were() {
         net.crash(3);
         net.run_for(Duration::from_secs(15));
         let ends = [net.applied(1), net.applied(2)];
-        assert!(ends[0].is_some() && ends[0] == ends[1], "after {millis}00 microseconds: {ends:?}");
+        assert!(
+            ends[0].is_some() && ends[0] == ends[1],
+            "after {millis}00 microseconds: {ends:?}"
+        );
     }
 }
 
@@ -322,7 +390,10 @@ fn a_partition_during_a_reload_never_divides_nodes_that_stay_together() {
         net.isolate(3);
         net.run_for(Duration::from_secs(15));
         let ends = [net.applied(1), net.applied(2), net.applied(3)];
-        assert!(ends.iter().all(Option::is_some), "after {millis}00 microseconds: {ends:?}");
+        assert!(
+            ends.iter().all(Option::is_some),
+            "after {millis}00 microseconds: {ends:?}"
+        );
         assert_eq!(ends[0], ends[1], "after {millis}00 microseconds");
         divided += u32::from(ends[0] != ends[2]);
 
@@ -334,9 +405,15 @@ fn a_partition_during_a_reload_never_divides_nodes_that_stay_together() {
         net.run_for(Duration::from_millis(200));
         net.check(|node| good(node, 3));
         net.run_for(Duration::from_millis(200));
-        assert_eq!([net.applied(1), net.applied(2), net.applied(3)], [Some(true); 3]);
+        assert_eq!(
+            [net.applied(1), net.applied(2), net.applied(3)],
+            [Some(true); 3]
+        );
     }
-    assert!(divided <= 1, "{divided} of 40 moments divided the two sides, which should be next to none");
+    assert!(
+        divided <= 1,
+        "{divided} of 40 moments divided the two sides, which should be next to none"
+    );
 }
 
 #[test]
@@ -345,11 +422,16 @@ fn a_member_that_never_finds_out_ends_the_reload_by_saying_so() {
     net.command(1, cfg::Request::ReloadConfig);
     net.run_for(Duration::from_millis(10));
     let check = CheckId(1);
-    net.with(1, |executive, now| executive.handle_done(now, Done::Checked(check, good(1, 2))));
+    net.with(1, |executive, now| {
+        executive.handle_done(now, Done::Checked(check, good(1, 2)))
+    });
     net.run_for(Duration::from_secs(9));
     assert_eq!(answered(&net.take(1), cfg::Command::ReloadConfig), None);
     net.run_for(Duration::from_secs(2));
-    assert_eq!(answered(&net.take(1), cfg::Command::ReloadConfig), Some(CsError::InvalidParam));
+    assert_eq!(
+        answered(&net.take(1), cfg::Command::ReloadConfig),
+        Some(CsError::InvalidParam)
+    );
     assert_eq!(net.applied(2), Some(false));
 }
 
@@ -364,8 +446,14 @@ fn a_program_makes_the_node_leave_if_no_other_objects() {
     let leaving = place(|effect| matches!(effect, Effect::Leaving));
     let cut_off = place(|effect| matches!(effect, Effect::Disconnect { client: ADMIN, .. }));
     let left = place(|effect| matches!(effect, Effect::Left));
-    assert!(replied < leaving && leaving < cut_off && cut_off < left, "{effects:?}");
-    assert_eq!(answered(&effects, cfg::Command::TryShutdown), Some(CsError::Ok));
+    assert!(
+        replied < leaving && leaving < cut_off && cut_off < left,
+        "{effects:?}"
+    );
+    assert_eq!(
+        answered(&effects, cfg::Command::TryShutdown),
+        Some(CsError::Ok)
+    );
     net.run_for(Duration::from_millis(100));
     assert_eq!(net.members(1), 1, "without a timeout");
 }
@@ -373,9 +461,18 @@ fn a_program_makes_the_node_leave_if_no_other_objects() {
 #[test]
 fn a_node_is_killed_from_another_one() {
     let mut net = Net::administered(3);
-    net.command(1, cfg::Request::KillNode { nodeid: 3, reason: "enough".into() });
+    net.command(
+        1,
+        cfg::Request::KillNode {
+            nodeid: 3,
+            reason: "enough".into(),
+        },
+    );
     net.run_for(Duration::from_millis(200));
-    assert_eq!(answered(&net.take(1), cfg::Command::KillNode), Some(CsError::Ok));
+    assert_eq!(
+        answered(&net.take(1), cfg::Command::KillNode),
+        Some(CsError::Ok)
+    );
     let killed = |effects: Vec<Effect>| {
         effects.into_iter().find_map(|effect| match effect {
             Effect::Killed { by, reason } => Some((by.get(), reason)),
@@ -388,9 +485,17 @@ fn a_node_is_killed_from_another_one() {
 
 /// Nodes with quorum. Node 1 announces a pause of the last one, and it follows. Returns the answer to the announcement.
 fn announced(nodes: u32, pause: Duration) -> (Net, Option<Result<(), ErrorKind>>) {
-    let mut net = Net::administered_as(nodes, |node, nodes| voting(node, nodes, Duration::from_secs(1)));
+    let mut net = Net::administered_as(nodes, |node, nodes| {
+        voting(node, nodes, Duration::from_secs(1))
+    });
     net.run_for(Duration::from_secs(4));
-    net.administer(1, Command::ExpectPause { node: nodes, seconds: 30 });
+    net.administer(
+        1,
+        Command::ExpectPause {
+            node: nodes,
+            seconds: 30,
+        },
+    );
     net.run_for(Duration::from_millis(300));
     let answer = outcome(&net.take(1));
     net.events.clear();
@@ -405,18 +510,32 @@ fn an_announced_pause_costs_no_membership_change_and_the_others_keep_quorum() {
     assert_eq!(answer, Some(Ok(())));
     let node_3 = NodeId::new(3).unwrap();
     for node in 1..=3 {
-        let events: Vec<_> =
-            net.events.iter().filter(|(id, _)| *id == node).map(|(_, event)| event).collect();
-        let over = NodeEvent::PauseOver { node: node_3, cause: WaitEnd::Returned };
+        let events: Vec<_> = net
+            .events
+            .iter()
+            .filter(|(id, _)| *id == node)
+            .map(|(_, event)| event)
+            .collect();
+        let over = NodeEvent::PauseOver {
+            node: node_3,
+            cause: WaitEnd::Returned,
+        };
         assert!(events.contains(&&over), "node {node}: {events:?}");
         assert!(
-            !events.iter().any(|event| matches!(event, NodeEvent::Ring { .. })),
+            !events
+                .iter()
+                .any(|event| matches!(event, NodeEvent::Ring { .. })),
             "node {node}: {events:?}"
         );
-        let is_lost = events.iter().any(|event| matches!(event, NodeEvent::QuorumLost { .. }));
+        let is_lost = events
+            .iter()
+            .any(|event| matches!(event, NodeEvent::QuorumLost { .. }));
         // It cannot know at once whether the others have waited.
         assert_eq!(is_lost, node == 3, "node {node}: {events:?}");
-        assert!(net.executive(node).quorate_in(net.now()).is_some(), "node {node}");
+        assert!(
+            net.executive(node).quorate_in(net.now()).is_some(),
+            "node {node}"
+        );
     }
     // A longer token timeout would be the wrong remedy.
     assert_eq!(net.executive(3).stats().last_pause, None);
@@ -426,8 +545,10 @@ fn an_announced_pause_costs_no_membership_change_and_the_others_keep_quorum() {
 fn the_others_do_not_wait_where_they_need_the_node_for_quorum() {
     let (mut net, answer) = announced(2, Duration::from_secs(10));
     assert_eq!(answer, Some(Err(ErrorKind::NoQuorum)));
-    let has_new_ring =
-        net.events.iter().any(|(id, event)| *id == 1 && matches!(event, NodeEvent::Ring { .. }));
+    let has_new_ring = net
+        .events
+        .iter()
+        .any(|(id, event)| *id == 1 && matches!(event, NodeEvent::Ring { .. }));
     assert!(has_new_ring, "{:?}", net.events);
     assert_eq!(net.members(1), 2, "node 2 is back");
 }

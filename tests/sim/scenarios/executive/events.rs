@@ -16,7 +16,9 @@ fn three() -> Net {
 impl Net {
     /// The events of a node since the last call that `wanted` selects.
     fn reported(&mut self, node: u32, wanted: impl Fn(&NodeEvent) -> bool) -> Vec<NodeEvent> {
-        let events = self.events.extract_if(.., |(id, event)| *id == node && wanted(event));
+        let events = self
+            .events
+            .extract_if(.., |(id, event)| *id == node && wanted(event));
         events.map(|(_, event)| event).collect()
     }
 }
@@ -35,9 +37,25 @@ fn a_node_that_is_cut_off_is_named_by_the_others_and_reports_its_loss_of_quorum_
         let is_silent = |event: &NodeEvent| matches!(event, NodeEvent::PeerDown { node, cause: DownCause::Silent, .. } if *node == id(3));
         assert!(down.len() == 1 && is_silent(&down[0]), "{down:?}");
         let rings = net.reported(node, |event| matches!(event, NodeEvent::Ring { .. }));
-        let [NodeEvent::Ring { members, joined, lost, .. }] = &rings[..] else { panic!("{rings:?}") };
-        assert_eq!((&members[..], &joined[..], &lost[..]), (&[id(1), id(2)][..], &[][..], &[id(3)][..]));
-        assert!(net.reported(node, |event| matches!(event, NodeEvent::QuorumLost { .. })).is_empty());
+        let [
+            NodeEvent::Ring {
+                members,
+                joined,
+                lost,
+                ..
+            },
+        ] = &rings[..]
+        else {
+            panic!("{rings:?}")
+        };
+        assert_eq!(
+            (&members[..], &joined[..], &lost[..]),
+            (&[id(1), id(2)][..], &[][..], &[id(3)][..])
+        );
+        assert!(
+            net.reported(node, |event| matches!(event, NodeEvent::QuorumLost { .. }))
+                .is_empty()
+        );
     }
     let lost = net.reported(3, |event| matches!(event, NodeEvent::QuorumLost { .. }));
     assert_eq!(lost.len(), 1, "{lost:?}");
@@ -47,7 +65,12 @@ fn a_node_that_is_cut_off_is_named_by_the_others_and_reports_its_loss_of_quorum_
     let gained = net.reported(3, |event| matches!(event, NodeEvent::QuorumGained(_)));
     assert_eq!(gained, [NodeEvent::QuorumGained(votes::Reason::Majority)]);
     assert!(
-        net.reported(1, |event| matches!(event, NodeEvent::PeerUp { node, .. } if *node == id(3))).len() == 1
+        net.reported(
+            1,
+            |event| matches!(event, NodeEvent::PeerUp { node, .. } if *node == id(3))
+        )
+        .len()
+            == 1
     );
 }
 
@@ -56,8 +79,13 @@ fn a_node_that_stood_still_says_for_how_long() {
     let mut net = three();
     net.pause(3, Duration::from_secs(4));
     let paused = net.reported(3, |event| matches!(event, NodeEvent::Paused { .. }));
-    let [NodeEvent::Paused { late }] = paused[..] else { panic!("{paused:?}") };
-    assert!(late > Duration::from_secs(3) && late <= Duration::from_secs(4), "{late:?}");
+    let [NodeEvent::Paused { late }] = paused[..] else {
+        panic!("{paused:?}")
+    };
+    assert!(
+        late > Duration::from_secs(3) && late <= Duration::from_secs(4),
+        "{late:?}"
+    );
 }
 
 #[test]
@@ -69,9 +97,15 @@ fn a_slow_machine_is_reported_although_it_keeps_its_place() {
     }
     let is_slow = |event: &NodeEvent| matches!(event, NodeEvent::Slow { .. });
     let slow = net.reported(3, is_slow);
-    assert!(matches!(slow[..], [NodeEvent::Slow { percent: 10..=100 }]), "{slow:?}");
+    assert!(
+        matches!(slow[..], [NodeEvent::Slow { percent: 10..=100 }]),
+        "{slow:?}"
+    );
     assert!(net.reported(1, is_slow).is_empty());
-    assert!(net.reported(1, |event| matches!(event, NodeEvent::Ring { .. })).is_empty());
+    assert!(
+        net.reported(1, |event| matches!(event, NodeEvent::Ring { .. }))
+            .is_empty()
+    );
 }
 
 #[test]
@@ -82,15 +116,24 @@ fn the_node_that_answers_last_is_named_if_that_explains_a_slow_token() {
         net.run_for(Duration::from_millis(1));
     }
     let slowest = |rotation| {
-        let event = NodeEvent::SlowToken { rotation, limit: Duration::from_secs(1), slowest: None };
-        let NodeEvent::SlowToken { slowest, .. } = fixtures::completed(net.executive(1), event) else {
+        let event = NodeEvent::SlowToken {
+            rotation,
+            limit: Duration::from_secs(1),
+            slowest: None,
+        };
+        let NodeEvent::SlowToken { slowest, .. } = fixtures::completed(net.executive(1), event)
+        else {
             panic!("another event")
         };
         slowest
     };
     // All others answer within two hops.
     assert_eq!(slowest(8 * HOP), Some(id(2)));
-    assert_eq!(slowest(Duration::from_secs(10)), None, "no answer takes that long");
+    assert_eq!(
+        slowest(Duration::from_secs(10)),
+        None,
+        "no answer takes that long"
+    );
 }
 
 #[test]
@@ -101,7 +144,14 @@ fn the_packets_of_a_node_with_another_key_are_reported_with_its_number() {
     net.start(2, foreign);
     net.run_for(Duration::from_secs(30));
     let refused = net.reported(1, |event| matches!(event, NodeEvent::Rejected { .. }));
-    let [NodeEvent::Rejected { node, cause: DatagramError::OtherCluster { .. }, .. }] = refused[..] else {
+    let [
+        NodeEvent::Rejected {
+            node,
+            cause: DatagramError::OtherCluster { .. },
+            ..
+        },
+    ] = refused[..]
+    else {
         panic!("{refused:?}")
     };
     assert_eq!(node, id(2));
@@ -111,7 +161,10 @@ fn the_packets_of_a_node_with_another_key_are_reported_with_its_number() {
 fn the_histories_of_all_members_come_to_the_node_that_wants_them() {
     let mut net = three();
     net.take(1);
-    let question = Question { with_checks: false, history_ms: Some(5) };
+    let question = Question {
+        with_checks: false,
+        history_ms: Some(5),
+    };
     net.with(1, |executive, now| executive.ask_members(now, question));
     net.run_for(Duration::from_millis(500));
     for node in [1, 2, 3] {
@@ -123,7 +176,9 @@ fn the_histories_of_all_members_come_to_the_node_that_wants_them() {
         let request = request.expect("it is asked");
         assert_eq!((request.by, request.question), (id(1), question));
         let rows = vec![b'x'; 100_000 * node as usize].into();
-        net.with(node, |executive, now| executive.handle_done(now, Done::Answered(request, rows)));
+        net.with(node, |executive, now| {
+            executive.handle_done(now, Done::Answered(request, rows))
+        });
     }
     net.run_for(Duration::from_secs(2));
     let result = net.take(1).into_iter().find_map(|effect| match effect {
@@ -131,8 +186,15 @@ fn the_histories_of_all_members_come_to_the_node_that_wants_them() {
         _ => None,
     });
     let result = result.expect("the query has ended");
-    let bytes: Vec<usize> = result.answers.values().map(|parts| parts.concat().len()).collect();
-    assert_eq!((bytes, result.missing), (vec![100_000, 200_000, 300_000], vec![]));
+    let bytes: Vec<usize> = result
+        .answers
+        .values()
+        .map(|parts| parts.concat().len())
+        .collect();
+    assert_eq!(
+        (bytes, result.missing),
+        (vec![100_000, 200_000, 300_000], vec![])
+    );
 }
 
 #[test]
@@ -147,12 +209,28 @@ fn the_state_of_a_node_says_what_it_waits_for_and_why_a_peer_is_down() {
         look(&mut net);
     }
     let (first, last) = (&states[0], &states[60]);
-    assert_eq!((&first.view.members[..], &first.ring.waits_for), (&[1, 2, 3][..], &None));
-    let waits: Vec<_> = states.iter().filter_map(|state| state.ring.waits_for.clone()).collect();
-    assert_eq!(waits.first(), Some(&Wait::Token { nodes: vec![3] }), "{waits:?}");
-    assert_eq!((&last.view.members[..], &last.ring.waits_for), (&[1, 2][..], &None));
+    assert_eq!(
+        (&first.view.members[..], &first.ring.waits_for),
+        (&[1, 2, 3][..], &None)
+    );
+    let waits: Vec<_> = states
+        .iter()
+        .filter_map(|state| state.ring.waits_for.clone())
+        .collect();
+    assert_eq!(
+        waits.first(),
+        Some(&Wait::Token { nodes: vec![3] }),
+        "{waits:?}"
+    );
+    assert_eq!(
+        (&last.view.members[..], &last.ring.waits_for),
+        (&[1, 2][..], &None)
+    );
     let (up, down) = (&last.nodes[&2], &last.nodes[&3]);
-    assert!(up.run.is_some() && up.down.is_none() && up.links[0].is_up, "{up:?}");
+    assert!(
+        up.run.is_some() && up.down.is_none() && up.links[0].is_up,
+        "{up:?}"
+    );
     assert!(
         down.run.is_none() && down.down.is_some() && down.links[0].heard_ms_ago >= Some(3_000),
         "{down:?}"

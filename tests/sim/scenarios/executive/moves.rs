@@ -11,12 +11,16 @@ fn links(net: &Net) -> Vec<(u8, u8)> {
         SocketAddr::V4(address) => address.ip().octets()[3],
         SocketAddr::V6(_) => 0,
     };
-    links.map(|link| (link.link.get(), last(link.address))).collect()
+    links
+        .map(|link| (link.link.get(), last(link.address)))
+        .collect()
 }
 
 /// Addresses with these last bytes, from link 0 on.
 fn addresses(last: &[u32]) -> Addresses {
-    LinkId::all().zip(last.iter().map(|last| address(*last))).collect()
+    LinkId::all()
+        .zip(last.iter().map(|last| address(*last)))
+        .collect()
 }
 
 #[test]

@@ -9,8 +9,17 @@ const ADMIN: ClientId = ClientId(50);
 /// Settings of a node whose file lists nodes `first` to 5, with a vote for each.
 fn voting(node: u32, first: u32) -> ExecutiveSettings {
     let voters = (first..=5).map(|node| Voter { node, votes: 1 }).collect();
-    let (quorum, _) = Options { node, nodes: voters, ..Options::default() }.check().expect("valid options");
-    let mut settings = ExecutiveSettings { quorum: Some(quorum), ..settings(node, 5) };
+    let (quorum, _) = Options {
+        node,
+        nodes: voters,
+        ..Options::default()
+    }
+    .check()
+    .expect("valid options");
+    let mut settings = ExecutiveSettings {
+        quorum: Some(quorum),
+        ..settings(node, 5)
+    };
     settings.links.peers.retain(|peer| peer.node.get() >= first);
     settings.ring.peers = settings.links.peers.len();
     settings
@@ -20,12 +29,17 @@ impl Net {
     /// A node starts again, with a file that lists nodes 3 to 5.
     fn restart(&mut self, node: u32) {
         let votes = self.world.nodes()[index(node)].disk.votes();
-        assert!(matches!(votes, VoteHistory::Stored(_)), "it has stored its votes");
+        assert!(
+            matches!(votes, VoteHistory::Stored(_)),
+            "it has stored its votes"
+        );
         self.start(node, voting(node, 3));
     }
 
     fn is_quorate(&self, node: u32) -> bool {
-        self.executive(node).verdict().is_some_and(|verdict| verdict.is_quorate())
+        self.executive(node)
+            .verdict()
+            .is_some_and(|verdict| verdict.is_quorate())
     }
 
     /// Each node that checks its file for a reload finds a good one: on nodes 3 to 5 it lists these, and on others all five.
@@ -52,7 +66,11 @@ fn nodes_that_start_again_before_removed_ones_have_stopped_have_no_quorum_beside
     let mut net = Net::of(5, |node, _| voting(node, 1));
     net.run_for(Duration::from_secs(3));
     net.with(3, |executive, now| {
-        executive.handle_client(now, ADMIN, ClientChange::Joined(Service::Cfg, ClientProcess::ROOT));
+        executive.handle_client(
+            now,
+            ADMIN,
+            ClientChange::Joined(Service::Cfg, ClientProcess::ROOT),
+        );
         executive.handle_request(now, ADMIN, Request::Cfg(cfg::Request::ReloadConfig));
     });
     net.run_for(Duration::from_millis(200));
@@ -63,7 +81,10 @@ fn nodes_that_start_again_before_removed_ones_have_stopped_have_no_quorum_beside
         net.restart(node);
         net.run_for(Duration::from_secs(5));
     }
-    assert!(!(net.is_quorate(1) && net.is_quorate(5)), "two sides have quorum");
+    assert!(
+        !(net.is_quorate(1) && net.is_quorate(5)),
+        "two sides have quorum"
+    );
 
     // They stop. Then the list applies by itself, and two of three nodes are enough.
     net.crash(1);
@@ -83,9 +104,20 @@ fn a_node_that_was_cut_off_does_not_change_the_configuration_alone() {
     net.run_for(Duration::from_secs(3));
     // The node has not noticed yet that it is alone.
     net.isolate(1);
-    net.administer(1, Command::ReplaceConfig { text: "a new file".into(), force: false });
+    net.administer(
+        1,
+        Command::ReplaceConfig {
+            text: "a new file".into(),
+            force: false,
+        },
+    );
     net.run_for(Duration::from_secs(10));
     let effects = net.take(1);
-    assert!(!effects.iter().any(|effect| matches!(effect, Effect::CheckFile(..))), "stored without quorum");
+    assert!(
+        !effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::CheckFile(..))),
+        "stored without quorum"
+    );
     assert_eq!(outcome(&effects), Some(Err(ErrorKind::NoQuorum)));
 }

@@ -47,14 +47,21 @@ impl StateMachine for Audited {
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
-        self.applied = serde_json::from_slice(snapshot.split(|byte| *byte == 0).next().unwrap_or_default())?;
+        self.applied =
+            serde_json::from_slice(snapshot.split(|byte| *byte == 0).next().unwrap_or_default())?;
         self.map.restore(&snapshot[PADDING..])
     }
 }
 
 pub(super) enum Role {
-    Map { replica: Box<Replica<Audited>>, open: BTreeMap<u64, Operation> },
-    Lock { contender: Box<Contender>, open: Option<LockCall> },
+    Map {
+        replica: Box<Replica<Audited>>,
+        open: BTreeMap<u64, Operation>,
+    },
+    Lock {
+        contender: Box<Contender>,
+        open: Option<LockCall>,
+    },
 }
 
 pub(super) struct LockCall {
@@ -90,12 +97,21 @@ impl Process {
     pub(super) fn new(node: usize, is_map: bool, records: &mut Records) -> Self {
         let id = records.number();
         let role = if is_map {
-            Role::Map { replica: Box::new(Replica::new(id, Audited::default())), open: BTreeMap::new() }
+            Role::Map {
+                replica: Box::new(Replica::new(id, Audited::default())),
+                open: BTreeMap::new(),
+            }
         } else {
-            Role::Lock { contender: Box::default(), open: None }
+            Role::Lock {
+                contender: Box::default(),
+                open: None,
+            }
         };
-        let (pid, stopped_until, wakes_at) =
-            (u32::try_from(id).expect("few"), Duration::ZERO, Duration::ZERO);
+        let (pid, stopped_until, wakes_at) = (
+            u32::try_from(id).expect("few"),
+            Duration::ZERO,
+            Duration::ZERO,
+        );
         Self {
             node,
             role,
@@ -120,7 +136,10 @@ impl Process {
     }
 
     pub(super) fn owns(&self, client: ipc::message::ClientId) -> bool {
-        self.link.iter().flatten().any(|connection| connection.id == client)
+        self.link
+            .iter()
+            .flatten()
+            .any(|connection| connection.id == client)
     }
 
     pub(super) fn receive(&mut self, incoming: Incoming) {
@@ -139,15 +158,29 @@ impl Process {
                     KeyCall::Get => None,
                     KeyCall::Put(value) => Some(MapCommand::Set(bytes(key), Some(bytes(value)))),
                     KeyCall::Delete => Some(MapCommand::Set(bytes(key), None)),
-                    KeyCall::CompareAndSet(old, new) => {
-                        Some(MapCommand::CompareAndSet(bytes(key), old.map(bytes), new.map(bytes)))
-                    }
+                    KeyCall::CompareAndSet(old, new) => Some(MapCommand::CompareAndSet(
+                        bytes(key),
+                        old.map(bytes),
+                        new.map(bytes),
+                    )),
                 };
-                let command = command.map(|command| postcard::to_stdvec(&(id, command)).expect("plain data"));
+                let command =
+                    command.map(|command| postcard::to_stdvec(&(id, command)).expect("plain data"));
                 replica.submit(id, command, now + CALL_TIMEOUT);
-                open.insert(id, Operation { key, call, start: nanos(now), end: None });
+                open.insert(
+                    id,
+                    Operation {
+                        key,
+                        call,
+                        start: nanos(now),
+                        end: None,
+                    },
+                );
             }
-            Role::Lock { contender, open: open @ None } => {
+            Role::Lock {
+                contender,
+                open: open @ None,
+            } => {
                 contender.request(id, Duration::MAX, false);
                 *open = Some(LockCall { id, held: None });
             }
@@ -164,19 +197,32 @@ impl Process {
         let is_map = matches!(self.role, Role::Map { .. });
         let group = GroupName::new(if is_map { b"map" } else { b"lock" });
         let mut is_alive = self.link.is_none_or(|[member, _]| world.is_alive(member));
-        is_alive &= !self.inbox.iter().any(|incoming| matches!(incoming, Incoming::Disconnect));
+        is_alive &= !self
+            .inbox
+            .iter()
+            .any(|incoming| matches!(incoming, Incoming::Disconnect));
         let is_out = !is_alive || self.participant().waits_for() == Some(Wait::Daemon);
         self.was_away |= is_out && now >= self.excused_at + AWAY;
         // A daemon that dies takes some events with it.
-        let count = if is_alive { self.inbox.len() } else { world.rng().index(self.inbox.len() + 1) };
+        let count = if is_alive {
+            self.inbox.len()
+        } else {
+            world.rng().index(self.inbox.len() + 1)
+        };
         for incoming in std::mem::take(&mut self.inbox).into_iter().take(count) {
             match incoming {
                 Incoming::Event(event) => self.participant().handle_event(now, convert(event))?,
-                Incoming::Reply(Reply::Cpg(wire::Reply::GroupStatus(Ok(mut status)))) if is_alive => {
-                    records.planted.inspect(|planted| planted.falsify(&mut status));
+                Incoming::Reply(Reply::Cpg(wire::Reply::GroupStatus(Ok(mut status))))
+                    if is_alive =>
+                {
+                    records
+                        .planted
+                        .inspect(|planted| planted.falsify(&mut status));
                     self.participant().group().handle_status(status);
                 }
-                Incoming::Reply(Reply::Cpg(wire::Reply::Join(CsError::TryAgain)) | Reply::Refused(_)) => {
+                Incoming::Reply(
+                    Reply::Cpg(wire::Reply::Join(CsError::TryAgain)) | Reply::Refused(_),
+                ) => {
                     is_alive = false;
                 }
                 _ => {}
@@ -186,14 +232,26 @@ impl Process {
         if !is_alive {
             self.disconnect(world);
             self.participant().handle_disconnect(now);
-            self.wakes_at = now + world.rng().duration(Duration::ZERO..Duration::from_millis(300));
+            self.wakes_at = now
+                + world
+                    .rng()
+                    .duration(Duration::ZERO..Duration::from_millis(300));
             self.finish(now, world, records);
             return Ok(());
         }
         if self.link.is_none() {
-            self.link = world.open_raw(self.node).zip(world.open_raw(self.node)).map(Into::into);
-            let join = Request::Join { group, pid: self.pid, flags: JOIN_INITIAL_TOTEM_CONF };
-            self.link.iter().for_each(|[member, _]| world.request_raw(*member, join.clone()));
+            self.link = world
+                .open_raw(self.node)
+                .zip(world.open_raw(self.node))
+                .map(Into::into);
+            let join = Request::Join {
+                group,
+                pid: self.pid,
+                flags: JOIN_INITIAL_TOTEM_CONF,
+            };
+            self.link
+                .iter()
+                .for_each(|[member, _]| world.request_raw(*member, join.clone()));
         }
         if is_member || self.link.is_none() {
             self.excused_at = now;
@@ -202,8 +260,10 @@ impl Process {
         self.participant().advance(now)?;
         let own = self.finish(now, world, records);
         if let Some([member, status]) = self.link {
-            while let Some((guarantee, message)) =
-                self.held.take().or_else(|| self.participant().group().poll_message())
+            while let Some((guarantee, message)) = self
+                .held
+                .take()
+                .or_else(|| self.participant().group().poll_message())
             {
                 if !world.may_multicast(member) {
                     self.held = Some((guarantee, message));
@@ -216,15 +276,26 @@ impl Process {
                 };
                 world.request_raw(
                     member,
-                    Request::Multicast { guarantee: guarantee as u32, message: message.into() },
+                    Request::Multicast {
+                        guarantee: guarantee as u32,
+                        message: message.into(),
+                    },
                 );
             }
             if self.participant().group().poll_request(now) {
                 world.request_raw(status, Request::GroupStatus { group });
             }
         }
-        let retry = if self.held.is_some() || self.link.is_none() { 20 } else { 500 };
-        self.wakes_at = self.participant().poll_timeout().min(own).min(now + Duration::from_millis(retry));
+        let retry = if self.held.is_some() || self.link.is_none() {
+            20
+        } else {
+            500
+        };
+        self.wakes_at = self
+            .participant()
+            .poll_timeout()
+            .min(own)
+            .min(now + Duration::from_millis(retry));
         Ok(())
     }
 
@@ -238,10 +309,9 @@ impl Process {
                         Ok(output) => {
                             let value = replica.machine.map.get(&operation.key.to_le_bytes());
                             let result = match operation.call {
-                                KeyCall::Get => KeyResult::Value(
-                                    value
-                                        .map(|value| u64::from_le_bytes(value.try_into().expect("a number"))),
-                                ),
+                                KeyCall::Get => KeyResult::Value(value.map(|value| {
+                                    u64::from_le_bytes(value.try_into().expect("a number"))
+                                })),
                                 KeyCall::Put(_) => KeyResult::Done,
                                 _ => KeyResult::Whether(output == [1]),
                             };
@@ -266,14 +336,36 @@ impl Process {
                         (LockEvent::Acquired { token, until, .. }, Some(call)) => {
                             let hold = if world.rng().chance(150) { 7000 } else { 200 };
                             let release = now
-                                + world.rng().duration(Duration::from_millis(1)..Duration::from_millis(hold));
-                            call.held = Some((Tenure { token, start: nanos(now), end: 0 }, until, release));
+                                + world.rng().duration(
+                                    Duration::from_millis(1)..Duration::from_millis(hold),
+                                );
+                            call.held = Some((
+                                Tenure {
+                                    token,
+                                    start: nanos(now),
+                                    end: 0,
+                                },
+                                until,
+                                release,
+                            ));
                             self.successes += 1;
                         }
-                        (LockEvent::Renewed(_, new), Some(LockCall { held: Some((_, until, _)), .. })) => {
+                        (
+                            LockEvent::Renewed(_, new),
+                            Some(LockCall {
+                                held: Some((_, until, _)),
+                                ..
+                            }),
+                        ) => {
                             *until = new;
                         }
-                        (LockEvent::Lost(_), Some(LockCall { held: Some((_, until, release)), .. })) => {
+                        (
+                            LockEvent::Lost(_),
+                            Some(LockCall {
+                                held: Some((_, until, release)),
+                                ..
+                            }),
+                        ) => {
                             // It takes most of the grace to stop its work.
                             *until = now.min(*until);
                             *release = (*release).min(*until + super::STOPPING);
@@ -282,13 +374,20 @@ impl Process {
                         (event, _) => panic!("{event:?}"),
                     }
                 }
-                let Some(LockCall { id, held: Some((tenure, until, release)) }) = open else {
+                let Some(LockCall {
+                    id,
+                    held: Some((tenure, until, release)),
+                }) = open
+                else {
                     return Duration::MAX;
                 };
                 if *release > now {
                     return *release;
                 }
-                records.tenures.push(Tenure { end: nanos(now.min(*until + super::STOPPING)), ..*tenure });
+                records.tenures.push(Tenure {
+                    end: nanos(now.min(*until + super::STOPPING)),
+                    ..*tenure
+                });
                 contender.release(*id);
                 *open = None;
                 now
@@ -303,7 +402,11 @@ impl Process {
     }
 
     fn disconnect(&mut self, world: &mut World) {
-        self.link.take().into_iter().flatten().for_each(|connection| world.close_raw(connection));
+        self.link
+            .take()
+            .into_iter()
+            .flatten()
+            .for_each(|connection| world.close_raw(connection));
         (self.held, self.was_disconnected) = (None, true);
     }
 
@@ -311,8 +414,18 @@ impl Process {
         self.disconnect(world);
         match self.role {
             Role::Map { open, .. } => records.unknown.extend(open.into_values()),
-            Role::Lock { open: Some(LockCall { held: Some((tenure, until, _)), .. }), .. } => {
-                records.tenures.push(Tenure { end: nanos(now.min(until) + super::STOPPING), ..tenure });
+            Role::Lock {
+                open:
+                    Some(LockCall {
+                        held: Some((tenure, until, _)),
+                        ..
+                    }),
+                ..
+            } => {
+                records.tenures.push(Tenure {
+                    end: nanos(now.min(until) + super::STOPPING),
+                    ..tenure
+                });
             }
             Role::Lock { .. } => {}
         }
@@ -325,12 +438,28 @@ fn nanos(time: Duration) -> u64 {
 
 fn convert(event: wire::Event) -> cpg::Event {
     match event {
-        wire::Event::Deliver { group, nodeid, pid, message } => {
-            cpg::Event::Deliver { group, nodeid, pid, message }
-        }
-        wire::Event::ConfigurationChange { group, members, joined, left } => {
-            cpg::Event::ConfigurationChange { group, members, joined, left }
-        }
+        wire::Event::Deliver {
+            group,
+            nodeid,
+            pid,
+            message,
+        } => cpg::Event::Deliver {
+            group,
+            nodeid,
+            pid,
+            message,
+        },
+        wire::Event::ConfigurationChange {
+            group,
+            members,
+            joined,
+            left,
+        } => cpg::Event::ConfigurationChange {
+            group,
+            members,
+            joined,
+            left,
+        },
         wire::Event::TotemConfigurationChange { ring, members } => {
             cpg::Event::TotemConfigurationChange { ring, members }
         }

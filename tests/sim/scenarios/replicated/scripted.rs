@@ -19,13 +19,27 @@ fn an_entry_is_not_committed_once_the_end_of_its_ring_has_begun() {
     for (seq, stable_ms) in [(4, 0), (8, 1)] {
         let mut pair = Pair::active();
         pair.deliver_alone(0, b'x');
-        pair.answer(0, GroupStatus { stable_ms, ..status(seq) });
-        assert!(pair.replicas[0].poll_outcome().is_none(), "the other node may lack the entry");
+        pair.answer(
+            0,
+            GroupStatus {
+                stable_ms,
+                ..status(seq)
+            },
+        );
+        assert!(
+            pair.replicas[0].poll_outcome().is_none(),
+            "the other node may lack the entry"
+        );
         assert_eq!(pair.replicas[0].machine.0, b"");
 
         pair.enter(8);
         pair.settle([1, 0]);
-        assert_eq!(pair.replicas.each_ref().map(|replica| &replica.machine.0[..]), [b"x"; 2]);
+        assert_eq!(
+            pair.replicas
+                .each_ref()
+                .map(|replica| &replica.machine.0[..]),
+            [b"x"; 2]
+        );
     }
 }
 
@@ -38,8 +52,17 @@ fn a_replica_with_another_tail_takes_the_state_of_the_one_that_starts_the_epoch(
         pair.deliver_alone(1, b'y');
         pair.enter(8);
         pair.settle(order);
-        assert_eq!(pair.replicas.each_ref().map(|replica| &replica.machine.0[..]), [expected; 2]);
-        assert!(pair.replicas.iter_mut().all(|replica| matches!(replica.poll_outcome(), Some((1, Ok(_))))));
+        assert_eq!(
+            pair.replicas
+                .each_ref()
+                .map(|replica| &replica.machine.0[..]),
+            [expected; 2]
+        );
+        assert!(
+            pair.replicas
+                .iter_mut()
+                .all(|replica| matches!(replica.poll_outcome(), Some((1, Ok(_)))))
+        );
     }
 }
 
@@ -65,7 +88,13 @@ fn the_later_of_two_epochs_in_one_ring_has_the_newest_log() {
         pair.seq = 8;
         pair.reconnect();
         pair.settle([1, 0]);
-        assert_eq!(pair.replicas.each_ref().map(|replica| &replica.machine.0[..]), [b"x"; 2], "{first:?}");
+        assert_eq!(
+            pair.replicas
+                .each_ref()
+                .map(|replica| &replica.machine.0[..]),
+            [b"x"; 2],
+            "{first:?}"
+        );
     }
 }
 
@@ -78,7 +107,14 @@ fn votes_of_another_voter_set_witness_nothing() {
         for _ in 0..20 {
             pair.now += Duration::from_millis(50);
             for (index, voter_set) in [(0, 0), (1, voter_set)] {
-                pair.answer(index, GroupStatus { quorate_since: Some(8), voter_set, ..status(8) });
+                pair.answer(
+                    index,
+                    GroupStatus {
+                        quorate_since: Some(8),
+                        voter_set,
+                        ..status(8)
+                    },
+                );
                 pair.deliver_all(index);
             }
         }
@@ -90,7 +126,14 @@ fn votes_of_another_voter_set_witness_nothing() {
 fn no_command_is_sent_while_the_same_ring_has_lost_its_quorum() {
     let mut pair = Pair::active();
     pair.now += Duration::from_secs(2);
-    pair.answer(0, GroupStatus { quorate_since: None, stable_ms: 0, ..status(4) });
+    pair.answer(
+        0,
+        GroupStatus {
+            quorate_since: None,
+            stable_ms: 0,
+            ..status(4)
+        },
+    );
     pair.replicas[0].submit(1, Some(vec![b'x']), Duration::MAX);
     pair.replicas[0].advance(pair.now).expect("no error");
     assert!(pair.poll_message(0).is_none());
@@ -107,7 +150,10 @@ fn a_force_that_has_failed_does_not_stay_armed_by_other_calls() {
     pair.replicas[0].force();
     pair.replicas[0].submit(2, None, Duration::MAX);
     pair.replicas[0].advance(pair.now).expect("no error");
-    assert!(matches!(pair.replicas[0].poll_outcome(), Some((1, Err(Error::Unavailable(_))))));
+    assert!(matches!(
+        pair.replicas[0].poll_outcome(),
+        Some((1, Err(Error::Unavailable(_))))
+    ));
     pair.reconnect();
     pair.settle([0, 1]);
     assert_eq!(pair.replicas[0].waits_for(), Some(Wait::Replicas));
@@ -124,7 +170,10 @@ fn a_snapshot_that_panics_ends_the_newcomer_and_not_the_donor() {
 
     let mut pair = Pair::with_newcomer(PANICS_LATER);
     pair.settle([0, 1]);
-    assert_eq!(pair.replicas.each_ref().map(Replica::waits_for), [None, Some(Wait::Transfer)]);
+    assert_eq!(
+        pair.replicas.each_ref().map(Replica::waits_for),
+        [None, Some(Wait::Transfer)]
+    );
 }
 
 #[test]
@@ -144,11 +193,23 @@ fn a_donor_that_needs_long_for_each_snapshot_is_waited_for() {
 
 #[test]
 fn a_message_in_another_format_ends_only_processes_that_came_later() {
-    let foreign = |nodeid| Event::Deliver { group: group(), nodeid, pid: 1, message: vec![2, 0].into() };
+    let foreign = |nodeid| Event::Deliver {
+        group: group(),
+        nodeid,
+        pid: 1,
+        message: vec![2, 0].into(),
+    };
     let mut pair = Pair::active();
     assert!(pair.replicas[0].handle_event(pair.now, foreign(3)).is_ok());
-    assert!(pair.replicas[0].handle_event(pair.now, foreign(2)).is_err(), "a peer's entry cannot be skipped");
-    assert!(Pair::connected().replicas[0].handle_event(pair.now, foreign(2)).is_err());
+    assert!(
+        pair.replicas[0].handle_event(pair.now, foreign(2)).is_err(),
+        "a peer's entry cannot be skipped"
+    );
+    assert!(
+        Pair::connected().replicas[0]
+            .handle_event(pair.now, foreign(2))
+            .is_err()
+    );
 
     let mut contender = contender(1..=2);
     assert!(contender.handle_event(Duration::ZERO, foreign(3)).is_ok());
@@ -159,16 +220,27 @@ fn a_message_in_another_format_ends_only_processes_that_came_later() {
 fn one_process_too_many_ends_only_itself() {
     for (reason, survives) in [(Reason::Join, true), (Reason::NodeUp, false)] {
         let event = joined(1..=128, 1, reason);
-        assert_eq!(contender(2..=128).handle_event(Duration::ZERO, event).is_ok(), survives);
+        assert_eq!(
+            contender(2..=128)
+                .handle_event(Duration::ZERO, event)
+                .is_ok(),
+            survives
+        );
     }
-    assert!(Contender::default().handle_event(Duration::ZERO, joined(1..=128, 1, Reason::Join)).is_err());
+    assert!(
+        Contender::default()
+            .handle_event(Duration::ZERO, joined(1..=128, 1, Reason::Join))
+            .is_err()
+    );
 }
 
 /// The last member of a group, which has just joined.
 fn contender(nodes: RangeInclusive<u32>) -> Contender {
     let mut contender = Contender::default();
     for event in [joined(nodes.clone(), *nodes.end(), Reason::Join), ring(4)] {
-        contender.handle_event(Duration::ZERO, event).expect("no error");
+        contender
+            .handle_event(Duration::ZERO, event)
+            .expect("no error");
     }
     contender
 }
@@ -189,7 +261,11 @@ impl StateMachine for Letters {
 
     fn snapshot(&self) -> Snapshot {
         assert_ne!(self.0.first(), Some(&PANICS));
-        let parts = self.0.clone().into_iter().inspect(|letter| assert_ne!(*letter, PANICS_LATER));
+        let parts = self
+            .0
+            .clone()
+            .into_iter()
+            .inspect(|letter| assert_ne!(*letter, PANICS_LATER));
         Snapshot::from_parts(parts.map(|letter| vec![letter]))
     }
 
@@ -213,7 +289,13 @@ impl Pair {
     /// Both have joined in ring 4, and have no state.
     fn connected() -> Self {
         let replicas = [1, 2].map(|id| Replica::new(id, Letters(Vec::new())));
-        let mut pair = Self { replicas, seq: 4, position: 0, now: Duration::ZERO, failures: Vec::new() };
+        let mut pair = Self {
+            replicas,
+            seq: 4,
+            position: 0,
+            now: Duration::ZERO,
+            failures: Vec::new(),
+        };
         pair.reconnect();
         pair
     }
@@ -222,7 +304,11 @@ impl Pair {
     fn active() -> Self {
         let mut pair = Self::connected();
         pair.settle([0, 1]);
-        assert!(pair.replicas.iter().all(|replica| replica.waits_for().is_none()));
+        assert!(
+            pair.replicas
+                .iter()
+                .all(|replica| replica.waits_for().is_none())
+        );
         pair
     }
 
@@ -248,8 +334,11 @@ impl Pair {
     fn handle(&mut self, index: usize, event: Event) {
         self.position += 1;
         let replica = &mut self.replicas[index];
-        let result = replica.handle_event(self.now, event).and_then(|()| replica.advance(self.now));
-        self.failures.extend(result.err().map(|error| (index, error)));
+        let result = replica
+            .handle_event(self.now, event)
+            .and_then(|()| replica.advance(self.now));
+        self.failures
+            .extend(result.err().map(|error| (index, error)));
     }
 
     fn enter(&mut self, seq: u64) {
@@ -259,7 +348,12 @@ impl Pair {
 
     fn poll_message(&mut self, index: usize) -> Option<Event> {
         let message = Bytes::from(self.replicas[index].group().poll_message()?.1);
-        Some(Event::Deliver { group: group(), nodeid: [1, 2][index], pid: 1, message })
+        Some(Event::Deliver {
+            group: group(),
+            nodeid: [1, 2][index],
+            pid: 1,
+            message,
+        })
     }
 
     /// Submits a command, and delivers it to its sender only.
@@ -273,7 +367,10 @@ impl Pair {
     fn answer(&mut self, index: usize, status: GroupStatus) {
         let replica = &mut self.replicas[index];
         if replica.group().poll_request(self.now) {
-            replica.group().handle_status(GroupStatus { position: self.position, ..status });
+            replica.group().handle_status(GroupStatus {
+                position: self.position,
+                ..status
+            });
         }
         replica.advance(self.now).expect("no error");
     }
@@ -304,13 +401,25 @@ impl Pair {
 
 /// Each node has one process.
 fn joined(nodes: RangeInclusive<u32>, new: u32, reason: Reason) -> Event {
-    let address = |nodeid| Address { nodeid, pid: 1, reason };
+    let address = |nodeid| Address {
+        nodeid,
+        pid: 1,
+        reason,
+    };
     let (members, joined) = (nodes.map(address).collect(), vec![address(new)]);
-    Event::ConfigurationChange { group: group(), members, joined, left: Vec::new() }
+    Event::ConfigurationChange {
+        group: group(),
+        members,
+        joined,
+        left: Vec::new(),
+    }
 }
 
 fn ring(seq: u64) -> Event {
-    Event::TotemConfigurationChange { ring: status(seq).ring, members: vec![1, 2] }
+    Event::TotemConfigurationChange {
+        ring: status(seq).ring,
+        members: vec![1, 2],
+    }
 }
 
 fn group() -> GroupName {

@@ -24,7 +24,11 @@ fn the_state_and_the_tokens_outlive_all_of_the_first_nodes() {
         assert!(run.all_progress(), "{:?}", run.waits());
     }
     assert_eq!(run.listed(), [2, 3]);
-    assert_eq!(run.finish().map(|counts| counts[6]), Ok(1), "the state is kept");
+    assert_eq!(
+        run.finish().map(|counts| counts[6]),
+        Ok(1),
+        "the state is kept"
+    );
 }
 
 #[test]
@@ -52,13 +56,24 @@ fn a_node_that_is_removed_in_its_absence_completes_no_call_when_it_returns() {
     assert_eq!(run.progress(), [true, true, false, true, true, false]);
     run.world.heal();
     assert_eq!(run.progress(), [true, true, false, true, true, false]);
-    assert_eq!(run.finish().map(|counts| counts[6]), Ok(1), "the state is kept");
+    assert_eq!(
+        run.finish().map(|counts| counts[6]),
+        Ok(1),
+        "the state is kept"
+    );
 }
 
 /// Five machines, of which the first `nodes` are a cluster.
 pub(super) fn cluster(seed: Seed, nodes: usize, options: Options) -> World {
     let file = Plan::of(nodes, &[]).file;
-    let mut world = World::with_options(seed, NAMES, Options { timing: file.timing(), ..options });
+    let mut world = World::with_options(
+        seed,
+        NAMES,
+        Options {
+            timing: file.timing(),
+            ..options
+        },
+    );
     let key = files::draw_key(world.rng(), None);
     let files = |machine| Files::new(Some(file).filter(|file| file.lists(machine)), key.clone());
     world.set_files((0..NAMES.len()).map(files));
@@ -69,29 +84,46 @@ pub(super) fn cluster(seed: Seed, nodes: usize, options: Options) -> World {
 impl Run {
     /// A node with quorum that has the latest file.
     fn leader(&self) -> Option<(usize, ConfigFile)> {
-        let daemons = self.world.machines.all.iter().map(|machine| machine.daemon.as_ref());
-        let files = daemons.enumerate().filter_map(|(node, daemon)| Some((node, daemon?.running.file)));
-        let is_ready = |node: usize| self.world.nodes()[node].ready && !self.world.nodes()[node].leaving;
+        let daemons = self
+            .world
+            .machines
+            .all
+            .iter()
+            .map(|machine| machine.daemon.as_ref());
+        let files = daemons
+            .enumerate()
+            .filter_map(|(node, daemon)| Some((node, daemon?.running.file)));
+        let is_ready =
+            |node: usize| self.world.nodes()[node].ready && !self.world.nodes()[node].leaving;
         files
             .filter(|&(node, _)| is_ready(node) && self.world.quorate_in(node).is_some())
             .max_by_key(|(_, file)| file.version)
     }
 
     pub(super) fn listed(&self) -> Vec<usize> {
-        self.leader().map_or_else(Vec::new, |(_, file)| file.listed().collect())
+        self.leader()
+            .map_or_else(Vec::new, |(_, file)| file.listed().collect())
     }
 
     /// Begins `corosyncctl node add` or `node remove`. Returns whether it could.
     pub(super) fn propose(&mut self, node: usize) -> bool {
-        let Some((on, mut file)) = self.leader() else { return false };
+        let Some((on, mut file)) = self.leader() else {
+            return false;
+        };
         file.votes[node] = file.votes[node].xor(Some(1));
-        (file.serial, file.version) = (u8::try_from(self.rng.below(256)).expect("a byte"), file.version + 1);
+        (file.serial, file.version) = (
+            u8::try_from(self.rng.below(256)).expect("a byte"),
+            file.version + 1,
+        );
         if !file.is_valid() {
             return false;
         }
         let text = String::from_utf8(file.text().to_vec()).expect("the file is text");
-        let id = self.world.command(on, Command::ReplaceConfig { text, force: false });
-        self.joining.extend(file.lists(node).then_some((id, on, node, file)));
+        let id = self
+            .world
+            .command(on, Command::ReplaceConfig { text, force: false });
+        self.joining
+            .extend(file.lists(node).then_some((id, on, node, file)));
         true
     }
 
@@ -100,7 +132,12 @@ impl Run {
         let was_listed = self.listed().contains(&node);
         assert!(self.propose(node), "no node has quorum");
         self.run_for(Duration::from_secs(4));
-        assert_ne!(self.listed().contains(&node), was_listed, "{:?}", self.world.machines.outcomes);
+        assert_ne!(
+            self.listed().contains(&node),
+            was_listed,
+            "{:?}",
+            self.world.machines.outcomes
+        );
     }
 
     /// `corosync join`, on each machine whose addition has succeeded.
@@ -118,19 +155,30 @@ impl Run {
         let key = self.world.machines.all[on].files.key.clone();
         self.world.wipe(node);
         self.world.join(node, Files::new(Some(file), key));
-        self.processes.iter_mut().for_each(|process| process.wakes_at = Duration::ZERO);
+        self.processes
+            .iter_mut()
+            .for_each(|process| process.wakes_at = Duration::ZERO);
     }
 
     /// What the administrator does if the cluster does not settle: stops removed machines that have returned, and sets up those
     /// again that know no other listed one.
     pub(super) fn clear_obstacles(&mut self) {
-        let Some((on, file)) = self.leader() else { return };
+        let Some((on, file)) = self.leader() else {
+            return;
+        };
         for node in (0..NAMES.len()).filter(|node| *node != on) {
-            let knows_none = |own: ConfigFile| file.listed().all(|other| other == node || !own.lists(other));
+            let knows_none = |own: ConfigFile| {
+                file.listed()
+                    .all(|other| other == node || !own.lists(other))
+            };
             if !file.lists(node) {
                 self.world.power_off(node);
                 self.world.machines.all[node].is_fenced = true;
-            } else if self.world.machines.all[node].files.config.is_some_and(knows_none) {
+            } else if self.world.machines.all[node]
+                .files
+                .config
+                .is_some_and(knows_none)
+            {
                 self.join(on, node, file);
             }
         }
@@ -138,16 +186,23 @@ impl Run {
 
     /// Sets up listed machines whose addition had an unknown outcome, and moves the processes of removed ones.
     pub(super) fn finish_changes(&mut self) {
-        let Some((on, file)) = self.leader() else { return };
+        let Some((on, file)) = self.leader() else {
+            return;
+        };
         for node in file.listed() {
             if self.world.machines.all[node].files.config.is_none() {
                 self.join(on, node, file);
             }
         }
-        while let Some(index) = self.processes.iter().position(|process| !file.lists(process.node)) {
+        while let Some(index) = self
+            .processes
+            .iter()
+            .position(|process| !file.lists(process.node))
+        {
             let (_, is_map) = self.kill(index);
             self.start(on, is_map);
-            self.world.tell(|| "a process of a removed node is moved".to_owned());
+            self.world
+                .tell(|| "a process of a removed node is moved".to_owned());
         }
     }
 }

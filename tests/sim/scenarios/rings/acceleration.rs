@@ -27,7 +27,11 @@ fn an_accelerated_ring_passes_the_token_on_before_its_last_frames_and_a_plain_on
     for case in cases([2, 3, 5, 8, 17]) {
         for loss in [0, 100] {
             let case = case.clone().loss(loss);
-            assert_eq!(frames_after_the_token(&case) > 0, case.accelerated, "{case:?}");
+            assert_eq!(
+                frames_after_the_token(&case) > 0,
+                case.accelerated,
+                "{case:?}"
+            );
         }
     }
 }
@@ -36,8 +40,13 @@ fn an_accelerated_ring_passes_the_token_on_before_its_last_frames_and_a_plain_on
 fn a_member_without_acceleration_turns_it_off_for_all() {
     for nodes in short_or(vec![2, 5], vec![2, 3, 5, 8, 17]) {
         for plain in [1, nodes] {
-            let case = Case::of(nodes).tweak(move |node, settings| settings.accelerated = node != plain);
-            assert_eq!(frames_after_the_token(&case), 0, "{case:?}: node {plain} does not offer it");
+            let case =
+                Case::of(nodes).tweak(move |node, settings| settings.accelerated = node != plain);
+            assert_eq!(
+                frames_after_the_token(&case),
+                0,
+                "{case:?}: node {plain} does not offer it"
+            );
         }
     }
 }
@@ -59,7 +68,10 @@ fn acceleration_comes_back_when_the_member_without_it_is_gone() {
 /// The number of frames that all nodes send in 50 ms, if they send as much as they can. `byte_time` is the time that
 /// an interface needs for a byte.
 fn places(nodes: u32, accelerated: bool, byte_time: Duration) -> u64 {
-    let mut rings = Rings::formed(&Case { accelerated, ..Case::of(nodes) });
+    let mut rings = Rings::formed(&Case {
+        accelerated,
+        ..Case::of(nodes)
+    });
     rings.network().set_byte_time(byte_time);
     let senders: Vec<u32> = (1..=nodes).collect();
     saturate(&mut rings, &senders, ms(50));
@@ -74,9 +86,17 @@ fn where_the_wire_is_the_limit_an_accelerated_ring_carries_half_as_much_again() 
     // work at the same time only if the token overtakes frames.
     for byte_time in [8, 1].map(Duration::from_nanos) {
         for nodes in short_or(vec![2, 5], vec![2, 3, 5, 8]) {
-            let (plain, accelerated) = (places(nodes, false, byte_time), places(nodes, true, byte_time));
-            println!("{byte_time:?} a byte, {nodes} nodes: {plain} frames, accelerated {accelerated}");
-            assert!(accelerated * 2 >= plain * 3, "{nodes} nodes: {accelerated} frames instead of {plain}");
+            let (plain, accelerated) = (
+                places(nodes, false, byte_time),
+                places(nodes, true, byte_time),
+            );
+            println!(
+                "{byte_time:?} a byte, {nodes} nodes: {plain} frames, accelerated {accelerated}"
+            );
+            assert!(
+                accelerated * 2 >= plain * 3,
+                "{nodes} nodes: {accelerated} frames instead of {plain}"
+            );
         }
     }
 }

@@ -59,7 +59,9 @@ impl Faults {
         if is_cut || self.lose.is_some_and(|nth| self.frames.is_multiple_of(nth)) {
             return Fate::Lose;
         }
-        let late = |copy: u64| HOP * u32::try_from((self.frames * 7919 + copy * 31) % 97).expect("below 97");
+        let late = |copy: u64| {
+            HOP * u32::try_from((self.frames * 7919 + copy * 31) % 97).expect("below 97")
+        };
         match self.disorder {
             true if self.frames.is_multiple_of(3) => Fate::Copies(vec![late(0), late(1)]),
             true => Fate::Late(late(0)),
@@ -70,11 +72,16 @@ impl Faults {
 
 impl Net {
     fn new(nodes: u32) -> Self {
-        let mut rings = Rings::new(&Case::exact(nodes).tweak(|node, own| *own = settings(node, own.peers)));
+        let mut rings =
+            Rings::new(&Case::exact(nodes).tweak(|node, own| *own = settings(node, own.peers)));
         let faults = Rc::<RefCell<Faults>>::default();
         let shared = Rc::clone(&faults);
         rings.fault(move |passing| shared.borrow_mut().fate(passing.from, passing.to));
-        Self { rings, faults, labels: BTreeMap::new() }
+        Self {
+            rings,
+            faults,
+            labels: BTreeMap::new(),
+        }
     }
 
     /// From now on, frames are lost where `is_cut(from, to)`.
@@ -104,16 +111,25 @@ impl Net {
     /// The links of all nodes report this incarnation as down.
     fn down(&mut self, member: Member) {
         for node in self.running() {
-            self.with(node, |ring, now| ring.handle_peer(now, member, PeerChange::Down));
+            self.with(node, |ring, now| {
+                ring.handle_peer(now, member, PeerChange::Down)
+            });
         }
     }
 
     fn incarnations(&self) -> Vec<Member> {
-        self.running().into_iter().map(|node| self.member(node)).collect()
+        self.running()
+            .into_iter()
+            .map(|node| self.member(node))
+            .collect()
     }
 
     fn say(&mut self, node: u32, text: &str) {
-        self.send(node, Guarantee::Agreed, Bytes::copy_from_slice(text.as_bytes()));
+        self.send(
+            node,
+            Guarantee::Agreed,
+            Bytes::copy_from_slice(text.as_bytes()),
+        );
     }
 
     /// Sends a message that is as long as `label`. The monitor chooses its content, and checks it at each delivery.
@@ -122,14 +138,18 @@ impl Net {
     }
 
     fn send_by(&mut self, client: u64, node: u32, guarantee: Guarantee, label: Bytes) {
-        let id = self.rings.send_by(client, node, label.len().max(8), guarantee);
+        let id = self
+            .rings
+            .send_by(client, node, label.len().max(8), guarantee);
         self.labels.insert(id, (node, label));
     }
 
     fn seen(&self, node: u32) -> Vec<Seen> {
         let ids = |members: &[Member]| members.iter().map(|member| member.node.get()).collect();
         let labelled = |seen: &rings::RingEvent| match seen {
-            rings::RingEvent::Message(id) => Seen::Message(self.labels[id].0, self.labels[id].1.clone()),
+            rings::RingEvent::Message(id) => {
+                Seen::Message(self.labels[id].0, self.labels[id].1.clone())
+            }
             rings::RingEvent::Transitional(_, members) => Seen::Transitional(ids(members)),
             rings::RingEvent::Regular(_, members) => Seen::Regular(ids(members)),
         };
@@ -137,7 +157,11 @@ impl Net {
     }
 
     fn messages(&self, node: u32) -> Vec<(u32, Bytes)> {
-        self.monitor.order(node).iter().map(|id| self.labels[id].clone()).collect()
+        self.monitor
+            .order(node)
+            .iter()
+            .map(|id| self.labels[id].clone())
+            .collect()
     }
 
     fn members(&self, node: u32) -> Vec<u32> {
@@ -146,7 +170,9 @@ impl Net {
 
     /// The id of the ring that a node has installed.
     fn installed(&self, node: u32) -> RingId {
-        self.monitor.ring(node).expect("the node has installed a ring")
+        self.monitor
+            .ring(node)
+            .expect("the node has installed a ring")
     }
 }
 
@@ -195,7 +221,11 @@ fn messages_of_all_sizes_have_one_order_even_with_loss() {
     for round in 0..20_usize {
         for node in 1..=3 {
             let body = vec![round as u8; [1, 50, 1300, 5000, 100_000][round % 5]];
-            let guarantee = if round % 3 == 0 { Guarantee::Safe } else { Guarantee::Agreed };
+            let guarantee = if round % 3 == 0 {
+                Guarantee::Safe
+            } else {
+                Guarantee::Agreed
+            };
             net.send(node, guarantee, body.into());
         }
         net.run_for(Duration::from_millis(3));
@@ -205,7 +235,14 @@ fn messages_of_all_sizes_have_one_order_even_with_loss() {
     assert_eq!(first.len(), 60);
     assert_eq!((net.messages(2), net.messages(3)), (first.clone(), first));
     for node in 1..=3 {
-        assert_eq!(net.seen(node).iter().filter(|s| matches!(s, Seen::Regular(_))).count(), 1, "no change");
+        assert_eq!(
+            net.seen(node)
+                .iter()
+                .filter(|s| matches!(s, Seen::Regular(_)))
+                .count(),
+            1,
+            "no change"
+        );
     }
 }
 
@@ -215,11 +252,19 @@ fn an_idle_ring_wakes_up_for_a_message() {
     net.run_for(secs(3));
     let frames = net.frames();
     net.run_for(secs(1));
-    assert!(net.frames() - frames < 100, "{} frames in an idle second", net.frames() - frames);
+    assert!(
+        net.frames() - frames < 100,
+        "{} frames in an idle second",
+        net.frames() - frames
+    );
     for node in 1..=3 {
         net.say(node, "hello");
         net.run_for(Duration::from_millis(2));
-        assert_eq!(net.messages(4 - node).len(), node as usize, "delivered within two milliseconds");
+        assert_eq!(
+            net.messages(4 - node).len(),
+            node as usize,
+            "delivered within two milliseconds"
+        );
         net.run_for(secs(1));
     }
 }
@@ -239,7 +284,11 @@ fn a_ring_is_streaming_where_several_messages_wait_for_each_visit() {
         net.say(2, "one");
         net.say(2, "and another one");
         net.run_for(HOP * 3);
-        assert_eq!(is_streaming(&net), [false, true, false], "the others have nothing to send");
+        assert_eq!(
+            is_streaming(&net),
+            [false, true, false],
+            "the others have nothing to send"
+        );
     }
     net.run_for(secs(1));
     assert_eq!(is_streaming(&net), [false; 3], "idle again");
@@ -287,13 +336,23 @@ fn a_safe_message_waits_for_the_last_member_and_an_agreed_one_only_behind_it() {
     let mut net = Net::new(3);
     net.run_for(secs(1));
     // Node 3 receives the token, and no frames from any member.
-    net.fault(|passing| if passing.is_data() && passing.to == 3 { Fate::Lose } else { Fate::Pass });
+    net.fault(|passing| {
+        if passing.is_data() && passing.to == 3 {
+            Fate::Lose
+        } else {
+            Fate::Pass
+        }
+    });
     net.say(1, "before");
     net.send(1, Guarantee::Safe, Bytes::from_static(b"safe"));
     net.say(1, "behind");
     net.run_for(Duration::from_millis(5));
     for node in 1..=2 {
-        assert_eq!(net.messages(node), [(1, Bytes::from_static(b"before"))], "at {node}");
+        assert_eq!(
+            net.messages(node),
+            [(1, Bytes::from_static(b"before"))],
+            "at {node}"
+        );
     }
     net.fault(|_| Fate::Pass);
     net.run_for(Duration::from_millis(20));
@@ -310,7 +369,11 @@ fn a_resting_token_does_not_keep_a_safe_message_waiting() {
         net.send(node, Guarantee::Safe, Bytes::from_static(b"safe"));
         net.run_for(Duration::from_millis(3));
         for other in 1..=3 {
-            assert_eq!(net.messages(other).len(), node as usize, "from {node}, at {other}");
+            assert_eq!(
+                net.messages(other).len(),
+                node as usize,
+                "from {node}, at {other}"
+            );
         }
         net.run_for(secs(1));
     }
@@ -329,14 +392,23 @@ fn the_token_overtakes_the_last_frames_where_all_members_offer_that() {
         let (mut frames, mut follow) = (0, 0);
         while net.messages(3).is_empty() {
             net.run_for(HOP / 2);
-            let sent = net.in_flight().filter(|(from, to, _)| (*from, *to) == (2, 3));
+            let sent = net
+                .in_flight()
+                .filter(|(from, to, _)| (*from, *to) == (2, 3));
             let kinds: Vec<_> = sent.map(|(_, _, frame)| frame[0]).collect();
-            let token = kinds.iter().position(|&kind| kind == 0).unwrap_or(kinds.len());
+            let token = kinds
+                .iter()
+                .position(|&kind| kind == 0)
+                .unwrap_or(kinds.len());
             frames += kinds.iter().filter(|&&kind| kind == 1).count();
             follow += kinds.iter().skip(token).filter(|&&kind| kind == 1).count();
         }
         assert!(frames > 10);
-        assert_eq!(follow > 0, offers == [true; 3], "{follow} of {frames} frames");
+        assert_eq!(
+            follow > 0,
+            offers == [true; 3],
+            "{follow} of {frames} frames"
+        );
     }
 }
 
@@ -369,7 +441,11 @@ fn a_reload_with_a_longer_token_timeout_costs_no_ring() {
     for node in 1..=3 {
         let ms = Duration::from_millis;
         let settings = fixtures::settings_mut(net.ring_mut(node));
-        (settings.token_timeout, settings.token_retransmit, settings.token_hold) = (ms(100), ms(23), ms(11));
+        (
+            settings.token_timeout,
+            settings.token_retransmit,
+            settings.token_hold,
+        ) = (ms(100), ms(23), ms(11));
     }
     net.run_for(secs(1));
     // From now on the token is held for longer than the former timeout.
@@ -430,7 +506,10 @@ fn a_restart_within_the_token_timeout_is_noticed_at_once() {
     for node in 1..=3 {
         assert_eq!(net.members(node), [1, 2, 3]);
     }
-    assert!(net.seen(1).contains(&Seen::Transitional(vec![1, 3])), "its earlier incarnation is gone");
+    assert!(
+        net.seen(1).contains(&Seen::Transitional(vec![1, 3])),
+        "its earlier incarnation is gone"
+    );
 }
 
 #[test]
@@ -440,10 +519,16 @@ fn a_restart_in_a_ring_of_two_costs_one_change() {
     let mut net = Net::new(2);
     net.run_for(secs(1));
     let old = net.crash(2);
-    net.with(1, |ring, now| ring.handle_peer(now, old, PeerChange::Replaced));
+    net.with(1, |ring, now| {
+        ring.handle_peer(now, old, PeerChange::Replaced)
+    });
     net.start_with(2, RingSeq(8));
     net.run_for(Duration::from_millis(400));
-    let rings = [Seen::Regular(vec![1, 2]), Seen::Transitional(vec![1]), Seen::Regular(vec![1, 2])];
+    let rings = [
+        Seen::Regular(vec![1, 2]),
+        Seen::Transitional(vec![1]),
+        Seen::Regular(vec![1, 2]),
+    ];
     assert_eq!(net.seen(1), rings);
 }
 
@@ -456,7 +541,10 @@ fn two_sides_of_a_partition_go_on_and_merge() {
         net.say(node, "cut");
     }
     net.run_for(secs(4));
-    assert_eq!((net.members(1), net.members(5)), (vec![1, 2], vec![3, 4, 5]));
+    assert_eq!(
+        (net.members(1), net.members(5)),
+        (vec![1, 2], vec![3, 4, 5])
+    );
     for node in 1..=5 {
         net.say(node, "apart");
     }
@@ -468,7 +556,13 @@ fn two_sides_of_a_partition_go_on_and_merge() {
     for node in 1..=5 {
         assert_eq!(net.members(node), [1, 2, 3, 4, 5]);
     }
-    assert_eq!(net.seen(1).iter().filter(|s| matches!(s, Seen::Regular(_))).count(), 3);
+    assert_eq!(
+        net.seen(1)
+            .iter()
+            .filter(|s| matches!(s, Seen::Regular(_)))
+            .count(),
+        3
+    );
 }
 
 #[test]
@@ -499,7 +593,11 @@ fn a_large_message_is_whole_in_one_configuration_or_in_none() {
     net.crash(1);
     net.run_for(secs(5));
     assert_eq!(net.seen(2), net.seen(3));
-    let senders: Vec<_> = net.messages(3).iter().map(|(sender, body)| (*sender, body.len())).collect();
+    let senders: Vec<_> = net
+        .messages(3)
+        .iter()
+        .map(|(sender, body)| (*sender, body.len()))
+        .collect();
     assert_eq!(senders, [(2, 1 << 20)]);
 }
 

@@ -12,7 +12,14 @@ use crate::rings::{FRAME_BYTES, ms, saturate};
 
 /// The visits of one node, from the index `since` on.
 fn visits_of(rings: &Rings, node: u32, since: usize) -> Vec<Visit> {
-    rings.monitor.visits.iter().skip(since).filter(|visit| visit.node == node).copied().collect()
+    rings
+        .monitor
+        .visits
+        .iter()
+        .skip(since)
+        .filter(|visit| visit.node == node)
+        .copied()
+        .collect()
 }
 
 #[test]
@@ -42,8 +49,16 @@ fn a_third_sender_gets_its_fair_share_within_ten_rotations() {
         let since = rings.monitor.visits.len();
         saturate(&mut rings, &[1, 2, 3], ms(40));
         let visits = visits_of(&rings, 3, since);
-        let later: u64 = visits.iter().skip(10).take(10).map(|visit| visit.fresh).sum();
-        assert!(later * 10 >= 8 * 10 * 10, "{case:?}: {later} frames in ten visits instead of 100");
+        let later: u64 = visits
+            .iter()
+            .skip(10)
+            .take(10)
+            .map(|visit| visit.fresh)
+            .sum();
+        assert!(
+            later * 10 >= 8 * 10 * 10,
+            "{case:?}: {later} frames in ten visits instead of 100"
+        );
         rings.finish();
     }
 }
@@ -54,7 +69,10 @@ fn assert_window(rings: &Rings, since: usize, nodes: u32, window: u64) {
     let visits: Vec<&Visit> = rings.monitor.visits.iter().skip(since).collect();
     for rotation in visits.windows(nodes as usize) {
         let fresh: u64 = rotation.iter().map(|visit| visit.fresh).sum();
-        assert!(fresh <= window + u64::from(nodes), "{fresh} frames in a rotation: {rotation:?}");
+        assert!(
+            fresh <= window + u64::from(nodes),
+            "{fresh} frames in a rotation: {rotation:?}"
+        );
         let resent: u64 = rotation.iter().map(|visit| visit.resent).sum();
         let last = rotation.last().expect("a rotation has visits");
         assert_eq!(u64::from(last.fcc), fresh + resent, "{rotation:?}");
@@ -100,7 +118,10 @@ fn the_smallest_window_of_any_member_holds_for_all() {
             let visits = visits_of(&rings, 2, since);
             // The node's first visit may be before there was a message to send.
             assert!(
-                visits.iter().skip(1).all(|visit| (1..=5).contains(&visit.fresh)),
+                visits
+                    .iter()
+                    .skip(1)
+                    .all(|visit| (1..=5).contains(&visit.fresh)),
                 "{case:?}: {visits:?}"
             );
             rings.finish();
@@ -125,14 +146,31 @@ fn a_receiver_at_a_tenth_of_the_rate_slows_the_ring_down_and_stays_in_it() {
         // The receiver can process a tenth of the earlier rate.
         rings.pace(nodes, Duration::from_secs_f64(10.0 / normal), 256 << 10);
         let slow = rate(&mut rings, ms(short_or(1500, 5000)));
-        assert!(slow >= normal / 12.0, "{case:?}: {slow:.0} instead of {normal:.0} frames a second");
+        assert!(
+            slow >= normal / 12.0,
+            "{case:?}: {slow:.0} instead of {normal:.0} frames a second"
+        );
         rings.end_pace(nodes);
-        let missing =
-            |rings: &Rings| rings.monitor.visits.last().is_some_and(|visit| visit.aru + 200 < visit.seq);
-        rings.run_while(ms(1000), missing).unwrap_or_else(|| panic!("{case:?}: still behind after a second"));
+        let missing = |rings: &Rings| {
+            rings
+                .monitor
+                .visits
+                .last()
+                .is_some_and(|visit| visit.aru + 200 < visit.seq)
+        };
+        rings
+            .run_while(ms(1000), missing)
+            .unwrap_or_else(|| panic!("{case:?}: still behind after a second"));
         let again = rate(&mut rings, ms(200));
-        assert!(again >= normal * 0.9, "{case:?}: {again:.0} instead of {normal:.0} frames a second");
-        assert_eq!(rings.monitor.rings_most(), 1, "{case:?}: no node is excluded");
+        assert!(
+            again >= normal * 0.9,
+            "{case:?}: {again:.0} instead of {normal:.0} frames a second"
+        );
+        assert_eq!(
+            rings.monitor.rings_most(),
+            1,
+            "{case:?}: no node is excluded"
+        );
         rings.finish();
     }
 }
@@ -148,8 +186,14 @@ fn a_flood_of_frames_does_not_keep_the_token_waiting() {
         let senders: Vec<u32> = (2..=nodes).collect();
         saturate(&mut rings, &senders, ms(30));
         let visits: Vec<&Visit> = rings.monitor.visits.iter().skip(since).collect();
-        let slowest = visits.windows(2).map(|pair| pair[1].at.since(pair[0].at)).max();
-        assert!(slowest.is_some_and(|slowest| slowest < ms(1)), "{case:?}: a hop took {slowest:?}");
+        let slowest = visits
+            .windows(2)
+            .map(|pair| pair[1].at.since(pair[0].at))
+            .max();
+        assert!(
+            slowest.is_some_and(|slowest| slowest < ms(1)),
+            "{case:?}: a hop took {slowest:?}"
+        );
         rings.finish();
     }
 }

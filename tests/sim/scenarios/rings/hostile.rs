@@ -28,18 +28,39 @@ fn what_a_visit_numbered_leaves_before_anything_that_comes_in_its_middle() {
                 rings.send(2, 1200, Guarantee::Safe);
                 rings.send(1, 1200, Guarantee::Agreed);
             }
-            let ring_seq = rings.monitor.visits.last().expect("the ring is up").ring.seq;
+            let ring_seq = rings
+                .monitor
+                .visits
+                .last()
+                .expect("the ring is up")
+                .ring
+                .seq;
             let proc: Vec<Member> = (1..=nodes).map(|node| rings.member(node)).collect();
             let mut join = BytesMut::new();
-            let reach = ReachTable { members: proc, rows: vec![] };
+            let reach = ReachTable {
+                members: proc,
+                rows: vec![],
+            };
             let all = reach.marks(reach.members.iter().copied());
             // Higher than the sender's own serial number, which is below 12.
             let (serial, fail) = (12, Marks::default());
-            Join { ring_seq, serial, reach, fail, heard: all, chosen: all }.encode(&mut join);
+            Join {
+                ring_seq,
+                serial,
+                reach,
+                fail,
+                heard: all,
+                chosen: all,
+            }
+            .encode(&mut join);
             let from = rings.member(1);
             rings.interrupt_after_frames(2, frames, from, join.freeze());
             rings.run_for(ms(3000));
-            assert_eq!(rings.monitor.rings_most(), 2, "{case:?}: the join made them gather");
+            assert_eq!(
+                rings.monitor.rings_most(),
+                2,
+                "{case:?}: the join made them gather"
+            );
             rings.finish();
         }
     }
@@ -150,7 +171,10 @@ fn a_member_that_follows_no_rule_stops_no_other() {
                 ring.handle_timeout(now);
                 drained(&mut ring, now);
             }
-            assert!(ring.poll_timeout().is_some(), "seed {seed}: nothing will ever wake it again");
+            assert!(
+                ring.poll_timeout().is_some(),
+                "seed {seed}: nothing will ever wake it again"
+            );
         }
     }
 }

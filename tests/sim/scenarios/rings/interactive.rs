@@ -12,7 +12,9 @@ const STEP: Duration = Duration::from_micros(20);
 
 /// A ring with the daemon's default window.
 fn wide(case: &Case) -> Rings {
-    let case = case.clone().tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
+    let case = case
+        .clone()
+        .tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
     Rings::formed(&case)
 }
 
@@ -28,7 +30,10 @@ fn converse(
     for _ in 0..count {
         let (start, id) = (rings.now(), rings.send_by(7, 1, bytes, Guarantee::Agreed));
         while rings.monitor.delivered_at(1, id).is_none() {
-            assert!(rings.now().since(start) < ms(1_000), "the message is not delivered");
+            assert!(
+                rings.now().since(start) < ms(1_000),
+                "the message is not delivered"
+            );
             stream(rings, step);
             rings.run_for(STEP);
             step += 1;
@@ -51,11 +56,15 @@ fn no_stream_keeps_the_token_that_an_interactive_program_waits_for() {
         let longest = converse(&mut rings, 1_000, 100, |rings, step| {
             // Bursts, so that the token is also held in between.
             if step % 173 < 90 {
-                (2..=case.nodes.min(3)).for_each(|node| _ = rings.send(node, 100, Guarantee::Agreed));
+                (2..=case.nodes.min(3))
+                    .for_each(|node| _ = rings.send(node, 100, Guarantee::Agreed));
             }
         });
         println!("{case:?}: at most {longest:?}");
-        assert!(longest <= HOP * 3 / 2 * case.nodes + STEP, "{case:?}: {longest:?}");
+        assert!(
+            longest <= HOP * 3 / 2 * case.nodes + STEP,
+            "{case:?}: {longest:?}"
+        );
         rings.finish();
     }
 }
@@ -70,7 +79,10 @@ fn two_interactive_programs_do_not_keep_the_token_from_each_other() {
                 other = rings.send_by(8, 2, 100, Guarantee::Agreed);
             }
         });
-        assert!(longest <= HOP * 3 / 2 * case.nodes + STEP, "{case:?}: {longest:?} is more than a rotation");
+        assert!(
+            longest <= HOP * 3 / 2 * case.nodes + STEP,
+            "{case:?}: {longest:?} is more than a rotation"
+        );
         rings.finish();
     }
 }
@@ -94,18 +106,28 @@ fn on_a_full_network_an_interactive_program_waits_for_two_rotations_and_the_netw
     };
     for (senders, bytes) in [(&[2][..], 100), (&[2, 3], 100), (&[2, 3], 4_000)] {
         let ((alone, _), (beside, longest)) = (run(senders, None), run(senders, Some(bytes)));
-        println!("{alone:.0} frames a second alone, {beside:.0} beside round trips of at most {longest:?}");
+        println!(
+            "{alone:.0} frames a second alone, {beside:.0} beside round trips of at most {longest:?}"
+        );
         // Congestion control keeps a rotation near 5 ms, and the frames before the message may follow the token by as much.
         // If the streams fill `window_size`, a longer message needs two visits.
-        assert!(longest <= Some(ms(if bytes > FRAME_BYTES { 24 } else { 12 })), "{longest:?}");
-        assert!(beside >= 0.8 * alone, "{beside:.0} frames a second instead of {alone:.0}");
+        assert!(
+            longest <= Some(ms(if bytes > FRAME_BYTES { 24 } else { 12 })),
+            "{longest:?}"
+        );
+        assert!(
+            beside >= 0.8 * alone,
+            "{beside:.0} frames a second instead of {alone:.0}"
+        );
     }
 }
 
 #[test]
 fn a_stream_does_not_delay_another_program_of_its_node() {
     let mut rings = wide(&Case::of(3));
-    let longest = converse(&mut rings, 300, 100, |rings, _| _ = rings.send(1, 4_000, Guarantee::Agreed));
+    let longest = converse(&mut rings, 300, 100, |rings, _| {
+        _ = rings.send(1, 4_000, Guarantee::Agreed)
+    });
     assert!(longest <= HOP * 3 / 2 * 3 * 2, "{longest:?}");
     rings.finish();
 }

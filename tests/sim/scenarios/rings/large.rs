@@ -19,14 +19,21 @@ fn small_messages_wait_for_no_more_than_a_window_of_a_large_one() {
         for _ in 0..20 {
             rings.run_for(ms(1));
             let before = rings.monitor.visits.last().map_or(0, |visit| visit.seq);
-            small.extend((2..=nodes).map(|node| (before, rings.send(node, 100, Guarantee::Agreed))));
+            small
+                .extend((2..=nodes).map(|node| (before, rings.send(node, 100, Guarantee::Agreed))));
         }
         rings.run_until_delivered(ms(20_000));
         for (before, id) in small {
-            let (_, place) =
-                rings.monitor.sent_message(id).and_then(|sent| sent.sequenced).expect("it was sent");
+            let (_, place) = rings
+                .monitor
+                .sent_message(id)
+                .and_then(|sent| sent.sequenced)
+                .expect("it was sent");
             let waited = place.0 - before;
-            assert!(waited <= 50 + u64::from(nodes), "{case:?}: {waited} frames came before a small message");
+            assert!(
+                waited <= 50 + u64::from(nodes),
+                "{case:?}: {waited} frames came before a small message"
+            );
         }
         rings.finish();
     }
@@ -47,10 +54,16 @@ fn a_small_message_waits_for_a_frame_of_each_other_program_on_its_node() {
         }
         rings.run_until_delivered(ms(20_000));
         for (before, id) in small {
-            let (_, place) =
-                rings.monitor.sent_message(id).and_then(|sent| sent.sequenced).expect("it was sent");
+            let (_, place) = rings
+                .monitor
+                .sent_message(id)
+                .and_then(|sent| sent.sequenced)
+                .expect("it was sent");
             let waited = place.0 - before - 1;
-            assert!(waited <= 2, "{case:?}: {waited} frames came before a small message");
+            assert!(
+                waited <= 2,
+                "{case:?}: {waited} frames came before a small message"
+            );
         }
         rings.finish();
     }
@@ -68,7 +81,10 @@ fn a_change_in_the_middle_of_a_large_message_delivers_it_whole_and_once() {
         rings.run_for(ms(5000));
         rings.finish();
         for node in [1, 2] {
-            assert!((1..=2).all(|id| rings.monitor.delivered_at(node, id).is_some()), "{case:?}");
+            assert!(
+                (1..=2).all(|id| rings.monitor.delivered_at(node, id).is_some()),
+                "{case:?}"
+            );
         }
     });
 }
@@ -85,7 +101,10 @@ fn a_member_that_joins_in_the_middle_of_a_large_message_gets_all_of_it_or_nothin
         rings.finish();
         for id in ids {
             // All members of the configuration of the last fragment have the whole message: see `Monitor::all_delivered`.
-            assert!((1..case.nodes).all(|node| rings.monitor.delivered_at(node, id).is_some()), "{case:?}");
+            assert!(
+                (1..case.nodes).all(|node| rings.monitor.delivered_at(node, id).is_some()),
+                "{case:?}"
+            );
         }
     });
 }
@@ -99,7 +118,11 @@ fn half_a_large_message_of_a_crashed_sender_is_not_delivered() {
         // The whole message has about 300 frames.
         rings.crash_after_frames(case.nodes, 120);
         rings.run_for(ms(5000));
-        assert_eq!(rings.running().len() as u32, case.nodes - 1, "{case:?}: it died in the middle");
+        assert_eq!(
+            rings.running().len() as u32,
+            case.nodes - 1,
+            "{case:?}: it died in the middle"
+        );
         each_sends(&mut rings, 3, Guarantee::Safe);
         rings.finish();
         for node in rings.running() {
@@ -123,7 +146,11 @@ fn a_sender_that_dies_anywhere_in_a_visit_leaves_the_survivors_in_agreement() {
                         rings.send(
                             node,
                             1200,
-                            if node % 2 == 0 { Guarantee::Safe } else { Guarantee::Agreed },
+                            if node % 2 == 0 {
+                                Guarantee::Safe
+                            } else {
+                                Guarantee::Agreed
+                            },
                         );
                     }
                 }
@@ -149,12 +176,19 @@ fn three_senders_in_a_row_that_die_in_their_visits_leave_the_survivors_in_agreem
                         rings.send(
                             node,
                             1200,
-                            if node % 2 == 0 { Guarantee::Safe } else { Guarantee::Agreed },
+                            if node % 2 == 0 {
+                                Guarantee::Safe
+                            } else {
+                                Guarantee::Agreed
+                            },
                         );
                     }
                 }
                 for (node, late) in [(2, 0), (3, 1), (4, 2)] {
-                    rings.crash_after_frames(node, usize::try_from(frames + gap * late).expect("small"));
+                    rings.crash_after_frames(
+                        node,
+                        usize::try_from(frames + gap * late).expect("small"),
+                    );
                 }
                 rings.run_for(ms(6000));
                 assert_eq!(rings.monitor.members(1).len() as u32, nodes - 3, "{case:?}");

@@ -13,10 +13,15 @@ use crate::rings::{FRAME_BYTES, ms, saturate};
 
 /// A ring with the daemon's default window, on a network with this one-way delay and loss.
 fn ring(nodes: u32, delay: Duration, loss: u32) -> Rings {
-    let case =
-        Case::of(nodes).tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
+    let case = Case::of(nodes)
+        .tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
     let mut rings = Rings::formed(&case);
-    rings.network().set_base(Quality { delay, jitter: HOP / 4, loss, ..Quality::default() });
+    rings.network().set_base(Quality {
+        delay,
+        jitter: HOP / 4,
+        loss,
+        ..Quality::default()
+    });
     // The ring forms again, on that network.
     rings.with(1, protocol::ring::Ring::gather);
     rings.run_for(ms(1_500));
@@ -43,7 +48,13 @@ fn median_of(rings: &mut Rings, sent: Vec<(u32, protocol::Instant, u64)>) -> f64
     let mut times = Vec::new();
     for (sender, at, id) in sent {
         let others = rings.running().into_iter().filter(|&node| node != sender);
-        times.extend(others.map(|node| rings.monitor.delivered_at(node, id).expect("delivered").since(at)));
+        times.extend(others.map(|node| {
+            rings
+                .monitor
+                .delivered_at(node, id)
+                .expect("delivered")
+                .since(at)
+        }));
     }
     times.sort();
     times[times.len() / 2].div_duration_f64(rings.network().base().delay)
@@ -51,7 +62,14 @@ fn median_of(rings: &mut Rings, sent: Vec<(u32, protocol::Instant, u64)>) -> f64
 
 #[test]
 fn the_messages_of_one_sender_take_little_more_than_the_one_way_delay() {
-    for (nodes, delay, loss) in [(3, 1, 0), (3, 10, 0), (8, 1, 0), (8, 10, 0), (3, 1, 10), (3, 10, 10)] {
+    for (nodes, delay, loss) in [
+        (3, 1, 0),
+        (3, 10, 0),
+        (8, 1, 0),
+        (8, 10, 0),
+        (3, 1, 10),
+        (3, 10, 10),
+    ] {
         for per_second in [3, 50, 1_000] {
             let mut rings = ring(nodes, ms(delay), loss);
             let latency = median_latency(&mut rings, &[2], per_second);
@@ -79,7 +97,10 @@ fn a_member_that_sends_alone_soon_after_all_others_holds_the_token() {
         // As in the benchmark, the first quarter does not count.
         let sent = Vec::from_iter((0..count).map(send)).split_off(count / 4);
         let latency = median_of(&mut rings, sent);
-        assert!(latency <= 1.3, "{nodes} nodes, {per_second} a second: {latency:.2}");
+        assert!(
+            latency <= 1.3,
+            "{nodes} nodes, {per_second} a second: {latency:.2}"
+        );
         rings.finish();
     }
 }
@@ -90,7 +111,10 @@ fn distant_members_that_take_turns_wait_half_a_rotation() {
         let mut rings = ring(nodes, ms(10), 0);
         let latency = median_latency(&mut rings, &Vec::from_iter(1..=nodes), per_second);
         println!("{nodes} nodes, {per_second} a second: {latency:.2}");
-        assert!(latency <= 1.1 * (1.0 + f64::from(nodes) / 2.0), "{nodes} nodes, {per_second}: {latency:.2}");
+        assert!(
+            latency <= 1.1 * (1.0 + f64::from(nodes) / 2.0),
+            "{nodes} nodes, {per_second}: {latency:.2}"
+        );
         rings.finish();
     }
 }
@@ -101,11 +125,21 @@ fn load(rings: &mut Rings, senders: &[u32], port: Port, copies: u32) -> (f64, Du
     saturate(rings, senders, ms(1_500));
     let (before, time) = (rings.monitor.counts.data, ms(2_000));
     saturate(rings, senders, time);
-    let bits = (rings.monitor.counts.data - before) * u64::from(copies) * (FRAME_BYTES as u64 + 80) * 8;
-    let visits = rings.monitor.visits[since..].iter().filter(|visit| visit.node == 1);
+    let bits =
+        (rings.monitor.counts.data - before) * u64::from(copies) * (FRAME_BYTES as u64 + 80) * 8;
+    let visits = rings.monitor.visits[since..]
+        .iter()
+        .filter(|visit| visit.node == 1);
     let visits = Vec::from_iter(visits.map(|visit| visit.at));
-    let longest = visits.windows(2).map(|pair| pair[1].since(pair[0])).max().expect("the token moves");
-    (bits as f64 / time.as_secs_f64() / port.bits_per_second as f64, longest)
+    let longest = visits
+        .windows(2)
+        .map(|pair| pair[1].since(pair[0]))
+        .max()
+        .expect("the token moves");
+    (
+        bits as f64 / time.as_secs_f64() / port.bits_per_second as f64,
+        longest,
+    )
 }
 
 #[test]
@@ -113,22 +147,33 @@ fn the_ring_fills_a_slow_port_and_keeps_its_queue_short() {
     let mut missed = Vec::new();
     for megabits in short_or(vec![1, 10], vec![1, 10, 100]) {
         // The port is that of node 1. If that sends, each frame passes it once for each other node.
-        for (nodes, senders, copies) in
-            [(3, &[2][..], 1), (3, &[2, 3], 1), (4, &[1], 3), (8, &[2, 3, 4, 5, 6, 7, 8], 1)]
-        {
+        for (nodes, senders, copies) in [
+            (3, &[2][..], 1),
+            (3, &[2, 3], 1),
+            (4, &[1], 3),
+            (8, &[2, 3, 4, 5, 6, 7, 8], 1),
+        ] {
             for (delay, queue_bytes) in [(HOP, 1_500_000), (ms(10), 1_500_000), (HOP, 30_000)] {
-                let port = Port { bits_per_second: megabits * 1_000_000, queue_bytes };
+                let port = Port {
+                    bits_per_second: megabits * 1_000_000,
+                    queue_bytes,
+                };
                 let mut rings = ring(nodes, delay, 0);
                 rings.network().set_port(1, port);
                 let (share, longest) = load(&mut rings, senders, port, copies);
-                let result =
-                    format!("{port:?}, {delay:?}, {senders:?} of {nodes}: {share:.2}, rotation {longest:?}");
+                let result = format!(
+                    "{port:?}, {delay:?}, {senders:?} of {nodes}: {share:.2}, rotation {longest:?}"
+                );
                 println!("{result}");
                 // At 100 Mbit/s, `window_size` limits a distant ring, and a single batch overflows the short queue.
-                let least =
-                    if megabits == 100 && (delay > HOP || queue_bytes < 100_000) { 0.3 } else { 0.75 };
+                let least = if megabits == 100 && (delay > HOP || queue_bytes < 100_000) {
+                    0.3
+                } else {
+                    0.75
+                };
                 missed.extend(
-                    (share < least || longest > ms(700) || rings.monitor.rings_most() > 2).then_some(result),
+                    (share < least || longest > ms(700) || rings.monitor.rings_most() > 2)
+                        .then_some(result),
                 );
                 rings.finish();
             }
@@ -142,16 +187,31 @@ fn a_late_sender_gets_its_share_of_a_slow_port() {
     // In the last case, the path has become longer since the ring was formed.
     for (formed, delay) in [(HOP, HOP), (ms(1), ms(1)), (ms(10), ms(10)), (HOP, ms(10))] {
         let mut rings = ring(3, formed, 0);
-        let quality = Quality { delay, jitter: delay / 10, ..Quality::default() };
+        let quality = Quality {
+            delay,
+            jitter: delay / 10,
+            ..Quality::default()
+        };
         rings.network().set_base(quality);
-        rings.network().set_port(1, Port { bits_per_second: 10_000_000, queue_bytes: 1_500_000 });
+        rings.network().set_port(
+            1,
+            Port {
+                bits_per_second: 10_000_000,
+                queue_bytes: 1_500_000,
+            },
+        );
         saturate(&mut rings, &[2], ms(2_000));
         saturate(&mut rings, &[2, 3], ms(3_000));
         let since = rings.monitor.visits.len();
         saturate(&mut rings, &[2, 3], ms(1_000));
         let visits = &rings.monitor.visits[since..];
-        let [early, late] =
-            [2, 3].map(|node| visits.iter().filter(|v| v.node == node).map(|v| v.fresh).sum::<u64>());
+        let [early, late] = [2, 3].map(|node| {
+            visits
+                .iter()
+                .filter(|v| v.node == node)
+                .map(|v| v.fresh)
+                .sum::<u64>()
+        });
         assert!(
             early.min(late) * 3 >= early.max(late) * 2,
             "{formed:?}, {delay:?}: {early} and {late} frames"

@@ -37,7 +37,10 @@ fn the_last_frame_before_the_ring_is_idle_is_repaired_within_twenty_milliseconds
 fn five_hundred_frames_lost_in_a_row_are_repaired_in_five_rotations() {
     for like in cases([2, 3, 5, 8, 17]) {
         // The default window. Retransmissions are part of it, too.
-        let (nodes, case) = (like.nodes, like.tweak(|_, settings| settings.window_size = 512));
+        let (nodes, case) = (
+            like.nodes,
+            like.tweak(|_, settings| settings.window_size = 512),
+        );
         let mut rings = Rings::formed(&case);
         let lost = Rc::new(Cell::new(0));
         let counter = Rc::clone(&lost);
@@ -54,10 +57,17 @@ fn five_hundred_frames_lost_in_a_row_are_repaired_in_five_rotations() {
         }
         let visit = rings.monitor.visits.last().copied().expect("a busy ring");
         let left = |rings: &Rings| {
-            let own = rings.monitor.visits.iter().rev().find(|visit| visit.node == nodes);
+            let own = rings
+                .monitor
+                .visits
+                .iter()
+                .rev()
+                .find(|visit| visit.node == nodes);
             own.is_none_or(|own| own.aru < visit.seq)
         };
-        rings.run_while(ms(2000), left).unwrap_or_else(|| panic!("{case:?}: not repaired"));
+        rings
+            .run_while(ms(2000), left)
+            .unwrap_or_else(|| panic!("{case:?}: not repaired"));
         let hops = rings.monitor.visits.last().expect("a busy ring").token_seq - visit.token_seq;
         let rotations = hops.div_ceil(u64::from(nodes));
         // Each node that has the frames retransmits as much as it may in a visit, so a small ring needs more rotations.
@@ -74,7 +84,9 @@ fn two_nodes_that_lack_different_halves_are_both_served_and_nothing_is_sent_more
         let lost = Rc::new(Cell::new(0));
         let counter = Rc::clone(&lost);
         rings.fault(move |passing| {
-            let Frame::Regular(regular) = passing.frame else { return Fate::Pass };
+            let Frame::Regular(regular) = passing.frame else {
+                return Fate::Pass;
+            };
             let victim = 2 + u32::from(regular.head.seq.0 % 2 == 1);
             if passing.to == victim && !passing.again {
                 counter.set(counter.get() + 1);
@@ -88,7 +100,12 @@ fn two_nodes_that_lack_different_halves_are_both_served_and_nothing_is_sent_more
         rings.run_until_delivered(ms(20_000));
         if case.loss == 0 {
             let again = rings.monitor.counts.data_again;
-            assert_eq!(again, lost.get(), "{case:?}: {again} sent again for {} lost", lost.get());
+            assert_eq!(
+                again,
+                lost.get(),
+                "{case:?}: {again} sent again for {} lost",
+                lost.get()
+            );
         }
         if case.tolerates_loss() {
             assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
@@ -109,7 +126,10 @@ fn assert_requests(rings: &Rings, since: usize, nodes: u32) {
     let visits: Vec<&Visit> = rings.monitor.visits.iter().skip(since).collect();
     for rotation in visits.windows(nodes as usize + 1) {
         let (first, last) = (rotation[0], rotation[nodes as usize]);
-        assert!(last.requests_upto <= first.seq, "{last:?} asks for what came after {first:?}");
+        assert!(
+            last.requests_upto <= first.seq,
+            "{last:?} asks for what came after {first:?}"
+        );
     }
 }
 
@@ -128,7 +148,11 @@ fn frames_that_overtake_each_other_within_a_rotation_are_not_asked_for() {
                     counter.set(counter.get() + u64::from(nack.count));
                 }
                 let late = rng.duration(Duration::ZERO..rotation(nodes));
-                if passing.is_data() { Fate::Late(late) } else { Fate::Pass }
+                if passing.is_data() {
+                    Fate::Late(late)
+                } else {
+                    Fate::Pass
+                }
             });
             for sender in 1..=nodes {
                 (0..100).for_each(|_| _ = rings.send(sender, FRAME_BYTES, Guarantee::Agreed));
@@ -136,7 +160,10 @@ fn frames_that_overtake_each_other_within_a_rotation_are_not_asked_for() {
             rings.run_until_delivered(ms(2000));
             let counts = rings.monitor.counts;
             // Until the token has shown the backlog, each member requests short gaps in the first batch directly.
-            assert!(nacked.get() <= 17 * u64::from(nodes - 1), "{case:?}: {nacked:?}");
+            assert!(
+                nacked.get() <= 17 * u64::from(nodes - 1),
+                "{case:?}: {nacked:?}"
+            );
             assert!(
                 counts.data_again.saturating_sub(nacked.get()) * 50 <= counts.data,
                 "{case:?}: {counts:?}"
@@ -154,12 +181,24 @@ fn a_token_that_overtakes_all_frames_by_a_rotation_asks_for_none_of_them() {
         let nodes = case.nodes;
         let mut rings = Rings::formed(&case);
         let since = rings.monitor.visits.len();
-        rings.fault(move |passing| if passing.is_data() { Fate::Late(rotation(nodes)) } else { Fate::Pass });
+        rings.fault(move |passing| {
+            if passing.is_data() {
+                Fate::Late(rotation(nodes))
+            } else {
+                Fate::Pass
+            }
+        });
         for sender in 1..=nodes {
             (0..100).for_each(|_| _ = rings.send(sender, 100, Guarantee::Agreed));
         }
         rings.run_until_delivered(ms(2000));
-        let asked: u64 = rings.monitor.visits.iter().skip(since).map(|visit| visit.requests).sum();
+        let asked: u64 = rings
+            .monitor
+            .visits
+            .iter()
+            .skip(since)
+            .map(|visit| visit.requests)
+            .sum();
         assert_eq!((asked, rings.monitor.counts.data_again), (0, 0), "{case:?}");
         rings.finish();
     }
@@ -176,7 +215,11 @@ fn frames_that_may_still_be_on_their_way_are_not_requested() {
             let mut rng = rings.rng().fork();
             rings.fault(move |passing| {
                 let late = rng.duration(Duration::ZERO..rotation(nodes) * 4);
-                if passing.is_data() { Fate::Late(late) } else { Fate::Pass }
+                if passing.is_data() {
+                    Fate::Late(late)
+                } else {
+                    Fate::Pass
+                }
             });
             let senders: Vec<u32> = (1..=nodes).collect();
             saturate(&mut rings, &senders, ms(20));
@@ -196,7 +239,10 @@ fn losses_of_every_kind_at_once_are_repaired() {
         let nodes = u64::from(case.nodes);
         rings.fault(move |passing| {
             if burst == 0 && rng.chance(2) {
-                (victim, burst) = (u32::try_from(rng.range(1..nodes + 1)).expect("few nodes"), rng.below(60));
+                (victim, burst) = (
+                    u32::try_from(rng.range(1..nodes + 1)).expect("few nodes"),
+                    rng.below(60),
+                );
             }
             if burst > 0 && passing.to == victim && passing.is_data() {
                 burst -= 1;

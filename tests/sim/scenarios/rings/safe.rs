@@ -21,8 +21,16 @@ fn safe_and_agreed_messages_mix_and_agreed_ones_wait_behind_safe_ones_only() {
         let mut rng = rings.rng().fork();
         for _ in 0..60 {
             for node in rings.running() {
-                let guarantee = if rng.chance(300) { Guarantee::Safe } else { Guarantee::Agreed };
-                rings.send(node, usize::try_from(rng.range(8..700)).expect("small"), guarantee);
+                let guarantee = if rng.chance(300) {
+                    Guarantee::Safe
+                } else {
+                    Guarantee::Agreed
+                };
+                rings.send(
+                    node,
+                    usize::try_from(rng.range(8..700)).expect("small"),
+                    guarantee,
+                );
             }
             let pause = rng.duration(Duration::ZERO..ms(4));
             rings.run_for(pause);
@@ -52,7 +60,9 @@ fn one_that_catches_up_does_not_vouch_for_another_that_still_lags() {
                 let (mut left_one, mut left_other) = (copies_one, copies_other);
                 let first = rings.monitor.visits.last().map_or(0, |visit| visit.seq);
                 rings.fault(move |passing| {
-                    let Frame::Regular(regular) = passing.frame else { return Fate::Pass };
+                    let Frame::Regular(regular) = passing.frame else {
+                        return Fate::Pass;
+                    };
                     let place = regular.head.seq.0 - first;
                     let left = match place {
                         9 if passing.to == one => &mut left_one,
@@ -106,7 +116,10 @@ fn safe_costs_at_most_one_and_a_half_rotations_more_than_agreed_on_a_loaded_ring
             let agreed = measure(&case, load, Guarantee::Agreed);
             let safe = measure(&case, load, Guarantee::Safe);
             let cost = (safe.wait - agreed.wait) / agreed.rotation;
-            println!("{case:?}, {load:?} load: {cost:.2} rotations of {:.3} ms", agreed.rotation * 1000.0);
+            println!(
+                "{case:?}, {load:?} load: {cost:.2} rotations of {:.3} ms",
+                agreed.rotation * 1000.0
+            );
             assert!(cost <= 1.5, "{case:?}, {load:?} load: {cost:.2} rotations");
         }
     }
@@ -116,10 +129,22 @@ fn safe_costs_at_most_one_and_a_half_rotations_more_than_agreed_on_a_loaded_ring
 fn safe_messages_are_not_slower_on_an_accelerated_ring() {
     for nodes in [2, 3, 5, 8] {
         let wait = |accelerated| {
-            measure(&Case { accelerated, ..Case::of(nodes) }, Load::More, Guarantee::Safe).wait * 1000.0
+            measure(
+                &Case {
+                    accelerated,
+                    ..Case::of(nodes)
+                },
+                Load::More,
+                Guarantee::Safe,
+            )
+            .wait
+                * 1000.0
         };
         let (plain, accelerated) = (wait(false), wait(true));
-        assert!(accelerated <= plain * 1.05, "{nodes} nodes: {accelerated:.3} ms instead of {plain:.3} ms");
+        assert!(
+            accelerated <= plain * 1.05,
+            "{nodes} nodes: {accelerated:.3} ms instead of {plain:.3} ms"
+        );
     }
 }
 
@@ -169,9 +194,17 @@ fn measure(case: &Case, load: Load, guarantee: Guarantee) -> Measured {
         // Each round starts at another point of the rotation.
         rings.run_for(ms(1) + Duration::from_micros(37));
     }
-    let visits: Vec<_> =
-        rings.monitor.visits.iter().skip(visits_from).filter(|visit| visit.node == 1).map(|v| v.at).collect();
-    let (Some(first), Some(last)) = (visits.first(), visits.last()) else { panic!("{case:?}: no visits") };
+    let visits: Vec<_> = rings
+        .monitor
+        .visits
+        .iter()
+        .skip(visits_from)
+        .filter(|visit| visit.node == 1)
+        .map(|v| v.at)
+        .collect();
+    let (Some(first), Some(last)) = (visits.first(), visits.last()) else {
+        panic!("{case:?}: no visits")
+    };
     let rotation = last.since(*first).as_secs_f64() / (visits.len() - 1) as f64;
     rings.run_until_delivered(ms(5_000));
 
@@ -179,11 +212,17 @@ fn measure(case: &Case, load: Load, guarantee: Guarantee) -> Measured {
     for id in sent {
         let handed_in = rings.monitor.sent_message(id).expect("it was sent").at;
         for node in rings.running() {
-            let delivered = rings.monitor.delivered_at(node, id).expect("everything is delivered");
+            let delivered = rings
+                .monitor
+                .delivered_at(node, id)
+                .expect("everything is delivered");
             waits.push(delivered.since(handed_in).as_secs_f64());
         }
     }
-    Measured { wait: waits.iter().sum::<f64>() / waits.len() as f64, rotation }
+    Measured {
+        wait: waits.iter().sum::<f64>() / waits.len() as f64,
+        rotation,
+    }
 }
 
 /// More than a node can send in a millisecond, in bytes.
@@ -214,15 +253,28 @@ fn a_safe_message_waits_for_the_one_member_that_lacks_it() {
             return;
         }
         let mut rings = Rings::formed(&case);
-        rings.fault(|passing| if passing.is_data() && passing.to == 2 { Fate::Lose } else { Fate::Pass });
+        rings.fault(|passing| {
+            if passing.is_data() && passing.to == 2 {
+                Fate::Lose
+            } else {
+                Fate::Pass
+            }
+        });
         let agreed = rings.send(1, 100, Guarantee::Agreed);
         rings.run_for(ms(100));
-        assert!(rings.monitor.delivered_at(1, agreed).is_some(), "{case:?}: agreed does not wait for node 2");
+        assert!(
+            rings.monitor.delivered_at(1, agreed).is_some(),
+            "{case:?}: agreed does not wait for node 2"
+        );
         let safe = rings.send(1, 100, Guarantee::Safe);
         let behind = rings.send(1, 100, Guarantee::Agreed);
         rings.run_for(ms(300));
         for node in rings.running() {
-            assert_eq!(rings.monitor.delivered_at(node, safe), None, "{case:?}: node 2 does not have it");
+            assert_eq!(
+                rings.monitor.delivered_at(node, safe),
+                None,
+                "{case:?}: node 2 does not have it"
+            );
             assert_eq!(
                 rings.monitor.delivered_at(node, behind),
                 None,
@@ -240,7 +292,10 @@ fn safe_delivery_holds_through_crashes_and_partitions() {
     for like in cases([2, 3, 5, 8]) {
         let nodes = like.nodes;
         for seed in sample(1..=12) {
-            let case = like.clone().loss([0, 10, 100][seed as usize % 3]).seed(seed);
+            let case = like
+                .clone()
+                .loss([0, 10, 100][seed as usize % 3])
+                .seed(seed);
             let mut rings = Rings::formed(&case);
             let mut rng = rings.rng().fork();
             for _ in 0..6 {
@@ -262,7 +317,9 @@ fn safe_delivery_holds_through_crashes_and_partitions() {
                     }
                     2 => {
                         let side: Vec<bool> = (0..=nodes).map(|_| rng.chance(500)).collect();
-                        for (one, other) in (1..=nodes).flat_map(|a| (1..=nodes).map(move |b| (a, b))) {
+                        for (one, other) in
+                            (1..=nodes).flat_map(|a| (1..=nodes).map(move |b| (a, b)))
+                        {
                             if side[one as usize] != side[other as usize] {
                                 rings.network().cut(one as usize, other as usize);
                             }

@@ -38,8 +38,9 @@ fn late_frames(case: &Case, late: fn(&Passing<'_>) -> bool) {
     rings.run_for(ms(2));
     rings.crash(case.nodes);
     let rest = survivors(case);
-    let formed =
-        rings.run_while(ms(10_000), |rings| rest.iter().any(|&node| rings.monitor.members(node) != rest));
+    let formed = rings.run_while(ms(10_000), |rings| {
+        rest.iter().any(|&node| rings.monitor.members(node) != rest)
+    });
     assert!(formed.is_some(), "{case:?}: the survivors form no ring");
     each_sends(&mut rings, 10, Guarantee::Safe);
     rings.run_until_delivered(ms(10_000));
@@ -61,12 +62,18 @@ fn late_data_of_an_older_ring_changes_nothing() {
 
 #[test]
 fn late_joins_from_before_the_installation_change_nothing() {
-    matrix_from(3, |case| late_frames(&case, |passing| matches!(passing.frame, Frame::Join(_))));
+    matrix_from(3, |case| {
+        late_frames(&case, |passing| matches!(passing.frame, Frame::Join(_)))
+    });
 }
 
 #[test]
 fn late_commit_tokens_change_nothing() {
-    matrix_from(3, |case| late_frames(&case, |passing| matches!(passing.frame, Frame::CommitToken(_))));
+    matrix_from(3, |case| {
+        late_frames(&case, |passing| {
+            matches!(passing.frame, Frame::CommitToken(_))
+        })
+    });
 }
 
 #[test]
@@ -88,10 +95,17 @@ fn commit_tokens_of_failed_attempts_come_again_and_again() {
                     return Fate::Pass;
                 }
                 // For four seconds, most commit tokens of this node are lost. The others are duplicated with delays.
-                if passing.from == lost_from && passing.now.since(start) < ms(4000) && rng.chance(900) {
+                if passing.from == lost_from
+                    && passing.now.since(start) < ms(4000)
+                    && rng.chance(900)
+                {
                     return Fate::Lose;
                 }
-                Fate::Repeat((0..rng.below(4)).map(|_| rng.duration(Duration::ZERO..ms(2000))).collect())
+                Fate::Repeat(
+                    (0..rng.below(4))
+                        .map(|_| rng.duration(Duration::ZERO..ms(2000)))
+                        .collect(),
+                )
             });
             each_sends(&mut rings, 10, Guarantee::Safe);
             rings.run_for(ms(2));
@@ -112,11 +126,16 @@ fn joins_lost_at_a_third_delay_a_common_start_but_do_not_prevent_it() {
             // A join must fit into one datagram, whichever members it names.
             assert!(passing.len <= 1472, "{} bytes", passing.len);
             let join = matches!(passing.frame, Frame::Join(_));
-            if join && rng.chance(300) { Fate::Lose } else { Fate::Pass }
+            if join && rng.chance(300) {
+                Fate::Lose
+            } else {
+                Fate::Pass
+            }
         });
         let all: Vec<u32> = (1..=30).collect();
-        let took =
-            rings.run_while(ms(20_000), |rings| all.iter().any(|&node| rings.monitor.members(node) != all));
+        let took = rings.run_while(ms(20_000), |rings| {
+            all.iter().any(|&node| rings.monitor.members(node) != all)
+        });
         assert!(took.is_some(), "{case:?}");
         rings.finish();
     }
@@ -133,7 +152,9 @@ fn the_only_holder_of_a_message_dies_while_the_ring_recovers() {
             let committed = Rc::new(Cell::new(false));
             let commits = Rc::clone(&committed);
             rings.fault(move |passing| match passing.frame {
-                Frame::Regular(regular) if regular.head.sender.get() == sender && passing.to != holder => {
+                Frame::Regular(regular)
+                    if regular.head.sender.get() == sender && passing.to != holder =>
+                {
                     Fate::Lose
                 }
                 Frame::CommitToken(_) if passing.from == holder => {
@@ -163,10 +184,17 @@ fn whatever_is_on_its_way_may_come_up_to_three_seconds_late_over_many_changes() 
     matrix_from(3, |case| {
         let mut rings = Rings::formed(&case);
         let mut rng = rings.rng().fork();
-        rings.fault(
-            move |_| if rng.chance(100) { Fate::Late(rng.duration(ms(1)..ms(3000))) } else { Fate::Pass },
-        );
-        let quality = Quality { duplicate: 50, ..rings.network().base() };
+        rings.fault(move |_| {
+            if rng.chance(100) {
+                Fate::Late(rng.duration(ms(1)..ms(3000)))
+            } else {
+                Fate::Pass
+            }
+        });
+        let quality = Quality {
+            duplicate: 50,
+            ..rings.network().base()
+        };
         rings.network().set_base(quality);
         for round in 0..4 {
             each_sends(&mut rings, 5, Guarantee::Agreed);

@@ -31,7 +31,11 @@ fn a_token_lost_on_one_hop_is_there_again_within_milliseconds() {
             each_sends(&mut rings, 20, Guarantee::Agreed);
             rings.run_until_delivered(ms(10_000));
             if case.loss == 0 {
-                assert!(stall(&rings, since) <= ms(10), "{case:?}: {:?}", stall(&rings, since));
+                assert!(
+                    stall(&rings, since) <= ms(10),
+                    "{case:?}: {:?}",
+                    stall(&rings, since)
+                );
             }
             if case.tolerates_loss() {
                 assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
@@ -45,12 +49,22 @@ fn a_token_lost_on_one_hop_is_there_again_within_milliseconds() {
 fn a_ring_where_every_token_is_lost_once_on_every_hop_goes_on_slowly() {
     matrix(|case| {
         let mut rings = Rings::formed(&case);
-        rings.fault(|passing| if passing.is_token() && !passing.again { Fate::Lose } else { Fate::Pass });
+        rings.fault(|passing| {
+            if passing.is_token() && !passing.again {
+                Fate::Lose
+            } else {
+                Fate::Pass
+            }
+        });
         each_sends(&mut rings, 10, Guarantee::Agreed);
         rings.run_for(ms(3000));
         if case.tolerates_loss() {
             assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
-            assert!(rings.monitor.all_delivered(), "{case:?}: {}", rings.monitor.not_delivered());
+            assert!(
+                rings.monitor.all_delivered(),
+                "{case:?}: {}",
+                rings.monitor.not_delivered()
+            );
         }
         rings.finish();
     });
@@ -69,7 +83,11 @@ fn repeat_tokens(rings: &mut Rings, nodes: u32, data_lost: u32) {
             return Fate::Pass;
         }
         let times = rng.range(1..6);
-        Fate::Repeat((0..times).map(|_| rng.duration(Duration::ZERO..late)).collect())
+        Fate::Repeat(
+            (0..times)
+                .map(|_| rng.duration(Duration::ZERO..late))
+                .collect(),
+        )
     });
 }
 
@@ -97,7 +115,10 @@ fn an_idle_ring_is_quiet_although_every_token_comes_many_times() {
         let before = rings.monitor.counts.tokens;
         rings.run_for(ms(1000));
         let rotations = (rings.monitor.counts.tokens - before) / u64::from(nodes);
-        assert!(rotations <= 10, "{case:?}: {rotations} rotations in an idle second");
+        assert!(
+            rotations <= 10,
+            "{case:?}: {rotations} rotations in an idle second"
+        );
         rings.finish();
     }
 }
@@ -131,7 +152,11 @@ fn a_token_that_comes_again_and_again_does_not_hide_that_the_ring_is_lost() {
             rings.run_for(ms(50));
         }
         let survivors: Vec<u32> = (1..=nodes).filter(|&node| node != dead).collect();
-        assert_eq!(rings.monitor.members(successor), survivors, "within the token and the consensus timeout");
+        assert_eq!(
+            rings.monitor.members(successor),
+            survivors,
+            "within the token and the consensus timeout"
+        );
         rings.finish();
     }
 }
@@ -145,7 +170,11 @@ fn nothing_is_freed_that_a_member_lacks_when_tokens_come_many_times() {
         rings.run_for(ms(2000));
         if case.tolerates_loss() {
             assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
-            assert!(rings.monitor.all_delivered(), "{case:?}: {}", rings.monitor.not_delivered());
+            assert!(
+                rings.monitor.all_delivered(),
+                "{case:?}: {}",
+                rings.monitor.not_delivered()
+            );
         }
         rings.finish();
     });
@@ -181,7 +210,10 @@ fn tokens_of_an_older_ring_are_dropped() {
             rings.inject(members[*from as usize - 1], *to, bytes);
         }
         rings.run_for(Duration::from_micros(500));
-        assert_eq!(rings.monitor.counts, before, "{case:?}: a node answers a token of another ring");
+        assert_eq!(
+            rings.monitor.counts, before,
+            "{case:?}: a node answers a token of another ring"
+        );
         assert_eq!(rings.monitor.rings_most(), 2, "{case:?}");
         rings.finish();
     }

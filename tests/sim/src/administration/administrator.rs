@@ -86,7 +86,10 @@ impl Administrator {
     pub(super) fn new(seed: Seed, plan: &Plan) -> Self {
         let options = Options {
             timing: plan.file.timing(),
-            quality: Quality { loss: plan.loss, ..Quality::default() },
+            quality: Quality {
+                loss: plan.loss,
+                ..Quality::default()
+            },
             disk: Duration::from_micros(100)..plan.disk_max,
             groups: Vec::new(),
             quorum: Some(votes::Options::default()),
@@ -95,13 +98,22 @@ impl Administrator {
         };
         let mut world = World::with_options(seed, ["n1", "n2", "n3", "n4", "n5", "n6"], options);
         let key = files::draw_key(world.rng(), None);
-        let files = |machine| Files::new(Some(plan.file).filter(|file| file.lists(machine)), key.clone());
+        let files = |machine| {
+            Files::new(
+                Some(plan.file).filter(|file| file.lists(machine)),
+                key.clone(),
+            )
+        };
         world.set_files((0..MACHINES).map(files));
         let mut this = Self {
             world,
             tally: Tally::default(),
             violations: Vec::new(),
-            made: vec![Made { file: plan.file, parent: None, is_by_hand: false }],
+            made: vec![Made {
+                file: plan.file,
+                parent: None,
+                is_by_hand: false,
+            }],
             issued: Vec::new(),
             forces: Vec::new(),
             lost: Vec::new(),
@@ -147,12 +159,17 @@ impl Administrator {
         self.world.tell(|| format!("{step:?}"));
         match step {
             Step::Run(on, command) => {
-                if next(on, |machine| self.is_ready(machine)).and_then(|on| self.run(on, command)).is_none() {
+                if next(on, |machine| self.is_ready(machine))
+                    .and_then(|on| self.run(on, command))
+                    .is_none()
+                {
                     self.tally.count("any command", "not possible");
                 }
             }
             Step::Edit(on, edit) => {
-                let result = self.edit(on, edit).map_or("not possible", |()| edit.then.name());
+                let result = self
+                    .edit(on, edit)
+                    .map_or("not possible", |()| edit.then.name());
                 self.tally.count("edit", result);
             }
             Step::TakeBack(then) => {
@@ -165,7 +182,11 @@ impl Administrator {
                 self.follow(then, &replaced);
                 self.tally.count(
                     "take an edit back",
-                    if replaced.is_empty() { "not possible" } else { then.name() },
+                    if replaced.is_empty() {
+                        "not possible"
+                    } else {
+                        then.name()
+                    },
                 );
             }
             Step::Force(on, by) => {
@@ -177,7 +198,11 @@ impl Administrator {
                 let has_files = |machine: usize| self.file(machine).is_some();
                 // Somebody must still have the files.
                 let may_lose = (0..MACHINES).filter(|machine| has_files(*machine)).count() > 1;
-                let is_last = |machine| self.made.iter().any(|made| made.file.listed().eq([machine]));
+                let is_last = |machine| {
+                    self.made
+                        .iter()
+                        .any(|made| made.file.listed().eq([machine]))
+                };
                 if let Some(machine) = next(machine, has_files)
                     .filter(|machine| may_lose && !is_last(*machine) && self.lost.len() < 2)
                 {
@@ -185,7 +210,8 @@ impl Administrator {
                 }
             }
             Step::Fault(machine, fault, lasts) => {
-                let machine = next(machine, |machine| self.running(machine).is_some()).unwrap_or(machine);
+                let machine =
+                    next(machine, |machine| self.running(machine).is_some()).unwrap_or(machine);
                 self.world.inflict(Duration::ZERO, machine, fault, lasts);
             }
             Step::Cut(cut) => self.world.aim(cut),
@@ -197,12 +223,18 @@ impl Administrator {
         match command {
             Command::Reload => self.issue("reload", on, admin::Command::Reload, None),
             Command::RotateKey => {
-                self.issue("key rotate", on, admin::Command::RotateKey { force: false }, None);
+                self.issue(
+                    "key rotate",
+                    on,
+                    admin::Command::RotateKey { force: false },
+                    None,
+                );
             }
             Command::Replace => {
                 let file = self.file(on)?;
-                let joiner =
-                    file.listed().find(|machine| self.is_blank(*machine) && self.may_join[*machine])?;
+                let joiner = file
+                    .listed()
+                    .find(|machine| self.is_blank(*machine) && self.may_join[*machine])?;
                 self.distribute("replace a machine", on, file, (Some(joiner), false))?;
             }
             Command::Change(change) => {
@@ -219,7 +251,10 @@ impl Administrator {
                     _ => "config set",
                 };
                 // The tool removes no member that the administrator has not named.
-                if members.iter().any(|member| !before.lists(*member) && Some(*member) != joiner) {
+                if members
+                    .iter()
+                    .any(|member| !before.lists(*member) && Some(*member) != joiner)
+                {
                     return None;
                 }
                 self.distribute(name, on, file, (joiner, false))?;
@@ -236,11 +271,23 @@ impl Administrator {
         file: ConfigFile,
         (joiner, force): (Option<usize>, bool),
     ) -> Option<()> {
-        self.running(on).filter(|running| running.version <= file.version)?;
+        self.running(on)
+            .filter(|running| running.version <= file.version)?;
         joiner.inspect(|joiner| self.may_join[*joiner] = true);
-        let file = self.make(ConfigFile { version: file.version + 1, ..file }, false);
+        let file = self.make(
+            ConfigFile {
+                version: file.version + 1,
+                ..file
+            },
+            false,
+        );
         let text = String::from_utf8(file.text().to_vec()).expect("the file is text");
-        self.issue(name, on, admin::Command::ReplaceConfig { text, force }, Some((file, joiner)));
+        self.issue(
+            name,
+            on,
+            admin::Command::ReplaceConfig { text, force },
+            Some((file, joiner)),
+        );
         Some(())
     }
 
@@ -251,14 +298,25 @@ impl Administrator {
         request: admin::Command,
         file: Option<(ConfigFile, Option<usize>)>,
     ) {
-        let (life, cuts) = (self.world.nodes()[on].life, self.world.machines.struck.len());
+        let (life, cuts) = (
+            self.world.nodes()[on].life,
+            self.world.machines.struck.len(),
+        );
         let members = self.members(on);
         let has_absent = |file: ConfigFile| file.listed().any(|node| !members.contains(&node));
-        let lacks_nodes = members.iter().all(|member| self.running(*member).is_some_and(has_absent));
-        let incomplete = self.world.history.rings.installed_last(on).filter(|_| lacks_nodes);
+        let lacks_nodes = members
+            .iter()
+            .all(|member| self.running(*member).is_some_and(has_absent));
+        let incomplete = self
+            .world
+            .history
+            .rings
+            .installed_last(on)
+            .filter(|_| lacks_nodes);
         let needs_quorum = matches!(
             request,
-            admin::Command::ReplaceConfig { force: false, .. } | admin::Command::RotateKey { force: false }
+            admin::Command::ReplaceConfig { force: false, .. }
+                | admin::Command::RotateKey { force: false }
         );
         let inquorate = self
             .world
@@ -267,7 +325,10 @@ impl Administrator {
             .installed_last(on)
             .filter(|_| needs_quorum && self.is_whole(on) && !self.is_quorate(on));
         let id = self.world.command(on, request);
-        let (file, joiner) = (file.map(|(file, _)| file), file.and_then(|(_, joiner)| joiner));
+        let (file, joiner) = (
+            file.map(|(file, _)| file),
+            file.and_then(|(_, joiner)| joiner),
+        );
         self.issued.push(Issued {
             name,
             id,
@@ -284,8 +345,18 @@ impl Administrator {
 
     fn read_replies(&mut self) {
         for index in 0..self.issued.len() {
-            let Issued { name, id, file, report: None, inquorate, on, life, joiner, cuts, .. } =
-                self.issued[index]
+            let Issued {
+                name,
+                id,
+                file,
+                report: None,
+                inquorate,
+                on,
+                life,
+                joiner,
+                cuts,
+                ..
+            } = self.issued[index]
             else {
                 continue;
             };
@@ -300,12 +371,16 @@ impl Administrator {
             let is_same_ring =
                 inquorate.is_some() && inquorate == self.world.history.rings.installed_last(on);
             if is_same_ring && !self.is_quorate(on) && report != Report::Refused {
-                self.fail("no change without quorum", format!("{name} was not refused{}", self.describe()));
+                self.fail(
+                    "no change without quorum",
+                    format!("{name} was not refused{}", self.describe()),
+                );
             }
             self.issued[index]
                 .incomplete
                 .take_if(|ring| Some(*ring) != self.world.history.rings.installed_last(on));
-            self.tally.count(name, &format!("{report:?}").to_lowercase());
+            self.tally
+                .count(name, &format!("{report:?}").to_lowercase());
             if self.world.machines.struck.len() > cuts {
                 self.tally.count(name, "of these cut");
             }
@@ -323,9 +398,17 @@ impl Administrator {
         if !self.is_blank(joiner) {
             self.wipe(joiner);
         }
-        let Files { key, stored_key, .. } = self.world.machines.all[on].files.clone();
+        let Files {
+            key, stored_key, ..
+        } = self.world.machines.all[on].files.clone();
         self.may_join[joiner] = false;
-        self.world.join(joiner, Files { stored_key, ..Files::new(Some(file), key) });
+        self.world.join(
+            joiner,
+            Files {
+                stored_key,
+                ..Files::new(Some(file), key)
+            },
+        );
     }
 
     pub(super) fn wipe(&mut self, machine: usize) {
@@ -342,26 +425,42 @@ impl Administrator {
         file.version += u8::from(edit.raises_version);
         // Machines without any record found a cluster of their own if they are a majority of their file.
         let is_new = |machine: &usize| {
-            self.world.nodes()[*machine].disk.voter_sets().next().is_none() && self.may_join[*machine]
+            self.world.nodes()[*machine]
+                .disk
+                .voter_sets()
+                .next()
+                .is_none()
+                && self.may_join[*machine]
         };
-        let new_votes: u32 =
-            file.listed().filter(is_new).filter_map(|machine| file.votes[machine]).map(u32::from).sum();
+        let new_votes: u32 = file
+            .listed()
+            .filter(is_new)
+            .filter_map(|machine| file.votes[machine])
+            .map(u32::from)
+            .sum();
         if 2 * new_votes >= file.total() {
             return None;
         }
         let file = self.make(file, true);
         let gets_it = |machine: &usize| *machine == on || edit.copies >> machine & 1 == 1;
-        let replaced =
-            file.listed().filter(gets_it).filter_map(|machine| Some((machine, self.file(machine)?)));
+        let replaced = file
+            .listed()
+            .filter(gets_it)
+            .filter_map(|machine| Some((machine, self.file(machine)?)));
         let replaced: Vec<_> = replaced.collect();
         for (machine, _) in &replaced {
             self.write(*machine, file);
             // A machine that is listed again needs the present key.
             self.owes_reload |= self.made.iter().any(|made| !made.file.lists(*machine));
         }
-        let is_first = !self.made.iter().any(|made| made.is_by_hand && made.file != file) && file.total() > 2;
-        if let Some(new) =
-            file.listed().find(|machine| !before.lists(*machine) && self.file(*machine).is_none())
+        let is_first = !self
+            .made
+            .iter()
+            .any(|made| made.is_by_hand && made.file != file)
+            && file.total() > 2;
+        if let Some(new) = file
+            .listed()
+            .find(|machine| !before.lists(*machine) && self.file(*machine).is_none())
             && is_first
         {
             self.world.machines.all[new].files.key = self.world.machines.all[on].files.key.clone();
@@ -380,7 +479,10 @@ impl Administrator {
     }
 
     fn follow(&mut self, then: Then, edited: &[(usize, ConfigFile)]) {
-        let running = edited.iter().map(|(machine, _)| *machine).filter(|machine| self.is_ready(*machine));
+        let running = edited
+            .iter()
+            .map(|(machine, _)| *machine)
+            .filter(|machine| self.is_ready(*machine));
         let running: Vec<usize> = running.collect();
         match (then, running.first()) {
             (Then::Reload, Some(on)) => drop(self.run(*on, Command::Reload)),
@@ -400,10 +502,15 @@ impl Administrator {
 
     /// Writes a configuration file by hand.
     pub(super) fn write(&mut self, machine: usize, file: ConfigFile) {
-        file.listed().for_each(|listed| self.may_join[listed] = true);
+        file.listed()
+            .for_each(|listed| self.may_join[listed] = true);
         let machine = &mut self.world.machines.all[machine];
         machine.files.config = Some(file);
-        if let Some(daemon) = machine.daemon.as_mut().filter(|daemon| daemon.jobs.is_empty()) {
+        if let Some(daemon) = machine
+            .daemon
+            .as_mut()
+            .filter(|daemon| daemon.jobs.is_empty())
+        {
             daemon.file_due = None;
         }
     }
@@ -421,8 +528,13 @@ impl Administrator {
         } else if self.is_quorate(on) && !self.has_lost_half(on) {
             "not needed"
         } else {
-            let was_fenced: Vec<bool> =
-                self.world.machines.all.iter().map(|machine| machine.is_fenced).collect();
+            let was_fenced: Vec<bool> = self
+                .world
+                .machines
+                .all
+                .iter()
+                .map(|machine| machine.is_fenced)
+                .collect();
             for machine in (0..MACHINES).filter(|machine| !members.contains(machine)) {
                 self.world.power_off(machine);
                 self.world.machines.all[machine].is_fenced = self.file(machine).is_some();
@@ -430,18 +542,30 @@ impl Administrator {
             self.forces.push(self.issued.len());
             // The members may not know that a node was removed.
             self.may_join = [true; MACHINES];
-            let is_full = |machine: &usize| self.world.nodes()[*machine].disk_free == Instant::NEVER;
+            let is_full =
+                |machine: &usize| self.world.nodes()[*machine].disk_free == Instant::NEVER;
             self.is_force_unstored |= members.iter().any(is_full);
             let without = |file: ConfigFile| {
-                changed(file, Change::Remove(file.listed().find(|machine| !members.contains(machine))?))
+                changed(
+                    file,
+                    Change::Remove(file.listed().find(|machine| !members.contains(machine))?),
+                )
             };
-            let file = self.file(on).and_then(without).filter(|_| by == ForceBy::Removal);
+            let file = self
+                .file(on)
+                .and_then(without)
+                .filter(|_| by == ForceBy::Removal);
             let is_removal = file
                 .and_then(|file| self.distribute("node remove --force", on, file, (None, true)))
                 .is_some();
             // The file of a join has no rank yet, so a forced change with the same version does not replace it.
             let has_no_rank = |machine: usize| {
-                self.file(machine).is_some() && self.world.nodes()[machine].disk.voter_sets().next().is_none()
+                self.file(machine).is_some()
+                    && self.world.nodes()[machine]
+                        .disk
+                        .voter_sets()
+                        .next()
+                        .is_none()
             };
             self.owes_reload |= is_removal && (0..MACHINES).any(has_no_rank);
             let report = |this: &Self| this.issued.last().and_then(|last| last.report);
@@ -475,9 +599,17 @@ impl Administrator {
 
     /// Whether a machine has votes in its file, and in every voter set that has a seat for it.
     fn has_votes(&self, machine: usize) -> bool {
-        let mut sets = self.world.nodes().iter().flat_map(|node| node.disk.voter_sets());
-        self.running(machine).is_some_and(|file| file.votes[machine] != Some(0))
-            && sets.all(|set| set.seat(files::nodeid(machine)).is_none_or(|seat| seat.votes > 0))
+        let mut sets = self
+            .world
+            .nodes()
+            .iter()
+            .flat_map(|node| node.disk.voter_sets());
+        self.running(machine)
+            .is_some_and(|file| file.votes[machine] != Some(0))
+            && sets.all(|set| {
+                set.seat(files::nodeid(machine))
+                    .is_none_or(|seat| seat.votes > 0)
+            })
     }
 
     /// Whether the members of this machine's ring all run, reach each other and agree on the ring.
@@ -492,7 +624,9 @@ impl Administrator {
             is_in_ring
                 && !node.leaving
                 && self.members(*machine) == members
-                && members.iter().all(|other| self.world.reach(*machine, *other))
+                && members
+                    .iter()
+                    .all(|other| self.world.reach(*machine, *other))
         };
         !members.is_empty() && members.iter().all(is_there)
     }
@@ -500,9 +634,16 @@ impl Administrator {
     /// Gives a changed file its serial.
     pub(super) fn make(&mut self, file: ConfigFile, is_by_hand: bool) -> ConfigFile {
         let parent = Some(file.serial);
-        let file = ConfigFile { serial: u8::try_from(self.made.len()).expect("few files"), ..file };
+        let file = ConfigFile {
+            serial: u8::try_from(self.made.len()).expect("few files"),
+            ..file
+        };
         self.world.tell(|| format!("makes {file} of #{parent:?}"));
-        self.made.push(Made { file, parent, is_by_hand });
+        self.made.push(Made {
+            file,
+            parent,
+            is_by_hand,
+        });
         file
     }
 
@@ -513,7 +654,10 @@ impl Administrator {
 
     /// The configuration that a machine's daemon uses.
     pub(super) fn running(&self, machine: usize) -> Option<ConfigFile> {
-        self.world.machines.all[machine].daemon.as_ref().map(|daemon| daemon.running.file)
+        self.world.machines.all[machine]
+            .daemon
+            .as_ref()
+            .map(|daemon| daemon.running.file)
     }
 
     /// Whether a machine has no configuration and no daemon.
@@ -530,13 +674,17 @@ impl Administrator {
     /// Whether the votes in a machine's ring are enough, whatever the state of its lease.
     pub(super) fn is_quorate(&self, machine: usize) -> bool {
         let executive = self.world.nodes()[machine].executive.as_ref();
-        executive.and_then(|executive| executive.verdict()).is_some_and(|verdict| verdict.is_quorate())
+        executive
+            .and_then(|executive| executive.verdict())
+            .is_some_and(|verdict| verdict.is_quorate())
     }
 
     /// The machines in the last ring that a machine has installed.
     pub(super) fn members(&self, machine: usize) -> Vec<usize> {
         let rings = &self.world.history.rings;
-        let members = rings.installed_last(machine).map_or(&[][..], |ring| rings.members(ring));
+        let members = rings
+            .installed_last(machine)
+            .map_or(&[][..], |ring| rings.members(ring));
         members.iter().map(|nodeid| *nodeid as usize - 1).collect()
     }
 }
@@ -556,11 +704,14 @@ fn changed(before: ConfigFile, change: Change) -> Option<ConfigFile> {
     let mut file = before;
     let listed = |first| from(first).find(|machine| before.lists(*machine));
     match change {
-        Change::Add(first) => file.votes[from(first).find(|machine| !before.lists(*machine))?] = Some(1),
+        Change::Add(first) => {
+            file.votes[from(first).find(|machine| !before.lists(*machine))?] = Some(1)
+        }
         Change::Remove(first) => file.votes[listed(first)?] = None,
         Change::Keep(bits) => {
-            file.votes =
-                std::array::from_fn(|machine| before.votes[machine].filter(|_| bits >> machine & 1 == 1));
+            file.votes = std::array::from_fn(|machine| {
+                before.votes[machine].filter(|_| bits >> machine & 1 == 1)
+            });
         }
         Change::Votes(first, votes) => file.votes[listed(first)?] = Some(votes),
         Change::Token(tenths) => file.token_tenths = tenths,

@@ -35,8 +35,15 @@ pub(super) struct QuorumWatch {
 impl Administrator {
     /// Records the first violation of each property.
     pub(super) fn fail(&mut self, property: &'static str, story: String) {
-        if self.violations.iter().all(|violation| violation.property != property) {
-            self.violations.push(Violation { property, story: format!("{} {story}", self.world.now()) });
+        if self
+            .violations
+            .iter()
+            .all(|violation| violation.property != property)
+        {
+            self.violations.push(Violation {
+                property,
+                story: format!("{} {story}", self.world.now()),
+            });
         }
     }
 
@@ -48,13 +55,20 @@ impl Administrator {
             } else if let Some(ring) = self.watch.rings[machine]
                 && !self.is_quorate(machine)
                 && self.is_ready(machine)
-                && self.world.nodes()[machine].executive.as_ref().is_some_and(|node| node.is_synchronised())
+                && self.world.nodes()[machine]
+                    .executive
+                    .as_ref()
+                    .is_some_and(|node| node.is_synchronised())
                 && self.world.history.rings.installed_last(machine) == Some(ring)
             {
                 self.watch.rings[machine] = None;
                 self.fail(
                     KEEPS_QUORUM,
-                    format!("n{} has lost quorum in ring {ring}{}", machine + 1, self.describe()),
+                    format!(
+                        "n{} has lost quorum in ring {ring}{}",
+                        machine + 1,
+                        self.describe()
+                    ),
                 );
             }
         }
@@ -64,7 +78,10 @@ impl Administrator {
             self.watch.last = Instant::ZERO;
             self.fail(
                 KEEPS_QUORUM,
-                format!("the cluster has lost quorum without a fault{}", self.describe()),
+                format!(
+                    "the cluster has lost quorum without a fault{}",
+                    self.describe()
+                ),
             );
         }
     }
@@ -72,13 +89,22 @@ impl Administrator {
     /// A file that was edited on one machine reaches no other, unless that one has had quorum alone.
     pub(super) fn watch_edits(&mut self) {
         for (on, file) in self.lone_edits.clone() {
-            let is_like = |made: &&Made| ConfigFile { serial: file.serial, ..made.file } == file;
+            let is_like = |made: &&Made| {
+                ConfigFile {
+                    serial: file.serial,
+                    ..made.file
+                } == file
+            };
             // Nodes with the same version and settings agree on it, too.
-            if self.is_quorate(on) && self.members(on) == [on] || self.made.iter().filter(is_like).count() > 1
+            if self.is_quorate(on) && self.members(on) == [on]
+                || self.made.iter().filter(is_like).count() > 1
             {
                 self.lone_edits.retain(|(_, other)| *other != file);
             } else if (0..MACHINES).any(|other| other != on && self.file(other) == Some(file)) {
-                self.fail("one node's edit stays there", format!("{file} has spread{}", self.describe()));
+                self.fail(
+                    "one node's edit stays there",
+                    format!("{file} has spread{}", self.describe()),
+                );
             }
         }
     }
@@ -96,46 +122,89 @@ impl Administrator {
         let (ring, machines) = (self.world.quorate_in(leader), &self.world.machines.all);
         let key = &machines[leader].daemon.as_ref()?.running.key;
         let has_all_votes = |machine: usize| {
-            let verdict = self.world.nodes()[machine].executive.as_ref().and_then(|node| node.verdict());
-            verdict.is_some_and(|verdict| (verdict.total, verdict.expected) == (file.total(), file.total()))
+            let verdict = self.world.nodes()[machine]
+                .executive
+                .as_ref()
+                .and_then(|node| node.verdict());
+            verdict.is_some_and(|verdict| {
+                (verdict.total, verdict.expected) == (file.total(), file.total())
+            })
         };
-        lacks("one ring", "is not in the ring with quorum", &|machine| self.world.quorate_in(machine) == ring)
-            .or_else(|| {
-                lacks("one ring", "has other members than the listed nodes", &|machine| {
-                    self.members(machine).into_iter().eq(file.listed())
-                })
+        lacks("one ring", "is not in the ring with quorum", &|machine| {
+            self.world.quorate_in(machine) == ring
+        })
+        .or_else(|| {
+            lacks(
+                "one ring",
+                "has other members than the listed nodes",
+                &|machine| self.members(machine).into_iter().eq(file.listed()),
+            )
+        })
+        .or_else(|| {
+            lacks("one file", "has or uses another file", &|machine| {
+                [self.file(machine), self.running(machine)] == [Some(file); 2]
             })
-            .or_else(|| {
-                lacks("one file", "has or uses another file", &|machine| {
-                    [self.file(machine), self.running(machine)] == [Some(file); 2]
-                })
+        })
+        .or_else(|| {
+            lacks("one key", "has or uses another key", &|machine| {
+                let machine = &machines[machine];
+                machine.files.key.0 == key.0
+                    && machine
+                        .daemon
+                        .as_ref()
+                        .is_some_and(|own| own.running.key.0 == key.0)
             })
-            .or_else(|| {
-                lacks("one key", "has or uses another key", &|machine| {
-                    let machine = &machines[machine];
-                    machine.files.key.0 == key.0
-                        && machine.daemon.as_ref().is_some_and(|own| own.running.key.0 == key.0)
-                })
-            })
-            .or_else(|| lacks("all votes", "counts other votes than the file has", &has_all_votes))
-            .or_else(|| {
-                let waiting = self.issued.iter().find(|issued| issued.report.is_none())?;
-                Some(("every command ends", format!("{} has no answer", waiting.name)))
-            })
+        })
+        .or_else(|| {
+            lacks(
+                "all votes",
+                "counts other votes than the file has",
+                &has_all_votes,
+            )
+        })
+        .or_else(|| {
+            let waiting = self.issued.iter().find(|issued| issued.report.is_none())?;
+            Some((
+                "every command ends",
+                format!("{} has no answer", waiting.name),
+            ))
+        })
     }
 
     /// Compares what the commands have reported with the cluster at rest.
     pub(super) fn check_reports(&mut self) {
-        let Some((leader, last)) = self.leader() else { return };
+        let Some((leader, last)) = self.leader() else {
+            return;
+        };
         let machines = &self.world.machines;
         let last_key = &machines.all[leader].files.key;
-        let earlier =
-            |key: &Fingerprint| machines.drawn.values().find(|(_, new)| new == key).map(|(old, _)| *old);
-        let keys: Vec<_> = std::iter::successors(Some(files::fingerprint(last_key)), earlier).collect();
+        let earlier = |key: &Fingerprint| {
+            machines
+                .drawn
+                .values()
+                .find(|(_, new)| new == key)
+                .map(|(old, _)| *old)
+        };
+        let keys: Vec<_> =
+            std::iter::successors(Some(files::fingerprint(last_key)), earlier).collect();
         let mut wrong = Vec::new();
-        for (number, Issued { name, id, file, report, incomplete, .. }) in self.issued.iter().enumerate() {
+        for (
+            number,
+            Issued {
+                name,
+                id,
+                file,
+                report,
+                incomplete,
+                ..
+            },
+        ) in self.issued.iter().enumerate()
+        {
             let key = machines.drawn.get(id).map(|(_, new)| new);
-            let what = file.map(|file| file.to_string()).or(key.map(ToString::to_string)).unwrap_or_default();
+            let what = file
+                .map(|file| file.to_string())
+                .or(key.map(ToString::to_string))
+                .unwrap_or_default();
             let was_used = file.is_some_and(|file| machines.files_used.contains(&file.serial))
                 || key.is_some_and(|key| machines.keys_used.contains(key));
             let is_lost = file.is_some_and(|file| self.is_lost(file.serial, last.serial))
@@ -147,9 +216,13 @@ impl Administrator {
                     wrong.push((REFUSAL, format!("{name}: {what} was used")));
                 }
                 Some(Report::Refused)
-                    if incomplete.is_some() && key.is_some_and(|key| machines.keys_stored.contains(key)) =>
+                    if incomplete.is_some()
+                        && key.is_some_and(|key| machines.keys_stored.contains(key)) =>
                 {
-                    wrong.push((REFUSAL, format!("{name}: {what} was stored while nodes were absent")));
+                    wrong.push((
+                        REFUSAL,
+                        format!("{name}: {what} was stored while nodes were absent"),
+                    ));
                 }
                 Some(Report::Applied) if is_lost && !is_forced => {
                     wrong.push(("success stays", format!("{name}: {what} is lost")));
@@ -172,8 +245,13 @@ impl Administrator {
     /// The state of all machines, for a report.
     pub(super) fn describe(&self) -> String {
         let mut text = String::new();
-        for (index, machine) in
-            self.world.machines.all.iter().enumerate().filter(|(index, _)| !self.is_blank(*index))
+        for (index, machine) in self
+            .world
+            .machines
+            .all
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| !self.is_blank(*index))
         {
             let node = &self.world.nodes()[index];
             let _ = write!(text, "\n  n{}: ", index + 1);
@@ -181,14 +259,25 @@ impl Administrator {
                 (Some(daemon), Some(executive)) => write!(
                     text,
                     "in {:?}, {:?}, uses {} and {}",
-                    self.members(index).into_iter().map(files::nodeid).collect::<Vec<_>>(),
-                    executive.verdict().map(|verdict| (verdict.reason, verdict.total, verdict.expected)),
+                    self.members(index)
+                        .into_iter()
+                        .map(files::nodeid)
+                        .collect::<Vec<_>>(),
+                    executive.verdict().map(|verdict| (
+                        verdict.reason,
+                        verdict.total,
+                        verdict.expected
+                    )),
                     daemon.running.file,
                     files::fingerprint(&daemon.running.key),
                 ),
                 _ => write!(text, "{}", if machine.is_fenced { "fenced" } else { "off" }),
             };
-            let stored = machine.files.stored_key.as_deref().and_then(Fingerprint::of_wrapped);
+            let stored = machine
+                .files
+                .stored_key
+                .as_deref()
+                .and_then(Fingerprint::of_wrapped);
             let _ = write!(
                 text,
                 "; has #{:?} and {}, stored key {:?}; disk {:x?}: {}",
@@ -196,7 +285,11 @@ impl Administrator {
                 files::fingerprint(&machine.files.key),
                 stored.map(|key| key.to_string()),
                 node.disk.id().map(|disk| disk.0),
-                node.disk.voter_sets().map(ToString::to_string).collect::<Vec<_>>().join(" | "),
+                node.disk
+                    .voter_sets()
+                    .map(ToString::to_string)
+                    .collect::<Vec<_>>()
+                    .join(" | "),
             );
         }
         text

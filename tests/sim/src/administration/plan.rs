@@ -114,7 +114,10 @@ pub enum Then {
 impl Plan {
     /// A cluster of so many nodes with one vote each, and these steps, each with its time in milliseconds.
     pub fn of(nodes: usize, steps: &[(u64, Step)]) -> Self {
-        let steps: Vec<_> = steps.iter().map(|(at, step)| (Duration::from_millis(*at), *step)).collect();
+        let steps: Vec<_> = steps
+            .iter()
+            .map(|(at, step)| (Duration::from_millis(*at), *step))
+            .collect();
         Self {
             file: ConfigFile {
                 serial: 0,
@@ -144,7 +147,12 @@ impl Plan {
         // Each run has only some kinds of steps, so that these meet more often (Groce et al. 2012, "Swarm Testing").
         let kinds = some(&mut rng, &KINDS);
         let faults = some(&mut rng, &FAULTS);
-        let mut draw = Draw { rng, faults, at: Duration::ZERO, steps: Vec::new() };
+        let mut draw = Draw {
+            rng,
+            faults,
+            at: Duration::ZERO,
+            steps: Vec::new(),
+        };
         for _ in 0..draw.rng.range(3..9) {
             draw.wait();
             if draw.rng.chance(350) {
@@ -162,13 +170,21 @@ impl Plan {
             draw.action(kind);
         }
         draw.wait();
-        Self { steps: draw.steps, end: draw.at, ..plan }
+        Self {
+            steps: draw.steps,
+            end: draw.at,
+            ..plan
+        }
     }
 
     /// Only the steps that a reduced case keeps.
     pub fn reduced(mut self, case: &Case) -> Self {
         if let Some(kept) = &case.keep {
-            self.steps = kept.0.iter().filter_map(|number| self.steps.get(*number).copied()).collect();
+            self.steps = kept
+                .0
+                .iter()
+                .filter_map(|number| self.steps.get(*number).copied())
+                .collect();
         }
         if case.smooth {
             self.loss = 0;
@@ -222,15 +238,28 @@ impl Draw {
                 let (sides, lasts) = (self.bits(), self.lasts());
                 self.push(Step::Fault(on, Fault::Partition(sides), lasts));
                 self.at += Duration::from_millis(1);
-                Step::Force(on, *self.rng.pick(&[ForceBy::Command, ForceBy::Command, ForceBy::Removal]))
+                Step::Force(
+                    on,
+                    *self
+                        .rng
+                        .pick(&[ForceBy::Command, ForceBy::Command, ForceBy::Removal]),
+                )
             }
             Kind::Edit => {
-                let changes =
-                    [Change::Add(other), Change::Remove(other), Change::Keep(self.bits()), self.setting()];
+                let changes = [
+                    Change::Add(other),
+                    Change::Remove(other),
+                    Change::Keep(self.bits()),
+                    self.setting(),
+                ];
                 let edit = HandEdit {
                     change: *self.rng.pick(&changes),
                     raises_version: self.rng.chance(500),
-                    copies: if self.rng.chance(600) { u8::MAX } else { self.bits() },
+                    copies: if self.rng.chance(600) {
+                        u8::MAX
+                    } else {
+                        self.bits()
+                    },
                     then: self.then(),
                 };
                 if !self.rng.chance(300) {
@@ -271,11 +300,19 @@ impl Draw {
         let cut = Cut {
             stage: *self.rng.pick(&STAGES),
             skips: *self.rng.pick(&[0, 0, 0, 1, 1, 2, 3]),
-            after: Duration::from_micros(if self.rng.chance(500) { 0 } else { self.rng.below(5000) }),
+            after: Duration::from_micros(if self.rng.chance(500) {
+                0
+            } else {
+                self.rng.below(5000)
+            }),
             fault: self.fault(),
             lasts: self.lasts(),
         };
-        let skips = if matches!(cut.stage, Stage::Request | Stage::Fetch) { 0 } else { cut.skips };
+        let skips = if matches!(cut.stage, Stage::Request | Stage::Fetch) {
+            0
+        } else {
+            cut.skips
+        };
         self.push(Step::Cut(Cut { skips, ..cut }));
     }
 
@@ -287,7 +324,13 @@ impl Draw {
     }
 
     fn then(&mut self) -> Then {
-        *self.rng.pick(&[Then::Nothing, Then::Reload, Then::Reload, Then::Restart, Then::Restart])
+        *self.rng.pick(&[
+            Then::Nothing,
+            Then::Reload,
+            Then::Reload,
+            Then::Restart,
+            Then::Restart,
+        ])
     }
 
     fn machine(&mut self) -> usize {
@@ -318,7 +361,12 @@ impl Draw {
 /// About half of the items, and at least one.
 fn some<T: Copy>(rng: &mut Rng, items: &[T]) -> Vec<T> {
     let first = *rng.pick(items);
-    items.iter().copied().filter(|_| rng.chance(400)).chain([first]).collect()
+    items
+        .iter()
+        .copied()
+        .filter(|_| rng.chance(400))
+        .chain([first])
+        .collect()
 }
 
 const KINDS: [Kind; 9] = [

@@ -27,7 +27,11 @@ impl Administrator {
         self.world.fix_disks();
         self.world.end_faults();
         self.world.machines.last_fault = self.world.now();
-        self.world.machines.all.iter_mut().for_each(|machine| machine.files.is_full = false);
+        self.world
+            .machines
+            .all
+            .iter_mut()
+            .for_each(|machine| machine.files.is_full = false);
         let end = self.world.now() + RECOVERY_MAX;
         loop {
             (0..MACHINES).for_each(|machine| self.world.boot(machine));
@@ -35,7 +39,9 @@ impl Administrator {
                 break;
             }
             if self.world.now() >= end {
-                let (property, why) = self.unrest().unwrap_or(("one ring", "it does not stay".to_owned()));
+                let (property, why) = self
+                    .unrest()
+                    .unwrap_or(("one ring", "it does not stay".to_owned()));
                 return self.fail(property, format!("{why}{}", self.describe()));
             }
             self.finish_work();
@@ -46,10 +52,16 @@ impl Administrator {
 
     /// The cluster takes another change, and comes back from a power cut.
     fn check_next_change(&mut self) {
-        let Some((on, file)) = self.leader() else { return };
+        let Some((on, file)) = self.leader() else {
+            return;
+        };
         self.run(on, Command::Change(Change::Token(file.token_tenths + 1)));
         self.require_rest("after one more change");
-        if self.issued.last().is_none_or(|last| last.report != Some(Report::Applied)) {
+        if self
+            .issued
+            .last()
+            .is_none_or(|last| last.report != Some(Report::Applied))
+        {
             return self.fail("the next change works", self.describe());
         }
         (0..MACHINES).for_each(|machine| self.world.power_off(machine));
@@ -92,16 +104,28 @@ impl Administrator {
         let Some((on, file)) = leader.or(newest) else {
             // All nodes that were forced are lost, and so is what they have decided.
             self.forces.push(self.issued.len());
-            return self.world.machines.all.iter_mut().for_each(|machine| machine.is_fenced = false);
+            return self
+                .world
+                .machines
+                .all
+                .iter_mut()
+                .for_each(|machine| machine.is_fenced = false);
         };
-        let is_back = |machine: usize| self.running(machine).is_none() || self.members(on).contains(&machine);
-        let returning = fenced.clone().find(|machine| file.lists(*machine) && file.listed().all(is_back));
+        let is_back =
+            |machine: usize| self.running(machine).is_none() || self.members(on).contains(&machine);
+        let returning = fenced
+            .clone()
+            .find(|machine| file.lists(*machine) && file.listed().all(is_back));
         let is_stranger = |machine: &usize| {
             let members = self.members(on);
             let lacks_all = |own: ConfigFile| members.iter().all(|member| !own.lists(*member));
             !members.contains(machine) && self.running(*machine).is_some_and(lacks_all)
         };
-        let needs_force = if leader.is_some() { self.has_lost_half(on) } else { self.lacks_disks(file) };
+        let needs_force = if leader.is_some() {
+            self.has_lost_half(on)
+        } else {
+            self.lacks_disks(file)
+        };
         let result = if self.has_unfinished_edit(on, file) && (leader.is_some() || !needs_force) {
             self.finish_edit(on, file);
             "an edit"
@@ -130,13 +154,19 @@ impl Administrator {
 
     /// Whether a listed node has or uses a file that was written by hand, while not all have and use it.
     fn has_unfinished_edit(&self, on: usize, file: ConfigFile) -> bool {
-        let mut concerned: Vec<usize> =
-            file.listed().chain(self.members(on)).chain(self.voters(on)).collect();
+        let mut concerned: Vec<usize> = file
+            .listed()
+            .chain(self.members(on))
+            .chain(self.voters(on))
+            .collect();
         concerned.retain(|machine| !self.world.machines.all[*machine].is_fenced);
-        let files =
-            concerned.iter().flat_map(|machine| [self.file(*machine), self.running(*machine)]).flatten();
+        let files = concerned
+            .iter()
+            .flat_map(|machine| [self.file(*machine), self.running(*machine)])
+            .flatten();
         let is_by_hand = |file: ConfigFile| self.made[usize::from(file.serial)].is_by_hand;
-        self.owes_reload || files.clone().any(is_by_hand) && files.clone().any(|other| other != file)
+        self.owes_reload
+            || files.clone().any(is_by_hand) && files.clone().any(|other| other != file)
     }
 
     /// Copies one file to all nodes, reloads it, and stops the daemons that it lacks. If the edit lacks nodes that are still
@@ -146,7 +176,13 @@ impl Administrator {
         for machine in self.voters(on) {
             file.votes[machine].get_or_insert(1);
         }
-        file.version = self.made.iter().map(|made| made.file.version).max().unwrap_or_default() + 1;
+        file.version = self
+            .made
+            .iter()
+            .map(|made| made.file.version)
+            .max()
+            .unwrap_or_default()
+            + 1;
         let file = self.make(file, true);
         let key = self.world.machines.all[on].files.key.clone();
         for machine in file.listed() {
@@ -165,7 +201,11 @@ impl Administrator {
                 self.wait(Duration::from_millis(500));
             }
         }
-        for machine in self.members(on).into_iter().filter(|machine| !file.lists(*machine)) {
+        for machine in self
+            .members(on)
+            .into_iter()
+            .filter(|machine| !file.lists(*machine))
+        {
             self.stop_for_good(machine);
         }
     }
@@ -180,9 +220,13 @@ impl Administrator {
     fn obstructing(&self, on: usize) -> Option<usize> {
         let members = self.members(on);
         let is_used_outside = |file: &ConfigFile| {
-            file.listed().any(|machine| !members.contains(&machine) && self.running(machine) == Some(*file))
+            file.listed()
+                .any(|machine| !members.contains(&machine) && self.running(machine) == Some(*file))
         };
-        let mut files = members.iter().filter_map(|member| self.file(*member)).filter(is_used_outside);
+        let mut files = members
+            .iter()
+            .filter_map(|member| self.file(*member))
+            .filter(is_used_outside);
         files.find_map(|file| members.iter().copied().find(|member| !file.lists(*member)))
     }
 
@@ -191,7 +235,11 @@ impl Administrator {
     fn lacks_disks(&self, file: ConfigFile) -> bool {
         let is_fenced = |machine: &usize| self.world.machines.all[*machine].is_fenced;
         let is_removed = |machine: &usize| {
-            !file.lists(*machine) && self.members(*machine).iter().all(|member| !file.lists(*member))
+            !file.lists(*machine)
+                && self
+                    .members(*machine)
+                    .iter()
+                    .all(|member| !file.lists(*member))
         };
         let gone: Vec<usize> = (0..MACHINES)
             .filter(|machine| is_fenced(machine) || is_removed(machine))
@@ -205,19 +253,28 @@ impl Administrator {
     /// Whether a member's file removes another member, and lost disks had half of the votes that would remain.
     pub(super) fn has_lost_half(&self, on: usize) -> bool {
         let members = self.members(on);
-        members.iter().filter_map(|member| self.file(*member)).any(|file| {
-            let lost =
-                file.listed().filter(|machine| self.lost.contains(machine) && !members.contains(machine));
-            let votes: u32 = lost.filter_map(|machine| file.votes[machine]).map(u32::from).sum();
-            2 * votes >= file.total() && members.iter().any(|member| !file.lists(*member))
-        })
+        members
+            .iter()
+            .filter_map(|member| self.file(*member))
+            .any(|file| {
+                let lost = file
+                    .listed()
+                    .filter(|machine| self.lost.contains(machine) && !members.contains(machine));
+                let votes: u32 = lost
+                    .filter_map(|machine| file.votes[machine])
+                    .map(u32::from)
+                    .sum();
+                2 * votes >= file.total() && members.iter().any(|member| !file.lists(*member))
+            })
     }
 
     /// Whether two machines cannot agree on a key, because force has revived a node that was removed before a rotation.
     fn has_unknown_key(&self, machine: usize, on: usize) -> bool {
         let [one, other] = [machine, on].map(|machine| &self.world.machines.all[machine].files);
         let knows = |files: &Files, other: &Files| {
-            files.open_stored_key(&files.key).is_some_and(|key| key.0 == other.key.0)
+            files
+                .open_stored_key(&files.key)
+                .is_some_and(|key| key.0 == other.key.0)
         };
         one.key.0 != other.key.0 && !knows(one, other) && !knows(other, one)
     }
@@ -225,7 +282,10 @@ impl Administrator {
     /// Whether these machines have half of the votes of a voter set on a machine's disk.
     fn has_half(&self, disk: usize, machines: &[usize]) -> bool {
         self.world.nodes()[disk].disk.voter_sets().any(|set| {
-            let voters = set.seats().iter().filter(|voter| machines.contains(&(voter.node as usize - 1)));
+            let voters = set
+                .seats()
+                .iter()
+                .filter(|voter| machines.contains(&(voter.node as usize - 1)));
             2 * voters.map(|voter| voter.votes).sum::<u32>() >= set.expected()
         })
     }
@@ -233,12 +293,18 @@ impl Administrator {
     /// The machines in the voter sets on a machine's disk.
     fn voters(&self, machine: usize) -> Vec<usize> {
         let sets = self.world.nodes()[machine].disk.voter_sets();
-        sets.flat_map(|set| set.seats()).map(|voter| voter.node as usize - 1).collect()
+        sets.flat_map(|set| set.seats())
+            .map(|voter| voter.node as usize - 1)
+            .collect()
     }
 
     /// The number of the latest voter set on a machine's disk.
     fn number(&self, machine: usize) -> Option<Version> {
-        self.world.nodes()[machine].disk.voter_sets().map(|set| set.version).max()
+        self.world.nodes()[machine]
+            .disk
+            .voter_sets()
+            .map(|set| set.version)
+            .max()
     }
 }
 

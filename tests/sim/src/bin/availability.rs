@@ -51,11 +51,18 @@ fn main() -> ExitCode {
         Some(events) => goings(&arguments, events),
         None => degradations(&arguments),
     };
-    if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if good {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 fn seed(value: u64) -> Seed {
-    Seed { value, repeat: format!("with --from {value} --seeds 1") }
+    Seed {
+        value,
+        repeat: format!("with --from {value} --seeds 1"),
+    }
 }
 
 /// Returns whether all figures reach the required availability.
@@ -76,11 +83,22 @@ fn degradations(arguments: &Arguments) -> bool {
     );
     let duration = Duration::from_secs_f64(arguments.minutes * 60.0);
     let mut trials = Vec::new();
-    for (name, degradation) in DEGRADATIONS.iter().filter(|(name, _)| name.contains(&arguments.only)) {
+    for (name, degradation) in DEGRADATIONS
+        .iter()
+        .filter(|(name, _)| name.contains(&arguments.only))
+    {
         for &nodes in &arguments.nodes {
             let places = places(nodes, degradation, arguments.place).into_iter();
             trials.extend(places.map(|degraded| {
-                (*name, Trial { nodes, degradation: degradation.clone(), degraded, duration })
+                (
+                    *name,
+                    Trial {
+                        nodes,
+                        degradation: degradation.clone(),
+                        degraded,
+                        duration,
+                    },
+                )
             }));
         }
     }
@@ -138,7 +156,13 @@ fn places(nodes: usize, degradation: &Degradation, only: Option<usize>) -> Vec<u
 }
 
 fn row(name: &str, nodes: usize, place: usize, figures: &Figures) -> bool {
-    let Figures { asked, heard, rings, broken, .. } = figures;
+    let Figures {
+        asked,
+        heard,
+        rings,
+        broken,
+        ..
+    } = figures;
     let wait = |share| figures.wait(share).as_secs_f64() * 1e3;
     println!(
         "{name:32} {nodes:>5} {:>5} | {:>8.2} {:>9} | {:>8.2} {:>9} | {rings:>5} {:>8.2} {:>8.1} {:>8.0}",
@@ -152,9 +176,9 @@ fn row(name: &str, nodes: usize, place: usize, figures: &Figures) -> bool {
         wait(1.0),
     );
     broken.iter().for_each(|story| println!("  {story}"));
-    let reached = [asked, heard]
-        .iter()
-        .all(|share| share.percent() >= PERCENT_MIN && share.gap_max <= Duration::from_millis(GAP_MS_MAX));
+    let reached = [asked, heard].iter().all(|share| {
+        share.percent() >= PERCENT_MIN && share.gap_max <= Duration::from_millis(GAP_MS_MAX)
+    });
     reached && broken.is_empty()
 }
 
@@ -176,9 +200,20 @@ fn goings(arguments: &Arguments, events: usize) -> bool {
             let events = events.div_ceil(GOINGS.len());
             for (number, first) in (0..events).step_by(EVENTS_PER_CLUSTER).enumerate() {
                 let value = arguments.from + number as u64;
-                denials += deny(seed(value), nodes, going, EVENTS_PER_CLUSTER.min(events - first));
+                denials += deny(
+                    seed(value),
+                    nodes,
+                    going,
+                    EVENTS_PER_CLUSTER.min(events - first),
+                );
             }
-            let Denials { events, asked, asked_max, heard, not_noticed } = denials;
+            let Denials {
+                events,
+                asked,
+                asked_max,
+                heard,
+                not_noticed,
+            } = denials;
             println!(
                 "{name:10} {nodes:>5} {events:>6} | {asked:>6} {:>9} | {heard:>6} | {not_noticed:>12}",
                 asked_max.as_millis()

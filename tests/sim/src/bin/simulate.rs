@@ -83,12 +83,20 @@ impl Arguments {
     #[cfg(feature = "mutants")]
     fn breaking<T>(&self, run: impl FnOnce() -> T) -> T {
         use protocol::mutant::{self, Mutant};
-        let named = |name: &String| Mutant::ALL.iter().copied().find(|mutant| format!("{mutant:?}") == *name);
+        let named = |name: &String| {
+            Mutant::ALL
+                .iter()
+                .copied()
+                .find(|mutant| format!("{mutant:?}") == *name)
+        };
         mutant::with(self.mutant.as_ref().and_then(named), run)
     }
 
     #[cfg(not(feature = "mutants"))]
-    #[expect(clippy::unused_self, reason = "with the feature it says which rule is broken")]
+    #[expect(
+        clippy::unused_self,
+        reason = "with the feature it says which rule is broken"
+    )]
     fn breaking<T>(&self, run: impl FnOnce() -> T) -> T {
         run()
     }
@@ -99,16 +107,32 @@ fn one(arguments: &Arguments, seed: u64) -> ExitCode {
     if arguments.list {
         let (cluster, actions) = plan(seed, &arguments.case);
         println!("{cluster}");
-        let kept = |number| arguments.case.keep.as_ref().is_none_or(|kept| kept.0.contains(&number));
-        for (number, timed) in actions.iter().enumerate().filter(|(number, _)| kept(*number)) {
+        let kept = |number| {
+            arguments
+                .case
+                .keep
+                .as_ref()
+                .is_none_or(|kept| kept.0.contains(&number))
+        };
+        for (number, timed) in actions
+            .iter()
+            .enumerate()
+            .filter(|(number, _)| kept(*number))
+        {
             println!("{number:4} {timed}");
         }
     }
     let first = run(arguments, seed, &arguments.case);
-    println!("seed {seed}: {:?}, trace {:016x}", first.counts, first.digest);
+    println!(
+        "seed {seed}: {:?}, trace {:016x}",
+        first.counts, first.digest
+    );
     let second = run(arguments, seed, &arguments.case).digest;
     if second != first.digest {
-        println!("seed {seed} gave {:016x} first and then {second:016x}", first.digest);
+        println!(
+            "seed {seed} gave {:016x} first and then {second:016x}",
+            first.digest
+        );
         return ExitCode::FAILURE;
     }
     if first.violations.is_empty() {
@@ -121,14 +145,25 @@ fn one(arguments: &Arguments, seed: u64) -> ExitCode {
 /// The cluster of a seed and all its actions, as text.
 fn plan(seed: u64, case: &Case) -> (String, Vec<String>) {
     if case.administration {
-        let administration::Plan { file, steps, disk_max, loss, end } =
-            administration::Plan::draw(seed, case);
+        let administration::Plan {
+            file,
+            steps,
+            disk_max,
+            loss,
+            end,
+        } = administration::Plan::draw(seed, case);
         let steps = steps.iter().map(|(at, step)| format!("{at:?} {step:?}"));
-        return (format!("{file}, writes in {disk_max:?}, loss {loss}, until {end:?}"), steps.collect());
+        return (
+            format!("{file}, writes in {disk_max:?}, loss {loss}, until {end:?}"),
+            steps.collect(),
+        );
     }
     let plan = Plan::new(seed, case);
     let cluster = format!("{} nodes, {:?}", plan.nodes, plan.options);
-    (cluster, plan.schedule.iter().map(ToString::to_string).collect())
+    (
+        cluster,
+        plan.schedule.iter().map(ToString::to_string).collect(),
+    )
 }
 
 /// The totals of all runs.
@@ -147,10 +182,15 @@ struct Total {
 fn many(arguments: &Arguments) -> ExitCode {
     let (next, total) = (AtomicU64::new(arguments.from), Mutex::new(Total::default()));
     let start = Instant::now();
-    let end = arguments.number_of_seeds().map(|seeds| arguments.from.saturating_add(seeds));
-    let time = arguments.minutes.map(|minutes| Duration::from_secs(60 * minutes));
-    let is_over =
-        |seed: u64| end.is_some_and(|end| seed >= end) || time.is_some_and(|time| start.elapsed() >= time);
+    let end = arguments
+        .number_of_seeds()
+        .map(|seeds| arguments.from.saturating_add(seeds));
+    let time = arguments
+        .minutes
+        .map(|minutes| Duration::from_secs(60 * minutes));
+    let is_over = |seed: u64| {
+        end.is_some_and(|end| seed >= end) || time.is_some_and(|time| start.elapsed() >= time)
+    };
     std::thread::scope(|scope| {
         for _ in 0..arguments.threads {
             scope.spawn(|| {
@@ -186,11 +226,19 @@ fn many(arguments: &Arguments) -> ExitCode {
         }
         println!(
             "coverage points not reached: {}",
-            if missing.is_empty() { "none".to_owned() } else { missing.join(", ") }
+            if missing.is_empty() {
+                "none".to_owned()
+            } else {
+                missing.join(", ")
+            }
         );
     }
     let complete = !arguments.require_points || missing.is_empty();
-    if total.failed.is_empty() && complete { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if total.failed.is_empty() && complete {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 impl Total {
@@ -218,11 +266,20 @@ impl Total {
         let (seeds, failed) = (self.seeds, self.failed.len());
         match arguments.minutes {
             Some(minutes) => {
-                eprint!("{} of {minutes} minutes: {seeds} seeds", start.elapsed().as_secs() / 60);
+                eprint!(
+                    "{} of {minutes} minutes: {seeds} seeds",
+                    start.elapsed().as_secs() / 60
+                );
             }
-            None => eprint!("{seeds} of {} seeds", arguments.number_of_seeds().unwrap_or_default()),
+            None => eprint!(
+                "{seeds} of {} seeds",
+                arguments.number_of_seeds().unwrap_or_default()
+            ),
         }
-        eprintln!(" from {}, {failed} failed, {rate:.1} seeds/s", arguments.from);
+        eprintln!(
+            " from {}, {failed} failed, {rate:.1} seeds/s",
+            arguments.from
+        );
     }
 
     fn print(&self, wall: Duration) {
@@ -246,8 +303,10 @@ impl Total {
     }
 
     fn json(&self, wall: Duration) -> serde_json::Value {
-        let points: BTreeMap<&str, u64> =
-            POINTS.iter().map(|name| (*name, self.points.count(name))).collect();
+        let points: BTreeMap<&str, u64> = POINTS
+            .iter()
+            .map(|name| (*name, self.points.count(name)))
+            .collect();
         serde_json::json!({
             "seeds": self.seeds,
             "failed": self.failed,
@@ -267,17 +326,26 @@ impl Total {
 
 /// Prints the violations of a run, and the commands that repeat it.
 fn tell(arguments: &Arguments, seed: u64, violations: &[Violation]) {
-    let mut text: String = violations.iter().map(|violation| format!("seed {seed}: {violation}\n")).collect();
+    let mut text: String = violations
+        .iter()
+        .map(|violation| format!("seed {seed}: {violation}\n"))
+        .collect();
     text += &format!("  repeat: {}\n", arguments.case.seed(seed).repeat);
     if let (Some(runs), Some(first)) = (arguments.shrink, violations.first()) {
         let (_, actions) = plan(seed, &arguments.case);
         let small = shrink(&arguments.case, actions.len(), runs, |case| {
-            run(arguments, seed, case).violations.iter().any(|violation| violation.property == first.property)
+            run(arguments, seed, case)
+                .violations
+                .iter()
+                .any(|violation| violation.property == first.property)
         });
         text += &format!("  smaller: {}\n", small.seed(seed).repeat);
         let (_, actions) = plan(seed, &small);
         for number in small.keep.iter().flat_map(|kept| &kept.0) {
-            text += &actions.get(*number).map(|timed| format!("  {number:4} {timed}\n")).unwrap_or_default();
+            text += &actions
+                .get(*number)
+                .map(|timed| format!("  {number:4} {timed}\n"))
+                .unwrap_or_default();
         }
     }
     print!("{text}");
@@ -289,7 +357,10 @@ fn run(arguments: &Arguments, seed: u64, case: &Case) -> Outcome {
     catch_unwind(AssertUnwindSafe(attempt)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
-        let violation = Violation { property: "no panic", story: text.unwrap_or_default() };
+        let violation = Violation {
+            property: "no panic",
+            story: text.unwrap_or_default(),
+        };
         Outcome {
             violations: vec![violation],
             digest: 0,

@@ -30,7 +30,10 @@ fn main() {
     let Some(name) = env::args().nth(1) else {
         return ALL.iter().for_each(|traffic| println!("{}", traffic.name));
     };
-    let traffic = ALL.iter().find(|traffic| traffic.name == name).expect("the name of a workload");
+    let traffic = ALL
+        .iter()
+        .find(|traffic| traffic.name == name)
+        .expect("the name of a workload");
     traffic.run();
     println!("{}", traffic.senders * traffic.burst * traffic.steps);
 }
@@ -40,13 +43,20 @@ impl Traffic {
         let options = Options {
             timing: Timing::of_daemon(self.nodes),
             protection: Protection::Aes256Gcm(ClusterKey(vec![42; 128].into())),
-            quality: Quality { delay: Duration::from_micros(50), loss: self.loss, ..Quality::default() },
+            quality: Quality {
+                delay: Duration::from_micros(50),
+                loss: self.loss,
+                ..Quality::default()
+            },
             window_size: 512,
             max_messages: 256,
             ..Options::default()
         };
         let names = &["a", "b", "c", "d", "e", "f", "g", "h"][..self.nodes];
-        let seed = Seed { value: 1, repeat: format!("traffic {}", self.name) };
+        let seed = Seed {
+            value: 1,
+            repeat: format!("traffic {}", self.name),
+        };
         let mut world = World::started(seed, names.iter().copied(), options);
         // New links probe their paths for a while.
         world.run_for(Duration::from_secs(10));
@@ -64,8 +74,40 @@ impl Traffic {
 
 /// The cost of a wake-up, of a message, of a byte, and of repairs in a larger ring.
 const ALL: [Traffic; 4] = [
-    Traffic { name: "one-paced", nodes: 3, senders: 1, loss: 0, bytes: 64, burst: 1, steps: 1000 },
-    Traffic { name: "one-small", nodes: 3, senders: 1, loss: 0, bytes: 64, burst: 100, steps: 50 },
-    Traffic { name: "one-large", nodes: 3, senders: 1, loss: 0, bytes: 65_536, burst: 2, steps: 40 },
-    Traffic { name: "all-lossy", nodes: 8, senders: 8, loss: 10, bytes: 1024, burst: 2, steps: 60 },
+    Traffic {
+        name: "one-paced",
+        nodes: 3,
+        senders: 1,
+        loss: 0,
+        bytes: 64,
+        burst: 1,
+        steps: 1000,
+    },
+    Traffic {
+        name: "one-small",
+        nodes: 3,
+        senders: 1,
+        loss: 0,
+        bytes: 64,
+        burst: 100,
+        steps: 50,
+    },
+    Traffic {
+        name: "one-large",
+        nodes: 3,
+        senders: 1,
+        loss: 0,
+        bytes: 65_536,
+        burst: 2,
+        steps: 40,
+    },
+    Traffic {
+        name: "all-lossy",
+        nodes: 8,
+        senders: 8,
+        loss: 10,
+        bytes: 1024,
+        burst: 2,
+        steps: 60,
+    },
 ];

@@ -48,9 +48,15 @@ struct Period {
 
 /// Returns the first false statement.
 pub(super) fn check(trial: &Trial, facts: &Facts, diagnosis: &Diagnosis) -> Checked {
-    let checker = Checker { trial, facts, diagnosis };
+    let checker = Checker {
+        trial,
+        facts,
+        diagnosis,
+    };
     for incident in &diagnosis.incidents {
-        checker.incident(incident).map_err(|error| format!("incident \"{}\": {error}", incident.problem))?;
+        checker
+            .incident(incident)
+            .map_err(|error| format!("incident \"{}\": {error}", incident.problem))?;
     }
     for finding in &diagnosis.findings {
         // A finding that continues is about the present. Its start is that of an incident, which was checked above.
@@ -60,7 +66,9 @@ pub(super) fn check(trial: &Trial, facts: &Facts, diagnosis: &Diagnosis) -> Chec
             .iter()
             .filter(|it| Some(it.start_ms) == start && it.problem.cause == finding.problem.cause);
         let unnoticed = its.map(|incident| incident.unnoticed_ms).max().unwrap_or(0);
-        let period = checker.period(start, finding.end_ms).map(|it| Period { unnoticed, ..it });
+        let period = checker
+            .period(start, finding.end_ms)
+            .map(|it| Period { unnoticed, ..it });
         let checked = checker.problem(&finding.problem, period, 1);
         checked
             .and_then(|_| checker.remedy(&finding.problem))
@@ -94,7 +102,10 @@ impl Checker<'_> {
             };
             faults().any(|fault| is_off(fault) && fault.nodes.is_superset(&step.nodes))
         };
-        let is_marked = self.diagnosis.unconfirmed_before_ms.is_some_and(|before| ms <= before);
+        let is_marked = self
+            .diagnosis
+            .unconfirmed_before_ms
+            .is_some_and(|before| ms <= before);
         is_marked && faults().any(|step| matches!(step.kind, Kind::ClockStep(_)) && was_off(step))
     }
 
@@ -102,19 +113,28 @@ impl Checker<'_> {
     fn has_lost_time(&self) -> bool {
         let is_frozen = |node| {
             self.trial.plan.faults.iter().any(|fault| {
-                fault.kind == Kind::Freeze && fault.start < self.trial.now && fault.nodes.contains(&node)
+                fault.kind == Kind::Freeze
+                    && fault.start < self.trial.now
+                    && fault.nodes.contains(&node)
             })
         };
-        self.facts.members.states().all(|state| is_frozen(state.node))
+        self.facts
+            .members
+            .states()
+            .all(|state| is_frozen(state.node))
     }
 
     fn has_whole_log(&self, node: u32) -> bool {
         let events = self.trial.hosts[node as usize - 1].history.len();
-        self.facts.members.states().any(|state| state.node == node && state.events.len() == events)
+        self.facts
+            .members
+            .states()
+            .any(|state| state.node == node && state.events.len() == events)
     }
 
     fn period(&self, start: Option<i64>, end: Option<i64>) -> Option<Period> {
-        let is_exempt = start.is_some_and(|start| self.is_unknowable(start) || self.has_lost_time());
+        let is_exempt =
+            start.is_some_and(|start| self.is_unknowable(start) || self.has_lost_time());
         (!is_exempt).then(|| Period {
             start: start.map(|ms| self.time(ms)),
             end: end.map(|ms| self.time(ms)),
@@ -125,14 +145,25 @@ impl Checker<'_> {
     fn incident(&self, incident: &Incident) -> Checked {
         let (plan, unnoticed) = (&self.trial.plan, incident.unnoticed_ms);
         let probed = PROBED_MS * i64::from((plan.nodes - 1) * u32::from(plan.links));
-        ensure!(unnoticed <= probed, "each path is probed within {probed} ms");
-        let period =
-            self.period(Some(incident.start_ms), incident.end_ms).map(|it| Period { unnoticed, ..it });
-        ensure!(incident.end_ms.is_none_or(|end| incident.start_ms <= end), "it ends before it starts");
+        ensure!(
+            unnoticed <= probed,
+            "each path is probed within {probed} ms"
+        );
+        let period = self
+            .period(Some(incident.start_ms), incident.end_ms)
+            .map(|it| Period { unnoticed, ..it });
+        ensure!(
+            incident.end_ms.is_none_or(|end| incident.start_ms <= end),
+            "it ends before it starts"
+        );
         let began = self.problem(&incident.problem, period, incident.count)?;
         self.remedy(&incident.problem)?;
         for effect in &incident.effects {
-            ensure!(effect.start_ms >= incident.start_ms, "\"{}\" precedes it", effect.text);
+            ensure!(
+                effect.start_ms >= incident.start_ms,
+                "\"{}\" precedes it",
+                effect.text
+            );
             if period.is_some() {
                 self.effect(effect, began, incident.count)
                     .map_err(|error| format!("\"{}\": {error}", effect.text))?;
@@ -142,21 +173,30 @@ impl Checker<'_> {
     }
 
     /// Checks what, where and when. Returns when the first fault that it describes has begun.
-    fn problem(&self, problem: &Problem, period: Option<Period>, count: u32) -> Result<i64, String> {
+    fn problem(
+        &self,
+        problem: &Problem,
+        period: Option<Period>,
+        count: u32,
+    ) -> Result<i64, String> {
         let (now, cause) = (self.trial.now, problem.cause);
         if let Some(is_true) = self.state(problem, period) {
             ensure!(is_true, "it is not so");
             return Ok(0);
         }
-        let is_measured = matches!(cause, Cause::PacketLoss | Cause::PathMtu | Cause::SlowMachine);
+        let is_measured = matches!(
+            cause,
+            Cause::PacketLoss | Cause::PathMtu | Cause::SlowMachine
+        );
         let lag = if is_measured { MEASURED_LAG_MS } else { LAG_MS };
         let early = match cause {
             Cause::Crashed | Cause::Rebooted => ALIVE_MS + TICK,
             Cause::PacketLoss => 5_000,
             _ => ERROR_MS,
         };
-        let (start, end) =
-            period.map_or((0, now), |period| (period.start.unwrap_or(now), period.end.unwrap_or(now)));
+        let (start, end) = period.map_or((0, now), |period| {
+            (period.start.unwrap_or(now), period.end.unwrap_or(now))
+        });
         // Without its own log, a node cannot be seen to be back if another fault hides it.
         let is_hidden = |fault: &Fault| {
             let mut others = self.trial.plan.faults.iter().filter(|other| {
@@ -180,7 +220,10 @@ impl Checker<'_> {
         };
         ensure!(!places.is_empty(), "it has no place");
         for place in places {
-            for link in problem.link.map_or(0..self.trial.plan.links, |link| link..link + 1) {
+            for link in problem
+                .link
+                .map_or(0..self.trial.plan.links, |link| link..link + 1)
+            {
                 let is_then = |fault: &&Fault| {
                     fault.start <= end + TICK
                         && fault.start < now
@@ -195,8 +238,11 @@ impl Checker<'_> {
                 );
             }
         }
-        let was_off =
-            |node: &u32| self.samples(*node, start - LAG_MS, end).iter().any(|sample| sample.run.is_none());
+        let was_off = |node: &u32| {
+            self.samples(*node, start - LAG_MS, end)
+                .iter()
+                .any(|sample| sample.run.is_none())
+        };
         let has_restarted = faults.iter().any(|fault| fault.kind == Kind::WrongKey);
         ensure!(
             cause != Cause::PortClosed || has_restarted || problem.nodes.iter().all(was_off),
@@ -205,7 +251,9 @@ impl Checker<'_> {
         let first = faults.iter().map(|fault| fault.start).min().unwrap_or(0);
         let last = faults.iter().map(|fault| fault.end).max().unwrap_or(0);
         self.measure(problem, &faults)?;
-        let Some(period) = period else { return Ok(first) };
+        let Some(period) = period else {
+            return Ok(first);
+        };
         ensure!(
             period.start.is_none_or(|start| start >= first - early),
             "it began at {first}, not at {start}"
@@ -219,7 +267,9 @@ impl Checker<'_> {
         times.sort_unstable();
         times.dedup();
         ensure!(
-            count as usize <= times.len() || !faults.iter().all(is_steady) || !self.is_alone(&faults),
+            count as usize <= times.len()
+                || !faults.iter().all(is_steady)
+                || !self.is_alone(&faults),
             "it happened {} times",
             times.len()
         );
@@ -230,9 +280,13 @@ impl Checker<'_> {
             && cause != Cause::SelectiveLoss
         {
             let late = LAG_MS.max(period.unnoticed + ERROR_MS);
-            let begins = times.iter().any(|time| (-early..=late).contains(&(start - time)));
+            let begins = times
+                .iter()
+                .any(|time| (-early..=late).contains(&(start - time)));
             ensure!(period.start.is_none() || begins, "nothing began at {start}");
-            let ends = faults.iter().any(|fault| (-ERROR_MS..=lag).contains(&(end - fault.end)));
+            let ends = faults
+                .iter()
+                .any(|fault| (-ERROR_MS..=lag).contains(&(end - fault.end)));
             ensure!(period.end.is_none() || ends, "nothing ended at {end}");
         }
         Ok(first)
@@ -242,10 +296,15 @@ impl Checker<'_> {
     fn is_alone(&self, faults: &[&Fault]) -> bool {
         let is_same = |other: &Fault| {
             faults.iter().all(|fault| {
-                (&fault.kind, &fault.nodes, &fault.paths) == (&other.kind, &other.nodes, &other.paths)
+                (&fault.kind, &fault.nodes, &fault.paths)
+                    == (&other.kind, &other.nodes, &other.paths)
             })
         };
-        self.trial.plan.faults.iter().all(|other| is_same(other) || matches!(other.kind, Kind::ClockStep(_)))
+        self.trial
+            .plan
+            .faults
+            .iter()
+            .all(|other| is_same(other) || matches!(other.kind, Kind::ClockStep(_)))
     }
 
     /// Whether the problem describes this fault, at one node or on one path.
@@ -289,11 +348,17 @@ impl Checker<'_> {
             (Some(Measure::Milliseconds(ms)), Kind::Pause | Kind::Freeze) => {
                 (-600..=TICK).contains(&(ms - (fault.end - fault.start)))
             }
-            (Some(Measure::Percent(percent)), Kind::Loss(per_mille)) => percent <= per_mille / 10 + 30,
+            (Some(Measure::Percent(percent)), Kind::Loss(per_mille)) => {
+                percent <= per_mille / 10 + 30
+            }
             (Some(Measure::Bytes(bytes)), Kind::Mtu(mtu)) => bytes <= (*mtu).max(576),
             _ => true,
         };
-        ensure!(faults.iter().any(is_right), "{:?} is wrong", problem.measure);
+        ensure!(
+            faults.iter().any(is_right),
+            "{:?} is wrong",
+            problem.measure
+        );
         Ok(())
     }
 
@@ -307,7 +372,10 @@ impl Checker<'_> {
     fn state(&self, problem: &Problem, period: Option<Period>) -> Option<bool> {
         let (trial, local) = (self.trial, &self.facts.members.local);
         let (start, end) = period.map_or((0, trial.now), |period| {
-            (period.start.unwrap_or(trial.now), period.end.unwrap_or(trial.now))
+            (
+                period.start.unwrap_or(trial.now),
+                period.end.unwrap_or(trial.now),
+            )
         });
         let is_quorate = trial.world.quorate_in(local.node as usize - 1).is_some();
         let was_disturbed = trial.plan.faults.iter().any(|fault| {
@@ -338,13 +406,18 @@ impl Checker<'_> {
                 };
                 // A paused machine pauses corosync-qdevice, too.
                 let mut faults = trial.plan.faults.iter().filter(is_then);
-                device(node, None) || faults.any(|fault| matches!(fault.kind, Kind::DeviceHung | Kind::Pause))
+                device(node, None)
+                    || faults.any(|fault| matches!(fault.kind, Kind::DeviceHung | Kind::Pause))
             }),
             Cause::Clocks => {
-                let Some(Measure::Milliseconds(by)) = problem.measure else { return Some(false) };
+                let Some(Measure::Milliseconds(by)) = problem.measure else {
+                    return Some(false);
+                };
                 let errors = || self.facts.members.states().map(|state| error(state.node));
-                let is_outvoted =
-                    |node| errors().filter(|other| error(node) - other == by).count() * 2 > errors().count();
+                let is_outvoted = |node| {
+                    errors().filter(|other| error(node) - other == by).count() * 2
+                        > errors().count()
+                };
                 each(&is_outvoted)
                     || problem.nodes.len() == errors().count()
                         && errors().max()? - errors().min()? == by
@@ -355,9 +428,14 @@ impl Checker<'_> {
     }
 
     fn remedy(&self, problem: &Problem) -> Checked {
-        let Some(remedy) = &problem.remedy else { return Ok(()) };
+        let Some(remedy) = &problem.remedy else {
+            return Ok(());
+        };
         ensure!(
-            remedy.on.iter().all(|node| problem.nodes.contains(node) || problem.peers.contains(node)),
+            remedy
+                .on
+                .iter()
+                .all(|node| problem.nodes.contains(node) || problem.peers.contains(node)),
             "the remedy is elsewhere"
         );
         let was_off = |node: &u32| {
@@ -367,16 +445,18 @@ impl Checker<'_> {
         };
         let is_fit = match remedy.action {
             Action::Investigate | Action::Wait => true,
-            Action::StartDaemon => remedy
-                .on
-                .iter()
-                .all(|node| was_off(node) && self.facts.members.states().all(|state| state.node != *node)),
+            Action::StartDaemon => remedy.on.iter().all(|node| {
+                was_off(node) && self.facts.members.states().all(|state| state.node != *node)
+            }),
             Action::RestartDaemon => false,
             Action::FixNetwork => {
                 problem.cause <= Cause::PacketFilter
                     || (Cause::OneWay..=Cause::LinkDown).contains(&problem.cause)
             }
-            Action::FixHost => matches!(problem.cause, Cause::Paused | Cause::SlowMachine | Cause::Clocks),
+            Action::FixHost => matches!(
+                problem.cause,
+                Cause::Paused | Cause::SlowMachine | Cause::Clocks
+            ),
             Action::FixClient => problem.cause == Cause::ClientDropped,
             Action::FixDevice => problem.cause == Cause::DeviceClient,
             Action::Admit => problem.cause == Cause::Damped,
@@ -398,18 +478,25 @@ impl Checker<'_> {
         let (start, now) = (self.time(effect.start_ms), self.trial.now);
         for &node in &effect.nodes {
             let (observer, is_so): (u32, &dyn Fn(&Sample) -> bool) = match effect.kind {
-                EffectKind::NoQuorum => (node, &|sample| sample.run.is_some() && !sample.is_quorate),
-                EffectKind::OutOfRing(of) => {
-                    (of, &|sample| sample.run.is_some() && !sample.members.contains(&node))
+                EffectKind::NoQuorum => {
+                    (node, &|sample| sample.run.is_some() && !sample.is_quorate)
                 }
+                EffectKind::OutOfRing(of) => (of, &|sample| {
+                    sample.run.is_some() && !sample.members.contains(&node)
+                }),
                 EffectKind::Outage => {
                     let is_off = |time: &i64| {
                         effect.nodes.iter().all(|node| {
-                            self.samples(*node, *time, *time).iter().all(|sample| sample.run.is_none())
+                            self.samples(*node, *time, *time)
+                                .iter()
+                                .all(|sample| sample.run.is_none())
                         })
                     };
-                    let lasted =
-                        (0..now / TICK).map(|tick| tick * TICK).filter(is_off).map(|_| TICK).sum::<i64>();
+                    let lasted = (0..now / TICK)
+                        .map(|tick| tick * TICK)
+                        .filter(is_off)
+                        .map(|_| TICK)
+                        .sum::<i64>();
                     ensure!(
                         (-ERROR_MS..=ALIVE_MS + ERROR_MS).contains(&(effect.lasted_ms - lasted)),
                         "it lasted {lasted} ms"
@@ -418,20 +505,34 @@ impl Checker<'_> {
                 }
                 EffectKind::Damped => continue,
             };
-            ensure!(start + 500 >= began, "it began at {start}, before its cause at {began}");
+            ensure!(
+                start + 500 >= began,
+                "it began at {start}, before its cause at {began}"
+            );
             let samples = self.samples(observer, start - 500, now);
             let ms = |samples: usize| i64::try_from(samples).expect("few samples") * TICK;
-            let (total, error) =
-                (ms(samples.iter().filter(|sample| is_so(sample)).count()), ERROR_MS * i64::from(count));
-            ensure!(effect.lasted_ms <= total + error, "it lasted at most {total} ms");
+            let (total, error) = (
+                ms(samples.iter().filter(|sample| is_so(sample)).count()),
+                ERROR_MS * i64::from(count),
+            );
+            ensure!(
+                effect.lasted_ms <= total + error,
+                "it lasted at most {total} ms"
+            );
             // A daemon that has ended without a record knows of the time until its last event only.
             let from_start = self.samples(observer, start + 500, now);
             let (stretch, run) = (
                 from_start.iter().take_while(|sample| is_so(sample)).count(),
                 from_start.first().and_then(|sample| sample.run),
             );
-            let has_ended = from_start.iter().take(stretch + 1).any(|sample| sample.run != run);
-            let is_one = self.samples(observer, start + TICK, start + 500).iter().all(is_so);
+            let has_ended = from_start
+                .iter()
+                .take(stretch + 1)
+                .any(|sample| sample.run != run);
+            let is_one = self
+                .samples(observer, start + TICK, start + 500)
+                .iter()
+                .all(is_so);
             ensure!(
                 has_ended || !is_one || effect.lasted_ms >= ms(stretch) - ERROR_MS,
                 "it lasted at least {} ms",

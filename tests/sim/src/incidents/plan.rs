@@ -95,7 +95,12 @@ pub enum FaultKind {
 
 impl Fault {
     /// A fault of these nodes.
-    pub fn new(kind: FaultKind, nodes: impl IntoIterator<Item = u32>, start: i64, lasts: i64) -> Self {
+    pub fn new(
+        kind: FaultKind,
+        nodes: impl IntoIterator<Item = u32>,
+        start: i64,
+        lasts: i64,
+    ) -> Self {
         Self {
             kind,
             nodes: nodes.into_iter().collect(),
@@ -107,7 +112,11 @@ impl Fault {
     }
 
     pub(super) fn involves(&self, node: u32) -> bool {
-        self.nodes.contains(&node) || self.paths.iter().any(|(from, to)| *from == node || *to == node)
+        self.nodes.contains(&node)
+            || self
+                .paths
+                .iter()
+                .any(|(from, to)| *from == node || *to == node)
     }
 
     pub(super) fn is_on(&self, path: (u32, u32), link: u8) -> bool {
@@ -172,7 +181,11 @@ impl Plan {
 
     /// Draws a cluster and an incident. A fifth of them have two faults, and a third have clocks that are wrong or jump.
     pub fn draw(rng: &mut Rng) -> Self {
-        let name = if rng.chance(170) { "two faults" } else { *rng.pick(&KINDS) };
+        let name = if rng.chance(170) {
+            "two faults"
+        } else {
+            *rng.pick(&KINDS)
+        };
         let mut plan = Self {
             name,
             links: if rng.chance(200) { 2 } else { 1 },
@@ -182,18 +195,32 @@ impl Plan {
         };
         if name == "two faults" {
             let kinds = &KINDS[1..KINDS.len() - 3];
-            let (first, second) = (plan.faults_of(rng, kinds, START), time(rng, START, START + 8_000));
+            let (first, second) = (
+                plan.faults_of(rng, kinds, START),
+                time(rng, START, START + 8_000),
+            );
             let second = plan.faults_of(rng, kinds, second);
             // A daemon cannot end, or be paused, twice at once.
-            let restarts =
-                |fault: &Fault| fault.halts() || matches!(fault.kind, FaultKind::WrongKey | FaultKind::Slow);
-            let is_taken =
-                |node: &u32| first.iter().any(|fault| restarts(fault) && fault.nodes.contains(node));
+            let restarts = |fault: &Fault| {
+                fault.halts() || matches!(fault.kind, FaultKind::WrongKey | FaultKind::Slow)
+            };
+            let is_taken = |node: &u32| {
+                first
+                    .iter()
+                    .any(|fault| restarts(fault) && fault.nodes.contains(node))
+            };
             let is_free = |fault: &Fault| !restarts(fault) || !fault.nodes.iter().any(is_taken);
-            plan.faults = second.into_iter().filter(is_free).chain(first.iter().cloned()).collect();
+            plan.faults = second
+                .into_iter()
+                .filter(is_free)
+                .chain(first.iter().cloned())
+                .collect();
             // A freeze shows only in the clock of another daemon that runs through it.
-            let is_lost =
-                |node| plan.faults.iter().any(|fault| restarts(fault) && fault.nodes.contains(&node));
+            let is_lost = |node| {
+                plan.faults
+                    .iter()
+                    .any(|fault| restarts(fault) && fault.nodes.contains(&node))
+            };
             if (1..=plan.nodes).all(is_lost) {
                 plan.faults
                     .iter_mut()
@@ -204,18 +231,25 @@ impl Plan {
             plan.faults = plan.faults_of(rng, &[name], START);
         }
         if rng.chance(333) {
-            let error =
-                |rng: &mut Rng| *rng.pick(&[-1, 1]) * *rng.pick(&[3_000, 40_000, 3_600_000, 90_000_000]);
-            plan.clock_errors.iter_mut().for_each(|own| *own = if rng.chance(300) { error(rng) } else { 0 });
+            let error = |rng: &mut Rng| {
+                *rng.pick(&[-1, 1]) * *rng.pick(&[3_000, 40_000, 3_600_000, 90_000_000])
+            };
+            plan.clock_errors
+                .iter_mut()
+                .for_each(|own| *own = if rng.chance(300) { error(rng) } else { 0 });
             for _ in 0..rng.below(3) {
-                let (node, at) = (plan.node(rng), time(rng, 2_000, plan.end().max(START + TICK)));
+                let (node, at) = (
+                    plan.node(rng),
+                    time(rng, 2_000, plan.end().max(START + TICK)),
+                );
                 let is_paused = |fault: &Fault| {
                     matches!(fault.kind, FaultKind::Pause | FaultKind::Freeze)
                         && fault.nodes.contains(&node)
                         && (fault.start..=fault.end).contains(&at)
                 };
                 let step = Fault::new(FaultKind::ClockStep(error(rng)), [node], at, 0);
-                plan.faults.extend((!plan.faults.iter().any(is_paused)).then_some(step));
+                plan.faults
+                    .extend((!plan.faults.iter().any(is_paused)).then_some(step));
             }
         }
         plan
@@ -223,7 +257,11 @@ impl Plan {
 
     /// When the diagnosis is scored: shortly before the first fault ends for the last time, and well after all have ended.
     pub(super) fn moments(&self) -> [i64; 2] {
-        let real = || self.faults.iter().filter(|fault| !matches!(fault.kind, FaultKind::ClockStep(_)));
+        let real = || {
+            self.faults
+                .iter()
+                .filter(|fault| !matches!(fault.kind, FaultKind::ClockStep(_)))
+        };
         let last = |one: &Fault| {
             real()
                 .filter(|other| {
@@ -233,12 +271,20 @@ impl Plan {
                 .max()
         };
         let during = real().filter_map(last).min().unwrap_or(START + 10_000);
-        let is_measured = real().any(|fault| matches!(fault.kind, FaultKind::Loss(_) | FaultKind::Mtu(_)));
-        [during - 2 * TICK, self.end().max(during) + if is_measured { 20_000 } else { 7_000 }]
+        let is_measured =
+            real().any(|fault| matches!(fault.kind, FaultKind::Loss(_) | FaultKind::Mtu(_)));
+        [
+            during - 2 * TICK,
+            self.end().max(during) + if is_measured { 20_000 } else { 7_000 },
+        ]
     }
 
     fn end(&self) -> i64 {
-        self.faults.iter().map(|fault| fault.end).max().unwrap_or(START)
+        self.faults
+            .iter()
+            .map(|fault| fault.end)
+            .max()
+            .unwrap_or(START)
     }
 
     fn node(&self, rng: &mut Rng) -> u32 {
@@ -249,20 +295,42 @@ impl Plan {
         use FaultKind as Kind;
         let (node, all) = (self.node(rng), 1..=self.nodes);
         let others: Vec<u32> = all.clone().filter(|other| *other != node).collect();
-        let (other, lasts, long) = (*rng.pick(&others), time(rng, 7_000, 14_000), time(rng, 25_000, 30_000));
+        let (other, lasts, long) = (
+            *rng.pick(&others),
+            time(rng, 7_000, 14_000),
+            time(rng, 25_000, 30_000),
+        );
         let from = |one: &[u32], others: &[u32]| -> Paths {
-            one.iter().flat_map(|from| others.iter().map(|to| (*from, *to))).collect()
+            one.iter()
+                .flat_map(|from| others.iter().map(|to| (*from, *to)))
+                .collect()
         };
         let both = |one: &[u32], others: &[u32]| &from(one, others) | &from(others, one);
-        let on = |kind, paths, lasts| Fault { paths, ..Fault::new(kind, [], start, lasts) };
+        let on = |kind, paths, lasts| Fault {
+            paths,
+            ..Fault::new(kind, [], start, lasts)
+        };
         let of_node = |kind| Fault::new(kind, [node], start, lasts);
         let (cable, pair) = (both(&[node], &others), both(&[node], &[other]));
-        let one_way = [from(&[node], &[other]), from(&[node], &others), from(&others, &[node])];
+        let one_way = [
+            from(&[node], &[other]),
+            from(&[node], &others),
+            from(&others, &[node]),
+        ];
         let repeat = |rng: &mut Rng, fault: Fault, least, most| {
             let (mut faults, mut start) = (Vec::new(), start);
             for left in (0..3 + rng.below(3)).rev() {
-                let end = start + if left == 0 { 6_000 } else { time(rng, least, most) };
-                faults.push(Fault { start, end, ..fault.clone() });
+                let end = start
+                    + if left == 0 {
+                        6_000
+                    } else {
+                        time(rng, least, most)
+                    };
+                faults.push(Fault {
+                    start,
+                    end,
+                    ..fault.clone()
+                });
                 start = end + time(rng, 1_500, 5_000);
             }
             faults
@@ -275,11 +343,15 @@ impl Plan {
             "power loss" => of_node(Kind::PowerLoss),
             "power loss of all" => {
                 return all
-                    .map(|node| Fault::new(Kind::PowerLoss, [node], start, lasts + time(rng, 0, 6_000)))
+                    .map(|node| {
+                        Fault::new(Kind::PowerLoss, [node], start, lasts + time(rng, 0, 6_000))
+                    })
                     .collect();
             }
             "pause" => of_node(Kind::Pause),
-            "pauses of all" => return repeat(rng, Fault::new(Kind::Pause, all, start, 0), 1_500, 9_000),
+            "pauses of all" => {
+                return repeat(rng, Fault::new(Kind::Pause, all, start, 0), 1_500, 9_000);
+            }
             "live migration" => of_node(Kind::Freeze),
             "slow machine" => Fault::new(Kind::Slow, [node], start, 15_000),
             "wrong key" => of_node(Kind::WrongKey),
@@ -294,15 +366,33 @@ impl Plan {
                 lasts,
             ),
             "partition" => {
-                let (left, right) = (all.clone().filter(|id| id % 2 == 0), all.filter(|id| id % 2 == 1));
-                on(Kind::Cut, both(&left.collect::<Vec<_>>(), &right.collect::<Vec<_>>()), lasts)
+                let (left, right) = (
+                    all.clone().filter(|id| id % 2 == 0),
+                    all.filter(|id| id % 2 == 1),
+                );
+                on(
+                    Kind::Cut,
+                    both(&left.collect::<Vec<_>>(), &right.collect::<Vec<_>>()),
+                    lasts,
+                )
             }
             "one-way cut" => on(Kind::Cut, rng.pick(&one_way).clone(), lasts),
             "flapping" => return repeat(rng, on(Kind::Cut, cable, 0), 1_600, 5_000),
             "packet loss" => {
-                let paths =
-                    rng.pick(&[cable.clone(), cable, pair, one_way[1].clone(), one_way[2].clone()]).clone();
-                on(Kind::Loss(*rng.pick(&[150, 200, 300, 450, 600])), paths, long)
+                let paths = rng
+                    .pick(&[
+                        cable.clone(),
+                        cable,
+                        pair,
+                        one_way[1].clone(),
+                        one_way[2].clone(),
+                    ])
+                    .clone();
+                on(
+                    Kind::Loss(*rng.pick(&[150, 200, 300, 450, 600])),
+                    paths,
+                    long,
+                )
             }
             "link of two" => {
                 self.links = 2;
@@ -321,10 +411,17 @@ impl Plan {
                     0 => (NetworkFault::InterfaceDown, cable),
                     1 => (NetworkFault::NoCarrier, cable),
                     2 => (NetworkFault::NoAddress, cable),
-                    3 => (NetworkFault::NoRoute { nodes: vec![other] }, one_way[0].clone()),
+                    3 => (
+                        NetworkFault::NoRoute { nodes: vec![other] },
+                        one_way[0].clone(),
+                    ),
                     _ => (NetworkFault::Filtered { nodes: others }, one_way[1].clone()),
                 };
-                Fault { paths, link: rng.chance(500).then_some(0), ..of_node(Kind::Local(fault)) }
+                Fault {
+                    paths,
+                    link: rng.chance(500).then_some(0),
+                    ..of_node(Kind::Local(fault))
+                }
             }
             "dropped client" => of_node(Kind::ClientDropped),
             "quorum device" => {
@@ -337,7 +434,12 @@ impl Plan {
                 .clone()
             }
             "fencing" => {
-                let fenced = Fault::new(Kind::PowerLoss, [node], start + time(rng, 3_000, 8_000), lasts);
+                let fenced = Fault::new(
+                    Kind::PowerLoss,
+                    [node],
+                    start + time(rng, 3_000, 8_000),
+                    lasts,
+                );
                 return vec![on(Kind::Cut, cable, lasts), fenced];
             }
             "brief" => {
@@ -350,7 +452,10 @@ impl Plan {
                         on(Kind::Cut, one_way[0].clone(), 0),
                     ])
                     .clone();
-                Fault { end: start + time(rng, 100, 2_500), ..fault }
+                Fault {
+                    end: start + time(rng, 100, 2_500),
+                    ..fault
+                }
             }
             name => unreachable!("{name} is no single fault"),
         }]

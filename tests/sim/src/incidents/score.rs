@@ -23,14 +23,18 @@ pub(super) enum Verdict {
 
 /// `is_over`: all faults have ended, and the newest incident counts instead of the first finding. `None`: the fault may have
 /// left no trace that this node could find.
-pub(super) fn score(trial: &Trial, facts: &Facts, diagnosis: &Diagnosis, is_over: bool) -> Option<Verdict> {
-    let real = || {
-        trial
-            .plan
-            .faults
-            .iter()
-            .filter(|fault| !matches!(fault.kind, Kind::ClockStep(_)) && fault.start < trial.now)
-    };
+pub(super) fn score(
+    trial: &Trial,
+    facts: &Facts,
+    diagnosis: &Diagnosis,
+    is_over: bool,
+) -> Option<Verdict> {
+    let real =
+        || {
+            trial.plan.faults.iter().filter(|fault| {
+                !matches!(fault.kind, Kind::ClockStep(_)) && fault.start < trial.now
+            })
+        };
     let is_clock = |problem: &Problem| matches!(problem.cause, Cause::Clocks | Cause::ClockSet);
     let findings = diagnosis
         .findings
@@ -38,10 +42,18 @@ pub(super) fn score(trial: &Trial, facts: &Facts, diagnosis: &Diagnosis, is_over
         .filter(|finding| finding.severity > Severity::Note)
         .map(|finding| &finding.problem);
     let incidents = diagnosis.incidents.iter().map(|incident| &incident.problem);
-    let mut problems: Vec<&Problem> = if is_over { incidents.collect() } else { findings.collect() };
+    let mut problems: Vec<&Problem> = if is_over {
+        incidents.collect()
+    } else {
+        findings.collect()
+    };
     problems.retain(|problem| !is_clock(problem));
     if real().next().is_none() {
-        return Some(if problems.is_empty() { Verdict::Named } else { Verdict::Missed });
+        return Some(if problems.is_empty() {
+            Verdict::Named
+        } else {
+            Verdict::Missed
+        });
     }
     let is_single = !matches!(trial.plan.name, "two faults" | "fencing");
     // The restarts that bring a wrong key and take it away are incidents of their own.
@@ -50,23 +62,38 @@ pub(super) fn score(trial: &Trial, facts: &Facts, diagnosis: &Diagnosis, is_over
     if trial.plan.name == "brief" {
         return None;
     }
-    let Some(first) = problems.first() else { return Some(Verdict::Missed) };
-    let verdict = real().map(|fault| judge(trial, facts, first, fault, is_over)).max()?;
-    let nodes: Nodes = real().flat_map(|fault| fault.nodes.iter().copied()).collect();
+    let Some(first) = problems.first() else {
+        return Some(Verdict::Missed);
+    };
+    let verdict = real()
+        .map(|fault| judge(trial, facts, first, fault, is_over))
+        .max()?;
+    let nodes: Nodes = real()
+        .flat_map(|fault| fault.nodes.iter().copied())
+        .collect();
     let both_ways = |paths: &mut dyn Iterator<Item = (u32, u32)>| {
-        paths.flat_map(|(from, to)| [(from, to), (to, from)]).collect::<Paths>()
+        paths
+            .flat_map(|(from, to)| [(from, to), (to, from)])
+            .collect::<Paths>()
     };
     let is_exact = match real().next()? {
-        Fault { kind: Kind::WrongKey, .. } => true,
+        Fault {
+            kind: Kind::WrongKey,
+            ..
+        } => true,
         fault if nodes.is_empty() => {
             both_ways(&mut paths(first)) == both_ways(&mut fault.paths.iter().copied())
         }
         _ => first.nodes == nodes,
     };
     // Each link has its own incident.
-    let is_one =
-        problems.iter().all(|other| other.cause == first.cause) && problems.len() <= trial.plan.links.into();
-    Some(if is_over && is_single && !(is_exact && is_one) { Verdict::Missed } else { verdict })
+    let is_one = problems.iter().all(|other| other.cause == first.cause)
+        && problems.len() <= trial.plan.links.into();
+    Some(if is_over && is_single && !(is_exact && is_one) {
+        Verdict::Missed
+    } else {
+        verdict
+    })
 }
 
 fn judge(trial: &Trial, facts: &Facts, first: &Problem, fault: &Fault, is_over: bool) -> Verdict {
@@ -74,15 +101,22 @@ fn judge(trial: &Trial, facts: &Facts, first: &Problem, fault: &Fault, is_over: 
     let is_there = !first.nodes.is_disjoint(&fault.nodes);
     let is_on_paths = paths(first).next().is_some()
         && paths(first).all(|(from, to)| {
-            fault.paths.contains(&(from, to)) || !first.is_one_way && fault.paths.contains(&(to, from))
+            fault.paths.contains(&(from, to))
+                || !first.is_one_way && fault.paths.contains(&(to, from))
         });
-    let is_one_way = fault.paths.iter().all(|(from, to)| !fault.paths.contains(&(*to, *from)));
+    let is_one_way = fault
+        .paths
+        .iter()
+        .all(|(from, to)| !fault.paths.contains(&(*to, *from)));
     let is_one_link = fault.link.is_some() && trial.plan.links > 1;
     // Only the sender knows that it is not heard, and only a host knows its own fault.
     let sender_has_answered = fault.paths.iter().any(|(from, _)| answered.contains(from));
     let host_has_answered = !fault.nodes.is_disjoint(&answered);
-    let has_witness =
-        |node: u32| answered.iter().any(|other| trial.world.reach(*other as usize - 1, node as usize - 1));
+    let has_witness = |node: u32| {
+        answered
+            .iter()
+            .any(|other| trial.world.reach(*other as usize - 1, node as usize - 1))
+    };
     let is_named = match (&fault.kind, first.cause) {
         (Kind::Crash, Cause::Crashed)
         | (Kind::Stop, Cause::Stopped)
@@ -95,12 +129,14 @@ fn judge(trial: &Trial, facts: &Facts, first: &Problem, fault: &Fault, is_over: 
         | (Kind::Local(NetworkFault::Filtered { .. }), Cause::PacketFilter)
         | (Kind::Local(_), Cause::Interface) => is_there,
         (Kind::WrongKey, Cause::Rejected) => is_there || !first.peers.is_disjoint(&fault.nodes),
-        (Kind::Loss(_), Cause::PacketLoss) | (Kind::Mtu(_), Cause::PathMtu) | (Kind::Cut, Cause::OneWay) => {
-            is_on_paths
-        }
+        (Kind::Loss(_), Cause::PacketLoss)
+        | (Kind::Mtu(_), Cause::PathMtu)
+        | (Kind::Cut, Cause::OneWay) => is_on_paths,
         (Kind::Cut, Cause::LinkDown) => is_on_paths && is_one_link,
         (Kind::Cut, Cause::Disconnected) => is_on_paths && !(is_one_way && sender_has_answered),
-        (Kind::Local(_), Cause::Disconnected | Cause::LinkDown) => is_on_paths && !host_has_answered,
+        (Kind::Local(_), Cause::Disconnected | Cause::LinkDown) => {
+            is_on_paths && !host_has_answered
+        }
         _ => false,
     };
     let is_open = match (&fault.kind, first.cause) {

@@ -38,17 +38,24 @@ fn check_one(
     members: &[u32],
 ) -> Option<String> {
     if !members.contains(&node) {
-        return Some(format!("node {node} reports ring {ring} without being its member"));
+        return Some(format!(
+            "node {node} reports ring {ring} without being its member"
+        ));
     }
     if !members.is_sorted_by(|a, b| a < b) {
-        return Some(format!("the members {members:?} of ring {ring} are not ascending"));
+        return Some(format!(
+            "the members {members:?} of ring {ring} are not ascending"
+        ));
     }
     if members.first() != Some(&ring.rep) {
-        return Some(format!("ring {ring} is not named after the lowest of its members {members:?}"));
+        return Some(format!(
+            "ring {ring} is not named after the lowest of its members {members:?}"
+        ));
     }
     let (earlier, _) = before?;
     // A client that joins is notified of the current ring again, so equal rings are allowed.
-    (earlier != ring && earlier.seq >= ring.seq).then(|| format!("ring {ring} follows ring {earlier}"))
+    (earlier != ring && earlier.seq >= ring.seq)
+        .then(|| format!("ring {ring} follows ring {earlier}"))
 }
 
 #[cfg(test)]

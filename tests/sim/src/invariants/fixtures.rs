@@ -16,12 +16,21 @@ pub(super) struct Story {
 
 impl Story {
     pub(super) fn new(nodes: usize) -> Self {
-        let mut story = Self { history: History::default(), clients: Vec::new() };
+        let mut story = Self {
+            history: History::default(),
+            clients: Vec::new(),
+        };
         for node in 0..nodes {
             let nodeid = u32::try_from(node).expect("few nodes") + 1;
             let name = nodeid.to_string();
-            story.history.nodes.push(NodeHistory { name, nodeid, lives: Vec::new() });
-            story.history.node_started(node, BootId(u64::from(nodeid)), RingSeq(0));
+            story.history.nodes.push(NodeHistory {
+                name,
+                nodeid,
+                lives: Vec::new(),
+            });
+            story
+                .history
+                .node_started(node, BootId(u64::from(nodeid)), RingSeq(0));
             story.connects(node);
         }
         story
@@ -32,9 +41,18 @@ impl Story {
         self.step();
         let index = self.clients.len();
         let pid = 100 + u32::try_from(index).expect("few clients");
-        let (id, group) = (ClientId(index as u64 + 1), GroupName::new(b"g").expect("short"));
+        let (id, group) = (
+            ClientId(index as u64 + 1),
+            GroupName::new(b"g").expect("short"),
+        );
         self.history.connected(id, node, pid, group, false);
-        self.clients.push((id, Process { node: self.history.nodes[node].nodeid, pid }));
+        self.clients.push((
+            id,
+            Process {
+                node: self.history.nodes[node].nodeid,
+                pid,
+            },
+        ));
         index
     }
 
@@ -43,7 +61,9 @@ impl Story {
     }
 
     pub(super) fn makes(&mut self, client: usize, len: usize) -> u64 {
-        self.history.made(self.clients[client].0, Guarantee::Agreed, len).0
+        self.history
+            .made(self.clients[client].0, Guarantee::Agreed, len)
+            .0
     }
 
     pub(super) fn submits(&mut self, client: usize, len: usize) {
@@ -71,11 +91,14 @@ impl Story {
 
     pub(super) fn delivers_bytes(&mut self, client: usize, sender: usize, bytes: &[u8]) {
         self.step();
-        self.history.delivered(self.clients[client].0, self.clients[sender].1, bytes, false);
+        self.history
+            .delivered(self.clients[client].0, self.clients[sender].1, bytes, false);
     }
 
     pub(super) fn delivers_all(&mut self, client: usize, messages: &[(usize, u64)]) {
-        messages.iter().for_each(|(sender, number)| self.delivers(client, *sender, *number));
+        messages
+            .iter()
+            .for_each(|(sender, number)| self.delivers(client, *sender, *number));
     }
 
     pub(super) fn view(
@@ -87,9 +110,14 @@ impl Story {
     ) {
         self.step();
         let process = |index: &usize| self.clients[*index].1;
-        let list = |list: &[(usize, Reason)]| list.iter().map(|(who, why)| (process(who), *why)).collect();
+        let list =
+            |list: &[(usize, Reason)]| list.iter().map(|(who, why)| (process(who), *why)).collect();
         let members = members.iter().map(process).collect();
-        let view = What::View { members, joined: list(joined), left: list(left) };
+        let view = What::View {
+            members,
+            joined: list(joined),
+            left: list(left),
+        };
         self.history.saw(self.clients[client].0, view);
     }
 
@@ -102,9 +130,16 @@ impl Story {
 
     pub(super) fn ring_unstored(&mut self, client: usize, seq: u64, nodes: &[usize]) {
         self.step();
-        let members: Vec<u32> = nodes.iter().map(|node| self.history.nodes[*node].nodeid).collect();
-        let ring = RingName { seq, rep: members[0] };
-        self.history.saw(self.clients[client].0, What::Totem { ring, members });
+        let members: Vec<u32> = nodes
+            .iter()
+            .map(|node| self.history.nodes[*node].nodeid)
+            .collect();
+        let ring = RingName {
+            seq,
+            rep: members[0],
+        };
+        self.history
+            .saw(self.clients[client].0, What::Totem { ring, members });
     }
 
     pub(super) fn ring_all(&mut self, seq: u64, nodes: &[usize]) {

@@ -20,7 +20,10 @@ pub fn check(history: &History) -> Result<(), String> {
         if history.settled && client.fate == Fate::Alive {
             let truth = truth(history, client);
             if view.as_ref().is_some_and(|view| *view != truth) {
-                let story = format!("the view is {:?}, the group {truth:?}", view.unwrap_or_default());
+                let story = format!(
+                    "the view is {:?}, the group {truth:?}",
+                    view.unwrap_or_default()
+                );
                 return Err(story + &excerpt(client, client.seen.len()));
             }
         }
@@ -35,16 +38,19 @@ fn truth(history: &History, client: &ClientHistory) -> BTreeSet<Process> {
         _ => None,
     });
     let near = |mate: &&ClientHistory| ring.is_none_or(|ring| ring.contains(&mate.process.node));
-    let mates = history.clients.values().filter(|mate| mate.group == client.group).filter(near);
+    let mates = history
+        .clients
+        .values()
+        .filter(|mate| mate.group == client.group)
+        .filter(near);
     let joined = mates.filter(|mate| mate.fate == Fate::Alive && has_joined(mate));
     joined.map(|mate| mate.process).collect()
 }
 
 fn has_joined(client: &ClientHistory) -> bool {
-    client
-        .seen
-        .iter()
-        .any(|seen| matches!(&seen.what, What::View { joined, .. } if names(joined, client.process)))
+    client.seen.iter().any(
+        |seen| matches!(&seen.what, What::View { joined, .. } if names(joined, client.process)),
+    )
 }
 
 fn names(list: &[(Process, Reason)], process: Process) -> bool {
@@ -63,8 +69,13 @@ fn fold<'a>(
     for (index, seen) in client.seen.iter().enumerate() {
         let fail = |problem: String| Err(problem + &excerpt(client, index));
         match &seen.what {
-            What::View { members, joined, left } => {
-                if let Some(problem) = change(history, client, view.as_ref(), members, joined, left) {
+            What::View {
+                members,
+                joined,
+                left,
+            } => {
+                if let Some(problem) = change(history, client, view.as_ref(), members, joined, left)
+                {
                     return fail(problem);
                 }
                 let joins = joined.iter().filter(|(_, reason)| *reason == Reason::Join);
@@ -78,19 +89,30 @@ fn fold<'a>(
                 }
                 view = Some(members.iter().copied().collect());
             }
-            What::Delivered { from, .. } if view.as_ref().is_none_or(|view| !view.contains(from)) => {
+            What::Delivered { from, .. }
+                if view.as_ref().is_none_or(|view| !view.contains(from)) =>
+            {
                 return fail(format!("{from} is not in the view"));
             }
-            What::Totem { ring: next, members } => {
+            What::Totem {
+                ring: next,
+                members,
+            } => {
                 let synchronised = ring.replace(*next).is_some_and(|before| before != *next);
-                let Some(view) = view.as_ref().filter(|_| synchronised) else { continue };
+                let Some(view) = view.as_ref().filter(|_| synchronised) else {
+                    continue;
+                };
                 if let Some(ghost) = view.iter().find(|member| !members.contains(&member.node)) {
-                    return fail(format!("{ghost} is in the view, but its node is not in ring {next}"));
+                    return fail(format!(
+                        "{ghost} is in the view, but its node is not in ring {next}"
+                    ));
                 }
                 let key = (*next, client.group.as_bytes());
-                let (first, teller, there) = agreed.entry(key).or_insert((view.clone(), client, index));
+                let (first, teller, there) =
+                    agreed.entry(key).or_insert((view.clone(), client, index));
                 if first != view {
-                    let story = format!("in ring {next} the view is {first:?} here and {view:?} there");
+                    let story =
+                        format!("in ring {next} the view is {first:?} here and {view:?} there");
                     return fail(story + &excerpt(teller, *there));
                 }
             }
@@ -117,7 +139,10 @@ fn change(
         if let Some((process, _)) = left.iter().find(|(process, _)| !expected.remove(process)) {
             return Some(format!("{process} leaves without having been a member"));
         }
-        if let Some((process, _)) = joined.iter().find(|(process, _)| !expected.insert(*process)) {
+        if let Some((process, _)) = joined
+            .iter()
+            .find(|(process, _)| !expected.insert(*process))
+        {
             return Some(format!("{process} joins, but is a member already"));
         }
         if !expected.iter().eq(members) {
@@ -126,22 +151,30 @@ fn change(
     } else if !names(joined, client.process) || !members.contains(&client.process) {
         return Some("notified of a group that it has not joined".to_owned());
     }
-    let untrue = joined.iter().find(|(process, reason)| !may_come(history, client, *process, *reason));
-    let untrue =
-        untrue.or_else(|| left.iter().find(|(process, reason)| !may_go(history, client, *process, *reason)));
+    let untrue = joined
+        .iter()
+        .find(|(process, reason)| !may_come(history, client, *process, *reason));
+    let untrue = untrue.or_else(|| {
+        left.iter()
+            .find(|(process, reason)| !may_go(history, client, *process, *reason))
+    });
     untrue.map(|(process, reason)| format!("{reason:?} is not true of {process}"))
 }
 
 fn may_come(history: &History, client: &ClientHistory, process: Process, reason: Reason) -> bool {
     match reason {
-        Reason::Join => history.client_of(process).is_some_and(|who| who.group == client.group),
+        Reason::Join => history
+            .client_of(process)
+            .is_some_and(|who| who.group == client.group),
         Reason::NodeUp => process.node != client.process.node,
         _ => false,
     }
 }
 
 fn may_go(history: &History, client: &ClientHistory, process: Process, reason: Reason) -> bool {
-    let Some(who) = history.client_of(process) else { return false };
+    let Some(who) = history.client_of(process) else {
+        return false;
+    };
     match reason {
         Reason::Leave => who.seen.iter().any(|seen| seen.what == What::LeaveAsked),
         Reason::ProcDown => who.fate != Fate::Alive,
@@ -191,7 +224,11 @@ mod tests {
         story.view(0, &[0], &[(0, Reason::Join)], &[]);
         story.submits(1, 100);
         story.delivers(0, 1, 0);
-        assert!(check(&story.history).unwrap_err().contains("not in the view"));
+        assert!(
+            check(&story.history)
+                .unwrap_err()
+                .contains("not in the view")
+        );
     }
 
     #[test]
@@ -210,7 +247,11 @@ mod tests {
         story.ring_all(4, &[0, 1]);
         story.view(0, &[0, 1], &[(0, Reason::Join)], &[]);
         story.ring(0, 8, &[0]);
-        assert!(check(&story.history).unwrap_err().contains("its node is not"));
+        assert!(
+            check(&story.history)
+                .unwrap_err()
+                .contains("its node is not")
+        );
     }
 
     #[test]

@@ -11,19 +11,30 @@ pub fn check(history: &History) -> Result<(), String> {
     for client in history.clients.values() {
         for seen in &client.seen {
             if let What::Submitted(number) = seen.what {
-                submitted.insert(MessageId { client: client.id, number }, seen.step);
+                submitted.insert(
+                    MessageId {
+                        client: client.id,
+                        number,
+                    },
+                    seen.step,
+                );
             }
         }
     }
     for client in history.clients.values() {
         for (index, seen) in client.seen.iter().enumerate() {
-            let What::Delivered { from, content, .. } = &seen.what else { continue };
+            let What::Delivered { from, content, .. } = &seen.what else {
+                continue;
+            };
             match content {
                 Content::Foreign { len, digest } => {
-                    let story = format!("{from} never sent these {len} bytes (digest {digest:016x})");
+                    let story =
+                        format!("{from} never sent these {len} bytes (digest {digest:016x})");
                     return Err(story + &excerpt(client, index));
                 }
-                Content::Sent(message) if submitted.get(message).is_none_or(|step| *step > seen.step) => {
+                Content::Sent(message)
+                    if submitted.get(message).is_none_or(|step| *step > seen.step) =>
+                {
                     let story = format!("{message} was delivered before its node had accepted it");
                     return Err(story + &excerpt(client, index));
                 }

@@ -11,7 +11,13 @@ pub fn check(history: &History) -> Result<(), String> {
     for client in history.clients.values() {
         let mut first = BTreeMap::new();
         for (index, seen) in client.seen.iter().enumerate() {
-            let What::Delivered { content: Content::Sent(message), .. } = seen.what else { continue };
+            let What::Delivered {
+                content: Content::Sent(message),
+                ..
+            } = seen.what
+            else {
+                continue;
+            };
             if let Some(before) = first.insert(message, index) {
                 let story = format!("{message} came twice, first as event {before}");
                 return Err(story + &excerpt(client, before) + &excerpt(client, index));

@@ -18,7 +18,9 @@ pub fn check(history: &History) -> Result<(), String> {
             match &seen.what {
                 What::View { joined, left, .. } => {
                     for (process, _) in left {
-                        history.client_of(*process).map(|gone| next.remove(&gone.id));
+                        history
+                            .client_of(*process)
+                            .map(|gone| next.remove(&gone.id));
                     }
                     for (process, reason) in joined {
                         if *reason == Reason::Join
@@ -28,13 +30,17 @@ pub fn check(history: &History) -> Result<(), String> {
                         }
                     }
                 }
-                What::Delivered { content: Content::Sent(message), .. } => {
+                What::Delivered {
+                    content: Content::Sent(message),
+                    ..
+                } => {
                     let expected = next.insert(message.client, message.number + 1);
                     let missing = (expected.unwrap_or(message.number)..message.number)
                         .map(|number| MessageId { number, ..*message })
                         .find(|missed| history.accepted(*missed).is_some());
                     if let Some(missed) = missing {
-                        let story = format!("{message} was delivered, but {missed} before it was not");
+                        let story =
+                            format!("{message} was delivered, but {missed} before it was not");
                         return Err(story + &excerpt(client, index));
                     }
                 }

@@ -17,12 +17,22 @@ pub fn check(history: &History) -> Result<(), String> {
     for client in history.clients.values() {
         for segment in segments(client) {
             for index in segment.events {
-                let What::Delivered { content: Content::Sent(message), .. } = client.seen[index].what else {
+                let What::Delivered {
+                    content: Content::Sent(message),
+                    ..
+                } = client.seen[index].what
+                else {
                     continue;
                 };
-                let (ring, other, there) = *first.entry(message).or_insert((segment.ring, client.id, index));
+                let (ring, other, there) =
+                    *first
+                        .entry(message)
+                        .or_insert((segment.ring, client.id, index));
                 if ring != segment.ring {
-                    let story = format!("{message} is delivered in ring {ring} and in ring {}", segment.ring);
+                    let story = format!(
+                        "{message} is delivered in ring {ring} and in ring {}",
+                        segment.ring
+                    );
                     let other = &history.clients[&other];
                     return Err(story + &excerpt(other, there) + &excerpt(client, index));
                 }
@@ -48,6 +58,10 @@ mod tests {
         story.ring(1, 8, &[0, 1]);
         assert_eq!(check(&story.history), Ok(()));
         story.delivers(1, 0, 0);
-        assert!(check(&story.history).unwrap_err().contains("in ring 1.4 and in ring 1.8"));
+        assert!(
+            check(&story.history)
+                .unwrap_err()
+                .contains("in ring 1.4 and in ring 1.8")
+        );
     }
 }

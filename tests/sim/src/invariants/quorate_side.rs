@@ -41,12 +41,19 @@ pub const PROPERTY: &str = "one quorate side";
 /// Fails if a view excludes a node whose clients have quorum in another view that is not later.
 pub fn check(told: &[Told<'_>]) -> Result<(), String> {
     for later in told {
-        let left_out =
-            |earlier: &&Told<'_>| earlier.ring.seq <= later.ring.seq && !later.members.contains(&earlier.id);
+        let left_out = |earlier: &&Told<'_>| {
+            earlier.ring.seq <= later.ring.seq && !later.members.contains(&earlier.id)
+        };
         if let Some(earlier) = told.iter().find(left_out) {
             return Err(format!(
                 "{} has quorum in ring {} of {:?} ({:?}) while {} has it in ring {} ({:?})",
-                later.node, later.ring, later.members, later.by, earlier.node, earlier.ring, earlier.by
+                later.node,
+                later.ring,
+                later.members,
+                later.by,
+                earlier.node,
+                earlier.ring,
+                earlier.by
             ));
         }
     }
@@ -58,24 +65,50 @@ mod tests {
     use super::*;
 
     fn told<'a>(node: &'a str, id: u32, seq: u64, members: &'a [u32]) -> Told<'a> {
-        let ring = RingName { seq, rep: members[0] };
-        Told { node, id, by: Source::Answer, ring, members }
+        let ring = RingName {
+            seq,
+            rep: members[0],
+        };
+        Told {
+            node,
+            id,
+            by: Source::Answer,
+            ring,
+            members,
+        }
     }
 
     #[test]
     fn a_view_that_lacks_a_node_with_an_earlier_one_is_noticed() {
         let before = told("c", 3, 4, &[1, 2, 3]);
         assert_eq!(check(&[before, told("a", 1, 4, &[1, 2, 3])]), Ok(()));
-        assert_eq!(check(&[before, told("a", 1, 8, &[1, 2, 3])]), Ok(()), "the next view is on its way");
-        assert_eq!(check(&[told("c", 3, 12, &[1, 2, 3]), told("a", 1, 8, &[1, 2])]), Ok(()), "here too");
+        assert_eq!(
+            check(&[before, told("a", 1, 8, &[1, 2, 3])]),
+            Ok(()),
+            "the next view is on its way"
+        );
+        assert_eq!(
+            check(&[told("c", 3, 12, &[1, 2, 3]), told("a", 1, 8, &[1, 2])]),
+            Ok(()),
+            "here too"
+        );
         let story = check(&[before, told("a", 1, 8, &[1, 2])]).expect_err("two sides");
-        assert!(story.starts_with("a has quorum") && story.contains("while c has it"), "{story}");
-        assert!(check(&[told("c", 3, 8, &[3]), told("a", 1, 8, &[1, 2])]).is_err(), "equal sequences");
+        assert!(
+            story.starts_with("a has quorum") && story.contains("while c has it"),
+            "{story}"
+        );
+        assert!(
+            check(&[told("c", 3, 8, &[3]), told("a", 1, 8, &[1, 2])]).is_err(),
+            "equal sequences"
+        );
     }
 
     #[test]
     fn a_program_that_listens_counts_like_one_that_asks() {
-        let word = Told { by: Source::Word, ..told("c", 3, 4, &[1, 2, 3]) };
+        let word = Told {
+            by: Source::Word,
+            ..told("c", 3, 4, &[1, 2, 3])
+        };
         assert!(check(&[word, told("a", 1, 8, &[1, 2])]).is_err());
     }
 }

@@ -12,15 +12,25 @@ pub fn check(history: &History) -> Result<(), String> {
     for span in spans(rings)? {
         for (frame, expected) in span.regular.iter().zip(1..) {
             if frame.seq != expected {
-                return Err(format!("{}: frame {} instead of {expected}", span.name(), frame.seq));
+                return Err(format!(
+                    "{}: frame {} instead of {expected}",
+                    span.name(),
+                    frame.seq
+                ));
             }
         }
-        let Some(last) = span.transitional.last() else { continue };
+        let Some(last) = span.transitional.last() else {
+            continue;
+        };
         let story = &rings.rings[last.ring];
         let first = span.regular.len() as u64 + 1;
         for (seq, numbered) in story.numbered.range(first.min(last.seq)..last.seq) {
             let sender = rings.lives[numbered.by].id;
-            let survivor = span.survivors.into_iter().flatten().any(|member| member.node.get() == sender);
+            let survivor = span
+                .survivors
+                .into_iter()
+                .flatten()
+                .any(|member| member.node.get() == sender);
             if survivor && !span.delivers(*seq) {
                 let name = span.name();
                 return Err(format!(

@@ -18,7 +18,9 @@ pub fn check(history: &History) -> Result<(), String> {
         let mut own: BTreeMap<usize, u64> = BTreeMap::new();
         for frame in span.all() {
             let story = &rings.rings[frame.ring];
-            let Some(numbered) = story.numbered.get(&frame.seq) else { continue };
+            let Some(numbered) = story.numbered.get(&frame.seq) else {
+                continue;
+            };
             if numbered.delivered > gapless {
                 let lacking = (gapless + 1..=numbered.delivered)
                     .find(|seq| story.numbered.contains_key(seq) && !span.delivers(*seq));
@@ -35,8 +37,9 @@ pub fn check(history: &History) -> Result<(), String> {
         // No frame of a sender may be missing before a later one of the same sender that was delivered.
         for (sender, last) in own {
             let story = rings.rings.iter().find(|story| story.id == span.ring);
-            let earlier =
-                story.into_iter().flat_map(|story| story.numbered.range((gapless + 1).min(last)..last));
+            let earlier = story
+                .into_iter()
+                .flat_map(|story| story.numbered.range((gapless + 1).min(last)..last));
             for (seq, _) in earlier.filter(|(_, numbered)| numbered.by == sender) {
                 if !span.delivers(*seq) {
                     return Err(format!(

@@ -20,16 +20,22 @@ pub fn check(history: &History) -> Result<(), String> {
     let mut clients: Vec<&ClientHistory> = history.clients.values().collect();
     clients.sort_by_key(|client| (client.node, client.life));
     for client in clients {
-        let earlier = highest.get(&client.node).filter(|(life, _)| *life < client.life).copied();
+        let earlier = highest
+            .get(&client.node)
+            .filter(|(life, _)| *life < client.life)
+            .copied();
         for (index, seen) in client.seen.iter().enumerate() {
-            let What::Totem { ring, members } = &seen.what else { continue };
+            let What::Totem { ring, members } = &seen.what else {
+                continue;
+            };
             let (first, teller, there) = *names.entry(*ring).or_insert((members, client, index));
             if first != members {
                 let story = format!("ring {ring} is {first:?} here and {members:?} there");
                 return Err(story + &excerpt(teller, there) + &excerpt(client, index));
             }
             if let Some((life, seq)) = earlier.filter(|(_, seq)| *seq >= ring.seq) {
-                let story = format!("ring {ring} after sequence {seq:x} was reached in life {life}");
+                let story =
+                    format!("ring {ring} after sequence {seq:x} was reached in life {life}");
                 return Err(story + &excerpt(client, index));
             }
             let node = &history.nodes[client.node];
@@ -41,9 +47,14 @@ pub fn check(history: &History) -> Result<(), String> {
             if self::durable(node, client.life, u64::MAX) < ring.seq {
                 continue;
             }
-            let high = highest.entry(client.node).or_insert((client.life, ring.seq));
-            *high =
-                if high.0 < client.life { (client.life, ring.seq) } else { (high.0, high.1.max(ring.seq)) };
+            let high = highest
+                .entry(client.node)
+                .or_insert((client.life, ring.seq));
+            *high = if high.0 < client.life {
+                (client.life, ring.seq)
+            } else {
+                (high.0, high.1.max(ring.seq))
+            };
         }
     }
     Ok(())
@@ -51,22 +62,36 @@ pub fn check(history: &History) -> Result<(), String> {
 
 /// The ring sequence that was on the disk in `step`.
 fn durable(node: &NodeHistory, life: usize, step: u64) -> u64 {
-    let Some(life) = node.lives.get(life) else { return 0 };
-    let stored = life.stored.iter().filter(|(at, _)| *at <= step).map(|(_, seq)| seq.0);
+    let Some(life) = node.lives.get(life) else {
+        return 0;
+    };
+    let stored = life
+        .stored
+        .iter()
+        .filter(|(at, _)| *at <= step)
+        .map(|(_, seq)| seq.0);
     stored.max().unwrap_or_default().max(life.loaded.0)
 }
 
 /// Whether the disk was slow in `step`. The last completed write and the oldest pending one count. Writes complete in
 /// order.
 fn is_overdue(node: &NodeHistory, life: usize, step: u64, now: Instant) -> bool {
-    let Some(life) = node.lives.get(life) else { return false };
+    let Some(life) = node.lives.get(life) else {
+        return false;
+    };
     let done = life.stored.iter().filter(|(at, _)| *at <= step).count();
-    let last = done.checked_sub(1).and_then(|last| life.took.get(last).copied());
+    let last = done
+        .checked_sub(1)
+        .and_then(|last| life.took.get(last).copied());
     let next = life.asked.get(done).map(|(asked, _)| now.since(*asked));
     // To a node whose clock has just jumped ahead, its disk seems slow.
-    let jumps = life.jumps.iter().filter(|(at, _)| *at <= now && now.since(*at) < JUMP_MAX);
+    let jumps = life
+        .jumps
+        .iter()
+        .filter(|(at, _)| *at <= now && now.since(*at) < JUMP_MAX);
     let jumped: Duration = jumps.map(|(_, by)| *by).sum();
-    last.max(next).is_some_and(|took| took + jumped >= ANSWER_MIN)
+    last.max(next)
+        .is_some_and(|took| took + jumped >= ANSWER_MIN)
 }
 
 /// A write that was under way when the clock jumped is complete after this time, or it is slow in any case.

@@ -21,12 +21,20 @@ pub fn check(history: &History) -> Result<(), String> {
                 return wrong(&format!("comes after frame {before}"));
             }
             before = frame.seq;
-            let Some(numbered) = story.numbered.get(&frame.seq) else { return wrong("was never sequenced") };
+            let Some(numbered) = story.numbered.get(&frame.seq) else {
+                return wrong("was never sequenced");
+            };
             let sender = rings.lives[numbered.by].id;
             if numbered.step > frame.step || sender != frame.sender || numbered.safe != frame.safe {
-                return wrong(&format!("is {frame:?} here and {numbered:?} of node {sender} there"));
+                return wrong(&format!(
+                    "is {frame:?} here and {numbered:?} of node {sender} there"
+                ));
             }
-            if !span.members.iter().any(|member| member.node.get() == sender) {
+            if !span
+                .members
+                .iter()
+                .any(|member| member.node.get() == sender)
+            {
                 return wrong(&format!("is of node {sender}, which is no member"));
             }
         }

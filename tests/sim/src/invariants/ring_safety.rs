@@ -19,14 +19,27 @@ pub fn check(history: &History) -> Result<(), String> {
         places.entry(span.ring).or_default().push(span);
     }
     for span in &spans {
-        let companions = places.get(&span.ring).map(Vec::as_slice).unwrap_or_default();
+        let companions = places
+            .get(&span.ring)
+            .map(Vec::as_slice)
+            .unwrap_or_default();
         if span.regular.iter().any(|frame| frame.safe) {
             let installed = |id: u32| companions.iter().any(|other| other.life.id == id);
-            if let Some(absent) = span.members.iter().find(|member| !installed(member.node.get())) {
-                return Err(format!("{} delivers safe frames, {absent:?} never installed it", span.name()));
+            if let Some(absent) = span
+                .members
+                .iter()
+                .find(|member| !installed(member.node.get()))
+            {
+                return Err(format!(
+                    "{} delivers safe frames, {absent:?} never installed it",
+                    span.name()
+                ));
             }
         }
-        for other in companions.iter().filter(|other| other.who != span.who && other.owes(history)) {
+        for other in companions
+            .iter()
+            .filter(|other| other.who != span.who && other.owes(history))
+        {
             owed(span, other)?;
         }
     }
@@ -35,13 +48,20 @@ pub fn check(history: &History) -> Result<(), String> {
 
 /// Fails unless `other` has delivered every frame that `span` delivered as safe in a configuration with both.
 fn owed(span: &Span<'_>, other: &Span<'_>) -> Result<(), String> {
-    let survives = span.survivors.into_iter().flatten().any(|member| member.node.get() == other.life.id);
+    let survives = span
+        .survivors
+        .into_iter()
+        .flatten()
+        .any(|member| member.node.get() == other.life.id);
     let regular = span.regular.iter();
     let transitional = span.transitional.iter().filter(|_| survives);
     for frame in regular.chain(transitional).filter(|frame| frame.safe) {
         if !other.delivers(frame.seq) {
             let (one, other) = (span.name(), other.name());
-            return Err(format!("{one} delivers safe frame {}, {other} does not", frame.seq));
+            return Err(format!(
+                "{one} delivers safe frame {}, {other} does not",
+                frame.seq
+            ));
         }
     }
     Ok(())

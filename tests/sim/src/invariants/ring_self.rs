@@ -9,10 +9,16 @@ pub fn check(history: &History) -> Result<(), String> {
     let rings = &history.rings;
     for span in spans(rings)?.iter().filter(|span| span.owes(history)) {
         let story = rings.rings.iter().find(|story| story.id == span.ring);
-        let own = story.into_iter().flat_map(|story| &story.numbered).filter(|(_, n)| n.by == span.who);
+        let own = story
+            .into_iter()
+            .flat_map(|story| &story.numbered)
+            .filter(|(_, n)| n.by == span.who);
         for (seq, _) in own {
             if !span.delivers(*seq) {
-                return Err(format!("{} never delivers its own frame {seq}", span.name()));
+                return Err(format!(
+                    "{} never delivers its own frame {seq}",
+                    span.name()
+                ));
             }
         }
     }

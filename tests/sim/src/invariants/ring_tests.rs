@@ -7,7 +7,8 @@ use protocol::{
 };
 
 use super::{
-    ring_agreement, ring_atomicity, ring_causality, ring_configurations, ring_origin, ring_safety, ring_self,
+    ring_agreement, ring_atomicity, ring_causality, ring_configurations, ring_origin, ring_safety,
+    ring_self,
 };
 use crate::history::{End, History, NodeHistory};
 
@@ -20,7 +21,11 @@ impl Rings {
         let mut history = History::default();
         for node in 0..3 {
             let nodeid = id(node).get();
-            history.nodes.push(NodeHistory { name: nodeid.to_string(), nodeid, lives: Vec::new() });
+            history.nodes.push(NodeHistory {
+                name: nodeid.to_string(),
+                nodeid,
+                lives: Vec::new(),
+            });
             history.node_started(node, BootId(u64::from(nodeid)), RingSeq(0));
         }
         let mut rings = Self(history);
@@ -36,39 +41,85 @@ impl Rings {
 
     fn regular(&mut self, node: usize, seq: u64, members: &[usize]) {
         let members = members.iter().map(|node| member(*node)).collect();
-        self.note(node, TraceEvent::Configured(Configuration::Regular { ring: ring(seq), members }));
+        self.note(
+            node,
+            TraceEvent::Configured(Configuration::Regular {
+                ring: ring(seq),
+                members,
+            }),
+        );
     }
 
     /// The node leaves ring 4 for the ring with sequence `seq`, together with these survivors.
     fn transitional(&mut self, node: usize, seq: u64, survivors: &[usize]) {
         let members = survivors.iter().map(|node| member(*node)).collect();
         let (old, new) = (ring(4), ring(seq));
-        self.note(node, TraceEvent::Configured(Configuration::Transitional { old, new, members }));
+        self.note(
+            node,
+            TraceEvent::Configured(Configuration::Transitional { old, new, members }),
+        );
     }
 
     fn numbers(&mut self, node: usize, seq: u64, guarantee: Guarantee) {
-        self.note(node, TraceEvent::Sequenced { ring: ring(4), seq: Seq(seq), guarantee });
+        self.note(
+            node,
+            TraceEvent::Sequenced {
+                ring: ring(4),
+                seq: Seq(seq),
+                guarantee,
+            },
+        );
     }
 
     fn holds(&mut self, nodes: &[usize], seq: u64) {
-        nodes.iter().for_each(|node| self.note(*node, TraceEvent::Held { ring: ring(4), seq: Seq(seq) }));
+        nodes.iter().for_each(|node| {
+            self.note(
+                *node,
+                TraceEvent::Held {
+                    ring: ring(4),
+                    seq: Seq(seq),
+                },
+            )
+        });
     }
 
     fn delivers(&mut self, nodes: &[usize], seq: u64, sender: usize, guarantee: Guarantee) {
         for node in nodes {
             let (ring, seq, sender) = (ring(4), Seq(seq), id(sender));
-            self.note(*node, TraceEvent::Delivered { ring, seq, sender, guarantee });
+            self.note(
+                *node,
+                TraceEvent::Delivered {
+                    ring,
+                    seq,
+                    sender,
+                    guarantee,
+                },
+            );
         }
     }
 
     fn visits(&mut self, node: usize, [seq, aru, own_aru, stable]: [u64; 4]) {
         let ring = ring(4);
         let [seq, aru, own_aru, stable] = [seq, aru, own_aru, stable].map(Seq);
-        self.note(node, TraceEvent::TokenVisited { ring, seq, aru, own_aru, stable });
+        self.note(
+            node,
+            TraceEvent::TokenVisited {
+                ring,
+                seq,
+                aru,
+                own_aru,
+                stable,
+            },
+        );
     }
 
     fn broken(&self) -> Vec<&str> {
-        self.0.rings.broken.iter().map(|(property, _)| *property).collect()
+        self.0
+            .rings
+            .broken
+            .iter()
+            .map(|(property, _)| *property)
+            .collect()
     }
 }
 
@@ -77,11 +128,18 @@ fn id(node: usize) -> NodeId {
 }
 
 fn member(node: usize) -> Member {
-    Member { node: id(node), boot: BootId(u64::from(id(node).get())) }
+    Member {
+        node: id(node),
+        boot: BootId(u64::from(id(node).get())),
+    }
 }
 
 fn ring(seq: u64) -> RingId {
-    RingId { seq: RingSeq(seq), rep: id(0), nonce: 7 }
+    RingId {
+        seq: RingSeq(seq),
+        rep: id(0),
+        nonce: 7,
+    }
 }
 
 fn noticed(check: fn(&History) -> Result<(), String>, rings: &Rings, words: &str) {
@@ -200,7 +258,10 @@ fn safety_is_checked_also_for_nodes_that_part() {
     rings.delivers(&[0], 1, 2, Safe);
     rings.regular(0, 8, &[0, 1]);
     rings.0.node_ended(1, End::Crashed);
-    assert_eq!((ring_safety::check(&rings.0), rings.broken()), (Ok(()), vec![]));
+    assert_eq!(
+        (ring_safety::check(&rings.0), rings.broken()),
+        (Ok(()), vec![])
+    );
 }
 
 #[test]
@@ -227,15 +288,31 @@ fn causality_is_checked() {
 #[test]
 fn tokens_are_checked_while_they_go_round() {
     let mut rings = Rings::new();
-    rings.note(0, TraceEvent::TokenTaken { ring: ring(4), hop: 9 });
-    rings.note(1, TraceEvent::TokenTaken { ring: ring(4), hop: 9 });
+    rings.note(
+        0,
+        TraceEvent::TokenTaken {
+            ring: ring(4),
+            hop: 9,
+        },
+    );
+    rings.note(
+        1,
+        TraceEvent::TokenTaken {
+            ring: ring(4),
+            hop: 9,
+        },
+    );
     rings.numbers(0, 1, Agreed);
     rings.visits(0, [1, 1, 1, 0]);
     rings.visits(1, [0, 0, 0, 0]);
     rings.visits(1, [1, 1, 0, 0]);
     rings.holds(&[2], 1);
     rings.visits(2, [1, 0, 1, 1]);
-    let expected =
-        ["U1 one token", "U2 seq never falls", "U3 aru is not above any member's", "U4 stable is everywhere"];
+    let expected = [
+        "U1 one token",
+        "U2 seq never falls",
+        "U3 aru is not above any member's",
+        "U4 stable is everywhere",
+    ];
     assert_eq!(rings.broken(), expected);
 }

@@ -18,14 +18,19 @@ use crate::history::{ClientHistory, Content, History, MessageId, Process, RingNa
 pub fn check(history: &History) -> Result<(), String> {
     let mut got: BTreeMap<(Process, RingName), BTreeSet<MessageId>> = BTreeMap::new();
     for client in history.clients.values() {
-        for segment in segments(client).iter().filter(|segment| is_closed(history, client, segment)) {
+        for segment in segments(client)
+            .iter()
+            .filter(|segment| is_closed(history, client, segment))
+        {
             let messages = got.entry((client.process, segment.ring)).or_default();
             messages.extend(deliveries(client, segment).map(|(_, message)| message));
         }
     }
     for client in history.clients.values() {
         for segment in segments(client) {
-            let Some((last, _)) = deliveries(client, &segment).last() else { continue };
+            let Some((last, _)) = deliveries(client, &segment).last() else {
+                continue;
+            };
             // Keep the view up to date while going through the deliveries. Runs are long, and most have few views.
             let (mut view, mut viewed) = (None, 0);
             for (index, message) in deliveries(client, &segment) {
@@ -56,7 +61,9 @@ fn held_by_all<'a>(
         if got(*member).is_some_and(|messages| !messages.contains(&message)) {
             let story = format!("{message} was delivered as safe, but {member} never delivered it");
             let other = history.client_of(*member);
-            let other = other.map(|other| excerpt(other, other.seen.len())).unwrap_or_default();
+            let other = other
+                .map(|other| excerpt(other, other.seen.len()))
+                .unwrap_or_default();
             return Err(story + &excerpt(client, index) + &other);
         }
     }
@@ -65,17 +72,29 @@ fn held_by_all<'a>(
 
 /// The last group view among these events of a client.
 fn last_view(client: &ClientHistory, events: std::ops::Range<usize>) -> Option<&[Process]> {
-    client.seen[events].iter().rev().find_map(|seen| match &seen.what {
-        What::View { members, .. } => Some(members.as_slice()),
-        _ => None,
-    })
+    client.seen[events]
+        .iter()
+        .rev()
+        .find_map(|seen| match &seen.what {
+            What::View { members, .. } => Some(members.as_slice()),
+            _ => None,
+        })
 }
 
-fn deliveries(client: &ClientHistory, segment: &Segment) -> impl Iterator<Item = (usize, MessageId)> {
-    segment.events.clone().filter_map(|index| match client.seen[index].what {
-        What::Delivered { content: Content::Sent(message), .. } => Some((index, message)),
-        _ => None,
-    })
+fn deliveries(
+    client: &ClientHistory,
+    segment: &Segment,
+) -> impl Iterator<Item = (usize, MessageId)> {
+    segment
+        .events
+        .clone()
+        .filter_map(|index| match client.seen[index].what {
+            What::Delivered {
+                content: Content::Sent(message),
+                ..
+            } => Some((index, message)),
+            _ => None,
+        })
 }
 
 fn guarantee(history: &History, message: MessageId) -> Option<Guarantee> {
@@ -105,7 +124,11 @@ mod tests {
 
     #[test]
     fn a_safe_message_that_a_survivor_lacks_is_noticed() {
-        assert!(check(&story(Guarantee::Safe).history).unwrap_err().contains("c1#0"));
+        assert!(
+            check(&story(Guarantee::Safe).history)
+                .unwrap_err()
+                .contains("c1#0")
+        );
     }
 
     #[test]

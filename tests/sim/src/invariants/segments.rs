@@ -37,10 +37,24 @@ pub(super) fn segments(client: &ClientHistory) -> Vec<Segment> {
         let start = if position == 0 { 0 } else { start + 1 };
         let next = rings.get(position + 1);
         let end = next.map_or(client.seen.len(), |(index, _)| *index);
-        let last = (start..end).rev().find(|&index| !came_with_ring(&client.seen[index].what));
-        let last = if next.is_some() { last.map_or(start, |index| index + 1) } else { end };
-        let apart = client.seen[last..end].iter().flat_map(|seen| apart(&seen.what)).collect();
-        segments.push(Segment { ring, next: next.map(|(_, ring)| *ring), events: start..last, apart });
+        let last = (start..end)
+            .rev()
+            .find(|&index| !came_with_ring(&client.seen[index].what));
+        let last = if next.is_some() {
+            last.map_or(start, |index| index + 1)
+        } else {
+            end
+        };
+        let apart = client.seen[last..end]
+            .iter()
+            .flat_map(|seen| apart(&seen.what))
+            .collect();
+        segments.push(Segment {
+            ring,
+            next: next.map(|(_, ring)| *ring),
+            events: start..last,
+            apart,
+        });
     }
     segments
 }
@@ -57,7 +71,10 @@ fn came_with_ring(what: &What) -> bool {
     match what {
         What::View { joined, left, .. } => {
             let ring_made = |reason: &Reason| matches!(reason, Reason::NodeDown | Reason::NodeUp);
-            joined.iter().chain(left).any(|(_, reason)| ring_made(reason))
+            joined
+                .iter()
+                .chain(left)
+                .any(|(_, reason)| ring_made(reason))
                 || joined.is_empty() && left.iter().all(|(_, reason)| *reason == Reason::ProcDown)
         }
         // A client's own requests have no order relative to its notifications.

@@ -15,12 +15,19 @@ pub fn check(history: &History) -> Result<(), String> {
             let delivered: BTreeSet<MessageId> = receiver.seen.iter().filter_map(message).collect();
             let joined = joined_step(receiver);
             for (index, seen) in sender.seen.iter().enumerate() {
-                let What::Submitted(number) = seen.what else { continue };
-                let message = MessageId { client: sender.id, number };
+                let What::Submitted(number) = seen.what else {
+                    continue;
+                };
+                let message = MessageId {
+                    client: sender.id,
+                    number,
+                };
                 let owed = sender.id == receiver.id || joined.is_some_and(|step| step < seen.step);
                 if owed && history.accepted(message).is_some() && !delivered.contains(&message) {
                     let story = format!("c{} never got {message}", receiver.id.0);
-                    return Err(story + &excerpt(sender, index) + &excerpt(receiver, receiver.seen.len()));
+                    return Err(story
+                        + &excerpt(sender, index)
+                        + &excerpt(receiver, receiver.seen.len()));
                 }
             }
         }
@@ -37,7 +44,12 @@ fn receivers<'a>(history: &'a History, sender: &'a ClientHistory) -> Vec<&'a Cli
         Fate::Alive | Fate::Died => {
             let place = |client: &ClientHistory| (client.node, client.life, client.group);
             let alive = |client: &&ClientHistory| client.fate == Fate::Alive;
-            history.clients.values().filter(alive).filter(|client| place(client) == place(sender)).collect()
+            history
+                .clients
+                .values()
+                .filter(alive)
+                .filter(|client| place(client) == place(sender))
+                .collect()
         }
     }
 }
@@ -45,16 +57,20 @@ fn receivers<'a>(history: &'a History, sender: &'a ClientHistory) -> Vec<&'a Cli
 /// The step in which a client observed its own join.
 fn joined_step(client: &ClientHistory) -> Option<u64> {
     client.seen.iter().find_map(|seen| match &seen.what {
-        What::View { joined, .. } => {
-            joined.iter().any(|(process, _)| *process == client.process).then_some(seen.step)
-        }
+        What::View { joined, .. } => joined
+            .iter()
+            .any(|(process, _)| *process == client.process)
+            .then_some(seen.step),
         _ => None,
     })
 }
 
 fn message(seen: &crate::history::Seen) -> Option<MessageId> {
     match seen.what {
-        What::Delivered { content: Content::Sent(message), .. } => Some(message),
+        What::Delivered {
+            content: Content::Sent(message),
+            ..
+        } => Some(message),
         _ => None,
     }
 }
@@ -72,14 +88,20 @@ mod tests {
         story.delivers(1, 0, 0);
         assert_eq!(check(&story.history), Ok(()));
         story.history.settled = true;
-        assert!(check(&story.history).unwrap_err().contains("c1 never got c1#0"));
+        assert!(
+            check(&story.history)
+                .unwrap_err()
+                .contains("c1 never got c1#0")
+        );
     }
 
     #[test]
     fn a_dead_process_owes_nothing_to_itself() {
         let mut story = Story::new(2);
         story.submits(0, 100);
-        story.history.disconnected(ipc::message::ClientId(1), Fate::Died);
+        story
+            .history
+            .disconnected(ipc::message::ClientId(1), Fate::Died);
         story.history.settled = true;
         assert_eq!(check(&story.history), Ok(()));
     }

@@ -50,8 +50,15 @@ impl Span<'_> {
 
     /// Whether the frame at sequence number `seq` was delivered.
     pub(super) fn delivers(&self, seq: u64) -> bool {
-        let regular = self.regular.binary_search_by_key(&seq, |frame| frame.seq).is_ok();
-        regular || self.transitional.binary_search_by_key(&seq, |frame| frame.seq).is_ok()
+        let regular = self
+            .regular
+            .binary_search_by_key(&seq, |frame| frame.seq)
+            .is_ok();
+        regular
+            || self
+                .transitional
+                .binary_search_by_key(&seq, |frame| frame.seq)
+                .is_ok()
     }
 
     /// Whether the deliveries of this ring are complete: the node left it for the next ring, or the run ended converged.
@@ -67,7 +74,10 @@ impl Span<'_> {
 
     /// The span's name in reports.
     pub(super) fn name(&self) -> String {
-        format!("node {} (life {}) in ring {}", self.life.id, self.life.life, self.ring)
+        format!(
+            "node {} (life {}) in ring {}",
+            self.life.id, self.life.life, self.ring
+        )
     }
 }
 
@@ -83,10 +93,14 @@ pub(super) fn spans(rings: &RingHistory) -> Result<Vec<Span<'_>>, String> {
                 Happened::Configured(Configuration::Regular { ring, members }) => {
                     if let Some(mut span) = current.take() {
                         if span.survivors.is_none() {
-                            return wrong("a regular configuration without a transitional one before it");
+                            return wrong(
+                                "a regular configuration without a transitional one before it",
+                            );
                         }
                         if span.next != Some(*ring) {
-                            return wrong("another ring than the transitional configuration led to");
+                            return wrong(
+                                "another ring than the transitional configuration led to",
+                            );
                         }
                         span.installed_next = true;
                         spans.push(span);
@@ -106,20 +120,38 @@ pub(super) fn spans(rings: &RingHistory) -> Result<Vec<Span<'_>>, String> {
                     });
                 }
                 Happened::Configured(Configuration::Transitional { old, new, members }) => {
-                    let Some(span) = current.as_mut().filter(|span| span.survivors.is_none()) else {
-                        return wrong("a transitional configuration without a regular one before it");
+                    let Some(span) = current.as_mut().filter(|span| span.survivors.is_none())
+                    else {
+                        return wrong(
+                            "a transitional configuration without a regular one before it",
+                        );
                     };
                     if span.ring != *old {
                         return wrong("a transitional configuration of another ring");
                     }
                     (span.survivors, span.next) = (Some(members.as_slice()), Some(*new));
                 }
-                Happened::Delivered { ring, seq, sender, safe } => {
-                    let Some(span) = current.as_mut() else { return wrong("a delivery before any ring") };
-                    let frame =
-                        Frame { ring: *ring, seq: *seq, step: *step, sender: sender.get(), safe: *safe };
-                    let part =
-                        if span.survivors.is_some() { &mut span.transitional } else { &mut span.regular };
+                Happened::Delivered {
+                    ring,
+                    seq,
+                    sender,
+                    safe,
+                } => {
+                    let Some(span) = current.as_mut() else {
+                        return wrong("a delivery before any ring");
+                    };
+                    let frame = Frame {
+                        ring: *ring,
+                        seq: *seq,
+                        step: *step,
+                        sender: sender.get(),
+                        safe: *safe,
+                    };
+                    let part = if span.survivors.is_some() {
+                        &mut span.transitional
+                    } else {
+                        &mut span.regular
+                    };
                     part.push(frame);
                 }
             }

@@ -30,11 +30,17 @@ fn edges(history: &History) -> After {
         for (index, seen) in client.seen.iter().enumerate() {
             let witness = (client.id.0, index);
             match seen.what {
-                What::Delivered { content: Content::Sent(message), .. } => {
+                What::Delivered {
+                    content: Content::Sent(message),
+                    ..
+                } => {
                     edge(&mut after, delivered.replace(message), message, witness);
                 }
                 What::Submitted(number) => {
-                    let message = MessageId { client: client.id, number };
+                    let message = MessageId {
+                        client: client.id,
+                        number,
+                    };
                     edge(&mut after, delivered, message, witness);
                     edge(&mut after, sent.replace(message), message, witness);
                 }
@@ -50,18 +56,26 @@ fn edge(after: &mut After, earlier: Option<MessageId>, later: MessageId, witness
     if let Some(earlier) = earlier
         && earlier != later
     {
-        after.entry(earlier).or_default().entry(later).or_insert(witness);
+        after
+            .entry(earlier)
+            .or_default()
+            .entry(later)
+            .or_insert(witness);
     }
 }
 
 /// Removes all messages that a topological sort can place, and returns the shortest cycle among the rest.
 fn cycle(after: &After) -> Option<Vec<MessageId>> {
-    let mut before: BTreeMap<MessageId, usize> = after.keys().map(|message| (*message, 0)).collect();
+    let mut before: BTreeMap<MessageId, usize> =
+        after.keys().map(|message| (*message, 0)).collect();
     for later in after.values().flat_map(BTreeMap::keys) {
         *before.entry(*later).or_default() += 1;
     }
-    let mut free: Vec<MessageId> =
-        before.iter().filter(|(_, count)| **count == 0).map(|(message, _)| *message).collect();
+    let mut free: Vec<MessageId> = before
+        .iter()
+        .filter(|(_, count)| **count == 0)
+        .map(|(message, _)| *message)
+        .collect();
     while let Some(message) = free.pop() {
         before.remove(&message);
         for later in after[&message].keys() {
@@ -73,15 +87,25 @@ fn cycle(after: &After) -> Option<Vec<MessageId>> {
         }
     }
     // The remaining messages lie on a cycle or behind one.
-    before.keys().filter_map(|start| shortest(after, &before, *start)).min_by_key(Vec::len)
+    before
+        .keys()
+        .filter_map(|start| shortest(after, &before, *start))
+        .min_by_key(Vec::len)
 }
 
 /// The shortest path from `start` back to `start` through the messages in `left`.
-fn shortest(after: &After, left: &BTreeMap<MessageId, usize>, start: MessageId) -> Option<Vec<MessageId>> {
+fn shortest(
+    after: &After,
+    left: &BTreeMap<MessageId, usize>,
+    start: MessageId,
+) -> Option<Vec<MessageId>> {
     let mut from: BTreeMap<MessageId, MessageId> = BTreeMap::new();
     let mut queue = std::collections::VecDeque::from([start]);
     while let Some(message) = queue.pop_front() {
-        for later in after[&message].keys().filter(|later| left.contains_key(later)) {
+        for later in after[&message]
+            .keys()
+            .filter(|later| left.contains_key(later))
+        {
             if *later == start {
                 let mut path = vec![message];
                 while let Some(earlier) = path.last().and_then(|last| from.get(last)) {
@@ -139,7 +163,11 @@ mod tests {
         story.submits(1, 100);
         story.delivers_all(0, &[(0, 0), (1, 0)]);
         story.delivers_all(1, &[(1, 0), (0, 0)]);
-        assert!(check(&story.history).unwrap_err().contains("c1#0 before c2#0"));
+        assert!(
+            check(&story.history)
+                .unwrap_err()
+                .contains("c1#0 before c2#0")
+        );
     }
 
     #[test]

@@ -35,10 +35,18 @@ pub struct Merges(BTreeMap<(u64, u32), Vec<(u32, u32)>>);
 impl Merges {
     /// Checks rule 4 for an event on `node`, before [`Views::check`] gets it.
     pub fn check(&mut self, node: u32, views: &Views, event: &Event) -> Result<(), String> {
-        let Event::Quorum(quorum::Event::QuorumNotification { quorate: true, ring, .. }) = event else {
+        let Event::Quorum(quorum::Event::QuorumNotification {
+            quorate: true,
+            ring,
+            ..
+        }) = event
+        else {
             return Ok(());
         };
-        if views.quorum.is_some_and(|(former, quorate)| quorate && former != *ring) {
+        if views
+            .quorum
+            .is_some_and(|(former, quorate)| quorate && former != *ring)
+        {
             let joined = &views.joined;
             let pairs = self.0.entry((ring.seq, ring.nodeid)).or_default();
             if let Some(other) = joined.iter().find(|other| pairs.contains(&(**other, node))) {
@@ -54,25 +62,47 @@ impl Merges {
 
 impl Views {
     /// Checks rules 1 to 3 for the next event. `installed`: the ring that the node is in, with its members.
-    pub fn check(&mut self, event: &Event, installed: Option<(RingId, &[Member])>) -> Result<(), String> {
+    pub fn check(
+        &mut self,
+        event: &Event,
+        installed: Option<(RingId, &[Member])>,
+    ) -> Result<(), String> {
         match event {
-            Event::Quorum(quorum::Event::NodeListNotification { ring, members, joined, left }) => {
+            Event::Quorum(quorum::Event::NodeListNotification {
+                ring,
+                members,
+                joined,
+                left,
+            }) => {
                 self.joined = joined.to_vec();
-                let incarnations =
-                    installed.filter(|(id, _)| id == ring).map_or(&[][..], |(_, members)| members);
-                let before = self.listed.replace((*ring, Arc::clone(members), incarnations.to_vec()));
-                let Some((last, former, former_incarnations)) = before else { return Ok(()) };
+                let incarnations = installed
+                    .filter(|(id, _)| id == ring)
+                    .map_or(&[][..], |(_, members)| members);
+                let before =
+                    self.listed
+                        .replace((*ring, Arc::clone(members), incarnations.to_vec()));
+                let Some((last, former, former_incarnations)) = before else {
+                    return Ok(());
+                };
                 let told = [self.quorum.map(|(ring, _)| ring), self.cpg];
                 if told.iter().flatten().any(|ring| *ring != last) {
-                    return Err(format!("{last:?} was skipped: quorum and cpg have {told:?}"));
+                    return Err(format!(
+                        "{last:?} was skipped: quorum and cpg have {told:?}"
+                    ));
                 }
                 let has_ended = |node: u32| {
-                    let of = |members: &[Member]| members.iter().find(|it| it.node.get() == node).copied();
+                    let of = |members: &[Member]| {
+                        members.iter().find(|it| it.node.get() == node).copied()
+                    };
                     !members.contains(&node)
-                        || of(&former_incarnations).zip(of(incarnations)).is_some_and(|(a, b)| a != b)
+                        || of(&former_incarnations)
+                            .zip(of(incarnations))
+                            .is_some_and(|(a, b)| a != b)
                 };
                 let is_new = |node: &&u32| !former.contains(node) || left.contains(node);
-                if former.iter().any(|node| has_ended(*node) && !left.contains(node))
+                if former
+                    .iter()
+                    .any(|node| has_ended(*node) && !left.contains(node))
                     || !members.iter().filter(is_new).eq(joined.iter())
                 {
                     return Err(format!(
@@ -80,35 +110,57 @@ impl Views {
                     ));
                 }
             }
-            Event::Quorum(quorum::Event::QuorumNotification { quorate, ring, members }) => {
+            Event::Quorum(quorum::Event::QuorumNotification {
+                quorate,
+                ring,
+                members,
+            }) => {
                 self.quorum = Some((*ring, *quorate));
-                if self.listed.as_ref().is_some_and(|(id, listed, _)| id != ring || listed != members) {
+                if self
+                    .listed
+                    .as_ref()
+                    .is_some_and(|(id, listed, _)| id != ring || listed != members)
+                {
                     return Err(format!(
                         "quorum names {ring:?} of {members:?}, the node list {:?}",
                         self.listed
                     ));
                 }
                 if self.listed.is_some() && self.votequorum.is_some_and(|id| id != *ring) {
-                    return Err(format!("quorum names {ring:?}, votequorum {:?}", self.votequorum));
+                    return Err(format!(
+                        "quorum names {ring:?}, votequorum {:?}",
+                        self.votequorum
+                    ));
                 }
             }
             Event::Votequorum(votequorum::Event::NodeList { ring, .. }) => {
                 let before = self.votequorum.replace(*ring);
-                if before.zip(self.listed.as_ref()).is_some_and(|(before, (last, ..))| before != *last) {
+                if before
+                    .zip(self.listed.as_ref())
+                    .is_some_and(|(before, (last, ..))| before != *last)
+                {
                     return Err(format!("only votequorum has named {before:?}"));
                 }
             }
-            Event::Cpg(cpg::Event::TotemConfigurationChange { ring, .. }) if self.listed.is_some() => {
+            Event::Cpg(cpg::Event::TotemConfigurationChange { ring, .. })
+                if self.listed.is_some() =>
+            {
                 self.cpg = Some(*ring);
                 if self.quorum.map(|(ring, _)| ring) != Some(*ring) {
                     return Err(format!("cpg names {ring:?}, quorum {:?}", self.quorum));
                 }
             }
             Event::Cpg(cpg::Event::ConfigurationChange { joined, .. }) => {
-                let is_unnamed =
-                    |node| self.listed.as_ref().is_some_and(|(_, named, _)| !named.contains(&node));
+                let is_unnamed = |node| {
+                    self.listed
+                        .as_ref()
+                        .is_some_and(|(_, named, _)| !named.contains(&node))
+                };
                 if joined.iter().any(|process| is_unnamed(process.nodeid)) {
-                    return Err(format!("{joined:?} joined a group, but quorum has named {:?}", self.listed));
+                    return Err(format!(
+                        "{joined:?} joined a group, but quorum has named {:?}",
+                        self.listed
+                    ));
                 }
             }
             _ => {}

@@ -27,30 +27,46 @@ pub fn check(history: &History) -> Result<(), String> {
     let mut apart: BTreeMap<(Passage, u32), BTreeSet<u32>> = BTreeMap::new();
     let mut cohorts: BTreeMap<(Passage, &[u8]), Vec<Span<'_>>> = BTreeMap::new();
     for client in history.clients.values() {
-        for segment in segments(client).into_iter().filter(|segment| is_closed(history, client, segment)) {
+        for segment in segments(client)
+            .into_iter()
+            .filter(|segment| is_closed(history, client, segment))
+        {
             let passage = (segment.ring, segment.next);
-            apart.entry((passage, client.process.node)).or_default().extend(&segment.apart);
+            apart
+                .entry((passage, client.process.node))
+                .or_default()
+                .extend(&segment.apart);
             // The client is connected but has not joined the group, so it need not deliver anything.
             if !was_member(client, segment.events.end) {
                 continue;
             }
-            cohorts.entry((passage, client.group.as_bytes())).or_default().push((client, segment));
+            cohorts
+                .entry((passage, client.group.as_bytes()))
+                .or_default()
+                .push((client, segment));
         }
     }
     for ((passage, _), cohort) in &cohorts {
         for (index, (client, segment)) in cohort.iter().enumerate() {
             let parted = |one: u32, other: u32| {
-                apart.get(&(*passage, one)).is_some_and(|nodes| nodes.contains(&other))
+                apart
+                    .get(&(*passage, one))
+                    .is_some_and(|nodes| nodes.contains(&other))
             };
             let (one, together) = (client.process.node, cohort.iter().skip(index + 1));
-            let crash_notifier = together
-                .clone()
-                .find(|(other, _)| !parted(one, other.process.node) && !parted(other.process.node, one));
+            let crash_notifier = together.clone().find(|(other, _)| {
+                !parted(one, other.process.node) && !parted(other.process.node, one)
+            });
             // If no client joined within the ring, equality is transitive, and a comparison with the next crash notifier is
             // enough. A client that joined within the ring is compared with all others.
-            let joined_here = items(client, segment).iter().any(|item| item.joins(client.process));
-            let companions: Vec<_> =
-                if joined_here { together.collect() } else { crash_notifier.into_iter().collect() };
+            let joined_here = items(client, segment)
+                .iter()
+                .any(|item| item.joins(client.process));
+            let companions: Vec<_> = if joined_here {
+                together.collect()
+            } else {
+                crash_notifier.into_iter().collect()
+            };
             for (other, theirs) in companions {
                 if !parted(one, other.process.node) && !parted(other.process.node, one) {
                     compare((client, segment), (other, theirs))?;
@@ -63,14 +79,19 @@ pub fn check(history: &History) -> Result<(), String> {
 
 /// Whether the client had joined before the event at `end`.
 fn was_member(client: &ClientHistory, end: usize) -> bool {
-    client.seen[..end].iter().any(|seen| matches!(seen.what, What::View { .. }))
+    client.seen[..end]
+        .iter()
+        .any(|seen| matches!(seen.what, What::View { .. }))
 }
 
 /// The events that must be equal for crash notifiers.
 #[derive(Clone, Debug, Eq, PartialEq)]
 enum Item {
     Message(MessageId),
-    Change { joined: Vec<Process>, left: Vec<Process> },
+    Change {
+        joined: Vec<Process>,
+        left: Vec<Process>,
+    },
 }
 
 impl Item {
@@ -96,15 +117,22 @@ fn compare(
         }
     };
     let Some((a_start, b_start)) = starts else {
-        let story = format!("one of c{} and c{} did not see the other join", one.id.0, other.id.0);
-        return Err(story + &excerpt(one, ours.events.start) + &excerpt(other, theirs.events.start));
+        let story = format!(
+            "one of c{} and c{} did not see the other join",
+            one.id.0, other.id.0
+        );
+        return Err(story
+            + &excerpt(one, ours.events.start)
+            + &excerpt(other, theirs.events.start));
     };
     let (a, b) = (&a[a_start..], &b[b_start..]);
     if a == b {
         return Ok(());
     }
     let at = a.iter().zip(b).take_while(|(a, b)| a == b).count();
-    let next = ours.next.map_or("the end".to_owned(), |next| next.to_string());
+    let next = ours
+        .next
+        .map_or("the end".to_owned(), |next| next.to_string());
     Err(format!(
         "c{} ({}) and c{} ({}) went together from ring {} to {next}, but after {at} equal events one saw {:?} \
          ({} in all), the other {:?} ({} in all){}{}",
@@ -126,10 +154,17 @@ fn items(client: &ClientHistory, segment: &Segment) -> Vec<Item> {
     let events = client.seen[segment.events.clone()].iter();
     events
         .filter_map(|seen| match &seen.what {
-            What::Delivered { content: Content::Sent(message), .. } => Some(Item::Message(*message)),
+            What::Delivered {
+                content: Content::Sent(message),
+                ..
+            } => Some(Item::Message(*message)),
             What::View { joined, left, .. } => {
-                let processes = |list: &[(Process, Reason)]| list.iter().map(|entry| entry.0).collect();
-                Some(Item::Change { joined: processes(joined), left: processes(left) })
+                let processes =
+                    |list: &[(Process, Reason)]| list.iter().map(|entry| entry.0).collect();
+                Some(Item::Change {
+                    joined: processes(joined),
+                    left: processes(left),
+                })
             }
             _ => None,
         })
@@ -150,8 +185,12 @@ mod tests {
         story.submits(0, 100);
         story.submits(0, 100);
         story.delivers_all(0, &[(0, 0), (0, 1)]);
-        second.iter().for_each(|number| story.delivers(1, 0, *number));
-        third.iter().for_each(|number| story.delivers(2, 0, *number));
+        second
+            .iter()
+            .for_each(|number| story.delivers(1, 0, *number));
+        third
+            .iter()
+            .for_each(|number| story.delivers(2, 0, *number));
         story
     }
 
@@ -168,9 +207,19 @@ mod tests {
     #[test]
     fn processes_that_part_may_differ() {
         let mut story = story(&[0, 1], &[0]);
-        story.view(1, &[1], &[], &[(0, Reason::NodeDown), (2, Reason::NodeDown)]);
+        story.view(
+            1,
+            &[1],
+            &[],
+            &[(0, Reason::NodeDown), (2, Reason::NodeDown)],
+        );
         story.ring(1, 8, &[1]);
-        story.view(2, &[2], &[], &[(0, Reason::NodeDown), (1, Reason::NodeDown)]);
+        story.view(
+            2,
+            &[2],
+            &[],
+            &[(0, Reason::NodeDown), (1, Reason::NodeDown)],
+        );
         story.ring(2, 12, &[2]);
         assert_eq!(check(&story.history), Ok(()));
     }
@@ -179,7 +228,12 @@ mod tests {
     fn processes_that_part_and_meet_again_in_the_next_ring_may_differ() {
         let mut story = story(&[0, 1], &[0]);
         for (client, other) in [(1, 2), (2, 1)] {
-            story.view(client, &[client], &[], &[(0, Reason::NodeDown), (other, Reason::NodeDown)]);
+            story.view(
+                client,
+                &[client],
+                &[],
+                &[(0, Reason::NodeDown), (other, Reason::NodeDown)],
+            );
             story.view(client, &[1, 2], &[(other, Reason::NodeUp)], &[]);
             story.ring(client, 12, &[1, 2]);
         }

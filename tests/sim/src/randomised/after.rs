@@ -18,11 +18,20 @@ pub(super) fn work_on(world: &mut World, workload: Workload) -> Result<(), Faile
         world.options.quality.delay = Duration::from_micros(50);
         world.options.quality.jitter = Duration::from_micros(5);
         // Only datagrams that were overtaken are looked up in the window.
-        (world.options.quality.reorder, world.options.quality.reorder_delay) = (10, Duration::from_millis(1));
+        (
+            world.options.quality.reorder,
+            world.options.quality.reorder_delay,
+        ) = (10, Duration::from_millis(1));
         world.heal();
     }
     let every = Duration::from_millis(1)..Duration::from_millis(10);
-    world.all_send(&Workload { every, sizes: Sizes::Small, leaves: 0, dies: 0, ..workload });
+    world.all_send(&Workload {
+        every,
+        sizes: Sizes::Small,
+        leaves: 0,
+        dies: 0,
+        ..workload
+    });
     for _ in 0..WORK_STEPS {
         world.run_for(WORK_STEP);
         world.replay();
@@ -33,15 +42,24 @@ pub(super) fn work_on(world: &mut World, workload: Workload) -> Result<(), Faile
 /// Tests `wait_for_all`. All nodes stop at once, and all but one start again. They must not be quorate before the last
 /// one is present, too.
 pub(super) fn blackout(world: &mut World) -> Result<(), Failed> {
-    let waits = world.options.quorum.as_ref().is_some_and(|quorum| quorum.wait_for_all == Some(true));
+    let waits = world
+        .options
+        .quorum
+        .as_ref()
+        .is_some_and(|quorum| quorum.wait_for_all == Some(true));
     if !waits {
         return Ok(());
     }
     world.history.settled = false;
-    let nodes: Vec<usize> =
-        (0..world.nodes().len()).filter(|i| world.nodes()[*i].identity.expected).collect();
-    nodes.iter().for_each(|&node| world.stop(node, End::Crashed));
-    let Some((&last, first)) = nodes.split_last() else { return Ok(()) };
+    let nodes: Vec<usize> = (0..world.nodes().len())
+        .filter(|i| world.nodes()[*i].identity.expected)
+        .collect();
+    nodes
+        .iter()
+        .for_each(|&node| world.stop(node, End::Crashed));
+    let Some((&last, first)) = nodes.split_last() else {
+        return Ok(());
+    };
     first.iter().for_each(|&node| world.start(node));
     let end = world.now() + world.options.timing.settle_max();
     while world.now() < end {
@@ -51,7 +69,11 @@ pub(super) fn blackout(world: &mut World) -> Result<(), Failed> {
         };
         if let Some(&node) = first.iter().find(quorate) {
             let name = |node: usize| &world.nodes()[node].identity.name;
-            let story = format!("{} has quorum despite wait_for_all; {} is off", name(node), name(last));
+            let story = format!(
+                "{} has quorum despite wait_for_all; {} is off",
+                name(node),
+                name(last)
+            );
             return Err(Failed(story));
         }
     }

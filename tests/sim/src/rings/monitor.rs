@@ -176,7 +176,16 @@ impl Monitor {
         let mut body = BytesMut::with_capacity(len);
         body.put_u64(id);
         body.resize(len, id.to_le_bytes()[0]);
-        self.messages.insert(id, SentMessage { by, at, guarantee, len, sequenced: None });
+        self.messages.insert(
+            id,
+            SentMessage {
+                by,
+                at,
+                guarantee,
+                len,
+                sequenced: None,
+            },
+        );
         (id, body.freeze())
     }
 
@@ -191,7 +200,11 @@ impl Monitor {
     }
 
     pub(super) fn compares(&mut self, member: Member, peer: u32) {
-        self.lives.get_mut(&member).expect("it was started").compared.push(peer);
+        self.lives
+            .get_mut(&member)
+            .expect("it was started")
+            .compared
+            .push(peer);
     }
 
     pub(super) fn refused(&mut self, id: u64) {
@@ -224,7 +237,10 @@ impl Monitor {
             Frame::Token(token) => self.token(now, from, token, bytes, case),
             Frame::Regular(regular) => {
                 let (ring, seq) = (regular.head.ring, regular.head.seq);
-                let again = self.guarantees.insert((ring, seq.0), regular.head.guarantee).is_some();
+                let again = self
+                    .guarantees
+                    .insert((ring, seq.0), regular.head.guarantee)
+                    .is_some();
                 if again {
                     self.counts.data_again += 1;
                     *self.resent.entry(from).or_default() += 1;
@@ -234,9 +250,15 @@ impl Monitor {
                     regular.head.sender, from.node,
                     "{case:?}: sequence number {seq} is sent first by another"
                 );
-                assert!(!self.gathering.contains(&from), "{case:?}: {from:?} numbers {seq} while it gathers");
+                assert!(
+                    !self.gathering.contains(&from),
+                    "{case:?}: {from:?} numbers {seq} while it gathers"
+                );
                 self.counts.data += 1;
-                let named = self.highest.get(&ring).is_some_and(|&(_, highest)| seq.0 <= highest);
+                let named = self
+                    .highest
+                    .get(&ring)
+                    .is_some_and(|&(_, highest)| seq.0 <= highest);
                 self.counts.data_after_token += u64::from(named);
                 self.hold(from, ring, seq);
                 for entry in Entries::new(&regular.head, regular.bytes) {
@@ -265,7 +287,9 @@ impl Monitor {
     ) {
         let last = fragment.is_none_or(|f| f.offset as usize + bytes.len() == f.total as usize);
         let id = match fragment {
-            Some(fragment) if fragment.offset > 0 => self.pieces.get(&(from, fragment.message)).copied(),
+            Some(fragment) if fragment.offset > 0 => {
+                self.pieces.get(&(from, fragment.message)).copied()
+            }
             Some(fragment) => id_of(bytes).inspect(|&id| {
                 self.pieces.insert((from, fragment.message), id);
             }),
@@ -281,23 +305,49 @@ impl Monitor {
 
     /// Checks a token. Each counter belongs to one token of one node, sequence numbers never decrease, and the aru does not
     /// exceed what the sending node holds.
-    fn token(&mut self, now: Instant, from: Member, token: &Token, bytes: &Bytes, case: &Case) -> bool {
+    fn token(
+        &mut self,
+        now: Instant,
+        from: Member,
+        token: &Token,
+        bytes: &Bytes,
+        case: &Case,
+    ) -> bool {
         let key = (token.ring, token.token_seq);
         if let Some((earlier, same)) = self.tokens.get(&key) {
-            assert_eq!((earlier, same), (&from, bytes), "{case:?}: two tokens with one counter: {token:?}");
+            assert_eq!(
+                (earlier, same),
+                (&from, bytes),
+                "{case:?}: two tokens with one counter: {token:?}"
+            );
             self.counts.tokens_again += 1;
             return true;
         }
         self.tokens.insert(key, (from, bytes.clone()));
         self.counts.tokens += 1;
         let (counter, seq) = self.highest.get(&token.ring).copied().unwrap_or_default();
-        assert!(token.token_seq > counter && token.seq.0 >= seq, "{case:?}: the token goes back: {token:?}");
-        self.highest.insert(token.ring, (token.token_seq, token.seq.0));
-        let held = self.lives.get(&from).and_then(|life| life.held.get(&token.ring));
+        assert!(
+            token.token_seq > counter && token.seq.0 >= seq,
+            "{case:?}: the token goes back: {token:?}"
+        );
+        self.highest
+            .insert(token.ring, (token.token_seq, token.seq.0));
+        let held = self
+            .lives
+            .get(&from)
+            .and_then(|life| life.held.get(&token.ring));
         // Frames sequenced in this visit may be sent after the token.
         let own = token.seq.0 > seq && held.map_or(0, |held| held.upto) >= seq;
-        let upto = if own { token.seq.0 } else { held.map_or(0, |held| held.upto) };
-        assert!(token.aru.0 <= upto, "{case:?}: {from:?} holds {upto}, its aru is {}", token.aru);
+        let upto = if own {
+            token.seq.0
+        } else {
+            held.map_or(0, |held| held.upto)
+        };
+        assert!(
+            token.aru.0 <= upto,
+            "{case:?}: {from:?} holds {upto}, its aru is {}",
+            token.aru
+        );
         self.visits.push(Visit {
             at: now,
             node: from.node.get(),
@@ -314,25 +364,50 @@ impl Monitor {
         false
     }
 
-    pub(super) fn delivered(&mut self, now: Instant, member: Member, delivery: &Delivery, case: &Case) {
+    pub(super) fn delivered(
+        &mut self,
+        now: Instant,
+        member: Member,
+        delivery: &Delivery,
+        case: &Case,
+    ) {
         let id = id_of(&delivery.message).expect("messages begin with their numbers");
         let sent = self.messages.get(&id).copied();
-        let sent = sent.unwrap_or_else(|| panic!("{case:?}: {member:?} delivers {id}, which no node sent"));
+        let sent = sent
+            .unwrap_or_else(|| panic!("{case:?}: {member:?} delivers {id}, which no node sent"));
         let fill = id.to_le_bytes()[0];
         let whole = delivery.message.iter().skip(8).all(|&byte| byte == fill);
-        assert!(whole && delivery.message.len() == sent.len, "{case:?}: message {id} was changed");
+        assert!(
+            whole && delivery.message.len() == sent.len,
+            "{case:?}: message {id} was changed"
+        );
         self.news += 1;
         let life = self.lives.get_mut(&member).expect("it was started");
-        assert!(life.got.insert(id, now).is_none(), "{case:?}: {member:?} delivers {id} twice");
+        assert!(
+            life.got.insert(id, now).is_none(),
+            "{case:?}: {member:?} delivers {id} twice"
+        );
         life.seen.push(RingEvent::Message(id));
         // The only member of a ring sends no frames, so its messages have no sequence numbers here.
-        let Some((ring, seq)) = sent.sequenced else { return };
-        assert_eq!(Some(ring), life.ring, "{case:?}: {member:?} delivers {id} in a ring that is not its own");
-        assert!(seq.0 >= life.delivered, "{case:?}: {member:?} delivers sequence number {seq} too late");
+        let Some((ring, seq)) = sent.sequenced else {
+            return;
+        };
+        assert_eq!(
+            Some(ring),
+            life.ring,
+            "{case:?}: {member:?} delivers {id} in a ring that is not its own"
+        );
+        assert!(
+            seq.0 >= life.delivered,
+            "{case:?}: {member:?} delivers sequence number {seq} too late"
+        );
         life.delivered = seq.0;
         if delivery.guarantee == Guarantee::Safe || sent.guarantee == Guarantee::Safe {
             let (members, regular) = (life.members.clone(), life.regular);
-            for other in members.iter().filter(|other| self.running.get(&other.node.get()) == Some(*other)) {
+            for other in members
+                .iter()
+                .filter(|other| self.running.get(&other.node.get()) == Some(*other))
+            {
                 let held = self.lives.get(other).and_then(|life| life.held.get(&ring));
                 assert!(
                     held.is_some_and(|held| held.has(seq.0)),
@@ -362,8 +437,16 @@ impl Monitor {
     /// Called when a node in a ring has no more outputs. The next sequence number must be missing here, or wait to
     /// be safe.
     pub(super) fn rested(&self, node: u32, case: &Case) {
-        let Some(life) = self.running.get(&node).and_then(|member| self.lives.get(member)) else { return };
-        let (true, Some(ring)) = (self.prompt, life.ring) else { return };
+        let Some(life) = self
+            .running
+            .get(&node)
+            .and_then(|member| self.lives.get(member))
+        else {
+            return;
+        };
+        let (true, Some(ring)) = (self.prompt, life.ring) else {
+            return;
+        };
         let next = life.delivered + 1;
         if life.held.get(&ring).is_some_and(|held| held.has(next)) {
             let waits = self.guarantees.get(&(ring, next)) == Some(&Guarantee::Safe);
@@ -401,22 +484,40 @@ impl Monitor {
     /// The members of the last regular configuration that a running node installed.
     pub fn members(&self, node: u32) -> Vec<u32> {
         let regular = |seen: &RingEvent| match seen {
-            RingEvent::Regular(_, members) => Some(members.iter().map(|member| member.node.get()).collect()),
+            RingEvent::Regular(_, members) => {
+                Some(members.iter().map(|member| member.node.get()).collect())
+            }
             _ => None,
         };
-        let life = self.running.get(&node).and_then(|member| self.lives.get(member));
-        life.and_then(|life| life.seen.iter().rev().find_map(regular)).unwrap_or_default()
+        let life = self
+            .running
+            .get(&node)
+            .and_then(|member| self.lives.get(member));
+        life.and_then(|life| life.seen.iter().rev().find_map(regular))
+            .unwrap_or_default()
     }
 
     /// The number of regular configurations that a running node installed.
     pub fn rings(&self, node: u32) -> usize {
-        let life = self.running.get(&node).and_then(|member| self.lives.get(member));
-        life.map_or(0, |life| life.seen.iter().filter(|seen| matches!(seen, RingEvent::Regular(..))).count())
+        let life = self
+            .running
+            .get(&node)
+            .and_then(|member| self.lives.get(member));
+        life.map_or(0, |life| {
+            life.seen
+                .iter()
+                .filter(|seen| matches!(seen, RingEvent::Regular(..)))
+                .count()
+        })
     }
 
     /// The most regular configurations that any running node installed.
     pub fn rings_most(&self) -> usize {
-        self.running.keys().map(|&node| self.rings(node)).max().unwrap_or_default()
+        self.running
+            .keys()
+            .map(|&node| self.rings(node))
+            .max()
+            .unwrap_or_default()
     }
 
     /// The message with this number; `None` if no test sent it or the ring refused it.
@@ -426,14 +527,25 @@ impl Monitor {
 
     /// The time at which a running node delivered a message.
     pub fn delivered_at(&self, node: u32, id: u64) -> Option<Instant> {
-        self.running.get(&node).and_then(|member| self.lives.get(member)?.got.get(&id).copied())
+        self.running
+            .get(&node)
+            .and_then(|member| self.lives.get(member)?.got.get(&id).copied())
     }
 
     /// The numbers of the messages that a running node delivered, in order.
     pub fn order(&self, node: u32) -> Vec<u64> {
-        let life = self.running.get(&node).and_then(|member| self.lives.get(member));
+        let life = self
+            .running
+            .get(&node)
+            .and_then(|member| self.lives.get(member));
         let seen = life.map(|life| life.seen.as_slice()).unwrap_or_default();
-        let message = |seen: &RingEvent| if let RingEvent::Message(id) = seen { Some(*id) } else { None };
+        let message = |seen: &RingEvent| {
+            if let RingEvent::Message(id) = seen {
+                Some(*id)
+            } else {
+                None
+            }
+        };
         seen.iter().filter_map(message).collect()
     }
 
@@ -444,14 +556,20 @@ impl Monitor {
 
     /// Describes what [`Self::all_delivered`] waits for.
     pub fn not_delivered(&self) -> String {
-        let rings: Vec<_> = self.running.keys().map(|&node| (node, self.members(node))).collect();
+        let rings: Vec<_> = self
+            .running
+            .keys()
+            .map(|&node| (node, self.members(node)))
+            .collect();
         let missing: Vec<_> = self.undelivered().take(5).collect();
         format!("messages missing (message, node) {missing:?}; rings {rings:?}")
     }
 
     fn undelivered(&self) -> impl Iterator<Item = (u64, u32)> + '_ {
-        let lives =
-            self.running.iter().filter_map(|(&node, member)| Some((node, member, self.lives.get(member)?)));
+        let lives = self
+            .running
+            .iter()
+            .filter_map(|(&node, member)| Some((node, member, self.lives.get(member)?)));
         let lives: Vec<_> = lives.collect();
         self.messages.iter().rev().flat_map(move |(&id, sent)| {
             let alive = self.running.get(&sent.by.node.get()) == Some(&sent.by);
@@ -460,7 +578,9 @@ impl Monitor {
                 let concerned = **member == sent.by || (ring.is_some() && life.ring == ring);
                 alive && concerned && !life.got.contains_key(&id)
             });
-            missing.map(move |(node, ..)| (id, *node)).collect::<Vec<_>>()
+            missing
+                .map(move |(node, ..)| (id, *node))
+                .collect::<Vec<_>>()
         })
     }
 
@@ -478,7 +598,11 @@ impl Monitor {
             for (index, (one, a)) in parts.iter().enumerate() {
                 for (other, b) in parts.iter().skip(index + 1) {
                     let len = a.regular.len().min(b.regular.len());
-                    assert_eq!(a.regular.get(..len), b.regular.get(..len), "{ring:?}: {one:?} and {other:?}");
+                    assert_eq!(
+                        a.regular.get(..len),
+                        b.regular.get(..len),
+                        "{ring:?}: {one:?} and {other:?}"
+                    );
                     if a.next.is_some() && a.next == b.next {
                         assert_eq!(a, b, "{ring:?}: {one:?} and {other:?} continued together");
                     }
@@ -512,7 +636,11 @@ fn split(seen: &[RingEvent]) -> BTreeMap<RingId, Part> {
             }
             RingEvent::Message(id) => {
                 if let Some(part) = current.and_then(|ring| parts.get_mut(&ring)) {
-                    let list = if part.next.is_none() { &mut part.regular } else { &mut part.transitional };
+                    let list = if part.next.is_none() {
+                        &mut part.regular
+                    } else {
+                        &mut part.transitional
+                    };
                     list.push(*id);
                 }
             }
@@ -523,7 +651,9 @@ fn split(seen: &[RingEvent]) -> BTreeMap<RingId, Part> {
 
 fn highest_request(token: &Token) -> u64 {
     let own = token.rtr.iter().filter(|range| range.ring == token.ring);
-    own.map(|range| range.first.0 + u64::from(range.count) - 1).max().unwrap_or_default()
+    own.map(|range| range.first.0 + u64::from(range.count) - 1)
+        .max()
+        .unwrap_or_default()
 }
 
 fn id_of(bytes: &[u8]) -> Option<u64> {

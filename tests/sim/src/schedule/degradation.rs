@@ -33,25 +33,88 @@ pub enum Degradation {
 
 /// All faults of a node or a link, with their names in reports.
 pub const DEGRADATIONS: [(&str, Degradation); 20] = [
-    ("loses 20 %", Degradation::Loses { sent: 200, received: 200 }),
-    ("loses 40 %", Degradation::Loses { sent: 400, received: 400 }),
-    ("loses 60 %", Degradation::Loses { sent: 600, received: 600 }),
-    ("loses 70 %", Degradation::Loses { sent: 700, received: 700 }),
-    ("loses 80 %", Degradation::Loses { sent: 800, received: 800 }),
-    ("loses 95 %", Degradation::Loses { sent: 950, received: 950 }),
-    ("loses 90 % of what it sends", Degradation::Loses { sent: 900, received: 0 }),
-    ("loses 90 % of what it receives", Degradation::Loses { sent: 0, received: 900 }),
-    ("late by 300 to 450 ms each way", Degradation::Late(ms(300)..ms(450))),
-    ("late by 600 to 900 ms each way", Degradation::Late(ms(600)..ms(900))),
-    ("late by 0.1 to 2 s each way", Degradation::Late(ms(100)..ms(2000))),
+    (
+        "loses 20 %",
+        Degradation::Loses {
+            sent: 200,
+            received: 200,
+        },
+    ),
+    (
+        "loses 40 %",
+        Degradation::Loses {
+            sent: 400,
+            received: 400,
+        },
+    ),
+    (
+        "loses 60 %",
+        Degradation::Loses {
+            sent: 600,
+            received: 600,
+        },
+    ),
+    (
+        "loses 70 %",
+        Degradation::Loses {
+            sent: 700,
+            received: 700,
+        },
+    ),
+    (
+        "loses 80 %",
+        Degradation::Loses {
+            sent: 800,
+            received: 800,
+        },
+    ),
+    (
+        "loses 95 %",
+        Degradation::Loses {
+            sent: 950,
+            received: 950,
+        },
+    ),
+    (
+        "loses 90 % of what it sends",
+        Degradation::Loses {
+            sent: 900,
+            received: 0,
+        },
+    ),
+    (
+        "loses 90 % of what it receives",
+        Degradation::Loses {
+            sent: 0,
+            received: 900,
+        },
+    ),
+    (
+        "late by 300 to 450 ms each way",
+        Degradation::Late(ms(300)..ms(450)),
+    ),
+    (
+        "late by 600 to 900 ms each way",
+        Degradation::Late(ms(600)..ms(900)),
+    ),
+    (
+        "late by 0.1 to 2 s each way",
+        Degradation::Late(ms(100)..ms(2000)),
+    ),
     ("is paused now and then", Degradation::Pauses),
     ("is paused, and so does its clock", Degradation::Stalls),
     ("crash loop, lives 1 s", Degradation::CrashLoop(ms(1000))),
     ("crash loop, lives 5 s", Degradation::CrashLoop(ms(5000))),
     ("crash loop, lives 15 s", Degradation::CrashLoop(ms(15_000))),
     ("one link loses 80 %", Degradation::Link(800)),
-    ("writes take 0.2 to 2 s", Degradation::SlowDisk(ms(200)..ms(2000))),
-    ("writes take 5 to 20 s", Degradation::SlowDisk(ms(5000)..ms(20_000))),
+    (
+        "writes take 0.2 to 2 s",
+        Degradation::SlowDisk(ms(200)..ms(2000)),
+    ),
+    (
+        "writes take 5 to 20 s",
+        Degradation::SlowDisk(ms(5000)..ms(20_000)),
+    ),
     ("writes never end", Degradation::DeadDisk),
 ];
 
@@ -67,15 +130,38 @@ impl Degradation {
 
     /// The actions that apply this fault to `node` of `nodes` for `duration`.
     pub fn draw(&self, rng: &mut Rng, node: usize, nodes: usize, duration: Duration) -> Vec<Timed> {
-        let once = |action| vec![Timed { at: Duration::ZERO, action }];
-        let lossy = |loss| Trouble { loss, ..Trouble::default() };
+        let once = |action| {
+            vec![Timed {
+                at: Duration::ZERO,
+                action,
+            }]
+        };
+        let lossy = |loss| Trouble {
+            loss,
+            ..Trouble::default()
+        };
         match self {
-            Self::Loses { sent, received } => {
-                once(Action::Degraded { node, sends: lossy(*sent), receives: lossy(*received) })
-            }
+            Self::Loses { sent, received } => once(Action::Degraded {
+                node,
+                sends: lossy(*sent),
+                receives: lossy(*received),
+            }),
             Self::Late(range) => again_and_again(duration, || {
-                let late = Trouble { delay: rng.duration(range.clone()), ..Trouble::default() };
-                (ms(1000), vec![(Duration::ZERO, Action::Degraded { node, sends: late, receives: late })])
+                let late = Trouble {
+                    delay: rng.duration(range.clone()),
+                    ..Trouble::default()
+                };
+                (
+                    ms(1000),
+                    vec![(
+                        Duration::ZERO,
+                        Action::Degraded {
+                            node,
+                            sends: late,
+                            receives: late,
+                        },
+                    )],
+                )
             }),
             Self::Pauses | Self::Stalls => again_and_again(duration, || {
                 let calm = rng.duration(ms(2000)..ms(15_000));
@@ -90,14 +176,27 @@ impl Degradation {
                 let down = ms(1000);
                 (
                     *lives + down,
-                    vec![(*lives, Action::Crash { node }), (*lives + down, Action::Start { node })],
+                    vec![
+                        (*lives, Action::Crash { node }),
+                        (*lives + down, Action::Start { node }),
+                    ],
                 )
             }),
-            Self::Link(loss) => {
-                once(Action::DegradedPair { one: node, other: (node + 1) % nodes, trouble: lossy(*loss) })
-            }
-            Self::SlowDisk(range) => once(Action::DiskTakes { node, least: range.start, most: range.end }),
-            Self::DeadDisk => once(Action::DiskTakes { node, least: duration * 2, most: duration * 3 }),
+            Self::Link(loss) => once(Action::DegradedPair {
+                one: node,
+                other: (node + 1) % nodes,
+                trouble: lossy(*loss),
+            }),
+            Self::SlowDisk(range) => once(Action::DiskTakes {
+                node,
+                least: range.start,
+                most: range.end,
+            }),
+            Self::DeadDisk => once(Action::DiskTakes {
+                node,
+                least: duration * 2,
+                most: duration * 3,
+            }),
         }
     }
 }
@@ -110,7 +209,10 @@ fn again_and_again(
     let (mut all, mut start) = (Vec::new(), Duration::ZERO);
     while start < duration {
         let (length, actions) = round();
-        all.extend(actions.into_iter().map(|(after, action)| Timed { at: start + after, action }));
+        all.extend(actions.into_iter().map(|(after, action)| Timed {
+            at: start + after,
+            action,
+        }));
         start += length;
     }
     all

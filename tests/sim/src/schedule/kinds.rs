@@ -94,7 +94,10 @@ impl Kind {
         let now = |action| vec![(Duration::ZERO, action)];
         match self {
             Self::Partition => now(divide(rng)),
-            Self::OneWay => now(Action::Cut { from: node, to: other }),
+            Self::OneWay => now(Action::Cut {
+                from: node,
+                to: other,
+            }),
             Self::NonTransitive => now(Action::CutPair { one: node, other }),
             Self::Isolate => now(Action::Isolate { node }),
             Self::Flap => flap(rng, node, token),
@@ -104,19 +107,36 @@ impl Kind {
             Self::Swizzle => swizzle(rng, scope),
             Self::Loss => {
                 let loss = *rng.pick(&[10, 100, 300, 400]);
-                now(Action::Everywhere { trouble: Trouble { loss, ..Trouble::default() } })
+                now(Action::Everywhere {
+                    trouble: Trouble {
+                        loss,
+                        ..Trouble::default()
+                    },
+                })
             }
-            Self::PathLoss => paths(rng, scope, |rng| Trouble { loss: rate(rng, 400), ..Trouble::default() }),
-            Self::Duplicates => {
-                paths(rng, scope, |rng| Trouble { duplicate: rate(rng, 300), ..Trouble::default() })
-            }
+            Self::PathLoss => paths(rng, scope, |rng| Trouble {
+                loss: rate(rng, 400),
+                ..Trouble::default()
+            }),
+            Self::Duplicates => paths(rng, scope, |rng| Trouble {
+                duplicate: rate(rng, 300),
+                ..Trouble::default()
+            }),
             Self::Delay => {
                 let delay = rng.duration(Duration::ZERO..2 * token);
-                now(Action::Path { from: node, to: other, trouble: Trouble { delay, ..Trouble::default() } })
+                now(Action::Path {
+                    from: node,
+                    to: other,
+                    trouble: Trouble {
+                        delay,
+                        ..Trouble::default()
+                    },
+                })
             }
-            Self::Reorder => {
-                paths(rng, scope, |rng| Trouble { reorder: rate(rng, 300), ..Trouble::default() })
-            }
+            Self::Reorder => paths(rng, scope, |rng| Trouble {
+                reorder: rate(rng, 300),
+                ..Trouble::default()
+            }),
             Self::Damage if scope.sealed => paths(rng, scope, |rng| Trouble {
                 flip: rate(rng, 200),
                 truncate: rate(rng, 200),
@@ -128,17 +148,32 @@ impl Kind {
                 now(Action::Path {
                     from: node,
                     to: other,
-                    trouble: Trouble { size_max, ..Trouble::default() },
+                    trouble: Trouble {
+                        size_max,
+                        ..Trouble::default()
+                    },
                 })
             }
             Self::Choke => {
-                let trouble = Trouble { loss: 200 + rate(rng, 600), ..Trouble::default() };
+                let trouble = Trouble {
+                    loss: 200 + rate(rng, 600),
+                    ..Trouble::default()
+                };
                 let end = rng.duration(Duration::from_millis(10)..token);
-                let calm = Action::From { node, trouble: Trouble::default() };
-                vec![(Duration::ZERO, Action::From { node, trouble }), (end, calm)]
+                let calm = Action::From {
+                    node,
+                    trouble: Trouble::default(),
+                };
+                vec![
+                    (Duration::ZERO, Action::From { node, trouble }),
+                    (end, calm),
+                ]
             }
             Self::Crash => now(Action::Crash { node }),
-            Self::CrashInTurn => now(Action::CrashAfter { node, effects: few(rng, 200) }),
+            Self::CrashInTurn => now(Action::CrashAfter {
+                node,
+                effects: few(rng, 200),
+            }),
             Self::CrashAtStore => {
                 let moment = *rng.pick(&[Moment::BeforeStore, Moment::AfterStore]);
                 let restart = rng.duration(Duration::ZERO..2 * token);
@@ -155,17 +190,30 @@ impl Kind {
                 (rng.duration(Duration::ZERO..token), Action::Start { node }),
             ],
             Self::LongPause => {
-                let most = if rng.chance(100) { Duration::from_secs(60) } else { 10 * token };
-                now(Action::Pause { node, duration: rng.duration(token..most) })
+                let most = if rng.chance(100) {
+                    Duration::from_secs(60)
+                } else {
+                    10 * token
+                };
+                now(Action::Pause {
+                    node,
+                    duration: rng.duration(token..most),
+                })
             }
-            Self::ShortPause => {
-                now(Action::Pause { node, duration: rng.duration(Duration::from_millis(20)..token) })
-            }
+            Self::ShortPause => now(Action::Pause {
+                node,
+                duration: rng.duration(Duration::from_millis(20)..token),
+            }),
             Self::Freeze => {
                 let duration = rng.duration(Duration::from_millis(100)..4 * token);
-                (0..scope.nodes).map(|node| (Duration::ZERO, Action::Pause { node, duration })).collect()
+                (0..scope.nodes)
+                    .map(|node| (Duration::ZERO, Action::Pause { node, duration }))
+                    .collect()
             }
-            Self::ClockGap => now(Action::ClockGap { node, by: rng.duration(Duration::ZERO..3 * token) }),
+            Self::ClockGap => now(Action::ClockGap {
+                node,
+                by: rng.duration(Duration::ZERO..3 * token),
+            }),
             Self::ClockRate => {
                 let ppm = i32::try_from(rng.below(1001)).unwrap_or_default() - 500;
                 now(Action::ClockRate { node, ppm })
@@ -174,15 +222,25 @@ impl Kind {
             Self::Replay => now(Action::Replay { count: 50 }),
             Self::Clients => vec![
                 (Duration::ZERO, Action::KillClient { node }),
-                (rng.duration(Duration::ZERO..token), Action::Connect { node: other }),
+                (
+                    rng.duration(Duration::ZERO..token),
+                    Action::Connect { node: other },
+                ),
             ],
-            Self::Flood => now(Action::Flood { node, messages: 20 + rng.index(80) }),
+            Self::Flood => now(Action::Flood {
+                node,
+                messages: 20 + rng.index(80),
+            }),
             Self::SlowDisk => now(Action::SlowDisk { max: token }),
             Self::DiskFails => {
                 let duration = rng.duration(Duration::from_millis(10)..3 * token);
                 now(Action::DiskFails {
                     node,
-                    duration: if duration > token { Duration::MAX } else { duration },
+                    duration: if duration > token {
+                        Duration::MAX
+                    } else {
+                        duration
+                    },
                 })
             }
             Self::Heal => now(Action::Heal),
@@ -228,7 +286,13 @@ fn nested(rng: &mut Rng, scope: &Scope) -> Script {
             script.push((at, divide(rng)));
         } else {
             let node = rng.index(scope.nodes);
-            script.push((at, Action::CrashAfter { node, effects: few(rng, 30) }));
+            script.push((
+                at,
+                Action::CrashAfter {
+                    node,
+                    effects: few(rng, 30),
+                },
+            ));
         }
         at += rng.duration(Duration::ZERO..Duration::from_millis(40));
     }
@@ -240,17 +304,36 @@ fn nested_trap(rng: &mut Rng, scope: &Scope) -> Script {
     let mut script = Script::new();
     for _ in 0..rng.range(1..5) {
         let node = rng.index(scope.nodes);
-        let phase = *rng.pick(&[Phase::Commit, Phase::Recovery, Phase::Recovery, Phase::Operational]);
+        let phase = *rng.pick(&[
+            Phase::Commit,
+            Phase::Recovery,
+            Phase::Recovery,
+            Phase::Operational,
+        ]);
         let after = rng.duration(Duration::ZERO..Duration::from_millis(8));
         let victim = rng.index(scope.nodes);
         let then = match rng.below(6) {
             0 => Action::Crash { node: victim },
-            1 => Action::CrashAfter { node: victim, effects: few(rng, 12) },
+            1 => Action::CrashAfter {
+                node: victim,
+                effects: few(rng, 12),
+            },
             2 => Action::Isolate { node: victim },
-            3 => Action::Cut { from: victim, to: other(rng, scope, victim) },
+            3 => Action::Cut {
+                from: victim,
+                to: other(rng, scope, victim),
+            },
             _ => divide(rng),
         };
-        script.push((Duration::ZERO, Action::Trap { node, phase, after, then: Box::new(then) }));
+        script.push((
+            Duration::ZERO,
+            Action::Trap {
+                node,
+                phase,
+                after,
+                then: Box::new(then),
+            },
+        ));
     }
     script.push((Duration::from_millis(1), divide(rng)));
     script
@@ -263,18 +346,46 @@ fn nested_hole(rng: &mut Rng, scope: &Scope) -> Script {
     let size_max = Some(150 + rng.index(300));
     let gone = Duration::from_millis(5) + rng.duration(Duration::ZERO..Duration::from_millis(60));
     let mut script = vec![
-        (Duration::ZERO, Action::From { node, trouble: Trouble { size_max, ..Trouble::default() } }),
+        (
+            Duration::ZERO,
+            Action::From {
+                node,
+                trouble: Trouble {
+                    size_max,
+                    ..Trouble::default()
+                },
+            },
+        ),
         (Duration::from_millis(1), Action::Burst { messages: 4 }),
         (gone / 2, Action::Burst { messages: 4 }),
-        (gone, if rng.chance(500) { Action::Crash { node } } else { Action::Isolate { node } }),
+        (
+            gone,
+            if rng.chance(500) {
+                Action::Crash { node }
+            } else {
+                Action::Isolate { node }
+            },
+        ),
     ];
     for _ in 0..rng.range(1..4) {
         let watched = other(rng, scope, node);
         let after = rng.duration(Duration::ZERO..Duration::from_millis(6));
         let victim = other(rng, scope, node);
-        let then = if rng.chance(700) { Action::Isolate { node: victim } } else { divide(rng) };
+        let then = if rng.chance(700) {
+            Action::Isolate { node: victim }
+        } else {
+            divide(rng)
+        };
         let phase = *rng.pick(&[Phase::Recovery, Phase::Operational]);
-        script.push((gone, Action::Trap { node: watched, phase, after, then: Box::new(then) }));
+        script.push((
+            gone,
+            Action::Trap {
+                node: watched,
+                phase,
+                after,
+                then: Box::new(then),
+            },
+        ));
     }
     script
 }
@@ -303,7 +414,14 @@ fn paths(rng: &mut Rng, scope: &Scope, mut trouble: impl FnMut(&mut Rng) -> Trou
     for from in 0..scope.nodes {
         for to in (0..scope.nodes).filter(|to| *to != from) {
             if rng.chance(300) {
-                script.push((Duration::ZERO, Action::Path { from, to, trouble: trouble(rng) }));
+                script.push((
+                    Duration::ZERO,
+                    Action::Path {
+                        from,
+                        to,
+                        trouble: trouble(rng),
+                    },
+                ));
             }
         }
     }

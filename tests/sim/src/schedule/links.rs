@@ -21,9 +21,18 @@ pub fn spread(rng: &mut Rng, schedule: &mut Vec<Timed>, links: usize, busy: Dura
     }
     let mut at = rng.duration(CALM);
     while at < busy {
-        let (link, lasts) = (only.unwrap_or_else(|| rng.index(links)), rng.duration(OUTAGE));
-        schedule.push(Timed { at, action: Action::SwitchFails.on_link(link) });
-        schedule.push(Timed { at: at + lasts, action: Action::Fix.on_link(link) });
+        let (link, lasts) = (
+            only.unwrap_or_else(|| rng.index(links)),
+            rng.duration(OUTAGE),
+        );
+        schedule.push(Timed {
+            at,
+            action: Action::SwitchFails.on_link(link),
+        });
+        schedule.push(Timed {
+            at: at + lasts,
+            action: Action::Fix.on_link(link),
+        });
         at += lasts + rng.duration(CALM);
     }
     schedule.sort_by_key(|timed| timed.at);

@@ -26,7 +26,11 @@ impl ArbiterMachines {
 
     pub(super) fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed.rotate_left(17));
-        Self { network: Network::new(rng.fork(), Quality::default()), machines: Vec::new(), rng }
+        Self {
+            network: Network::new(rng.fork(), Quality::default()),
+            machines: Vec::new(),
+            rng,
+        }
     }
 
     /// The index of an arbiter in the network.
@@ -39,7 +43,10 @@ impl ArbiterMachines {
 pub(super) fn listed(arbiter: usize) -> ArbiterSettings {
     let number = u8::try_from(arbiter).expect("few arbiters");
     let addresses = vec![SocketAddr::from(([203, 0, 113, number], PORT))];
-    ArbiterSettings { key: ArbiterKey::new([number; 32].into()), addresses }
+    ArbiterSettings {
+        key: ArbiterKey::new([number; 32].into()),
+        addresses,
+    }
 }
 
 impl World {
@@ -48,7 +55,10 @@ impl World {
         let ArbiterMachines { machines, rng, .. } = &mut self.arbiters;
         while machines.len() < ArbiterMachines::COUNT {
             let drift = [-10_000, 0, 10_000][rng.index(3)];
-            let clock = Clock { offset: Duration::from_nanos(rng.below(1 << 50)), drift };
+            let clock = Clock {
+                offset: Duration::from_nanos(rng.below(1 << 50)),
+                drift,
+            };
             machines.push((listed(machines.len()).key, clock, None));
         }
         let (_, clock, grants) = &mut machines[arbiter];
@@ -71,19 +81,40 @@ impl World {
             &mut arrivals,
         );
         for arrival in arrivals {
-            self.schedule(arrival.at, Event::Claim { node, arbiter, datagram: arrival.datagram });
+            self.schedule(
+                arrival.at,
+                Event::Claim {
+                    node,
+                    arbiter,
+                    datagram: arrival.datagram,
+                },
+            );
         }
     }
 
     pub(super) fn on_claim(&mut self, node: usize, arbiter: usize, datagram: &[u8]) {
-        let Some((key, clock, Some(grants))) = self.arbiters.machines.get_mut(arbiter) else { return };
-        let answer =
-            Claim::open(key, datagram).and_then(|claim| grants.decide(clock.local(self.now), &claim));
+        let Some((key, clock, Some(grants))) = self.arbiters.machines.get_mut(arbiter) else {
+            return;
+        };
+        let answer = Claim::open(key, datagram)
+            .and_then(|claim| grants.decide(clock.local(self.now), &claim));
         let Some(answer) = answer else { return };
         let (datagram, mut arrivals): (Rc<[u8]>, _) = (answer.seal(key).into(), Vec::new());
-        self.arbiters.network.send(self.now, ArbiterMachines::end(arbiter), node, &datagram, &mut arrivals);
+        self.arbiters.network.send(
+            self.now,
+            ArbiterMachines::end(arbiter),
+            node,
+            &datagram,
+            &mut arrivals,
+        );
         for arrival in arrivals {
-            self.schedule(arrival.at, Event::Answer { node, datagram: arrival.datagram });
+            self.schedule(
+                arrival.at,
+                Event::Answer {
+                    node,
+                    datagram: arrival.datagram,
+                },
+            );
         }
     }
 }

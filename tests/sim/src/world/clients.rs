@@ -25,9 +25,20 @@ impl World {
     }
 
     pub(super) fn connect_later(&mut self, index: usize, group: GroupName, watcher: bool) {
-        let at = self.now + self.rng.duration(Duration::from_micros(50)..Duration::from_millis(2));
+        let at = self.now
+            + self
+                .rng
+                .duration(Duration::from_micros(50)..Duration::from_millis(2));
         let life = self.nodes[index].life;
-        self.schedule(at, Event::Connect { node: index, life, group: Box::new(group), watcher });
+        self.schedule(
+            at,
+            Event::Connect {
+                node: index,
+                life,
+                group: Box::new(group),
+                watcher,
+            },
+        );
     }
 
     pub(super) fn connected(&mut self, index: usize, group: GroupName, watcher: bool) {
@@ -48,7 +59,9 @@ impl World {
     }
 
     pub(super) fn end_client(&mut self, id: ClientId, fate: Fate) {
-        let Some(client) = self.clients.get_mut(&id) else { return };
+        let Some(client) = self.clients.get_mut(&id) else {
+            return;
+        };
         if client.state == State::Gone {
             return;
         }
@@ -58,21 +71,25 @@ impl World {
         self.log(index, || format!("c{} disconnects: {fate:?}", id.0));
         // Requests that the node had not read are lost with the connection's shared-memory ring.
         let node = &mut self.nodes[index];
-        node.inputs.retain(|input| input.client() != id || !matches!(input, ClientInput::Request(..)));
+        node.inputs
+            .retain(|input| input.client() != id || !matches!(input, ClientInput::Request(..)));
         node.inputs.push_back(ClientInput::Gone(id));
         self.wants_turn(index);
     }
 
     /// Sends a client's pending requests to its node.
     pub(super) fn act(&mut self, id: ClientId) {
-        let Some(client) = self.clients.get_mut(&id) else { return };
+        let Some(client) = self.clients.get_mut(&id) else {
+            return;
+        };
         let node = &mut self.nodes[client.node];
         if node.executive.is_none() {
             return;
         }
         let mut asked = false;
         while let Some(next) = client.poll_request(node.flow_of(id), &mut self.history) {
-            node.inputs.push_back(ClientInput::Request(id, next.request, next.message));
+            node.inputs
+                .push_back(ClientInput::Request(id, next.request, next.message));
             asked = true;
         }
         let index = client.node;
@@ -84,13 +101,23 @@ impl World {
     /// Creates the next message of a client with a workload.
     pub(super) fn compose(&mut self, id: ClientId) {
         let frame_bytes = usize::from(self.options.netmtu) - 100;
-        let Some(client) = self.clients.get_mut(&id) else { return };
-        let Some(workload) = client.workload.clone() else { return };
+        let Some(client) = self.clients.get_mut(&id) else {
+            return;
+        };
+        let Some(workload) = client.workload.clone() else {
+            return;
+        };
         let at = self.now + self.rng.duration(workload.every.clone());
         if client.state == State::Joined && client.backlog() < BACKLOG_MAX {
-            client.wants(workload.sizes.draw(&mut self.rng, frame_bytes), workload.guarantee(&mut self.rng));
+            client.wants(
+                workload.sizes.draw(&mut self.rng, frame_bytes),
+                workload.guarantee(&mut self.rng),
+            );
             let (index, group) = (client.node, client.group);
-            let (leaves, dies) = (self.rng.chance(workload.leaves), self.rng.chance(workload.dies));
+            let (leaves, dies) = (
+                self.rng.chance(workload.leaves),
+                self.rng.chance(workload.dies),
+            );
             if leaves {
                 client.departs();
             }
@@ -104,7 +131,11 @@ impl World {
             }
             self.schedule(self.now, Event::Act { client: id });
         }
-        if self.clients.get(&id).is_some_and(|client| client.state != State::Gone) {
+        if self
+            .clients
+            .get(&id)
+            .is_some_and(|client| client.state != State::Gone)
+        {
             self.schedule(at, Event::Compose { client: id });
         }
     }

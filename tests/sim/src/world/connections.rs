@@ -43,12 +43,14 @@ impl RawConnections {
         let is_own = |client: ClientId| (FIRST..=FIRST + self.made).contains(&client.0);
         self.incoming.push_back(match effect {
             Effect::Reply { client, reply } if is_own(client) => (client, Incoming::Reply(reply)),
-            Effect::Notify { client, event: Event::Cpg(event) } if is_own(client) => {
-                (client, Incoming::Event(event))
-            }
-            Effect::Notify { client, event: Event::CpgLong(event) } if is_own(client) => {
-                (client, Incoming::Event(event.joined()))
-            }
+            Effect::Notify {
+                client,
+                event: Event::Cpg(event),
+            } if is_own(client) => (client, Incoming::Event(event)),
+            Effect::Notify {
+                client,
+                event: Event::CpgLong(event),
+            } if is_own(client) => (client, Incoming::Event(event.joined())),
             Effect::Disconnect { client, .. } if is_own(client) => (client, Incoming::Disconnect),
             effect => return Some(effect),
         });
@@ -63,8 +65,11 @@ impl World {
             return None;
         }
         self.raw.made += 1;
-        let connection =
-            RawConnection { id: ClientId(FIRST + self.raw.made), node, life: self.nodes[node].life };
+        let connection = RawConnection {
+            id: ClientId(FIRST + self.raw.made),
+            node,
+            life: self.nodes[node].life,
+        };
         self.input(connection, ClientInput::Joined(connection.id));
         Some(connection)
     }
@@ -81,14 +86,18 @@ impl World {
 
     /// Sends a request.
     pub fn request_raw(&mut self, connection: RawConnection, request: cpg::Request) {
-        self.input(connection, ClientInput::Request(connection.id, Request::Cpg(request), None));
+        self.input(
+            connection,
+            ClientInput::Request(connection.id, Request::Cpg(request), None),
+        );
     }
 
     /// Closes a connection. Requests that the node has not read are lost.
     pub fn close_raw(&mut self, connection: RawConnection) {
-        let is_request =
-            |input: &ClientInput| matches!(input, ClientInput::Request(id, ..) if *id == connection.id);
-        self.nodes[connection.node].inputs.retain(|input| !is_request(input));
+        let is_request = |input: &ClientInput| matches!(input, ClientInput::Request(id, ..) if *id == connection.id);
+        self.nodes[connection.node]
+            .inputs
+            .retain(|input| !is_request(input));
         self.input(connection, ClientInput::Gone(connection.id));
     }
 

@@ -67,14 +67,25 @@ impl World {
     /// fault. All faults of `degraded` count as one long-lasting fault.
     pub fn watch_health(&mut self, degraded: Option<usize>) {
         let nodes = vec![Watched::default(); self.nodes.len()];
-        self.health =
-            Some(Health { nodes, next: self.now, degraded, last_fault: self.now, ..Health::default() });
+        self.health = Some(Health {
+            nodes,
+            next: self.now,
+            degraded,
+            last_fault: self.now,
+            ..Health::default()
+        });
     }
 
     /// Records the time of a fault, unless it belongs to the degraded node or harms no healthy node.
     pub(super) fn note_strike(&mut self, action: &Action) {
-        let Some(health) = &mut self.health else { return };
-        let action: &Action = if let Action::OnLink { action, .. } = action { action } else { action };
+        let Some(health) = &mut self.health else {
+            return;
+        };
+        let action: &Action = if let Action::OnLink { action, .. } = action {
+            action
+        } else {
+            action
+        };
         let concerns_degraded = match action {
             Action::Burst { .. }
             | Action::Flood { .. }
@@ -109,13 +120,20 @@ impl World {
 
     fn look(&mut self) {
         self.check_quorum();
-        let Some(mut health) = self.health.take() else { return };
+        let Some(mut health) = self.health.take() else {
+            return;
+        };
         health.nodes.resize_with(self.nodes.len(), Watched::default);
         self.note_bad_links(&mut health.bad_links);
         let rest = self.without_degraded();
-        let Health { nodes, bad_links, .. } = &mut health;
+        let Health {
+            nodes, bad_links, ..
+        } = &mut health;
         for (node, watched) in nodes.iter_mut().enumerate() {
-            if rest.iter().any(|other| self.is_bad_pair(bad_links, node, *other)) {
+            if rest
+                .iter()
+                .any(|other| self.is_bad_pair(bad_links, node, *other))
+            {
                 watched.bad_path = Some(self.now);
             }
         }
@@ -141,11 +159,15 @@ impl World {
     /// ring may exclude the node at either end. A bad disk does not exclude a node: the ring may choose it like any
     /// other.
     fn without_degraded(&self) -> Vec<usize> {
-        let running: Vec<bool> =
-            self.nodes.iter().map(|node| node.identity.expected && node.is_up()).collect();
+        let running: Vec<bool> = self
+            .nodes
+            .iter()
+            .map(|node| node.identity.expected && node.is_up())
+            .collect();
         let part = self.largest_part(&running);
         let all: Vec<usize> = (0..part.len()).filter(|node| part[*node]).collect();
-        let degraded = |a: &usize| all.len() > 2 && all.iter().all(|b| a == b || self.is_poor_pair(*a, *b));
+        let degraded =
+            |a: &usize| all.len() > 2 && all.iter().all(|b| a == b || self.is_poor_pair(*a, *b));
         all.iter().copied().filter(|node| !degraded(node)).collect()
     }
 
@@ -191,7 +213,9 @@ impl World {
         }
         for other in 0..self.nodes.len() {
             for one in 0..other {
-                for link in self.shared_links(one, other).filter(|link| !self.is_good_link(*link, one, other))
+                for link in self
+                    .shared_links(one, other)
+                    .filter(|link| !self.is_good_link(*link, one, other))
                 {
                     bad_links.insert((one, other, link), self.now);
                 }
@@ -206,17 +230,31 @@ impl World {
             let last = bad_links.get(&(a.min(b), a.max(b), link));
             last.is_none_or(|at| self.now.since(*at) >= probation)
         };
-        a != b && !self.shared_links(a, b).any(|link| self.is_good_link(link, a, b) && is_steady(link))
+        a != b
+            && !self
+                .shared_links(a, b)
+                .any(|link| self.is_good_link(link, a, b) && is_steady(link))
     }
 
     fn is_good_link(&self, link: usize, a: usize, b: usize) -> bool {
         let delay_max = self.options.quality.delay + Duration::from_millis(1);
         let network = &self.networks[link];
         [(a, b), (b, a)].into_iter().all(|(from, to)| {
-            let Quality { loss, reorder, flip, truncate, size_max, late_above, selective, delay, .. } =
-                network.quality(from, to);
+            let Quality {
+                loss,
+                reorder,
+                flip,
+                truncate,
+                size_max,
+                late_above,
+                selective,
+                delay,
+                ..
+            } = network.quality(from, to);
             network.passes(from, to)
-                && [loss, reorder, flip, truncate].iter().all(|rate| *rate <= RATE_MAX)
+                && [loss, reorder, flip, truncate]
+                    .iter()
+                    .all(|rate| *rate <= RATE_MAX)
                 && size_max.is_none()
                 && late_above.is_none()
                 && selective.is_none()
@@ -230,7 +268,13 @@ impl World {
         self.shared_links(a, b).all(|link| {
             let network = &self.networks[link];
             [(a, b), (b, a)].into_iter().any(|(from, to)| {
-                let Quality { loss, flip, truncate, delay, .. } = network.quality(from, to);
+                let Quality {
+                    loss,
+                    flip,
+                    truncate,
+                    delay,
+                    ..
+                } = network.quality(from, to);
                 let rate = loss.max(flip).max(truncate);
                 !network.passes(from, to) || rate >= POOR_RATE || delay >= POOR_DELAY
             })
@@ -238,7 +282,11 @@ impl World {
     }
 
     fn check_healthy(&mut self, health: &mut Health, healthy: &[bool]) {
-        let expected = self.nodes.iter().filter(|node| node.identity.expected).count();
+        let expected = self
+            .nodes
+            .iter()
+            .filter(|node| node.identity.expected)
+            .count();
         let majority = expected / 2 + 1;
         let enough = healthy.iter().filter(|healthy| **healthy).count() >= majority;
         let timing = self.options.timing;
@@ -250,16 +298,29 @@ impl World {
                 continue;
             }
             let since = self.now.since(*watched.healthy.get_or_insert(self.now));
-            let proven = watched.bad_path.is_none_or(|at| self.now.since(at) >= probation);
-            let has = [self.quorate_in(index).is_some(), self.nodes[index].quorate_view.is_some()];
+            let proven = watched
+                .bad_path
+                .is_none_or(|at| self.now.since(at) >= probation);
+            let has = [
+                self.quorate_in(index).is_some(),
+                self.nodes[index].quorate_view.is_some(),
+            ];
             for (way, has) in has.into_iter().enumerate() {
-                watched.owed[way] |=
-                    has && proven && since >= kept_after || given_after.is_some_and(|after| since >= after);
-                watched.without[way] = if has { None } else { watched.without[way].or(Some(self.now)) };
+                watched.owed[way] |= has && proven && since >= kept_after
+                    || given_after.is_some_and(|after| since >= after);
+                watched.without[way] = if has {
+                    None
+                } else {
+                    watched.without[way].or(Some(self.now))
+                };
             }
         }
         let quorate = (0..self.nodes.len()).any(|index| self.quorate_in(index).is_some());
-        let since = if enough && !quorate { health.inquorate.or(Some(self.now)) } else { None };
+        let since = if enough && !quorate {
+            health.inquorate.or(Some(self.now))
+        } else {
+            None
+        };
         health.inquorate = since;
         if let Some(since) = since.filter(|_| self.is_voter_set_fixed()) {
             let lasts = self.now.since(since.max(health.last_fault));
@@ -267,29 +328,44 @@ impl World {
                 health.inquorate = None;
                 return self.note(
                     HEALTHY_QUORUM,
-                    Err(format!("no partition was quorate for {lasts:?}: healthy {healthy:?}")),
+                    Err(format!(
+                        "no partition was quorate for {lasts:?}: healthy {healthy:?}"
+                    )),
                 );
             }
         }
         // Nodes that have only just recovered may have to wait for each other, so only `owed` nodes count.
         for way in 0..2 {
-            let owed = || health.nodes.iter().zip(&self.nodes).filter(|(watched, _)| watched.owed[way]);
+            let owed = || {
+                health
+                    .nodes
+                    .iter()
+                    .zip(&self.nodes)
+                    .filter(|(watched, _)| watched.owed[way])
+            };
             if owed().count() < majority {
                 continue;
             }
-            let names = owed().map(|(_, node)| node.identity.name.as_str()).collect::<Vec<_>>();
+            let names = owed()
+                .map(|(_, node)| node.identity.name.as_str())
+                .collect::<Vec<_>>();
             let gaps = owed().filter_map(|(watched, node)| {
                 let since = watched.without[way]?.max(health.last_fault + self.change_max());
                 Some((node.identity.name.as_str(), self.now.since(since)))
             });
-            let Some((name, gap)) = gaps.max_by_key(|(_, gap)| *gap) else { continue };
+            let Some((name, gap)) = gaps.max_by_key(|(_, gap)| *gap) else {
+                continue;
+            };
             if gap > self.gap_max() {
                 let programs = ["poll", "subscribe"][way];
                 let story = format!(
                     "{name} has had no quorum for {gap:?} (clients that {programs}); healthy: {names:?}"
                 );
                 // Report each gap once.
-                health.nodes.iter_mut().for_each(|watched| watched.without[way] = None);
+                health
+                    .nodes
+                    .iter_mut()
+                    .for_each(|watched| watched.without[way] = None);
                 return self.note(HEALTHY_QUORUM, Err(story));
             }
         }
@@ -300,8 +376,14 @@ impl World {
     fn check_accepted(&mut self) {
         let damaged = self.network_counts().damaged > 0;
         let wrong = self.nodes.iter().find_map(|node| {
-            let (links, came) = (node.executive.as_ref()?.links(), node.came.as_ref()?.len() as u64);
-            let accepted: u64 = links.links().map(|link| link.traffic.received().datagrams).sum();
+            let (links, came) = (
+                node.executive.as_ref()?.links(),
+                node.came.as_ref()?.len() as u64,
+            );
+            let accepted: u64 = links
+                .links()
+                .map(|link| link.traffic.received().datagrams)
+                .sum();
             let replayed = links.stats().dropped.replayed;
             let (name, copies) = (&node.identity.name, node.came_again);
             if accepted > came {
@@ -322,13 +404,16 @@ impl World {
     /// The time after which healthy nodes must have quorum even if they had none before. `None` if a changing
     /// voter set or `wait_for_all` may deny it.
     fn given_after(&self) -> Option<Duration> {
-        self.is_voter_set_fixed().then(|| self.settle_max() + self.held_off_max() + self.probation_max())
+        self.is_voter_set_fixed()
+            .then(|| self.settle_max() + self.held_off_max() + self.probation_max())
     }
 
     /// Whether a majority of all configured nodes is always enough for quorum.
     fn is_voter_set_fixed(&self) -> bool {
         self.options.quorum.as_ref().is_some_and(|quorum| {
-            quorum.wait_for_all != Some(true) && !quorum.last_man_standing && !quorum.allow_downscale
+            quorum.wait_for_all != Some(true)
+                && !quorum.last_man_standing
+                && !quorum.allow_downscale
         })
     }
 
@@ -346,25 +431,44 @@ impl World {
 
     /// Checks that no new ring is installed once all nodes are in one ring and no fault is active.
     fn check_stable(&mut self, health: &mut Health, healthy: &[bool]) {
-        let whole = self.nodes.iter().zip(healthy).all(|(node, healthy)| *healthy || !node.identity.expected);
+        let whole = self
+            .nodes
+            .iter()
+            .zip(healthy)
+            .all(|(node, healthy)| *healthy || !node.identity.expected);
         if !whole {
             health.rest = None;
             return;
         }
-        let rest = health.rest.get_or_insert(Rest { since: self.now, ring: None });
-        let noticed = self.options.timing.token_timeout.max(self.options.timing.peer_timeout) * 3;
+        let rest = health.rest.get_or_insert(Rest {
+            since: self.now,
+            ring: None,
+        });
+        let noticed = self
+            .options
+            .timing
+            .token_timeout
+            .max(self.options.timing.peer_timeout)
+            * 3;
         if self.now.since(rest.since) < noticed {
             return;
         }
-        let Some(ring) = self.ring_of_first() else { return };
+        let Some(ring) = self.ring_of_first() else {
+            return;
+        };
         match rest.ring {
             None if self.not_in_rings().is_none() => rest.ring = Some(ring),
             Some(before) if before != ring => {
                 let calm = self.now.since(rest.since);
-                *rest = Rest { since: self.now, ring: None };
+                *rest = Rest {
+                    since: self.now,
+                    ring: None,
+                };
                 self.note(
                     STABLE_RING,
-                    Err(format!("ring {before} changed to {ring} although no fault was active for {calm:?}")),
+                    Err(format!(
+                        "ring {before} changed to {ring} although no fault was active for {calm:?}"
+                    )),
                 );
             }
             _ => {}
@@ -375,8 +479,10 @@ impl World {
     /// of their own.
     fn ring_of_first(&self) -> Option<RingName> {
         let expected = |client: &&Client| self.nodes[client.node].identity.expected;
-        let first =
-            self.clients().filter(|client| client.watcher && client.state != State::Gone).find(expected)?;
+        let first = self
+            .clients()
+            .filter(|client| client.watcher && client.state != State::Gone)
+            .find(expected)?;
         first.ring.as_ref().map(|(ring, _)| *ring)
     }
 }

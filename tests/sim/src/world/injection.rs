@@ -15,7 +15,12 @@ impl World {
     /// Schedules all actions. Their times count from now.
     pub fn plan(&mut self, schedule: impl IntoIterator<Item = Timed>) {
         for Timed { at, action } in schedule {
-            self.schedule(self.now + at, Event::Apply { action: Box::new(action) });
+            self.schedule(
+                self.now + at,
+                Event::Apply {
+                    action: Box::new(action),
+                },
+            );
         }
     }
 
@@ -79,9 +84,17 @@ impl World {
             Action::Replay { count } => (0..count).for_each(|_| self.replay()),
             Action::KillClient { node } => {
                 let alive = |client: &&crate::client::Client| {
-                    !client.watcher && client.node == node && client.state != crate::client::State::Gone
+                    !client.watcher
+                        && client.node == node
+                        && client.state != crate::client::State::Gone
                 };
-                if let Some(id) = self.clients.values().filter(alive).map(|client| client.id).last() {
+                if let Some(id) = self
+                    .clients
+                    .values()
+                    .filter(alive)
+                    .map(|client| client.id)
+                    .last()
+                {
                     self.kill_client(id);
                 }
             }
@@ -99,7 +112,9 @@ impl World {
                 let until = self.now + duration;
                 self.nodes[node].disk_free = self.nodes[node].disk_free.max(until);
             }
-            Action::DiskTakes { node, least, most } => self.nodes[node].disk_takes = Some(least..most),
+            Action::DiskTakes { node, least, most } => {
+                self.nodes[node].disk_takes = Some(least..most)
+            }
             Action::Trap { .. } => self.traps.push(action),
         }
     }
@@ -107,11 +122,15 @@ impl World {
     fn strike_link(&mut self, link: usize, action: &Action) {
         let (count, base) = (self.nodes.len(), self.options.quality);
         let network = &mut self.networks[link];
-        let pairs = || (0..count).flat_map(move |a| (0..count).filter(move |b| *b != a).map(move |b| (a, b)));
+        let pairs = || {
+            (0..count).flat_map(move |a| (0..count).filter(move |b| *b != a).map(move |b| (a, b)))
+        };
         match *action {
             Action::Divide { sides } => {
                 let side = |node: usize| sides >> (node % 64) & 1;
-                pairs().filter(|(a, b)| side(*a) != side(*b)).for_each(|(a, b)| network.cut(a, b));
+                pairs()
+                    .filter(|(a, b)| side(*a) != side(*b))
+                    .for_each(|(a, b)| network.cut(a, b));
             }
             Action::Cut { from, to } => network.cut(from, to),
             Action::CutPair { one, other } => {
@@ -119,25 +138,41 @@ impl World {
                 network.cut(other, one);
             }
             Action::Isolate { node } => {
-                pairs().filter(|(a, b)| *a == node || *b == node).for_each(|(a, b)| network.cut(a, b));
+                pairs()
+                    .filter(|(a, b)| *a == node || *b == node)
+                    .for_each(|(a, b)| network.cut(a, b));
             }
             Action::Rejoin { node } => {
-                pairs().filter(|(a, b)| *a == node || *b == node).for_each(|(a, b)| network.fix(a, b));
+                pairs()
+                    .filter(|(a, b)| *a == node || *b == node)
+                    .for_each(|(a, b)| network.fix(a, b));
             }
             Action::SwitchFails => pairs().for_each(|(a, b)| network.cut(a, b)),
             Action::Fix => pairs().for_each(|(a, b)| network.fix(a, b)),
             Action::Everywhere { trouble } => network.set_base(base.troubled(trouble)),
-            Action::Path { from, to, trouble } => network.set_path(from, to, base.troubled(trouble)),
+            Action::Path { from, to, trouble } => {
+                network.set_path(from, to, base.troubled(trouble))
+            }
             Action::From { node, trouble } => {
                 let quality = base.troubled(trouble);
-                pairs().filter(|(a, _)| *a == node).for_each(|(a, b)| network.set_path(a, b, quality));
+                pairs()
+                    .filter(|(a, _)| *a == node)
+                    .for_each(|(a, b)| network.set_path(a, b, quality));
             }
-            Action::Degraded { node, sends, receives } => {
+            Action::Degraded {
+                node,
+                sends,
+                receives,
+            } => {
                 for (a, b) in pairs().filter(|(a, b)| *a == node || *b == node) {
                     network.degrade(a, b, if a == node { sends } else { receives });
                 }
             }
-            Action::DegradedPair { one, other, trouble } => {
+            Action::DegradedPair {
+                one,
+                other,
+                trouble,
+            } => {
                 network.degrade(one, other, trouble);
                 network.degrade(other, one, trouble);
             }
@@ -198,16 +233,30 @@ impl World {
     fn burst(&mut self, wanted: impl Fn(usize) -> bool, messages: usize) {
         let frame_bytes = usize::from(self.options.netmtu) - 100;
         let mut ids = Vec::new();
-        for client in self.clients.values_mut().filter(|client| wanted(client.node)) {
-            let Some(workload) = &client.workload else { continue };
-            if client.state != crate::client::State::Joined || client.backlog() > super::clients::BACKLOG_MAX
+        for client in self
+            .clients
+            .values_mut()
+            .filter(|client| wanted(client.node))
+        {
+            let Some(workload) = &client.workload else {
+                continue;
+            };
+            if client.state != crate::client::State::Joined
+                || client.backlog() > super::clients::BACKLOG_MAX
             {
                 continue;
             }
             let wanted: Vec<_> = (0..messages)
-                .map(|_| (workload.sizes.draw(&mut self.rng, frame_bytes), workload.guarantee(&mut self.rng)))
+                .map(|_| {
+                    (
+                        workload.sizes.draw(&mut self.rng, frame_bytes),
+                        workload.guarantee(&mut self.rng),
+                    )
+                })
                 .collect();
-            wanted.into_iter().for_each(|(len, guarantee)| client.wants(len, guarantee));
+            wanted
+                .into_iter()
+                .for_each(|(len, guarantee)| client.wants(len, guarantee));
             ids.push(client.id);
         }
         for client in ids {
@@ -231,9 +280,13 @@ impl World {
             }
             self.frames_delivered += u64::from(matches!(record, TraceEvent::Delivered { .. }));
             self.progress.entry(index).or_default().note(&record);
-            self.nodes[index].visits += u64::from(matches!(record, TraceEvent::TokenVisited { .. }));
+            self.nodes[index].visits +=
+                u64::from(matches!(record, TraceEvent::TokenVisited { .. }));
             if self.verbose {
-                eprintln!("{} {:>3} notes {record:?}", self.now, self.nodes[index].identity.name);
+                eprintln!(
+                    "{} {:>3} notes {record:?}",
+                    self.now, self.nodes[index].identity.name
+                );
             }
             self.history.ring_noted(index, record);
         }

@@ -31,13 +31,17 @@ impl World {
     /// The totals of all links.
     pub fn network_counts(&self) -> NetworkCounts {
         let mut counts = NetworkCounts::default();
-        self.networks.iter().for_each(|network| counts += network.counts());
+        self.networks
+            .iter()
+            .for_each(|network| counts += network.counts());
         counts
     }
 
     /// Drops all datagrams from `from` to `to`, on all links.
     pub fn cut_path(&mut self, from: usize, to: usize) {
-        self.networks.iter_mut().for_each(|network| network.cut(from, to));
+        self.networks
+            .iter_mut()
+            .for_each(|network| network.cut(from, to));
     }
 
     /// Drops all datagrams on a link, as when its switch fails.
@@ -70,7 +74,9 @@ impl World {
         let node = self.index(name);
         let addresses = &mut self.nodes[node].identity.addresses;
         let others = addresses.iter().filter(|(other, _)| *other != link);
-        *addresses = others.chain(address.map(|address| (link, address))).collect();
+        *addresses = others
+            .chain(address.map(|address| (link, address)))
+            .collect();
         self.register(node);
     }
 
@@ -86,13 +92,16 @@ impl World {
     pub(super) fn shared_links(&self, one: usize, other: usize) -> impl Iterator<Item = usize> {
         let other = &self.nodes[other].addresses;
         let links = self.nodes[one].addresses.iter().map(|(link, _)| link);
-        links.filter(move |link| other.on(*link).is_some()).map(|link| link.get().into())
+        links
+            .filter(move |link| other.on(*link).is_some())
+            .map(|link| link.get().into())
     }
 
     /// From now on, datagrams to the node's configured addresses reach it.
     pub(super) fn register(&mut self, node: usize) {
         let addresses = self.nodes[node].identity.addresses.iter();
-        self.by_address.extend(addresses.map(|address| (address, node)));
+        self.by_address
+            .extend(addresses.map(|address| (address, node)));
     }
 
     /// The machine of a node that is off answers a datagram with "port unreachable", unless the path back is cut.
@@ -102,8 +111,14 @@ impl World {
             && let Some(own) = self.nodes[to].addresses.on(link)
             && self.networks[usize::from(link.get())].passes(to, node)
         {
-            let packet = Packet { source: LinkAddress { link, address: own }, ..packet };
-            self.schedule(self.now + self.options.quality.delay, Event::Unreachable { node, packet });
+            let packet = Packet {
+                source: LinkAddress { link, address: own },
+                ..packet
+            };
+            self.schedule(
+                self.now + self.options.quality.delay,
+                Event::Unreachable { node, packet },
+            );
         }
     }
 }
@@ -114,25 +129,37 @@ impl World {
     pub fn link_status(&self, from: &str, to: &str) -> Vec<LinkStatus> {
         let (from, to) = (self.index(from), self.nodes[self.index(to)].identity.id);
         let executive = self.nodes[from].executive.as_ref().expect("the node runs");
-        executive.links().links().filter(|link| link.node == to).collect()
+        executive
+            .links()
+            .links()
+            .filter(|link| link.node == to)
+            .collect()
     }
 
     /// The links that carry the frames from one node to another.
     #[track_caller]
     pub fn links_in_use(&self, from: &str, to: &str) -> Vec<u8> {
         let links = self.link_status(from, to);
-        links.iter().filter(|link| link.is_in_use).map(|link| link.link.get()).collect()
+        links
+            .iter()
+            .filter(|link| link.is_in_use)
+            .map(|link| link.link.get())
+            .collect()
     }
 
     /// The number of datagrams that each running node has sent since its start, in their order.
     pub fn datagrams_sent(&self) -> Vec<u64> {
         let running = self.nodes.iter().filter_map(|node| node.executive.as_ref());
-        running.map(|executive| executive.links().stats().sent.datagrams).collect()
+        running
+            .map(|executive| executive.links().stats().sent.datagrams)
+            .collect()
     }
 
     /// The bytes of these datagrams, without IP and UDP headers.
     pub fn bytes_sent(&self) -> Vec<u64> {
         let running = self.nodes.iter().filter_map(|node| node.executive.as_ref());
-        running.map(|executive| executive.links().stats().sent.bytes).collect()
+        running
+            .map(|executive| executive.links().stats().sent.bytes)
+            .collect()
     }
 }

@@ -8,7 +8,9 @@ use std::{
 
 use ipc::admin::{self, Command};
 use protocol::{Instant, crypto::Fingerprint};
-use services::executive::{Checked, CommandId, Done, Effect, Executive, ExecutiveSettings, KeyProposal};
+use services::executive::{
+    Checked, CommandId, Done, Effect, Executive, ExecutiveSettings, KeyProposal,
+};
 use votes::{DiskId, StoredVotes};
 
 use super::{Event, World};
@@ -113,19 +115,32 @@ pub enum Fault {
 impl World {
     /// Gives each node a machine with these files.
     pub fn set_files(&mut self, files: impl IntoIterator<Item = Files>) {
-        let machine = |files| Machine { files, daemon: None, is_fenced: false };
+        let machine = |files| Machine {
+            files,
+            daemon: None,
+            is_fenced: false,
+        };
         self.machines.all = files.into_iter().map(machine).collect();
-        self.machines.identities = self.nodes.iter().map(|node| node.identity.clone()).collect();
+        self.machines.identities = self
+            .nodes
+            .iter()
+            .map(|node| node.identity.clone())
+            .collect();
     }
 
     /// Starts a machine's daemon, unless it runs, is fenced, or cannot use its files.
     pub fn boot(&mut self, index: usize) {
         let machine = &mut self.machines.all[index];
         let may_start = machine.daemon.is_none() && !machine.is_fenced;
-        let Some(running) = machine.files.load(index).filter(|_| may_start) else { return };
+        let Some(running) = machine.files.load(index).filter(|_| may_start) else {
+            return;
+        };
         let daemon = Reloader::new(index, running.clone(), &machine.files);
         let file = daemon.file.clone();
-        let proposed = daemon.proposed.clone().map(|key| Loaded { key, ..running.clone() });
+        let proposed = daemon.proposed.clone().map(|key| Loaded {
+            key,
+            ..running.clone()
+        });
         machine.daemon = Some(daemon);
         self.set_powered(index, true);
         let settings = self.settings_of(index, &running);
@@ -159,8 +174,10 @@ impl World {
     /// Sets a blank machine up with these files as `corosync join` does, and starts it.
     pub fn join(&mut self, index: usize, files: Files) {
         let loaded = files.load(index).expect("the file lists the new node");
-        let record =
-            StoredVotes::joining(self.settings_of(index, &loaded).cluster_id(), DiskId(self.rng.next()));
+        let record = StoredVotes::joining(
+            self.settings_of(index, &loaded).cluster_id(),
+            DiskId(self.rng.next()),
+        );
         self.nodes[index].disk.set_votes(record);
         self.machines.all[index].files = files;
         self.boot(index);
@@ -172,7 +189,10 @@ impl World {
         let id = CommandId(self.machines.commands);
         // It does not wait behind the requests of a busy client.
         let inputs = &mut self.nodes[index].inputs;
-        let earlier = inputs.iter().take_while(|input| matches!(input, ClientInput::Command(..))).count();
+        let earlier = inputs
+            .iter()
+            .take_while(|input| matches!(input, ClientInput::Command(..)))
+            .count();
         inputs.insert(earlier, ClientInput::Command(id, command));
         self.wants_turn(index);
         self.pass(index, Stage::Request);
@@ -210,7 +230,9 @@ impl World {
         self.machines.last_fault = self.now;
         match fault {
             Fault::Isolation => self.apply(Action::Isolate { node }),
-            Fault::Partition(sides) => self.apply(Action::Divide { sides: sides.into() }),
+            Fault::Partition(sides) => self.apply(Action::Divide {
+                sides: sides.into(),
+            }),
             Fault::Crash => self.stop(node, End::Crashed),
             Fault::PowerCut => self.power_off(node),
             Fault::Blackout => (0..self.nodes.len()).for_each(|node| self.power_off(node)),
@@ -255,8 +277,12 @@ impl World {
 
     /// A daemon has ended. One that has left in an orderly way completes its writes.
     pub(super) fn end_daemon(&mut self, index: usize, end: End) {
-        let Some(machine) = self.machines.all.get_mut(index) else { return };
-        let Some(mut daemon) = machine.daemon.take().filter(|_| end == End::Left) else { return };
+        let Some(machine) = self.machines.all.get_mut(index) else {
+            return;
+        };
+        let Some(mut daemon) = machine.daemon.take().filter(|_| end == End::Left) else {
+            return;
+        };
         daemon.install(&mut machine.files);
         if daemon.is_retired && !machine.files.is_full {
             machine.files.config = None;
@@ -270,20 +296,27 @@ impl World {
         executive: &mut Executive,
         effect: Effect,
     ) -> Option<Effect> {
-        let Some(daemon) = self.machines.all.get_mut(index).and_then(|machine| machine.daemon.as_mut())
+        let Some(daemon) = self
+            .machines
+            .all
+            .get_mut(index)
+            .and_then(|machine| machine.daemon.as_mut())
         else {
             return Some(effect);
         };
         let (job, stage) = match effect {
             Effect::Check(check) => (Job::Check(check, Source::Files), Stage::Check),
             Effect::CheckKey(check, key) => (Job::Check(check, Source::Key(key)), Stage::Check),
-            Effect::CheckFile(check, file, agreement) => {
-                (Job::Check(check, Source::File(file, agreement)), Stage::Check)
-            }
+            Effect::CheckFile(check, file, agreement) => (
+                Job::Check(check, Source::File(file, agreement)),
+                Stage::Check,
+            ),
             Effect::TakeFile(text, agreement) => (Job::Take(text, agreement), Stage::Fetch),
             Effect::DropCheck(check) => {
                 daemon.wanted.take_if(|wanted| *wanted == check);
-                daemon.candidate.take_if(|candidate| candidate.check == check);
+                daemon
+                    .candidate
+                    .take_if(|candidate| candidate.check == check);
                 return None;
             }
             Effect::KeepFile(check) => (daemon.keep(check)?, Stage::Apply),
@@ -303,9 +336,17 @@ impl World {
             Effect::DrawKey { command, force } => {
                 let present = &daemon.running.key;
                 let key = files::draw_key(&mut self.rng, Some(present));
-                let proposal = KeyProposal { wrapped: files::wrap(present, &key).into(), force };
-                self.machines.drawn.insert(command, (files::fingerprint(present), files::fingerprint(&key)));
-                self.nodes[index].done.push_back(Done::KeyDrawn(command, Some(proposal)));
+                let proposal = KeyProposal {
+                    wrapped: files::wrap(present, &key).into(),
+                    force,
+                };
+                self.machines.drawn.insert(
+                    command,
+                    (files::fingerprint(present), files::fingerprint(&key)),
+                );
+                self.nodes[index]
+                    .done
+                    .push_back(Done::KeyDrawn(command, Some(proposal)));
                 return None;
             }
             Effect::KeyAdopted => {
@@ -327,18 +368,30 @@ impl World {
     }
 
     pub(super) fn begin_job(&mut self, node: usize, job: Job) {
-        let daemon = self.machines.all[node].daemon.as_mut().expect("the daemon runs");
+        let daemon = self.machines.all[node]
+            .daemon
+            .as_mut()
+            .expect("the daemon runs");
         if let Job::Check(check, _) = job {
             (daemon.wanted, daemon.candidate) = (Some(check), None);
         }
         daemon.jobs.push_back(job);
         let at = self.now + self.rng.duration(self.options.disk.clone());
-        self.schedule(at, Event::JobDone { node, life: self.nodes[node].life });
+        self.schedule(
+            at,
+            Event::JobDone {
+                node,
+                life: self.nodes[node].life,
+            },
+        );
     }
 
     /// Completes the oldest job of a daemon.
     pub(super) fn finish_job(&mut self, index: usize) {
-        let mut daemon = self.machines.all[index].daemon.take().expect("the daemon runs");
+        let mut daemon = self.machines.all[index]
+            .daemon
+            .take()
+            .expect("the daemon runs");
         let mut executive = self.nodes[index].executive.take().expect("the daemon runs");
         let node = &mut self.nodes[index];
         node.latest = node.clock.local(self.now).max(node.latest);
@@ -346,12 +399,18 @@ impl World {
         match daemon.jobs.pop_front().expect("each job ends once") {
             Job::Check(check, source) => {
                 let base = self.settings_of(index, &daemon.running).common_digest();
-                let found = daemon.check(&mut self.machines.all[index].files, (check, source), base);
+                let found =
+                    daemon.check(&mut self.machines.all[index].files, (check, source), base);
                 self.log(index, || {
-                    format!("has checked: {:?}", found.as_ref().map(|good| good.loaded.file.serial))
+                    format!(
+                        "has checked: {:?}",
+                        found.as_ref().map(|good| good.loaded.file.serial)
+                    )
                 });
                 let stored = self.machines.all[index].files.stored_key.as_deref();
-                self.machines.keys_stored.extend(stored.and_then(Fingerprint::of_wrapped));
+                self.machines
+                    .keys_stored
+                    .extend(stored.and_then(Fingerprint::of_wrapped));
                 if daemon.wanted.take_if(|wanted| *wanted == check).is_some() {
                     let checked = found.map_or_else(std::convert::identity, |candidate| {
                         let settings = self.settings_of(index, &candidate.loaded);
@@ -362,7 +421,9 @@ impl World {
                         daemon.candidate = Some(candidate);
                         Checked::Good(Box::new(settings))
                     });
-                    self.nodes[index].done.push_back(Done::Checked(check, checked));
+                    self.nodes[index]
+                        .done
+                        .push_back(Done::Checked(check, checked));
                     self.pass(index, Stage::Verdict);
                 }
             }
@@ -372,7 +433,14 @@ impl World {
                     executive.keep_file(now, daemon.file.clone());
                 } else if changes == daemon.changes {
                     let (life, job) = (self.nodes[index].life, Box::new(Job::Install(changes)));
-                    self.schedule(self.now + INSTALL_RETRY, Event::JobDue { node: index, life, job });
+                    self.schedule(
+                        self.now + INSTALL_RETRY,
+                        Event::JobDue {
+                            node: index,
+                            life,
+                            job,
+                        },
+                    );
                 }
                 self.pass(index, Stage::Install);
             }
@@ -384,19 +452,32 @@ impl World {
             }
             Job::Record(file) => self.machines.all[index].files.record(&file),
         }
-        (self.machines.all[index].daemon, self.nodes[index].executive) = (Some(daemon), Some(executive));
+        (self.machines.all[index].daemon, self.nodes[index].executive) =
+            (Some(daemon), Some(executive));
         self.note_use(index);
         self.wants_turn(index);
     }
 
     fn note_use(&mut self, index: usize) {
-        let Machine { files, daemon: Some(daemon), .. } = &self.machines.all[index] else { return };
+        let Machine {
+            files,
+            daemon: Some(daemon),
+            ..
+        } = &self.machines.all[index]
+        else {
+            return;
+        };
         let (running, key) = (daemon.running.file, files::fingerprint(&daemon.running.key));
         let on_disk = files.config;
         self.log(index, || {
-            format!("uses {running} and key {key}; file {:?}", on_disk.map(|file| file.serial))
+            format!(
+                "uses {running} and key {key}; file {:?}",
+                on_disk.map(|file| file.serial)
+            )
         });
-        self.machines.files_used.extend(on_disk.iter().chain([&running]).map(|file| file.serial));
+        self.machines
+            .files_used
+            .extend(on_disk.iter().chain([&running]).map(|file| file.serial));
         if !self.machines.keys_used.contains(&key) {
             self.machines.keys_used.push(key);
         }

@@ -13,13 +13,27 @@ impl World {
     /// writes take time. There are no clients: the test calls the nodes with [`with`](Self::with), and gets all effects
     /// except transmissions and writes from [`take_effects`](Self::take_effects).
     pub fn manual<'a>(seed: Seed, names: impl IntoIterator<Item = &'a str>) -> Self {
-        let quality = Quality { delay: HOP, jitter: Duration::ZERO, ..Quality::default() };
-        let mut world =
-            Self::with_options(seed, names, Options { quality, closed_ports: false, ..Options::default() });
+        let quality = Quality {
+            delay: HOP,
+            jitter: Duration::ZERO,
+            ..Quality::default()
+        };
+        let mut world = Self::with_options(
+            seed,
+            names,
+            Options {
+                quality,
+                closed_ports: false,
+                ..Options::default()
+            },
+        );
         world.is_manual = true;
         world.network().set_byte_time(Duration::ZERO);
         for node in &mut world.nodes {
-            node.clock = Clock { offset: Duration::ZERO, drift: 0 };
+            node.clock = Clock {
+                offset: Duration::ZERO,
+                drift: 0,
+            };
         }
         world
     }
@@ -56,13 +70,18 @@ impl World {
                     self.transmit(index, executive);
                 }
                 Effect::StoreRingSeq(seq) => node.disk.store(Write::RingSeq(seq)),
-                Effect::StoreVotes { record, votes } => node.disk.store(Write::Votes(record, votes)),
+                Effect::StoreVotes { record, votes } => {
+                    node.disk.store(Write::Votes(record, votes))
+                }
                 other => node.effects.push(other),
             }
             if let Some(done) = self.nodes[index].disk.complete() {
                 executive.handle_done(self.now, done);
             }
         }
-        assert!(executive.transmits(Salt::default()).is_empty(), "datagrams wait without an announcement");
+        assert!(
+            executive.transmits(Salt::default()).is_empty(),
+            "datagrams wait without an announcement"
+        );
     }
 }

@@ -33,19 +33,30 @@ pub struct Case {
 impl Matrix {
     /// 2 to 17 nodes, 0 to 30 % loss, one round.
     pub fn new(seed: Seed) -> Self {
-        Self { seed, nodes: vec![2, 3, 5, 8, 17], losses: vec![0, 10, 100, 300], rounds: 1 }
+        Self {
+            seed,
+            nodes: vec![2, 3, 5, 8, 17],
+            losses: vec![0, 10, 100, 300],
+            rounds: 1,
+        }
     }
 
     /// Replaces the numbers of nodes.
     #[must_use]
     pub fn nodes(self, nodes: impl Into<Vec<usize>>) -> Self {
-        Self { nodes: nodes.into(), ..self }
+        Self {
+            nodes: nodes.into(),
+            ..self
+        }
     }
 
     /// Replaces the rates of loss, per 1,000 datagrams.
     #[must_use]
     pub fn losses(self, losses: impl Into<Vec<u32>>) -> Self {
-        Self { losses: losses.into(), ..self }
+        Self {
+            losses: losses.into(),
+            ..self
+        }
     }
 
     /// Repeats each combination this often, each time with another seed.
@@ -64,7 +75,13 @@ impl Matrix {
                 failed.push(case.label());
             }
         }
-        assert!(failed.is_empty(), "{} of {} failed: {}", failed.len(), cases.len(), failed.join("; "));
+        assert!(
+            failed.is_empty(),
+            "{} of {} failed: {}",
+            failed.len(),
+            cases.len(),
+            failed.join("; ")
+        );
     }
 
     /// The combinations that [`effort`] selects, or only the one that the environment variable `CASE` names.
@@ -82,10 +99,16 @@ impl Matrix {
         for &nodes in &sizes {
             for &loss in &losses {
                 for round in 0..rounds {
-                    let mut case = Case { nodes, loss, round, seed: self.seed.clone() };
+                    let mut case = Case {
+                        nodes,
+                        loss,
+                        round,
+                        seed: self.seed.clone(),
+                    };
                     let label = case.label();
                     case.seed.value =
-                        crate::digest::digest(format!("{} {label}", self.seed.value).as_bytes()) >> 16;
+                        crate::digest::digest(format!("{} {label}", self.seed.value).as_bytes())
+                            >> 16;
                     case.seed.repeat = format!("CASE='{label}' {}", self.seed.repeat);
                     if only.as_ref().is_none_or(|only| *only == label) {
                         cases.push(case);
@@ -100,7 +123,10 @@ impl Matrix {
 impl Case {
     /// The combination as text, in the form that `CASE` accepts.
     pub fn label(&self) -> String {
-        format!("{} nodes, {} of 1,000 lost, round {}", self.nodes, self.loss, self.round)
+        format!(
+            "{} nodes, {} of 1,000 lost, round {}",
+            self.nodes, self.loss, self.round
+        )
     }
 
     /// The names of the case's nodes, from [`NAMES`].
@@ -117,17 +143,29 @@ impl Case {
 
     /// A cluster with all nodes started, but no common ring yet, with the case's loss and timers.
     pub fn starting(&self, options: Options) -> World {
-        World::started(self.seed.clone(), self.names().iter().copied(), self.options(options))
+        World::started(
+            self.seed.clone(),
+            self.names().iter().copied(),
+            self.options(options),
+        )
     }
 
     /// A cluster with all nodes off.
     pub fn off(&self, options: Options) -> World {
-        World::with_options(self.seed.clone(), self.names().iter().copied(), self.options(options))
+        World::with_options(
+            self.seed.clone(),
+            self.names().iter().copied(),
+            self.options(options),
+        )
     }
 
     /// A cluster with all nodes off, and with the timers and limits that the daemon has by default.
     pub fn daemons(&self, options: Options) -> World {
-        let mut world = self.off(Options { window_size: 512, max_messages: 256, ..options });
+        let mut world = self.off(Options {
+            window_size: 512,
+            max_messages: 256,
+            ..options
+        });
         world.options.timing = Timing::of_daemon(self.nodes);
         world
     }
@@ -139,15 +177,24 @@ impl Case {
         world.start_all();
         world.run_until_operational();
         world.run_for(time);
-        let wait = world.dice().duration(Duration::ZERO..Duration::from_secs(1));
+        let wait = world
+            .dice()
+            .duration(Duration::ZERO..Duration::from_secs(1));
         world.run_for(wait);
         world
     }
 
     /// `options` with the case's loss and timers.
     pub fn options(&self, options: Options) -> Options {
-        let quality = Quality { loss: self.loss, ..options.quality };
-        Options { quality, timing: self.timing(), ..options }
+        let quality = Quality {
+            loss: self.loss,
+            ..options.quality
+        };
+        Options {
+            quality,
+            timing: self.timing(),
+            ..options
+        }
     }
 
     /// The timers for this number of nodes. The token timeout grows with it, as in corosync.conf(5).
@@ -182,13 +229,14 @@ impl Case {
 const TOKEN_COEFFICIENT: Duration = Duration::from_millis(125);
 /// Node names for the largest scenario.
 pub const NAMES: [&str; 128] = [
-    "a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p", "q", "r", "s", "t", "u",
-    "v", "w", "x", "y", "z", "n27", "n28", "n29", "n30", "n31", "n32", "n33", "n34", "n35", "n36", "n37",
-    "n38", "n39", "n40", "n41", "n42", "n43", "n44", "n45", "n46", "n47", "n48", "n49", "n50", "n51", "n52",
-    "n53", "n54", "n55", "n56", "n57", "n58", "n59", "n60", "n61", "n62", "n63", "n64", "n65", "n66", "n67",
-    "n68", "n69", "n70", "n71", "n72", "n73", "n74", "n75", "n76", "n77", "n78", "n79", "n80", "n81", "n82",
-    "n83", "n84", "n85", "n86", "n87", "n88", "n89", "n90", "n91", "n92", "n93", "n94", "n95", "n96", "n97",
-    "n98", "n99", "n100", "n101", "n102", "n103", "n104", "n105", "n106", "n107", "n108", "n109", "n110",
-    "n111", "n112", "n113", "n114", "n115", "n116", "n117", "n118", "n119", "n120", "n121", "n122", "n123",
+    "a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p", "q", "r", "s",
+    "t", "u", "v", "w", "x", "y", "z", "n27", "n28", "n29", "n30", "n31", "n32", "n33", "n34",
+    "n35", "n36", "n37", "n38", "n39", "n40", "n41", "n42", "n43", "n44", "n45", "n46", "n47",
+    "n48", "n49", "n50", "n51", "n52", "n53", "n54", "n55", "n56", "n57", "n58", "n59", "n60",
+    "n61", "n62", "n63", "n64", "n65", "n66", "n67", "n68", "n69", "n70", "n71", "n72", "n73",
+    "n74", "n75", "n76", "n77", "n78", "n79", "n80", "n81", "n82", "n83", "n84", "n85", "n86",
+    "n87", "n88", "n89", "n90", "n91", "n92", "n93", "n94", "n95", "n96", "n97", "n98", "n99",
+    "n100", "n101", "n102", "n103", "n104", "n105", "n106", "n107", "n108", "n109", "n110", "n111",
+    "n112", "n113", "n114", "n115", "n116", "n117", "n118", "n119", "n120", "n121", "n122", "n123",
     "n124", "n125", "n126", "n127", "n128",
 ];

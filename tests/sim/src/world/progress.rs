@@ -46,7 +46,9 @@ impl World {
                 let name = &self.nodes[index].identity.name;
                 self.note(
                     "progress",
-                    Err(format!("messages wait, and {name} has delivered nothing for {lasts:?}")),
+                    Err(format!(
+                        "messages wait, and {name} has delivered nothing for {lasts:?}"
+                    )),
                 );
             }
         }
@@ -63,8 +65,9 @@ impl World {
         };
         // The commit token waits for the disk of one member after the other, at each for a quarter of the token timeout at most.
         let disks = self.options.disk.end.min(ring.token_timeout() / 4) * self.nodes.len() as u32;
-        let bound =
-            ring.token_timeout().max(self.options.timing.peer_timeout) * 2 + self.change_max() + disks;
+        let bound = ring.token_timeout().max(self.options.timing.peer_timeout) * 2
+            + self.change_max()
+            + disks;
         (is_in_service && ring.awaited().is_none() && !ring.awaits_queue())
             .then_some((ring.queued_bytes() > 0, bound))
     }

@@ -36,7 +36,10 @@ impl World {
     pub fn quorate_in(&self, index: usize) -> Option<RingId> {
         let node = &self.nodes[index];
         let now = node.clock.local(self.now).max(node.latest);
-        node.executive.as_ref().filter(|_| node.is_up()).and_then(|executive| executive.quorate_in(now))
+        node.executive
+            .as_ref()
+            .filter(|_| node.is_up())
+            .and_then(|executive| executive.quorate_in(now))
     }
 
     /// The quorum that clients rely on now: answers to clients that poll, and last notifications to subscribed
@@ -47,16 +50,36 @@ impl World {
             let (name, id) = (node.identity.name.as_str(), node.identity.id.get());
             if let Some(ring) = self.quorate_in(index) {
                 let members = self.history.rings.members(ring);
-                let ring = RingName { seq: ring.seq.0, rep: ring.rep.get() };
-                told.push(Told { node: name, id, by: Source::Answer, ring, members });
+                let ring = RingName {
+                    seq: ring.seq.0,
+                    rep: ring.rep.get(),
+                };
+                told.push(Told {
+                    node: name,
+                    id,
+                    by: Source::Answer,
+                    ring,
+                    members,
+                });
             }
             // A node that has just resumed withdraws outdated quorum before any other work. Its clients cannot run
             // earlier.
-            if let Some((ring, members)) =
-                node.quorate_view.as_ref().filter(|_| node.is_up() && !node.just_resumed)
+            if let Some((ring, members)) = node
+                .quorate_view
+                .as_ref()
+                .filter(|_| node.is_up() && !node.just_resumed)
             {
-                let ring = RingName { seq: ring.seq, rep: ring.nodeid };
-                told.push(Told { node: name, id, by: Source::Word, ring, members });
+                let ring = RingName {
+                    seq: ring.seq,
+                    rep: ring.nodeid,
+                };
+                told.push(Told {
+                    node: name,
+                    id,
+                    by: Source::Word,
+                    ring,
+                    members,
+                });
             }
         }
         told
@@ -77,14 +100,33 @@ impl World {
     }
 
     /// Records a violation if an event for a client does not fit the views that the node has announced.
-    pub(super) fn check_views(&mut self, index: usize, executive: &Executive, event: &ipc::message::Event) {
+    pub(super) fn check_views(
+        &mut self,
+        index: usize,
+        executive: &Executive,
+        event: &ipc::message::Event,
+    ) {
         let node = &mut self.nodes[index];
         // With `two_node`, both sides of a partition have quorum.
-        let has_one_side = self.options.quorum.as_ref().is_some_and(|quorum| !quorum.two_node);
-        let merged =
-            if has_one_side { self.merges.check(node.identity.id.get(), &node.views, event) } else { Ok(()) };
+        let has_one_side = self
+            .options
+            .quorum
+            .as_ref()
+            .is_some_and(|quorum| !quorum.two_node);
+        let merged = if has_one_side {
+            self.merges
+                .check(node.identity.id.get(), &node.views, event)
+        } else {
+            Ok(())
+        };
         let installed = executive.ring().rotation().map(|visit| {
-            (ipc::message::RingId { nodeid: visit.ring.rep.get(), seq: visit.ring.seq.0 }, visit.members)
+            (
+                ipc::message::RingId {
+                    nodeid: visit.ring.rep.get(),
+                    seq: visit.ring.seq.0,
+                },
+                visit.members,
+            )
         });
         let checked = merged.and(node.views.check(event, installed));
         let checked = checked.map_err(|story| format!("node {}: {story}", node.identity.id));
@@ -95,14 +137,24 @@ impl World {
     /// relies on it and the one that waits for it to expire. A stopped clock counts as a jump, unless the daemon
     /// detected it as a pause.
     fn clocks_run_alike(&self) -> bool {
-        let lease_max = self.options.timing.token_timeout.max(self.options.timing.peer_timeout) * 3;
+        let lease_max = self
+            .options
+            .timing
+            .token_timeout
+            .max(self.options.timing.peer_timeout)
+            * 3;
         let over = |at: Option<Instant>| at.is_none_or(|at| self.now.since(at) >= lease_max);
-        self.nodes.iter().all(|node| over(node.clock_jumped) && over(node.clock_fell_back))
+        self.nodes
+            .iter()
+            .all(|node| over(node.clock_jumped) && over(node.clock_fell_back))
     }
 
     pub(super) fn note(&mut self, property: &'static str, checked: Result<(), String>) {
         if let Err(story) = checked {
-            self.history.rings.broken.push((property, format!("{} {story}", self.now)));
+            self.history
+                .rings
+                .broken
+                .push((property, format!("{} {story}", self.now)));
         }
     }
 
@@ -112,14 +164,18 @@ impl World {
         let expected = || self.nodes.iter().filter(|node| node.identity.expected);
         // A node may have left at the last moment.
         let complete = expected().all(Node::is_up);
-        let up = self.nodes.iter().enumerate().filter(|(_, node)| node.identity.expected && node.is_up());
+        let up = self
+            .nodes
+            .iter()
+            .enumerate()
+            .filter(|(_, node)| node.identity.expected && node.is_up());
         up.into_iter().find_map(|(index, node)| {
             let name = &node.identity.name;
             match self.quorate_in(index).is_some() {
                 false if complete => Some(format!("{name} has no quorum")),
-                true if node.quorate_view.is_none() => {
-                    Some(format!("subscribed clients on {name} were not notified of quorum"))
-                }
+                true if node.quorate_view.is_none() => Some(format!(
+                    "subscribed clients on {name} were not notified of quorum"
+                )),
                 _ => None,
             }
         })
@@ -135,7 +191,10 @@ impl World {
                 return self.now().since(start);
             }
             let waited = self.now().since(start);
-            assert!(waited < bound, "not after {waited:?}: quorum at {names:?}; at {told:?}");
+            assert!(
+                waited < bound,
+                "not after {waited:?}: quorum at {names:?}; at {told:?}"
+            );
             self.run_for(STEP);
         }
     }
@@ -149,7 +208,9 @@ impl World {
     fn quorate_names(&self) -> Vec<&str> {
         let nodes = self.nodes.iter().enumerate();
         let quorate = nodes.filter(|(index, _)| self.quorate_in(*index).is_some());
-        quorate.map(|(_, node)| node.identity.name.as_str()).collect()
+        quorate
+            .map(|(_, node)| node.identity.name.as_str())
+            .collect()
     }
 
     /// The expected votes that a node reports. The query takes up to a millisecond of virtual time.
@@ -161,7 +222,10 @@ impl World {
     /// The votequorum information that a node reports about the node `nodeid`; 0 means itself.
     #[track_caller]
     pub fn info(&mut self, name: &str, nodeid: u32) -> Option<votequorum::Info> {
-        match self.ask(name, Request::Votequorum(votequorum::Request::GetInfo { nodeid })) {
+        match self.ask(
+            name,
+            Request::Votequorum(votequorum::Request::GetInfo { nodeid }),
+        ) {
             Some(Reply::Votequorum(votequorum::Reply::GetInfo(info))) => info.ok(),
             _ => None,
         }
@@ -175,7 +239,11 @@ impl World {
         self.operate(name, request);
         let end = self.now() + Duration::from_millis(1);
         while self.operators_answer.is_none()
-            && let Some(next) = self.queue.peek().map(|next| next.at).filter(|next| *next <= end)
+            && let Some(next) = self
+                .queue
+                .peek()
+                .map(|next| next.at)
+                .filter(|next| *next <= end)
         {
             self.run_until(next);
         }
@@ -185,9 +253,17 @@ impl World {
     /// The number of rings that clients of each node were notified of so far, over all incarnations.
     pub fn rings_told(&self) -> RingsTold {
         let mut told = vec![0; self.nodes.len()];
-        for client in self.history.clients.values().filter(|client| client.watcher) {
-            told[client.node] +=
-                client.seen.iter().filter(|seen| matches!(seen.what, What::Totem { .. })).count();
+        for client in self
+            .history
+            .clients
+            .values()
+            .filter(|client| client.watcher)
+        {
+            told[client.node] += client
+                .seen
+                .iter()
+                .filter(|seen| matches!(seen.what, What::Totem { .. }))
+                .count();
         }
         RingsTold(told)
     }
@@ -201,15 +277,22 @@ impl World {
     ) -> usize {
         let now = self.rings_told();
         let since = |index: usize| now.0[index] - before.0.get(index).copied().unwrap_or_default();
-        names.into_iter().map(|name| since(self.index(name))).max().unwrap_or_default()
+        names
+            .into_iter()
+            .map(|name| since(self.index(name)))
+            .max()
+            .unwrap_or_default()
     }
 
     /// The longest time since `start` in which any client that is still connected got no message. Fails the test if no
     /// client is connected.
     #[track_caller]
     pub fn longest_gap_since(&self, start: Instant) -> DeliveryGap {
-        let clients =
-            self.history.clients.values().filter(|client| !client.watcher && client.ended.is_none());
+        let clients = self
+            .history
+            .clients
+            .values()
+            .filter(|client| !client.watcher && client.ended.is_none());
         let gaps = clients.map(|client| {
             let (mut longest, mut next) = ((Duration::ZERO, start), self.now);
             let events = client.seen.iter().rev().take_while(|seen| seen.at >= start);
@@ -219,17 +302,29 @@ impl World {
                 next = at;
             }
             let (length, from) = longest;
-            DeliveryGap { node: self.nodes[client.node].identity.name.clone(), from, length }
+            DeliveryGap {
+                node: self.nodes[client.node].identity.name.clone(),
+                from,
+                length,
+            }
         });
-        gaps.max_by_key(|gap| gap.length).expect("a connected client")
+        gaps.max_by_key(|gap| gap.length)
+            .expect("a connected client")
     }
 
     /// The members of the last ring that a node's clients were notified of. Empty before the first ring.
     #[track_caller]
     pub fn members_at(&self, name: &str) -> Vec<&str> {
-        let members = self.rings().remove(&self.index(name)).flatten().map(|(_, members)| members);
+        let members = self
+            .rings()
+            .remove(&self.index(name))
+            .flatten()
+            .map(|(_, members)| members);
         let named = |id: u32| {
-            let node = self.nodes.iter().find(|node| node.identity.expected && node.identity.id.get() == id);
+            let node = self
+                .nodes
+                .iter()
+                .find(|node| node.identity.expected && node.identity.id.get() == id);
             node.expect("members are nodes").identity.name.as_str()
         };
         members.unwrap_or_default().into_iter().map(named).collect()
@@ -246,7 +341,11 @@ impl World {
         let start = self.now();
         while !happened(self) {
             let waited = self.now().since(start);
-            assert!(waited < bound, "not after {waited:?}: {what}; rings {:?}", self.rings());
+            assert!(
+                waited < bound,
+                "not after {waited:?}: {what}; rings {:?}",
+                self.rings()
+            );
             self.run_for(STEP);
         }
         self.now().since(start)
@@ -255,7 +354,9 @@ impl World {
     /// Runs until each of these sets of nodes forms a ring of its own.
     #[track_caller]
     pub fn run_until_rings(&mut self, parts: &[&[&str]], bound: Duration) -> Duration {
-        self.run_until_that(&format!("rings {parts:?}"), bound, |world| world.are_rings(parts))
+        self.run_until_that(&format!("rings {parts:?}"), bound, |world| {
+            world.are_rings(parts)
+        })
     }
 
     /// Fails the test if any ring changes within `duration`.
@@ -264,7 +365,11 @@ impl World {
         let (rings, before) = (self.rings(), self.rings_told());
         self.run_for(duration);
         assert_eq!(rings, self.rings(), "the rings changed");
-        assert_eq!(before.0, self.rings_told().0, "the rings changed and changed back");
+        assert_eq!(
+            before.0,
+            self.rings_told().0,
+            "the rings changed and changed back"
+        );
     }
 
     /// Runs until no ring has changed for `calm`. Fails the test after `bound`.
@@ -273,7 +378,11 @@ impl World {
         let start = self.now();
         let (mut told, mut since) = (self.rings_told(), start);
         while self.now().since(since) < calm {
-            assert!(self.now().since(start) < bound + calm, "still changing: {:?}", self.rings());
+            assert!(
+                self.now().since(start) < bound + calm,
+                "still changing: {:?}",
+                self.rings()
+            );
             self.run_for(STEP);
             let now = self.rings_told();
             if now.0 != told.0 {
@@ -289,12 +398,19 @@ impl World {
         for (index, ring) in &rings {
             let (name, members) = ring.as_ref().expect("every node that runs is in a ring");
             let node = |id: &u32| {
-                let found = self.nodes.iter().position(|node| node.identity.id.get() == *id);
+                let found = self
+                    .nodes
+                    .iter()
+                    .position(|node| node.identity.id.get() == *id);
                 found.expect("members are nodes")
             };
             for other in members.iter().map(node) {
                 let there = rings.get(&other).cloned().flatten().map(|(name, _)| name);
-                assert_eq!(there, Some(*name), "{index} is in a ring with {other}: {rings:?}");
+                assert_eq!(
+                    there,
+                    Some(*name),
+                    "{index} is in a ring with {other}: {rings:?}"
+                );
                 assert!(
                     self.reach(*index, other),
                     "{index} and {other} are in one ring and do not reach each other: {rings:?}"
@@ -332,11 +448,19 @@ impl World {
         let rings = self.rings();
         parts.iter().all(|part| {
             let indices: Vec<usize> = part.iter().map(|name| self.index(name)).collect();
-            let ids: BTreeSet<u32> = indices.iter().map(|&i| self.nodes[i].identity.id.get()).collect();
-            let names: BTreeSet<_> = indices.iter().map(|i| rings.get(i).and_then(Option::as_ref)).collect();
+            let ids: BTreeSet<u32> = indices
+                .iter()
+                .map(|&i| self.nodes[i].identity.id.get())
+                .collect();
+            let names: BTreeSet<_> = indices
+                .iter()
+                .map(|i| rings.get(i).and_then(Option::as_ref))
+                .collect();
             names.len() == 1
                 && names.first().is_some_and(|ring| {
-                    ring.is_some_and(|(_, members)| members.iter().copied().collect::<BTreeSet<_>>() == ids)
+                    ring.is_some_and(|(_, members)| {
+                        members.iter().copied().collect::<BTreeSet<_>>() == ids
+                    })
                 })
         })
     }

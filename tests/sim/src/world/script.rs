@@ -60,12 +60,16 @@ impl World {
     /// Restores all paths to the quality in the options.
     pub fn heal(&mut self) {
         let quality = self.options.quality;
-        self.networks.iter_mut().for_each(|network| network.heal(quality));
+        self.networks
+            .iter_mut()
+            .for_each(|network| network.heal(quality));
     }
 
     /// Sets the quality of all paths from now on.
     pub fn quality(&mut self, quality: Quality) {
-        self.networks.iter_mut().for_each(|network| network.set_base(quality));
+        self.networks
+            .iter_mut()
+            .for_each(|network| network.set_base(quality));
     }
 
     /// Kills a node's process.
@@ -134,13 +138,19 @@ impl World {
     /// An operator on a node sets the node's votes.
     #[track_caller]
     pub fn set_votes(&mut self, name: &str, votes: u32) {
-        self.operate(name, Request::Votequorum(votequorum::Request::SetVotes { nodeid: 0, votes }));
+        self.operate(
+            name,
+            Request::Votequorum(votequorum::Request::SetVotes { nodeid: 0, votes }),
+        );
     }
 
     /// An operator on a node sets the expected votes.
     #[track_caller]
     pub fn set_expected(&mut self, name: &str, expected_votes: u32) {
-        self.operate(name, Request::Votequorum(votequorum::Request::SetExpected { expected_votes }));
+        self.operate(
+            name,
+            Request::Votequorum(votequorum::Request::SetExpected { expected_votes }),
+        );
     }
 
     /// An operator on the node `on` announces a pause of a node. The others wait for it for so many seconds at most.
@@ -155,7 +165,9 @@ impl World {
     pub fn operate(&mut self, name: &str, request: Request) {
         let index = self.index(name);
         // The server reads clients in turn, so an operator's request does not wait behind a busy client's requests.
-        self.nodes[index].inputs.push_front(ClientInput::Operator(request));
+        self.nodes[index]
+            .inputs
+            .push_front(ClientInput::Operator(request));
         self.wants_turn(index);
     }
 
@@ -188,8 +200,17 @@ impl World {
     pub fn install(&mut self, name: &str, release: Release) {
         let index = self.index(name);
         let id = self.nodes[index].identity.id;
-        let mut others = self.nodes.iter().map(|node| node.identity.id).filter(|other| *other != id);
-        let fits = others.all(|other| self.options.release_of(other).versions.meet(release.versions));
+        let mut others = self
+            .nodes
+            .iter()
+            .map(|node| node.identity.id)
+            .filter(|other| *other != id);
+        let fits = others.all(|other| {
+            self.options
+                .release_of(other)
+                .versions
+                .meet(release.versions)
+        });
         self.nodes[index].identity.expected = fits;
         self.options.releases.insert(id, release);
     }
@@ -198,7 +219,12 @@ impl World {
     pub fn each_sends(&mut self, count: usize, guarantee: Guarantee) {
         let mut rng = self.rng.fork();
         let frame_bytes = usize::from(self.options.netmtu) - 100;
-        self.sends_if(|_| true, count, guarantee, || Sizes::Mixed.draw(&mut rng, frame_bytes));
+        self.sends_if(
+            |_| true,
+            count,
+            guarantee,
+            || Sizes::Mixed.draw(&mut rng, frame_bytes),
+        );
     }
 
     /// Each client on a node sends `count` messages of `len` bytes.
@@ -215,7 +241,10 @@ impl World {
         guarantee: Guarantee,
         mut len: impl FnMut() -> usize,
     ) {
-        let clients = self.clients.values_mut().filter(|client| !client.watcher && wanted(client.node));
+        let clients = self
+            .clients
+            .values_mut()
+            .filter(|client| !client.watcher && wanted(client.node));
         let mut ids = Vec::new();
         for client in clients {
             (0..count).for_each(|_| client.wants(len(), guarantee));
@@ -290,7 +319,11 @@ impl World {
     }
 
     /// A cluster with all nodes started.
-    pub fn started<'a>(seed: Seed, names: impl IntoIterator<Item = &'a str>, options: Options) -> Self {
+    pub fn started<'a>(
+        seed: Seed,
+        names: impl IntoIterator<Item = &'a str>,
+        options: Options,
+    ) -> Self {
         let mut world = Self::with_options(seed, names, options);
         world.start_all();
         world

@@ -63,7 +63,9 @@ impl Timing {
         let token_retransmit = token_timeout * 10 / 42;
         let token_hold = (token_retransmit * 8 / 10).saturating_sub(Duration::from_millis(10));
         Self {
-            token_hold: token_hold.max(token_retransmit / 2).min(Duration::from_millis(180)),
+            token_hold: token_hold
+                .max(token_retransmit / 2)
+                .min(Duration::from_millis(180)),
             peer_timeout: token,
             ..Self::for_token(token_timeout)
         }
@@ -72,8 +74,14 @@ impl Timing {
     /// The timers of a `corosync.conf` with this token timeout (`config`, section totem).
     pub fn compatible(token_timeout: Duration) -> Self {
         let (usual, token_hold) = (Self::for_token(token_timeout), Duration::from_millis(180));
-        let peer_timeout = token_timeout + usual.consensus - usual.token_retransmit * 8 / 10 - token_hold / 2;
-        Self { token_hold, peer_timeout, detection: FailureDetection::Compatible, ..usual }
+        let peer_timeout =
+            token_timeout + usual.consensus - usual.token_retransmit * 8 / 10 - token_hold / 2;
+        Self {
+            token_hold,
+            peer_timeout,
+            detection: FailureDetection::Compatible,
+            ..usual
+        }
     }
 
     /// Within this time, connected nodes are in one ring and synchronised, whatever happened before.
@@ -101,7 +109,10 @@ pub struct Release {
 impl Default for Release {
     /// This release.
     fn default() -> Self {
-        Self { versions: Versions::OURS, accelerated: true }
+        Self {
+            versions: Versions::OURS,
+            accelerated: true,
+        }
     }
 }
 
@@ -109,12 +120,18 @@ impl Default for Release {
 pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> ExecutiveSettings {
     let own = nodes[index];
     let shared = |peer: &Identity| -> Addresses {
-        peer.addresses.iter().filter(|(link, _)| own.addresses.on(*link).is_some()).collect()
+        peer.addresses
+            .iter()
+            .filter(|(link, _)| own.addresses.on(*link).is_some())
+            .collect()
     };
     let peers: Vec<PeerSettings> = nodes
         .iter()
         .filter(|peer| peer.id != own.id && peer.expected)
-        .map(|peer| PeerSettings { node: peer.id, addresses: shared(peer) })
+        .map(|peer| PeerSettings {
+            node: peer.id,
+            addresses: shared(peer),
+        })
         .collect();
     let (timing, release) = (options.timing, options.release_of(own.id));
     let links = LinkSettings {
@@ -150,17 +167,42 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
     };
     let quorum = options.quorum.as_ref().map(|quorum| {
         let votes = options.votes.iter().copied().chain(std::iter::repeat(1));
-        let voters = nodes.iter().zip(votes).filter(|(node, _)| node.expected || node.id == own.id);
-        let nodes = voters.map(|(node, votes)| Voter { node: node.id.get(), votes }).collect();
+        let voters = nodes
+            .iter()
+            .zip(votes)
+            .filter(|(node, _)| node.expected || node.id == own.id);
+        let nodes = voters
+            .map(|(node, votes)| Voter {
+                node: node.id.get(),
+                votes,
+            })
+            .collect();
         let arbiters = options.arbiters.iter().map(|arbiter| 1 << arbiter).sum();
-        let device = quorum.device.map(|device| votes::DeviceOptions { arbiters, ..device });
-        let quorum = votes::Options { node: own.id.get(), nodes, device, ..quorum.clone() };
+        let device = quorum
+            .device
+            .map(|device| votes::DeviceOptions { arbiters, ..device });
+        let quorum = votes::Options {
+            node: own.id.get(),
+            nodes,
+            device,
+            ..quorum.clone()
+        };
         quorum.check().expect("options that go together").0
     });
     let (addresses, accounts) = (own.addresses.clone(), Accounts::default());
     let arbiters = options.arbiters.iter().copied().map(listed).collect();
-    let arbiters = ArbiterList { arbiters, preferred: options.preferred };
-    ExecutiveSettings { ring, links, quorum, arbiters, addresses, accounts }
+    let arbiters = ArbiterList {
+        arbiters,
+        preferred: options.preferred,
+    };
+    ExecutiveSettings {
+        ring,
+        links,
+        quorum,
+        arbiters,
+        addresses,
+        accounts,
+    }
 }
 
 fn protection(protection: &Protection, key: u8) -> Protection {

@@ -41,10 +41,14 @@ impl World {
         if !node.is_up() {
             return;
         }
-        let Some(mut executive) = node.executive.take() else { return };
+        let Some(mut executive) = node.executive.take() else {
+            return;
+        };
         let now = node.clock.local(self.now).max(node.latest);
         node.latest = now;
-        let name = self.verbose.then(|| self.nodes[index].identity.name.clone());
+        let name = self
+            .verbose
+            .then(|| self.nodes[index].identity.name.clone());
         let _span = name.map(|name| tracing::info_span!("node", %name, now = %self.now).entered());
         let mut cost = TURN_COST;
         let ended = match self.work(index, &mut executive, now, &mut cost) {
@@ -57,11 +61,21 @@ impl World {
         if self.options.crash_notifiers && executive.wants_crash_notice() {
             let notice = executive.crash_notice(Salt::default());
             let datagram: Rc<[u8]> = notice.datagram.into();
-            node.crash_notice =
-                notice.to.into_iter().map(|to| Outgoing { to, datagram: Rc::clone(&datagram) }).collect();
+            node.crash_notice = notice
+                .to
+                .into_iter()
+                .map(|to| Outgoing {
+                    to,
+                    datagram: Rc::clone(&datagram),
+                })
+                .collect();
         }
         node.executive = Some(executive);
-        node.busy_until = if self.is_manual { self.now } else { self.now + cost };
+        node.busy_until = if self.is_manual {
+            self.now
+        } else {
+            self.now + cost
+        };
         node.just_resumed = false;
         if let Some(end) = ended {
             // The node could not withdraw its quorum any more, but its clients lose their connections.
@@ -140,12 +154,17 @@ impl World {
         cost: &mut Duration,
     ) -> Running {
         let node = &mut self.nodes[index];
-        let count = node.packets.len().min(if self.is_manual { usize::MAX } else { BATCH_MAX });
+        let count = node.packets.len().min(if self.is_manual {
+            usize::MAX
+        } else {
+            BATCH_MAX
+        });
         if count == 0 {
             return Running::Yes;
         }
         let mut sources = Vec::with_capacity(count);
-        self.buffers.resize_with(self.buffers.len().max(count), Vec::new);
+        self.buffers
+            .resize_with(self.buffers.len().max(count), Vec::new);
         for (packet, buffer) in node.packets.drain(..count).zip(&mut self.buffers) {
             node.packet_bytes -= packet.datagram.len();
             sources.push(packet.source);
@@ -158,10 +177,15 @@ impl World {
         let mut batch: Vec<Received<'_>> = sources
             .iter()
             .zip(&mut self.buffers)
-            .map(|(source, buffer)| Received { source: *source, datagram: buffer.as_mut_slice() })
+            .map(|(source, buffer)| Received {
+                source: *source,
+                datagram: buffer.as_mut_slice(),
+            })
             .collect();
         if self.options.trace_datagrams {
-            batch.iter().for_each(|received| self.history.trace().bytes(received.datagram));
+            batch
+                .iter()
+                .for_each(|received| self.history.trace().bytes(received.datagram));
         } else {
             self.history.trace().number(count as u64);
         }
@@ -180,12 +204,18 @@ impl World {
     ) -> Running {
         let read_on = self.options.reads_on && self.nodes[index].is_open();
         for _ in 0..INPUTS_MAX {
-            let Some(input) = self.nodes[index].next_input(read_on) else { break };
+            let Some(input) = self.nodes[index].next_input(read_on) else {
+                break;
+            };
             *cost += INPUT_COST;
             match input {
                 ClientInput::Joined(client) => {
                     let cpg = Service::Cpg;
-                    executive.handle_client(now, client, ClientChange::Joined(cpg, ClientProcess::ROOT));
+                    executive.handle_client(
+                        now,
+                        client,
+                        ClientChange::Joined(cpg, ClientProcess::ROOT),
+                    );
                 }
                 ClientInput::Operator(request) => {
                     executive.handle_client(
@@ -206,9 +236,10 @@ impl World {
                         ClientChange::Joined(Service::Quorum, ClientProcess::ROOT),
                     );
                     let flags = TrackFlags::CHANGES;
-                    for request in
-                        [quorum::Request::ModelGetType { model: 1 }, quorum::Request::TrackStart { flags }]
-                    {
+                    for request in [
+                        quorum::Request::ModelGetType { model: 1 },
+                        quorum::Request::TrackStart { flags },
+                    ] {
                         executive.handle_request(now, LISTENER, Request::Quorum(request));
                     }
                     if self.options.quorum.is_some() {
@@ -262,27 +293,44 @@ impl World {
                 }
                 continue;
             }
-            let Some(effect) = self.raw.take(effect) else { continue };
+            let Some(effect) = self.raw.take(effect) else {
+                continue;
+            };
             match &effect {
                 Effect::Notify { event, .. } => self.check_views(index, executive, event),
                 Effect::Disconnect { .. } => self.nodes[index].views.forget_cpg(),
                 _ => {}
             }
-            if let Effect::Notify { client: VOTES_LISTENER, .. }
-            | Effect::Reply { client: VOTES_LISTENER, .. }
-            | Effect::Disconnect { client: VOTES_LISTENER, .. } = effect
+            if let Effect::Notify {
+                client: VOTES_LISTENER,
+                ..
+            }
+            | Effect::Reply {
+                client: VOTES_LISTENER,
+                ..
+            }
+            | Effect::Disconnect {
+                client: VOTES_LISTENER,
+                ..
+            } = effect
             {
                 continue;
             }
             if let Some(left) = &mut self.nodes[index].crash_after {
-                let Some(less) = left.checked_sub(1) else { return Running::No(End::Crashed) };
+                let Some(less) = left.checked_sub(1) else {
+                    return Running::No(End::Crashed);
+                };
                 *left = less;
             }
-            let Some(effect) = self.on_files(index, executive, effect) else { continue };
+            let Some(effect) = self.on_files(index, executive, effect) else {
+                continue;
+            };
             match effect {
                 Effect::Transmit => self.transmit(index, executive),
                 Effect::Claim { to, datagram } => self.send_claim(index, to, &datagram),
-                Effect::StoreRingSeq(_) if self.nodes[index].crash_at_store == Some(Moment::BeforeStore) => {
+                Effect::StoreRingSeq(_)
+                    if self.nodes[index].crash_at_store == Some(Moment::BeforeStore) =>
+                {
                     return Running::No(End::Crashed);
                 }
                 Effect::StoreRingSeq(seq) => {
@@ -296,11 +344,21 @@ impl World {
                 }
                 Effect::Outcome(command, outcome) => {
                     self.log(index, || format!("answers a command: {outcome:?}"));
-                    assert!(self.machines.outcomes.insert(command, outcome).is_none(), "a second outcome");
+                    assert!(
+                        self.machines.outcomes.insert(command, outcome).is_none(),
+                        "a second outcome"
+                    );
                 }
-                Effect::Reply { client: LISTENER, .. } => {}
-                Effect::Notify { client: LISTENER, event } => self.nodes[index].hear(&event),
-                Effect::Disconnect { client: LISTENER, .. } => self.nodes[index].quorate_view = None,
+                Effect::Reply {
+                    client: LISTENER, ..
+                } => {}
+                Effect::Notify {
+                    client: LISTENER,
+                    event,
+                } => self.nodes[index].hear(&event),
+                Effect::Disconnect {
+                    client: LISTENER, ..
+                } => self.nodes[index].quorate_view = None,
                 Effect::Reply { client, reply } => {
                     self.log(index, || format!("c{} is answered {reply:?}", client.0));
                     if client == OPERATOR {
@@ -315,7 +373,11 @@ impl World {
                     let next = self.clients.get_mut(&client);
                     let next = next.map(|client| client.handle_event(event, &mut self.history));
                     if self.verbose
-                        && let Some(seen) = self.history.clients.get(&client).and_then(|c| c.seen.last())
+                        && let Some(seen) = self
+                            .history
+                            .clients
+                            .get(&client)
+                            .and_then(|c| c.seen.last())
                     {
                         self.log(index, || format!("c{} {}", client.0, seen.what));
                     }
@@ -335,14 +397,21 @@ impl World {
                 Effect::Check(check) => {
                     let identities: Vec<_> = self.nodes.iter().map(|node| &node.identity).collect();
                     let settings = Box::new(settings(&self.options, &identities, index));
-                    self.nodes[index].done.push_back(Done::Checked(check, Checked::Good(settings)));
+                    self.nodes[index]
+                        .done
+                        .push_back(Done::Checked(check, Checked::Good(settings)));
                     self.nodes[index].changes_key = false;
                 }
                 // A simulated key is a single number, see `Identity::key`.
                 Effect::DrawKey { command, force } => {
                     let next = self.nodes[index].identity.key.wrapping_add(1);
-                    let offer = KeyProposal { wrapped: vec![next].into(), force };
-                    self.nodes[index].done.push_back(Done::KeyDrawn(command, Some(offer)));
+                    let offer = KeyProposal {
+                        wrapped: vec![next].into(),
+                        force,
+                    };
+                    self.nodes[index]
+                        .done
+                        .push_back(Done::KeyDrawn(command, Some(offer)));
                 }
                 Effect::CheckKey(check, offer) => {
                     let key = offer.wrapped.first().copied();
@@ -350,7 +419,9 @@ impl World {
                     self.nodes[index].changes_key = true;
                     self.propose_key(index, executive);
                     let settings = Box::new(self.settings_with(index, key.unwrap_or_default()));
-                    self.nodes[index].done.push_back(Done::Checked(check, Checked::Good(settings)));
+                    self.nodes[index]
+                        .done
+                        .push_back(Done::Checked(check, Checked::Good(settings)));
                 }
                 Effect::KeyAdopted => {
                     self.install_key(index);
@@ -369,7 +440,9 @@ impl World {
                 // These nodes have no configuration files.
                 Effect::CheckFile(check, ..) => {
                     let checked = Checked::Bad(vec!["there are no files".to_owned()]);
-                    self.nodes[index].done.push_back(Done::Checked(check, checked));
+                    self.nodes[index]
+                        .done
+                        .push_back(Done::Checked(check, checked));
                 }
                 Effect::KeepFile(_)
                 | Effect::Retire
@@ -377,7 +450,10 @@ impl World {
                 | Effect::RecordAgreement(_)
                 | Effect::Invite(..) => {}
                 // No simulated test stops a node by a command.
-                Effect::DropCheck(_) | Effect::ReopenLogs | Effect::Restart | Effect::RestartByAgent => {}
+                Effect::DropCheck(_)
+                | Effect::ReopenLogs
+                | Effect::Restart
+                | Effect::RestartByAgent => {}
                 // No simulated client collects histories, and events were handled above.
                 Effect::Asked(_) | Effect::Answers(_) | Effect::Event(..) => {}
                 Effect::Leaving => {}
@@ -407,7 +483,10 @@ impl World {
 
     /// The settings of a node with this cluster key.
     fn settings_with(&self, index: usize, key: u8) -> ExecutiveSettings {
-        let own = Identity { key, ..self.nodes[index].identity.clone() };
+        let own = Identity {
+            key,
+            ..self.nodes[index].identity.clone()
+        };
         let mut identities: Vec<&Identity> = self.nodes.iter().map(|node| &node.identity).collect();
         identities[index] = &own;
         settings(&self.options, &identities, index)
@@ -419,19 +498,38 @@ impl World {
         let batch = executive.transmits(Salt::default());
         let mut alone = Vec::new();
         for transmit in batch.transmits() {
-            let datagram: Rc<[u8]> = batch.bytes()[transmit.start..transmit.start + transmit.len].into();
+            let datagram: Rc<[u8]> =
+                batch.bytes()[transmit.start..transmit.start + transmit.len].into();
             let copies = batch.addresses(transmit.to);
-            outgoing.extend(copies.map(|to| Outgoing { to, datagram: Rc::clone(&datagram) }));
+            outgoing.extend(copies.map(|to| Outgoing {
+                to,
+                datagram: Rc::clone(&datagram),
+            }));
             alone.resize(outgoing.len(), transmit.alone);
         }
         batch.clear();
-        for (at, Outgoing { to: LinkAddress { link, address }, datagram }) in outgoing.iter().enumerate() {
+        for (
+            at,
+            Outgoing {
+                to: LinkAddress { link, address },
+                datagram,
+            },
+        ) in outgoing.iter().enumerate()
+        {
             let (link, address) = (*link, *address);
             // Datagrams to an unused address are lost, and so are those over a link that the node does not have.
-            let Some(&to) = self.by_address.get(&(link, address)) else { continue };
-            let Some(own) = self.nodes[index].addresses.on(link) else { continue };
-            let selective = self.networks[usize::from(link.get())].quality(index, to).selective;
-            if !selective.is_some_and(|loss| loss.hits(datagram, || is_offloaded(&outgoing, &alone, at))) {
+            let Some(&to) = self.by_address.get(&(link, address)) else {
+                continue;
+            };
+            let Some(own) = self.nodes[index].addresses.on(link) else {
+                continue;
+            };
+            let selective = self.networks[usize::from(link.get())]
+                .quality(index, to)
+                .selective;
+            if !selective
+                .is_some_and(|loss| loss.hits(datagram, || is_offloaded(&outgoing, &alone, at)))
+            {
                 self.carry(index, LinkAddress { link, address: own }, to, datagram);
             }
         }
@@ -441,12 +539,28 @@ impl World {
 
     /// The crash notifier of a crashed node sends its notice, from a port of its own.
     pub(super) fn send_crash_notice(&mut self, index: usize, notice: &[Outgoing]) {
-        for Outgoing { to: LinkAddress { link, address }, datagram } in notice {
-            let Some(&to) = self.by_address.get(&(*link, *address)) else { continue };
-            let Some(mut own) = self.nodes[index].addresses.on(*link) else { continue };
+        for Outgoing {
+            to: LinkAddress { link, address },
+            datagram,
+        } in notice
+        {
+            let Some(&to) = self.by_address.get(&(*link, *address)) else {
+                continue;
+            };
+            let Some(mut own) = self.nodes[index].addresses.on(*link) else {
+                continue;
+            };
             own.set_port(CRASH_NOTIFIER_PORT);
             for _ in 0..CRASH_NOTIFIER_COPIES {
-                self.carry(index, LinkAddress { link: *link, address: own }, to, datagram);
+                self.carry(
+                    index,
+                    LinkAddress {
+                        link: *link,
+                        address: own,
+                    },
+                    to,
+                    datagram,
+                );
             }
         }
     }
@@ -457,14 +571,21 @@ impl World {
         let network = &mut self.networks[usize::from(source.link.get())];
         network.send(self.now, index, to, datagram, &mut arrivals);
         for arrival in arrivals.drain(..) {
-            let packet = Packet { source, datagram: Rc::clone(&arrival.datagram) };
+            let packet = Packet {
+                source,
+                datagram: Rc::clone(&arrival.datagram),
+            };
             self.schedule(arrival.at, Event::Arrive { to, packet });
         }
         self.arrivals = arrivals;
     }
 
     fn store(&mut self, index: usize, write: Write) {
-        let takes = self.nodes[index].disk_takes.as_ref().unwrap_or(&self.options.disk).clone();
+        let takes = self.nodes[index]
+            .disk_takes
+            .as_ref()
+            .unwrap_or(&self.options.disk)
+            .clone();
         let at = self.now + self.rng.duration(takes);
         let node = &mut self.nodes[index];
         node.disk.store(write);
@@ -492,7 +613,9 @@ impl World {
         }
         if flow == FlowControl::Open {
             let waiting = self.clients.values().filter(|client| {
-                client.node == index && client.backlog() > 0 && client.state != crate::client::State::Gone
+                client.node == index
+                    && client.backlog() > 0
+                    && client.state != crate::client::State::Gone
             });
             let waiting: Vec<_> = waiting.map(|client| client.id).collect();
             for client in waiting {
@@ -533,7 +656,11 @@ impl World {
     pub(super) fn wake(&mut self, index: usize, timeout: Instant) {
         let node = &mut self.nodes[index];
         // After a clock jump, timers may be overdue.
-        let at = node.clock.global(timeout).max(node.busy_until).max(self.now);
+        let at = node
+            .clock
+            .global(timeout)
+            .max(node.busy_until)
+            .max(self.now);
         if at < Instant::NEVER && node.wake_at.is_none_or(|wake| at < wake) {
             node.wake_at = Some(at);
             let life = node.life;
@@ -547,7 +674,11 @@ impl World {
         match executive.poll_timeout() {
             Some((at, wake)) if at <= now => {
                 node.spins += 1;
-                assert!(node.spins < SPINS_MAX, "{}: {wake:?} is due again at once", node.identity.name);
+                assert!(
+                    node.spins < SPINS_MAX,
+                    "{}: {wake:?} is due again at once",
+                    node.identity.name
+                );
             }
             _ => node.spins = 0,
         }
@@ -559,10 +690,16 @@ impl World {
 fn is_offloaded(outgoing: &[Outgoing], alone: &[bool], at: usize) -> bool {
     let is_same = |other: &usize| outgoing[*other].to == outgoing[at].to;
     let join = |first: usize, second: usize| {
-        !alone[first] && !alone[second] && outgoing[second].datagram.len() <= outgoing[first].datagram.len()
+        !alone[first]
+            && !alone[second]
+            && outgoing[second].datagram.len() <= outgoing[first].datagram.len()
     };
-    (0..at).rfind(is_same).is_some_and(|before| join(before, at))
-        || (at + 1..outgoing.len()).find(is_same).is_some_and(|after| join(at, after))
+    (0..at)
+        .rfind(is_same)
+        .is_some_and(|before| join(before, at))
+        || (at + 1..outgoing.len())
+            .find(is_same)
+            .is_some_and(|after| join(at, after))
 }
 
 /// The service that an operator's request is for.

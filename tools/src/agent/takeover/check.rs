@@ -28,11 +28,16 @@ struct Checks {
 
 /// Whether this node can change to `target`, in a cluster of so many nodes.
 pub(super) fn run(target: Implementation, nodes: usize) -> Result<Vec<Finding>, Failure> {
-    let mut checks = Checks { target, findings: Vec::new() };
+    let mut checks = Checks {
+        target,
+        findings: Vec::new(),
+    };
     match ring::state()? {
         State::Stopped | State::Failed => return Err(Failure::new("corosync is not running")),
         State::Quorate { members, .. } if members.len() == nodes => checks.pacemaker(nodes)?,
-        _ => checks.fault("not all nodes are members of a quorate cluster; see corosync-quorumtool"),
+        _ => {
+            checks.fault("not all nodes are members of a quorate cluster; see corosync-quorumtool")
+        }
     }
     checks.quorum()?;
     checks.machine()?;
@@ -65,7 +70,8 @@ impl Checks {
                 pacemaker::HOW_TO_END
             ));
         }
-        self.findings.extend(cib.objection_to_maintenance().map(Finding::Fault));
+        self.findings
+            .extend(cib.objection_to_maintenance().map(Finding::Fault));
         Ok(())
     }
 
@@ -80,17 +86,23 @@ impl Checks {
             self.fault("quorum.allow_downscale must be off during the migration");
         }
         if flags.contains(InfoFlags::TWO_NODE) && !flags.contains(InfoFlags::WAIT_FOR_ALL) {
-            self.fault("quorum.wait_for_all must be on during the migration, because there are two nodes");
+            self.fault(
+                "quorum.wait_for_all must be on during the migration, because there are two nodes",
+            );
         }
         if node_list::text(&cmap, "quorum.arbiters")?.is_some() {
-            self.fault("corosync cannot use arbiters: remove them first, see `corosyncctl arbiter list`");
+            self.fault(
+                "corosync cannot use arbiters: remove them first, see `corosyncctl arbiter list`",
+            );
         }
         Ok(())
     }
 
     fn machine(&mut self) -> Result<(), Failure> {
         if Plan::exists() {
-            self.fault("an earlier takeover has not ended yet; see journalctl -u corosync-takeover");
+            self.fault(
+                "an earlier takeover has not ended yet; see journalctl -u corosync-takeover",
+            );
         }
         let lockspaces = names_in("/sys/kernel/dlm").join(" ");
         if !lockspaces.is_empty() {
@@ -115,11 +127,21 @@ impl Checks {
             ));
         }
         for path in COROSYNC.property("DropInPaths")?.split_whitespace() {
-            if fs::read_to_string(path).unwrap_or_default().lines().any(|line| line.trim() == "ExecStart=") {
-                self.fault(format!("{path} replaces ExecStart=: use COROSYNC_OPTIONS instead"));
+            if fs::read_to_string(path)
+                .unwrap_or_default()
+                .lines()
+                .any(|line| line.trim() == "ExecStart=")
+            {
+                self.fault(format!(
+                    "{path} replaces ExecStart=: use COROSYNC_OPTIONS instead"
+                ));
             }
         }
-        self.findings.extend(watchdog::hazards(&ring::daemon()).into_iter().map(Finding::Fault));
+        self.findings.extend(
+            watchdog::hazards(&ring::daemon())
+                .into_iter()
+                .map(Finding::Fault),
+        );
         Ok(())
     }
 
@@ -157,9 +179,14 @@ impl Checks {
         let cmap = ring::daemon().cmap()?;
         let name = node_list::text(&cmap, "totem.cluster_name")?;
         let nodes = node_list::nodes(&cmap)?.into_values();
-        let addresses: BTreeSet<String> = nodes.flat_map(|node| node.addresses.into_values()).collect();
+        let addresses: BTreeSet<String> = nodes
+            .flat_map(|node| node.addresses.into_values())
+            .collect();
         let is_same = read(path).is_some_and(|text| {
-            let listed = text.nodes().into_iter().flat_map(|node| node.addresses.into_values());
+            let listed = text
+                .nodes()
+                .into_iter()
+                .flat_map(|node| node.addresses.into_values());
             text.get("totem.cluster_name") == name && listed.collect::<BTreeSet<_>>() == addresses
         });
         if !is_same {
@@ -176,8 +203,12 @@ impl Checks {
     fn rights(&mut self) {
         for name in names_in("/etc/corosync/uidgid.d") {
             let path = format!("/etc/corosync/uidgid.d/{name}");
-            let Ok(text) = config::text_of(Path::new(&path)) else { continue };
-            let has_may = text.lines().any(|line| line.split(':').next().map(str::trim) == Some("may"));
+            let Ok(text) = config::text_of(Path::new(&path)) else {
+                continue;
+            };
+            let has_may = text
+                .lines()
+                .any(|line| line.split(':').next().map(str::trim) == Some("may"));
             if has_may || name.ends_with(".toml") {
                 self.fault(format!(
                     "corosync cannot read {path}: move it out of that directory; corosync gives a user all rights or none"
@@ -198,14 +229,21 @@ impl Checks {
         // systemd turns `$$` into `$`.
         let script = format!("{} -t $$COROSYNC_OPTIONS 2>&1; echo $$?", daemon.trim());
         let mut words = vec!["systemd-run", "--quiet", "--wait", "--pipe", "--collect"];
-        words.extend(CONFINEMENT.iter().flat_map(|setting| ["--property", setting]));
+        words.extend(
+            CONFINEMENT
+                .iter()
+                .flat_map(|setting| ["--property", setting]),
+        );
         words.extend(["sh", "-c", &script]);
         let report = match program::run(&words) {
             Ok(report) => report,
             Err(failure) => return self.fault(failure.message),
         };
-        let mut lines: Vec<String> =
-            report.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
+        let mut lines: Vec<String> = report
+            .lines()
+            .filter(|line| !line.is_empty())
+            .map(str::to_owned)
+            .collect();
         if lines.pop().as_deref() != Some("0") {
             self.fault(format!("{} does not accept the configuration", self.target));
             self.findings.extend(lines.into_iter().map(Finding::Fault));
@@ -221,7 +259,10 @@ impl Checks {
 
     fn shared(&mut self, what: &str, value: impl AsRef<[u8]>) {
         let value = data_encoding::HEXLOWER.encode(&Sha256::digest(value));
-        self.findings.push(Finding::Shared { what: what.to_owned(), value });
+        self.findings.push(Finding::Shared {
+            what: what.to_owned(),
+            value,
+        });
     }
 }
 
@@ -248,7 +289,10 @@ fn cluster_wide_settings(text: &ConfigText) -> String {
     let is_own = |line: &str| {
         line.starts_with("logging") || line.starts_with("system") || line.contains("bindnetaddr")
     };
-    text.shared_settings().split_inclusive('\n').filter(|line| !is_own(line)).collect()
+    text.shared_settings()
+        .split_inclusive('\n')
+        .filter(|line| !is_own(line))
+        .collect()
 }
 
 /// `None` if it is absent or has syntax errors. The target's own test reports those.
@@ -258,7 +302,9 @@ fn read(path: &str) -> Option<ConfigText> {
 
 fn names_in(directory: &str) -> Vec<String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+    entries
+        .map(|entry| entry.file_name().to_string_lossy().into_owned())
+        .collect()
 }
 
 #[cfg(test)]
@@ -273,9 +319,14 @@ mod tests {
             );
             cluster_wide_settings(&ConfigText::new(&text, Path::new(CONF)).unwrap())
         };
-        let one = settings("interface {\nbindnetaddr: 10.0.0.1\n}\n", "system {\nlocal_nodeid: 1\n}\n");
-        let other =
-            settings("# Node 2\n\tinterface{\n\tbindnetaddr:10.0.0.2\n}\n", "logging {\ndebug: on\n}\n");
+        let one = settings(
+            "interface {\nbindnetaddr: 10.0.0.1\n}\n",
+            "system {\nlocal_nodeid: 1\n}\n",
+        );
+        let other = settings(
+            "# Node 2\n\tinterface{\n\tbindnetaddr:10.0.0.2\n}\n",
+            "logging {\ndebug: on\n}\n",
+        );
         assert_eq!(one, other);
         assert!(one.contains("fe80::1"), "{one}");
         assert_ne!(one, settings("interface {\n}\ntoken: 2000\n", ""));

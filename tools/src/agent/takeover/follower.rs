@@ -26,7 +26,10 @@ struct Follower {
 
 /// Returns when the takeover has ended on this node.
 pub(crate) fn finish_alone() -> Result<(), Failure> {
-    let mut follower = Follower { had_quorum: false, since: Instant::now() };
+    let mut follower = Follower {
+        had_quorum: false,
+        since: Instant::now(),
+    };
     let mut last_reason = String::new();
     while Plan::exists() {
         if leader_lease::is_held() {

@@ -17,7 +17,13 @@ const LENGTH: Duration = Duration::from_secs(4);
 /// Waits until no other leader has been heard for the length of a lease.
 pub(super) fn acquire() -> Result<Lease, Failure> {
     let _turn = lock(LOCK)?;
-    poll(2 * LENGTH, || if is_held() { Err(Failure::new("another takeover is under way")) } else { Ok(()) })?;
+    poll(2 * LENGTH, || {
+        if is_held() {
+            Err(Failure::new("another takeover is under way"))
+        } else {
+            Ok(())
+        }
+    })?;
     renew();
     Ok(Lease)
 }
@@ -44,7 +50,13 @@ struct Heard {
 
 pub(super) fn renew() {
     // If this fails, the node acts as if the leader were gone, which is safe at any step.
-    drop(journal::store(LAST_HEARD, &Heard { uptime: uptime(), agent: std::process::id() }));
+    drop(journal::store(
+        LAST_HEARD,
+        &Heard {
+            uptime: uptime(),
+            agent: std::process::id(),
+        },
+    ));
 }
 
 pub(super) fn is_held() -> bool {
@@ -59,7 +71,11 @@ fn last_heard() -> Option<Heard> {
 pub(super) fn lock(path: &str) -> Result<File, Failure> {
     use std::os::unix::fs::OpenOptionsExt as _;
     // A user who could open it could hold it.
-    let file = File::options().create(true).append(true).mode(0o600).open(path);
+    let file = File::options()
+        .create(true)
+        .append(true)
+        .mode(0o600)
+        .open(path);
     file.and_then(|file| file.lock().map(|()| file))
         .map_err(|error| Failure::new(format_args!("cannot lock {path}: {error}")))
 }

@@ -43,7 +43,11 @@ impl Plan {
 
     pub(super) fn begin(target: Implementation, nodes: usize) -> Result<(), Failure> {
         let _lock = lock(LOCK)?;
-        let maintenance = if PACEMAKER.is_active()? { Some(Maintenance::prepare("takeover")?) } else { None };
+        let maintenance = if PACEMAKER.is_active()? {
+            Some(Maintenance::prepare("takeover")?)
+        } else {
+            None
+        };
         let state_dir = node_list::text(&ring::daemon().cmap()?, "system.state_dir")?;
         let state_dir = state_dir.unwrap_or_else(|| "/var/lib/corosync".to_owned());
         let at_boot = removal_at_boot(&state_dir)?;
@@ -64,7 +68,9 @@ impl Plan {
     }
 
     /// Runs a step. The leader's agent and the follower take turns.
-    pub(super) fn with<T>(step: impl FnOnce(&mut Self) -> Result<T, Failure>) -> Result<T, Failure> {
+    pub(super) fn with<T>(
+        step: impl FnOnce(&mut Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let _lock = lock(LOCK)?;
         step(
             &mut journal::load(JOURNAL)?
@@ -80,19 +86,25 @@ impl Plan {
         }
         if let Some(maintenance) = &self.maintenance {
             maintenance.begin()?;
-            done.push("pacemaker is in maintenance mode: resources keep running unmanaged".to_owned());
+            done.push(
+                "pacemaker is in maintenance mode: resources keep running unmanaged".to_owned(),
+            );
         }
         Ok(done)
     }
 
     pub(super) fn save(&mut self) -> Result<(), Failure> {
-        let Some(maintenance) = &mut self.maintenance else { return Ok(()) };
+        let Some(maintenance) = &mut self.maintenance else {
+            return Ok(());
+        };
         maintenance.save()?;
         self.store()
     }
 
     pub(super) fn suspend(&mut self) -> Result<(), Failure> {
-        let Some(maintenance) = &self.maintenance else { return Ok(()) };
+        let Some(maintenance) = &self.maintenance else {
+            return Ok(());
+        };
         // If the leader has paused for some seconds, the nodes have given the takeover up.
         maintenance.confirm()?;
         self.is_suspended = true;
@@ -109,7 +121,9 @@ impl Plan {
     /// Stops the daemon and all services that need it, and starts `daemon` with the same services, unless it runs already.
     pub(super) fn switch(&self, daemon: Implementation) -> Result<(), Failure> {
         if !self.may_switch() {
-            return Err(Failure::new("pacemaker has been started again in the meantime"));
+            return Err(Failure::new(
+                "pacemaker has been started again in the meantime",
+            ));
         }
         select(daemon)?;
         if ring::running()? == Some(daemon) {
@@ -117,14 +131,20 @@ impl Plan {
         }
         COROSYNC.job("stop")?;
         // Each daemon would misread the other one's files.
-        for entry in fs::read_dir(&self.state_dir).into_iter().flatten().flatten() {
+        for entry in fs::read_dir(&self.state_dir)
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
             let name = entry.file_name().to_string_lossy().into_owned();
             if name.starts_with("ringid_") || name.starts_with("votes_") {
                 journal::remove(entry.path())?;
             }
         }
         COROSYNC.begin_start()?;
-        self.services.iter().try_for_each(|service| Unit(service).begin_start())
+        self.services
+            .iter()
+            .try_for_each(|service| Unit(service).begin_start())
     }
 
     pub(super) fn resume(&mut self) -> Result<(), Failure> {
@@ -150,7 +170,9 @@ impl Plan {
             Some(Ending::Waits(reason)) => return Err(Failure::new(reason)),
             Some(Ending::WouldHarm(harm)) => return Ok(Reply::WouldHarm(harm)),
             Some(Ending::Ended) => {
-                done.push("the maintenance has ended: pacemaker manages the resources again".to_owned());
+                done.push(
+                    "the maintenance has ended: pacemaker manages the resources again".to_owned(),
+                );
             }
             None => {}
         }
@@ -184,9 +206,14 @@ fn select(daemon: Implementation) -> Result<(), Failure> {
 
 fn running_services() -> Result<BTreeSet<String>, Failure> {
     let mut services = BTreeSet::new();
-    for name in COROSYNC.property("RequiredBy,BoundBy,ConsistsOf")?.split_whitespace() {
+    for name in COROSYNC
+        .property("RequiredBy,BoundBy,ConsistsOf")?
+        .split_whitespace()
+    {
         // Some, such as sbd, start with corosync and never on request.
-        if name != PACEMAKER.0 && Unit(name).is_active()? && Unit(name).property("RefuseManualStart")? == "no"
+        if name != PACEMAKER.0
+            && Unit(name).is_active()?
+            && Unit(name).property("RefuseManualStart")? == "no"
         {
             services.insert(name.to_owned());
         }
@@ -197,7 +224,10 @@ fn running_services() -> Result<BTreeSet<String>, Failure> {
 /// A line for systemd-tmpfiles. A node that reboots in the middle of a switch may have the other daemon's ring number.
 fn removal_at_boot(state_dir: &str) -> Result<String, Failure> {
     // The path comes from the daemon, and a second line could write any file.
-    if !state_dir.chars().all(|letter| letter.is_ascii_alphanumeric() || "_./@+-".contains(letter)) {
+    if !state_dir
+        .chars()
+        .all(|letter| letter.is_ascii_alphanumeric() || "_./@+-".contains(letter))
+    {
         return Err(Failure::new(
             "system.state_dir has other characters than letters, digits and _./@+-: move it first",
         ));
@@ -211,7 +241,13 @@ mod tests {
 
     #[test]
     fn the_daemon_cannot_add_an_instruction_for_the_next_boot() {
-        assert_eq!(removal_at_boot("/srv/state").unwrap(), "r! /srv/state/ringid_*");
-        assert!(removal_at_boot("/x\nw /etc/passwd").is_err() && removal_at_boot("/etc/passwd ").is_err());
+        assert_eq!(
+            removal_at_boot("/srv/state").unwrap(),
+            "r! /srv/state/ringid_*"
+        );
+        assert!(
+            removal_at_boot("/x\nw /etc/passwd").is_err()
+                && removal_at_boot("/etc/passwd ").is_err()
+        );
     }
 }

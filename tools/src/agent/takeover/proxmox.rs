@@ -18,7 +18,10 @@ pub(super) struct HaManager<'a> {
 impl HaManager<'_> {
     pub(super) fn of_this_machine() -> Self {
         // Proxmox copies that directory to all nodes, so each of them can arm the manager again.
-        Self { program: "/usr/sbin/ha-manager", marker: Path::new("/etc/pve/corosync-takeover") }
+        Self {
+            program: "/usr/sbin/ha-manager",
+            marker: Path::new("/etc/pve/corosync-takeover"),
+        }
     }
 
     /// Returns whether it was armed. Versions that cannot be disarmed do not show this state, and a minute is enough for a
@@ -49,7 +52,9 @@ impl HaManager<'_> {
     }
 
     fn shows(&self, state: &str) -> Result<bool, Failure> {
-        Ok(run(&[self.program, "status"])?.lines().any(|line| line.starts_with(state)))
+        Ok(run(&[self.program, "status"])?
+            .lines()
+            .any(|line| line.starts_with(state)))
     }
 }
 
@@ -72,8 +77,14 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("ha-manager").display().to_string();
         // Another process writes it: a child of a concurrent test could inherit an open file, which cannot be executed.
-        Program::new(&["install", "/dev/stdin", &program]).input(STAND_IN).run().unwrap();
-        let manager = HaManager { program: &program, marker: &directory.path().join("marker") };
+        Program::new(&["install", "/dev/stdin", &program])
+            .input(STAND_IN)
+            .run()
+            .unwrap();
+        let manager = HaManager {
+            program: &program,
+            marker: &directory.path().join("marker"),
+        };
 
         fs::write(format!("{program}.state"), "fencing armed").unwrap();
         assert!(manager.disarm().unwrap() && manager.shows("fencing disarmed").unwrap());

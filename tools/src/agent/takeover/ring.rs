@@ -20,11 +20,14 @@ pub(super) fn running() -> Result<Option<Implementation>, Failure> {
 
 /// The implementation that the unit would start.
 pub(super) fn selected() -> Result<Implementation, Failure> {
-    named(&run(&["corosync-select"])?).ok_or_else(|| Failure::new("corosync-select names no daemon"))
+    named(&run(&["corosync-select"])?)
+        .ok_or_else(|| Failure::new("corosync-select names no daemon"))
 }
 
 fn named(name: &str) -> Option<Implementation> {
-    [Implementation::Corosync, Implementation::CorosyncRs].into_iter().find(|it| it.name() == name.trim())
+    [Implementation::Corosync, Implementation::CorosyncRs]
+        .into_iter()
+        .find(|it| it.name() == name.trim())
 }
 
 pub(super) fn state() -> Result<State, Failure> {
@@ -44,8 +47,15 @@ fn quorate_members() -> Option<BTreeSet<u32>> {
     let client = daemon().quorum().ok()?;
     client.track_start(quorum::TrackFlags::CURRENT).ok()?;
     loop {
-        match client.dispatch(Some(Duration::from_secs(ANSWER_SECONDS.into()))).ok()?? {
-            quorum::Event::Quorum { quorate: true, members, .. } => {
+        match client
+            .dispatch(Some(Duration::from_secs(ANSWER_SECONDS.into())))
+            .ok()??
+        {
+            quorum::Event::Quorum {
+                quorate: true,
+                members,
+                ..
+            } => {
                 return Some(members.iter().copied().collect());
             }
             quorum::Event::Quorum { .. } => return None,
@@ -68,12 +78,22 @@ pub(super) fn hosts() -> Result<Vec<Host>, Failure> {
         let address = node.first_address().unwrap_or_default();
         let name = node.name.as_deref().unwrap_or(address);
         // SSH knows its hosts by their names, and the ring may have a network of its own.
-        let address = if (name, 0).to_socket_addrs().is_ok() { name } else { address };
-        hosts.push(Host { id, name: name.to_owned(), address: address.to_owned() });
+        let address = if (name, 0).to_socket_addrs().is_ok() {
+            name
+        } else {
+            address
+        };
+        hosts.push(Host {
+            id,
+            name: name.to_owned(),
+            address: address.to_owned(),
+        });
     }
     hosts.sort_by_key(|host| host.id != local);
     if hosts.first().is_none_or(|host| host.id != local) {
-        return Err(Failure::new("the node list has no nodeid for this node: give each node one"));
+        return Err(Failure::new(
+            "the node list has no nodeid for this node: give each node one",
+        ));
     }
     Ok(hosts)
 }

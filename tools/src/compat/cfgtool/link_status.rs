@@ -22,7 +22,9 @@ impl Node {
     fn state(&self, link: Option<&LinkStatus>) -> &'static str {
         match link {
             _ if self.is_local => "localhost",
-            Some(LinkStatus { connected: true, .. }) => "connected",
+            Some(LinkStatus {
+                connected: true, ..
+            }) => "connected",
             _ => "disconnected",
         }
     }
@@ -31,7 +33,9 @@ impl Node {
     fn digit(&self, link: Option<&LinkStatus>) -> char {
         match link {
             _ if self.is_local => 'n',
-            Some(LinkStatus { connected: true, .. }) => '3',
+            Some(LinkStatus {
+                connected: true, ..
+            }) => '3',
             Some(_) => '1',
             None => '0',
         }
@@ -48,7 +52,9 @@ impl LinkFilter {
     }
 
     fn shows(&self, number: &str, address: &str) -> bool {
-        self.0.as_ref().is_none_or(|wanted| wanted == number || wanted == address)
+        self.0
+            .as_ref()
+            .is_none_or(|wanted| wanted == number || wanted == address)
     }
 }
 
@@ -63,17 +69,28 @@ struct Link<'a> {
 impl Link<'_> {
     /// One character for each node.
     fn digits(&self) -> String {
-        self.ends.iter().map(|(node, link)| node.digit(*link)).collect()
+        self.ends
+            .iter()
+            .map(|(node, link)| node.digit(*link))
+            .collect()
     }
 }
 
 /// The selected links of this node, ascending.
 fn by_link<'a>(nodes: &'a [Node], filter: &LinkFilter) -> Vec<Link<'a>> {
-    let links = nodes.iter().map(|node| node.status.links.len()).max().unwrap_or(0);
+    let links = nodes
+        .iter()
+        .map(|node| node.status.links.len())
+        .max()
+        .unwrap_or(0);
     let link = |number: usize| {
         let ends: Vec<_> = nodes.iter().map(|node| (node, node.link(number))).collect();
         let address = ends.iter().find_map(|(_, link)| *link)?.source.to_string();
-        filter.shows(&number.to_string(), &address).then_some(Link { number, address, ends })
+        filter.shows(&number.to_string(), &address).then_some(Link {
+            number,
+            address,
+            ends,
+        })
     };
     (0..links).filter_map(link).collect()
 }
@@ -81,9 +98,18 @@ fn by_link<'a>(nodes: &'a [Node], filter: &LinkFilter) -> Vec<Link<'a>> {
 /// Prints each link with the state of each node.
 pub(crate) fn links(out: &mut dyn Write, nodes: &[Node], filter: &LinkFilter) -> io::Result<()> {
     for link in by_link(nodes, filter) {
-        writeln!(out, "LINK ID {} {PROTOCOL}\n\taddr\t= {}\n\tstatus:", link.number, link.address)?;
+        writeln!(
+            out,
+            "LINK ID {} {PROTOCOL}\n\taddr\t= {}\n\tstatus:",
+            link.number, link.address
+        )?;
         for (node, status) in link.ends {
-            writeln!(out, "\t\tnodeid: {:>10}:\t{}", node.status.nodeid, node.state(status))?;
+            writeln!(
+                out,
+                "\t\tnodeid: {:>10}:\t{}",
+                node.status.nodeid,
+                node.state(status)
+            )?;
         }
     }
     Ok(())
@@ -107,15 +133,17 @@ pub(crate) fn json_links(nodes: &[Node], filter: &LinkFilter) -> Json {
 pub(crate) fn brief(out: &mut dyn Write, nodes: &[Node], filter: &LinkFilter) -> io::Result<()> {
     for link in by_link(nodes, filter) {
         let (number, address, digits) = (link.number, &link.address, link.digits());
-        writeln!(out, "LINK ID {number} {PROTOCOL}\n\taddr\t= {address}\n\tstatus\t= {digits}")?;
+        writeln!(
+            out,
+            "LINK ID {number} {PROTOCOL}\n\taddr\t= {address}\n\tstatus\t= {digits}"
+        )?;
     }
     Ok(())
 }
 
 /// The same data as JSON.
 pub(crate) fn json_brief(nodes: &[Node], filter: &LinkFilter) -> Json {
-    let link =
-        |link: Link<'_>| json!({"link": link.number, "address": link.address, "status": link.digits()});
+    let link = |link: Link<'_>| json!({"link": link.number, "address": link.address, "status": link.digits()});
     by_link(nodes, filter).into_iter().map(link).collect()
 }
 
@@ -124,7 +152,12 @@ pub(crate) fn nodes(out: &mut dyn Write, nodes: &[Node]) -> io::Result<()> {
     for node in others(nodes) {
         writeln!(out, "nodeid: {} reachable", node.status.nodeid)?;
         for (number, link) in numbered(node) {
-            let LinkStatus { connected, mtu, source, destination } = link;
+            let LinkStatus {
+                connected,
+                mtu,
+                source,
+                destination,
+            } = link;
             let connected = if *connected { " connected" } else { "" };
             writeln!(
                 out,
@@ -152,11 +185,17 @@ pub(crate) fn json_nodes(nodes: &[Node]) -> Json {
 }
 
 fn others(nodes: &[Node]) -> impl Iterator<Item = &Node> {
-    nodes.iter().filter(|node| !node.is_local && node.status.reachable)
+    nodes
+        .iter()
+        .filter(|node| !node.is_local && node.status.reachable)
 }
 
 fn numbered(node: &Node) -> impl Iterator<Item = (usize, &LinkStatus)> {
-    node.status.links.iter().enumerate().filter_map(|(number, link)| Some((number, link.as_ref()?)))
+    node.status
+        .links
+        .iter()
+        .enumerate()
+        .filter_map(|(number, link)| Some((number, link.as_ref()?)))
 }
 
 /// The only transport protocol. corosync prints the same.
@@ -178,8 +217,15 @@ mod tests {
                     destination: address(nodeid as u8),
                 })
             };
-            let status = NodeStatus { nodeid, reachable, links: vec![link(77), link(78)] };
-            Node { status, is_local: nodeid == 1 }
+            let status = NodeStatus {
+                nodeid,
+                reachable,
+                links: vec![link(77), link(78)],
+            };
+            Node {
+                status,
+                is_local: nodeid == 1,
+            }
         };
         vec![node(1, true), node(2, true), node(3, false)]
     }
@@ -197,10 +243,16 @@ mod tests {
                       LINK ID 1 udp\n\taddr\t= 10.78.0.1\n\tstatus:\n\t\tnodeid:          1:\tlocalhost\n\
                       \t\tnodeid:          2:\tconnected\n\t\tnodeid:          3:\tdisconnected\n";
         let nodes = cluster();
-        assert_eq!(printed(|out| links(out, &nodes, &LinkFilter::new(None))), wanted);
+        assert_eq!(
+            printed(|out| links(out, &nodes, &LinkFilter::new(None))),
+            wanted
+        );
         let second = &wanted[wanted.find("LINK ID 1").expect("two links")..];
         for filter in ["1", "10.78.0.1"] {
-            assert_eq!(printed(|out| links(out, &nodes, &LinkFilter::new(Some(filter)))), second);
+            assert_eq!(
+                printed(|out| links(out, &nodes, &LinkFilter::new(Some(filter)))),
+                second
+            );
         }
     }
 
@@ -209,19 +261,34 @@ mod tests {
         let wanted = "nodeid: 2 reachable\n   LINK: 0 udp (10.77.0.1->10.77.0.2) enabled connected mtu: 1446\n   \
                       LINK: 1 udp (10.78.0.1->10.78.0.2) enabled connected mtu: 1446\n\n";
         assert_eq!(printed(|out| nodes(out, &cluster())), wanted);
-        assert_eq!(json_nodes(&cluster())[0]["links"][1]["destination"], "10.78.0.2");
+        assert_eq!(
+            json_nodes(&cluster())[0]["links"][1]["destination"],
+            "10.78.0.2"
+        );
     }
 
     #[test]
     fn a_brief_status_is_a_character_for_each_node() {
         let mut nodes = cluster();
         let wanted = "LINK ID 1 udp\n\taddr\t= 10.78.0.1\n\tstatus\t= n31\n";
-        assert_eq!(printed(|out| brief(out, &nodes, &LinkFilter::new(Some("1")))), wanted);
+        assert_eq!(
+            printed(|out| brief(out, &nodes, &LinkFilter::new(Some("1")))),
+            wanted
+        );
         // Node 3 does not have the second link.
         nodes[2].status.links.pop();
-        assert_eq!(json_brief(&nodes, &LinkFilter::new(None))[1]["status"], "n30");
+        assert_eq!(
+            json_brief(&nodes, &LinkFilter::new(None))[1]["status"],
+            "n30"
+        );
         let text = printed(|out| links(out, &nodes, &LinkFilter::new(Some("1"))));
-        assert!(text.ends_with("\t\tnodeid:          3:\tdisconnected\n"), "{text}");
-        assert_eq!(json_links(&nodes, &LinkFilter::new(None))[1]["nodes"][2]["address"], Json::Null);
+        assert!(
+            text.ends_with("\t\tnodeid:          3:\tdisconnected\n"),
+            "{text}"
+        );
+        assert_eq!(
+            json_links(&nodes, &LinkFilter::new(None))[1]["nodes"][2]["address"],
+            Json::Null
+        );
     }
 }

@@ -33,16 +33,20 @@ pub(crate) fn parse(line: &str) -> Result<Line<'_>, Failure> {
     }
     let (kind, rest) = split(rest);
     match (kind, split(rest).0) {
-        ("", _) | (_, "") => {
-            Err(Failure::new(format_args!("Both type and value for key {key} are required")))
-        }
-        (kind, text) => Ok(Line::Set { key, value: typed_value::parse(kind, text)? }),
+        ("", _) | (_, "") => Err(Failure::new(format_args!(
+            "Both type and value for key {key} are required"
+        ))),
+        (kind, text) => Ok(Line::Set {
+            key,
+            value: typed_value::parse(kind, text)?,
+        }),
     }
 }
 
 /// Splits a line into its first word and the rest.
 fn split(line: &str) -> (&str, &str) {
-    line.split_once(char::is_whitespace).map_or((line, ""), |(word, rest)| (word, rest.trim_start()))
+    line.split_once(char::is_whitespace)
+        .map_or((line, ""), |(word, rest)| (word, rest.trim_start()))
 }
 
 #[cfg(test)]
@@ -53,18 +57,41 @@ mod tests {
     fn lines_set_delete_or_say_nothing() {
         assert_eq!(parse("  ").expect("empty"), Line::Nothing);
         assert_eq!(parse("# a b c").expect("a comment"), Line::Nothing);
-        assert_eq!(parse("^a.b u32 5").expect("a line"), Line::Delete { key: "a.b" });
-        assert_eq!(parse("^^a.").expect("a line"), Line::DeletePrefix { prefix: "a." });
-        assert_eq!(parse("a.b\tu8  3").expect("a line"), Line::Set { key: "a.b", value: Value::U8(3) });
+        assert_eq!(
+            parse("^a.b u32 5").expect("a line"),
+            Line::Delete { key: "a.b" }
+        );
+        assert_eq!(
+            parse("^^a.").expect("a line"),
+            Line::DeletePrefix { prefix: "a." }
+        );
+        assert_eq!(
+            parse("a.b\tu8  3").expect("a line"),
+            Line::Set {
+                key: "a.b",
+                value: Value::U8(3)
+            }
+        );
         let first = |line| match parse(line).expect("a line") {
             Line::Set { value, .. } => value.as_str().map(str::to_owned),
             other => panic!("{other:?}"),
         };
-        assert_eq!(first("a.b str hello world").as_deref(), Some("hello"), "as corosync's tool");
-        assert_eq!(first("a.b str \"two words\"").as_deref(), Some("\"two"), "quotes mean nothing");
+        assert_eq!(
+            first("a.b str hello world").as_deref(),
+            Some("hello"),
+            "as corosync's tool"
+        );
+        assert_eq!(
+            first("a.b str \"two words\"").as_deref(),
+            Some("\"two"),
+            "quotes mean nothing"
+        );
         for wrong in ["a.b", "a.b u32"] {
             let failure = parse(wrong).expect_err("half a line");
-            assert_eq!(failure.message, "Both type and value for key a.b are required");
+            assert_eq!(
+                failure.message,
+                "Both type and value for key a.b are required"
+            );
         }
     }
 }

@@ -25,7 +25,11 @@ pub(crate) fn entry(out: &mut dyn Write, key: &str, value: &Value, style: Style)
     match value {
         Value::Binary(bytes) if style.bytes => {
             let bytes = escaped(bytes);
-            if style.quiet { writeln!(out, "{bytes}") } else { writeln!(out, "{key} ({kind}) = {bytes}") }
+            if style.quiet {
+                writeln!(out, "{bytes}")
+            } else {
+                writeln!(out, "{key} ({kind}) = {bytes}")
+            }
         }
         Value::Binary(_) if style.quiet => writeln!(out),
         Value::Binary(_) => writeln!(out, "{key} ({kind})"),
@@ -48,7 +52,12 @@ pub(crate) fn json_entry(key: &str, value: &Value) -> Map<String, Json> {
         Value::Float(number) => json!(number),
         Value::Double(number) => json!(number),
         Value::String(text) => json!(text.to_string()),
-        Value::Binary(bytes) => json!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
+        Value::Binary(bytes) => json!(
+            bytes
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect::<String>()
+        ),
     };
     let mut entry = Map::new();
     entry.insert("key".to_owned(), json!(key));
@@ -85,25 +94,49 @@ mod tests {
     #[test]
     fn values_look_as_corosync_prints_them() {
         let plain = Style::default();
-        let quiet = Style { quiet: true, ..plain };
-        let bytes = Style { bytes: true, ..plain };
+        let quiet = Style {
+            quiet: true,
+            ..plain
+        };
+        let bytes = Style {
+            bytes: true,
+            ..plain
+        };
         let text = Value::String(Text::new("hello world"));
         let binary = Value::Binary(bytes::Bytes::from_static(b"a\x01\xffb\\\"c"));
         assert_eq!(printed(&Value::U32(7), plain), "a.key (u32) = 7\n");
-        assert_eq!(printed(&Value::Float(1.5), plain), "a.key (flt) = 1.500000\n");
+        assert_eq!(
+            printed(&Value::Float(1.5), plain),
+            "a.key (flt) = 1.500000\n"
+        );
         assert_eq!(printed(&text, plain), "a.key (str) = hello world\n");
         assert_eq!(printed(&text, quiet), "hello world\n");
         assert_eq!(printed(&binary, plain), "a.key (bin)\n");
-        assert_eq!(printed(&binary, bytes), "a.key (bin) = a\\x01\\xFFb\\\\\"c\n");
         assert_eq!(
-            printed(&binary, Style { json: true, ..plain }),
+            printed(&binary, bytes),
+            "a.key (bin) = a\\x01\\xFFb\\\\\"c\n"
+        );
+        assert_eq!(
+            printed(
+                &binary,
+                Style {
+                    json: true,
+                    ..plain
+                }
+            ),
             "{\"key\":\"a.key\",\"type\":\"bin\",\"value\":\"6101ff625c2263\"}\n"
         );
     }
 
     #[test]
     fn a_string_sends_no_commands_to_the_terminal() {
-        let printed = printed(&Value::from("ä\x1b[2J\n\u{9b}"), Style { quiet: true, ..Style::default() });
+        let printed = printed(
+            &Value::from("ä\x1b[2J\n\u{9b}"),
+            Style {
+                quiet: true,
+                ..Style::default()
+            },
+        );
         assert_eq!(printed, "ä\\u{1b}[2J\\n\\u{9b}\n");
     }
 }

@@ -27,9 +27,13 @@ pub(crate) enum Of {
 pub(crate) fn run(cmap: &Client, names: &[String], of: Of, style: Style) -> Result<u8, Failure> {
     let prefix = if of == Of::Prefixes { track::PREFIX } else { 0 };
     for name in names {
-        cmap.track(name, track::ADD | track::MODIFY | track::DELETE | prefix, 0).map_err(|error| {
-            Failure::new(format_args!("Failed to add tracking for {name}. Error {}", error.code()))
-        })?;
+        cmap.track(name, track::ADD | track::MODIFY | track::DELETE | prefix, 0)
+            .map_err(|error| {
+                Failure::new(format_args!(
+                    "Failed to add tracking for {name}. Error {}",
+                    error.code()
+                ))
+            })?;
     }
     if !style.json {
         writeln!(io::stdout(), "Type \"q\" to finish")?;
@@ -38,7 +42,10 @@ pub(crate) fn run(cmap: &Client, names: &[String], of: Of, style: Style) -> Resu
     let mut listening = true;
     loop {
         while let Some(event) = cmap.dispatch(Some(Duration::ZERO)).map_err(|error| {
-            Failure::new(format_args!("Failed to dispatch changes. Error {}: {error}", error.code()))
+            Failure::new(format_args!(
+                "Failed to dispatch changes. Error {}: {error}",
+                error.code()
+            ))
         })? {
             print(&event, style)?;
         }
@@ -47,7 +54,10 @@ pub(crate) fn run(cmap: &Client, names: &[String], of: Of, style: Style) -> Resu
             Ok(_) | Err(Errno::INTR) => {}
             Err(errno) => return Err(Failure::new(format_args!("cannot wait: {errno}"))),
         }
-        if polled.get(1).is_some_and(|keyboard| !keyboard.revents().is_empty()) {
+        if polled
+            .get(1)
+            .is_some_and(|keyboard| !keyboard.revents().is_empty())
+        {
             let mut typed = [0; 64];
             match rustix::io::read(&stdin, &mut typed) {
                 Ok(0) | Err(_) => listening = false,
@@ -62,7 +72,8 @@ pub(crate) fn run(cmap: &Client, names: &[String], of: Of, style: Style) -> Resu
 /// wait at once.
 fn sources<'a>(cmap: &'a impl AsFd, keyboard: Option<BorrowedFd<'a>>) -> Vec<PollFd<'a>> {
     let all = [Some(cmap.as_fd()), keyboard].into_iter().flatten();
-    all.map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN)).collect()
+    all.map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN))
+        .collect()
 }
 
 fn print(event: &Event, style: Style) -> io::Result<()> {
@@ -95,7 +106,10 @@ mod tests {
     fn the_end_of_standard_input_does_not_end_each_wait() {
         let ready = |keyboard: Option<&UnixStream>| {
             let (cmap, _daemon) = UnixStream::pair().expect("a pair");
-            let now = Timespec { tv_sec: 0, tv_nsec: 0 };
+            let now = Timespec {
+                tv_sec: 0,
+                tv_nsec: 0,
+            };
             poll(&mut sources(&cmap, keyboard.map(AsFd::as_fd)), Some(&now)).expect("polled")
         };
         let (keyboard, other) = UnixStream::pair().expect("a pair");

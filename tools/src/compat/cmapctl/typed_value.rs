@@ -37,7 +37,10 @@ fn number<T: TryFrom<i128>>(text: &str) -> Option<T> {
         Some(digits) => (-1, digits),
         None => (1, text.strip_prefix('+').unwrap_or(text)),
     };
-    let number: u64 = match digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
+    let number: u64 = match digits
+        .strip_prefix("0x")
+        .or_else(|| digits.strip_prefix("0X"))
+    {
         Some(digits) => u64::from_str_radix(digits, 16),
         None => digits.parse(),
     }
@@ -56,7 +59,10 @@ fn binary(file: &str) -> Result<Bytes, Failure> {
     };
     match result {
         Ok(_) if bytes.len() <= Value::BYTES_MAX => Ok(bytes.into()),
-        Ok(_) => Err(Failure::new(format_args!("{file} has more than {} bytes", Value::BYTES_MAX))),
+        Ok(_) => Err(Failure::new(format_args!(
+            "{file} has more than {} bytes",
+            Value::BYTES_MAX
+        ))),
         Err(error) => Err(Failure::new(format_args!("Can't read {file}: {error}"))),
     }
 }
@@ -79,12 +85,23 @@ mod tests {
         for (kind, text, value) in good {
             assert_eq!(parse(kind, text).expect("valid"), value);
         }
-        for (kind, text) in
-            [("u8", "256"), ("u8", "-1"), ("i8", "128"), ("u32", "abc"), ("u32", ""), ("dbl", "x")]
-        {
+        for (kind, text) in [
+            ("u8", "256"),
+            ("u8", "-1"),
+            ("i8", "128"),
+            ("u32", "abc"),
+            ("u32", ""),
+            ("dbl", "x"),
+        ] {
             let failure = parse(kind, text).expect_err("not valid");
-            assert_eq!(failure.message, format!("{text} is not valid {kind} type value"));
+            assert_eq!(
+                failure.message,
+                format!("{text} is not valid {kind} type value")
+            );
         }
-        assert_eq!(parse("u99", "1").expect_err("no type").message, "Unknown type u99");
+        assert_eq!(
+            parse("u99", "1").expect_err("no type").message,
+            "Unknown type u99"
+        );
     }
 }

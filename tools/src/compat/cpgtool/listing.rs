@@ -72,7 +72,11 @@ pub(crate) fn group_names(
     names: Names,
 ) -> io::Result<()> {
     if style == Style::Json {
-        return writeln!(out, "{}", Value::Array(groups.iter().map(json_group).collect()));
+        return writeln!(
+            out,
+            "{}",
+            Value::Array(groups.iter().map(json_group).collect())
+        );
     }
     for group in groups {
         name(out, group, names)?;
@@ -82,7 +86,11 @@ pub(crate) fn group_names(
             Style::Table | Style::Json => writeln!(out)?,
         }
     }
-    if let Style::Delimited(_) = style { writeln!(out) } else { Ok(()) }
+    if let Style::Delimited(_) = style {
+        writeln!(out)
+    } else {
+        Ok(())
+    }
 }
 
 /// Prints each group's name, followed by its members.
@@ -102,7 +110,10 @@ fn table(
         }
         write!(out, "\t\t{:>10}\t{:>10}", member.pid, member.nodeid)?;
         if let Some(addresses) = addresses {
-            let node = addresses.get(&member.nodeid).map(Vec::as_slice).unwrap_or_default();
+            let node = addresses
+                .get(&member.nodeid)
+                .map(Vec::as_slice)
+                .unwrap_or_default();
             let node: Vec<String> = node.iter().map(IpAddr::to_string).collect();
             write!(out, " ({})", node.join(" "))?;
         }
@@ -143,7 +154,11 @@ mod tests {
     }
 
     fn entries() -> Vec<(GroupName, Address)> {
-        let member = |nodeid, pid| Address { nodeid, pid, reason: Reason::Undefined };
+        let member = |nodeid, pid| Address {
+            nodeid,
+            pid,
+            reason: Reason::Undefined,
+        };
         vec![
             (group(b"grp"), member(1, 9000)),
             (group(b"grp"), member(2, 77)),
@@ -168,16 +183,28 @@ mod tests {
     fn the_table_has_a_group_s_name_above_its_members() {
         let wanted = "Group Name\t       PID\t   Node ID\ngrp\n\t\t      9000\t         1\n\t\t        77\t         2\n\
                       a b\\x00\\xFF\\\\\n\t\t4000000000\t4000000000\n";
-        assert_eq!(String::from_utf8(printed(Style::Table, Names::Escaped)).as_deref(), Ok(wanted));
+        assert_eq!(
+            String::from_utf8(printed(Style::Table, Names::Escaped)).as_deref(),
+            Ok(wanted)
+        );
     }
 
     #[test]
     fn addresses_stand_in_parentheses_behind_the_node_and_may_be_missing() {
         let ip = |text: &str| text.parse().expect("an address");
-        let addresses =
-            Addresses::from([(1, vec![ip("10.0.0.1")]), (2, vec![ip("10.0.0.2"), ip("fd00::2")])]);
+        let addresses = Addresses::from([
+            (1, vec![ip("10.0.0.1")]),
+            (2, vec![ip("10.0.0.2"), ip("fd00::2")]),
+        ]);
         let mut out = Vec::new();
-        members(&mut out, &entries(), Some(&addresses), Style::Table, Names::Escaped).expect("as above");
+        members(
+            &mut out,
+            &entries(),
+            Some(&addresses),
+            Style::Table,
+            Names::Escaped,
+        )
+        .expect("as above");
         let wanted = "Group Name\t       PID\t   Node ID\ngrp\n\t\t      9000\t         1 (10.0.0.1)\n\
                       \t\t        77\t         2 (10.0.0.2 fd00::2)\na b\\x00\\xFF\\\\\n\
                       \t\t4000000000\t4000000000 ()\n";
@@ -186,20 +213,27 @@ mod tests {
 
     #[test]
     fn delimited_lines_are_complete_each() {
-        let wanted: &[u8] = b"GRP_NAME,PID,NODEID\ngrp,9000,1\ngrp,77,2\na b\0\xff\\,4000000000,4000000000\n";
+        let wanted: &[u8] =
+            b"GRP_NAME,PID,NODEID\ngrp,9000,1\ngrp,77,2\na b\0\xff\\,4000000000,4000000000\n";
         assert_eq!(printed(Style::Delimited(','), Names::Raw), wanted);
     }
 
     #[test]
     fn names_alone_stand_one_a_line_or_before_a_delimiter() {
         assert_eq!(printed_names(Style::Table), "grp\na b\\x00\\xFF\\\\\n");
-        assert_eq!(printed_names(Style::Delimited(';')), "grp;a b\\x00\\xFF\\\\;\n");
+        assert_eq!(
+            printed_names(Style::Delimited(';')),
+            "grp;a b\\x00\\xFF\\\\;\n"
+        );
     }
 
     #[test]
     fn json_has_a_value_for_each_group() {
         let value: Value = serde_json::from_slice(&printed(Style::Json, Names::Raw)).expect("JSON");
-        assert_eq!(value[0]["members"], json!([{"nodeid": 1, "pid": 9000}, {"nodeid": 2, "pid": 77}]));
+        assert_eq!(
+            value[0]["members"],
+            json!([{"nodeid": 1, "pid": 9000}, {"nodeid": 2, "pid": 77}])
+        );
         assert_eq!(value[1]["group_hex"], "61206200ff5c");
         assert_eq!(value.as_array().map(Vec::len), Some(2));
         let names: Value = serde_json::from_str(&printed_names(Style::Json)).expect("JSON");

@@ -30,7 +30,9 @@ impl Services {
     pub(crate) fn connect(daemon: &Daemon) -> Result<Self, Failure> {
         let failed = |what: &str| {
             let what = what.to_owned();
-            move |error: Error| Failure::new(format_args!("Cannot initialize {what} service: {error}"))
+            move |error: Error| {
+                Failure::new(format_args!("Cannot initialize {what} service: {error}"))
+            }
         };
         let cmap = daemon.cmap().map_err(failed("CMAP"))?;
         let quorum = daemon.quorum().map_err(failed("QUORUM"))?;
@@ -44,7 +46,14 @@ impl Services {
             Ok(cmap::Value::U32(nodeid)) => nodeid,
             _ => cfg.local_get().map_err(failed("CFG"))?,
         };
-        Ok(Self { local, cmap, quorum, cfg, provider, votequorum })
+        Ok(Self {
+            local,
+            cmap,
+            quorum,
+            cfg,
+            provider,
+            votequorum,
+        })
     }
 
     pub(crate) fn quorum(&self) -> &quorum::Client {
@@ -63,10 +72,19 @@ impl Services {
             move |error: Error| Failure::new(format_args!("Unable to {what}: {}", error.code()))
         };
         let quorum = &self.quorum;
-        quorum.track_start(quorum::TrackFlags::CURRENT).map_err(failed("start quorum status tracking"))?;
+        quorum
+            .track_start(quorum::TrackFlags::CURRENT)
+            .map_err(failed("start quorum status tracking"))?;
         loop {
-            let event = quorum.dispatch(None).map_err(failed("dispatch quorum status"))?;
-            if let Some(quorum::Event::Quorum { quorate, ring, members }) = event {
+            let event = quorum
+                .dispatch(None)
+                .map_err(failed("dispatch quorum status"))?;
+            if let Some(quorum::Event::Quorum {
+                quorate,
+                ring,
+                members,
+            }) = event
+            {
                 return self.report_of(quorate, ring, &members);
             }
         }
@@ -79,11 +97,18 @@ impl Services {
         ring: quorum::RingId,
         members: &[u32],
     ) -> Result<Report, Failure> {
-        let failed = |error: Error| Failure::new(format_args!("Unable to get node info: {}", error.code()));
+        let failed =
+            |error: Error| Failure::new(format_args!("Unable to get node info: {}", error.code()));
         let configured = node_list::nodes(&self.cmap).map_err(failed)?;
-        let votes =
-            self.votequorum.as_ref().map(|votequorum| votequorum.info(0)).transpose().map_err(failed)?;
-        let casts = votes.as_ref().is_some_and(|own| own.flags.contains(InfoFlags::QDEVICE_CAST_VOTE));
+        let votes = self
+            .votequorum
+            .as_ref()
+            .map(|votequorum| votequorum.info(0))
+            .transpose()
+            .map_err(failed)?;
+        let casts = votes
+            .as_ref()
+            .is_some_and(|own| own.flags.contains(InfoFlags::QDEVICE_CAST_VOTE));
         let mut device = votes.as_ref().and_then(|own| device_in(own, casts));
         let mut list = Vec::new();
         for &nodeid in members {
@@ -97,7 +122,10 @@ impl Services {
                 nodeid,
                 votes: info.as_ref().map_or(0, |info| info.votes),
                 flags: info.map_or(InfoFlags::default(), |info| info.flags),
-                node: configured.get(&nodeid).cloned().unwrap_or_else(|| self.addresses(nodeid)),
+                node: configured
+                    .get(&nodeid)
+                    .cloned()
+                    .unwrap_or_else(|| self.addresses(nodeid)),
                 is_local: nodeid == self.local,
             });
         }
@@ -132,8 +160,14 @@ impl Services {
     /// The addresses of a node that is not, or no longer, in the configuration.
     fn addresses(&self, nodeid: u32) -> Node {
         let addresses = self.cfg.node_addresses(nodeid).unwrap_or_default();
-        let addresses = (0..).zip(addresses.iter().map(ToString::to_string)).collect();
-        Node { name: None, votes: None, addresses }
+        let addresses = (0..)
+            .zip(addresses.iter().map(ToString::to_string))
+            .collect();
+        Node {
+            name: None,
+            votes: None,
+            addresses,
+        }
     }
 }
 
@@ -141,5 +175,9 @@ impl Services {
 fn device_in(info: &votequorum::Info, casts: bool) -> Option<Device> {
     let name = info.qdevice_name.as_ref()?.to_string();
     let is_registered = info.flags.contains(InfoFlags::QDEVICE_REGISTERED);
-    is_registered.then_some(Device { name, votes: info.qdevice_votes, casts })
+    is_registered.then_some(Device {
+        name,
+        votes: info.qdevice_votes,
+        casts,
+    })
 }

@@ -97,16 +97,28 @@ impl Report {
         let RingId { nodeid, seq } = self.ring;
         let quorate = if self.quorate { "Yes" } else { "No" };
         let provider = self.provider.as_deref().unwrap_or("none");
-        let local = if style.hexadecimal { format!("{:#010x}", self.local) } else { self.local.to_string() };
+        let local = if style.hexadecimal {
+            format!("{:#010x}", self.local)
+        } else {
+            self.local.to_string()
+        };
         writeln!(out, "Quorum information\n------------------")?;
-        writeln!(out, "Date:             {}", jiff::ZonedDateTime::now().strftime("%a %b %e %H:%M:%S %Y"))?;
+        writeln!(
+            out,
+            "Date:             {}",
+            jiff::ZonedDateTime::now().strftime("%a %b %e %H:%M:%S %Y")
+        )?;
         writeln!(out, "Quorum provider:  {provider}")?;
         writeln!(out, "Nodes:            {}", self.members.len())?;
         writeln!(out, "Node ID:          {local}")?;
         writeln!(out, "Ring ID:          {nodeid:x}.{seq:x}")?;
         writeln!(out, "Quorate:          {quorate}")?;
         if let Some(votes) = &self.votes {
-            let blocked = if self.quorate { " " } else { "Activity blocked" };
+            let blocked = if self.quorate {
+                " "
+            } else {
+                "Activity blocked"
+            };
             writeln!(out, "\nVotequorum information\n----------------------")?;
             writeln!(out, "Expected votes:   {}", votes.expected)?;
             writeln!(out, "Highest expected: {}", votes.highest_expected)?;
@@ -125,11 +137,19 @@ impl Report {
     pub(crate) fn print_members(&self, out: &mut dyn Write, style: &Style) -> io::Result<()> {
         let device = style.device || self.device.is_some();
         writeln!(out, "\nMembership information\n----------------------")?;
-        writeln!(out, "    Nodeid      Votes{} Name", if device { "    Qdevice" } else { "" })?;
+        writeln!(
+            out,
+            "    Nodeid      Votes{} Name",
+            if device { "    Qdevice" } else { "" }
+        )?;
         for member in self.ordered(style) {
             let number = number(member.nodeid, style);
             let local = if member.is_local { " (local)" } else { "" };
-            let device = if device { format!(" {:>10}", device_words(member.flags)) } else { String::new() };
+            let device = if device {
+                format!(" {:>10}", device_words(member.flags))
+            } else {
+                String::new()
+            };
             writeln!(
                 out,
                 "{number} {:>10}{device} {}{local}",
@@ -138,9 +158,17 @@ impl Report {
             )?;
         }
         if let Some(Device { name, votes, casts }) = &self.device {
-            let (cast, rest) =
-                if *casts { (*votes, String::new()) } else { (0, format!(" (votes {votes})")) };
-            writeln!(out, "{} {cast:>10} {:>10} {name}{rest}", number(0, style), "")?;
+            let (cast, rest) = if *casts {
+                (*votes, String::new())
+            } else {
+                (0, format!(" (votes {votes})"))
+            };
+            writeln!(
+                out,
+                "{} {cast:>10} {:>10} {name}{rest}",
+                number(0, style),
+                ""
+            )?;
         }
         Ok(())
     }
@@ -164,7 +192,8 @@ impl Report {
             });
         }
         if let Some(device) = &self.device {
-            report["qdevice"] = json!({"name": device.name, "votes": device.votes, "casts": device.casts});
+            report["qdevice"] =
+                json!({"name": device.name, "votes": device.votes, "casts": device.casts});
         }
         report
     }
@@ -199,12 +228,21 @@ impl Report {
 fn names(node: &Node, style: &Style) -> Vec<String> {
     match &node.name {
         Some(name) if !style.addresses => vec![name.clone()],
-        _ => node.addresses.values().take(if style.all { usize::MAX } else { 1 }).cloned().collect(),
+        _ => node
+            .addresses
+            .values()
+            .take(if style.all { usize::MAX } else { 1 })
+            .cloned()
+            .collect(),
     }
 }
 
 fn number(nodeid: u32, style: &Style) -> String {
-    if style.hexadecimal { format!("{nodeid:#010x}") } else { format!("{nodeid:>10}") }
+    if style.hexadecimal {
+        format!("{nodeid:#010x}")
+    } else {
+        format!("{nodeid:>10}")
+    }
 }
 
 /// The words for the flags, as corosync prints them.
@@ -218,7 +256,9 @@ fn words(flags: InfoFlags) -> impl Iterator<Item = &'static str> {
         (InfoFlags::ALLOW_DOWNSCALE, "AllowDownscale"),
         (InfoFlags::QDEVICE_REGISTERED, "Qdevice"),
     ];
-    all.into_iter().filter(move |(flag, _)| flags.contains(*flag)).map(|(_, word)| word)
+    all.into_iter()
+        .filter(move |(flag, _)| flags.contains(*flag))
+        .map(|(_, word)| word)
 }
 
 /// The state of a member's quorum device: alive, votes, master wins. `NR` if none is registered.
@@ -226,7 +266,8 @@ fn device_words(flags: InfoFlags) -> String {
     if !flags.contains(InfoFlags::QDEVICE_REGISTERED) {
         return "NR".to_owned();
     }
-    let word = |flag, yes: &'static str, no: &'static str| if flags.contains(flag) { yes } else { no };
+    let word =
+        |flag, yes: &'static str, no: &'static str| if flags.contains(flag) { yes } else { no };
     [
         word(InfoFlags::QDEVICE_ALIVE, "A", "NA"),
         word(InfoFlags::QDEVICE_CAST_VOTE, "V", "NV"),
@@ -276,9 +317,14 @@ mod tests {
     /// The report without the line with the date.
     fn printed(report: &Report, style: &Style) -> String {
         let mut out = Vec::new();
-        report.print(&mut out, style).expect("a vector takes everything");
+        report
+            .print(&mut out, style)
+            .expect("a vector takes everything");
         let text = String::from_utf8(out).expect("text");
-        text.lines().filter(|line| !line.starts_with("Date:")).map(|line| format!("{line}\n")).collect()
+        text.lines()
+            .filter(|line| !line.starts_with("Date:"))
+            .map(|line| format!("{line}\n"))
+            .collect()
     }
 
     #[test]
@@ -300,7 +346,9 @@ mod tests {
         let text = printed(&report, &Style::default());
         assert!(text.contains("Quorate:          No\n"), "{text}");
         assert!(
-            text.contains("Quorum:           2 Activity blocked\nFlags:            2Node WaitForAll \n"),
+            text.contains(
+                "Quorum:           2 Activity blocked\nFlags:            2Node WaitForAll \n"
+            ),
             "{text}"
         );
     }
@@ -308,26 +356,55 @@ mod tests {
     #[test]
     fn a_device_has_a_column_and_a_row() {
         let mut report = report();
-        report.device = Some(Device { name: "Qdevice".to_owned(), votes: 1, casts: false });
+        report.device = Some(Device {
+            name: "Qdevice".to_owned(),
+            votes: 1,
+            casts: false,
+        });
         report.members[0].flags = InfoFlags(64 + 128 + 2);
         let text = printed(&report, &Style::default());
         let wanted = "    Nodeid      Votes    Qdevice Name\n         1          1   A,NV,NMW omega (local)\n\
                       \x20        2          1         NR beta\n         0          0            Qdevice (votes 1)\n";
         assert!(text.ends_with(wanted), "{text}");
-        report.device = Some(Device { name: "Qdevice".to_owned(), votes: 1, casts: true });
+        report.device = Some(Device {
+            name: "Qdevice".to_owned(),
+            votes: 1,
+            casts: true,
+        });
         let text = printed(&report, &Style::default());
-        assert!(text.ends_with("         0          1            Qdevice\n"), "{text}");
+        assert!(
+            text.ends_with("         0          1            Qdevice\n"),
+            "{text}"
+        );
     }
 
     #[test]
     fn members_are_named_and_ordered_as_asked_for() {
         let rows = |style: Style| {
             let text = printed(&report(), &style);
-            text.lines().rev().take(2).map(str::to_owned).collect::<Vec<_>>()
+            text.lines()
+                .rev()
+                .take(2)
+                .map(str::to_owned)
+                .collect::<Vec<_>>()
         };
-        let by_name = rows(Style { order: Order::Name, hexadecimal: true, ..Style::default() });
-        assert_eq!(by_name, ["0x00000001          1 omega (local)", "0x00000002          1 beta"]);
-        let addresses = rows(Style { addresses: true, all: true, ..Style::default() });
+        let by_name = rows(Style {
+            order: Order::Name,
+            hexadecimal: true,
+            ..Style::default()
+        });
+        assert_eq!(
+            by_name,
+            [
+                "0x00000001          1 omega (local)",
+                "0x00000002          1 beta"
+            ]
+        );
+        let addresses = rows(Style {
+            addresses: true,
+            all: true,
+            ..Style::default()
+        });
         assert_eq!(addresses[0], "         2          1 10.77.0.2, 10.78.0.2");
     }
 }

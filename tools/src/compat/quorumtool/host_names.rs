@@ -25,16 +25,24 @@ const LOOK_PERIOD: Duration = Duration::from_millis(5);
 impl HostNames {
     /// Looks up these addresses. Entries that are already host names get no other name.
     pub(super) fn look_up(&mut self, addresses: BTreeSet<String>) {
-        let new = addresses.into_iter().filter(|address| !self.found.contains_key(address));
+        let new = addresses
+            .into_iter()
+            .filter(|address| !self.found.contains_key(address));
         let mut running: Vec<_> = new.map(|address| (start(&address), address)).collect();
         let end = Instant::now() + LOOK_UP_MAX;
         let is_running = |(process, _): &mut (Option<Child>, String)| {
-            process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(None)))
+            process
+                .as_mut()
+                .is_some_and(|process| matches!(process.try_wait(), Ok(None)))
         };
         while running.iter_mut().any(is_running) && Instant::now() < end {
             thread::sleep(LOOK_PERIOD);
         }
-        self.found.extend(running.into_iter().map(|(process, address)| (address, process.and_then(name))));
+        self.found.extend(
+            running
+                .into_iter()
+                .map(|(process, address)| (address, process.and_then(name))),
+        );
     }
 
     /// The host name of an address that was looked up.
@@ -47,7 +55,11 @@ impl HostNames {
 fn start(address: &str) -> Option<Child> {
     address.parse::<IpAddr>().ok()?;
     let mut command = Command::new("getent");
-    command.args(["hosts", address]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    command
+        .args(["hosts", address])
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null());
     command.spawn().ok()
 }
 
@@ -57,7 +69,10 @@ fn name(mut process: Child) -> Option<String> {
     let _ = process.kill();
     let output = process.wait_with_output().ok()?;
     // The address, the canonical name, and aliases.
-    String::from_utf8_lossy(&output.stdout).split_whitespace().nth(1).map(str::to_owned)
+    String::from_utf8_lossy(&output.stdout)
+        .split_whitespace()
+        .nth(1)
+        .map(str::to_owned)
 }
 
 #[cfg(test)]

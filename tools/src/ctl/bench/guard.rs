@@ -56,7 +56,12 @@ impl Guard {
     pub(super) fn start(daemon: &Daemon) -> Result<Self, Failure> {
         let (quorum, cmap) = (daemon.quorum()?, daemon.cmap()?);
         quorum.track_start(TrackFlags::CHANGES_ONLY)?;
-        let watch = Watch { since: Instant::now(), before: received(&cmap)?, quorum, cmap };
+        let watch = Watch {
+            since: Instant::now(),
+            before: received(&cmap)?,
+            quorum,
+            cmap,
+        };
         let shared = Arc::<Shared>::default();
         thread::sleep(LISTEN);
         if let Some(reason) = watch.poll(&shared.sent)? {
@@ -66,7 +71,10 @@ impl Guard {
         thread::spawn(move || {
             while Arc::strong_count(&seen) > 1 && seen.reason.get().is_none() {
                 thread::sleep(POLL);
-                if let Some(reason) = watch.poll(&seen.sent).unwrap_or_else(|error| Some(error.to_string())) {
+                if let Some(reason) = watch
+                    .poll(&seen.sent)
+                    .unwrap_or_else(|error| Some(error.to_string()))
+                {
                     let _ = seen.reason.set(reason);
                 }
             }
@@ -79,7 +87,10 @@ impl Guard {
     /// # Errors
     /// If the measurement must stop.
     pub(super) fn check(&self) -> Result<(), Failure> {
-        self.0.reason.get().map_or(Ok(()), |reason| Err(Failure::new(reason)))
+        self.0
+            .reason
+            .get()
+            .map_or(Ok(()), |reason| Err(Failure::new(reason)))
     }
 
     /// Counts a message. Call this before it is sent: the ring may deliver it at once.
@@ -113,7 +124,8 @@ impl Watch {
 /// The message rate of other clients, per second, if it is too high. Messages of the measurement that are still in flight
 /// hide some of them, but not for long.
 fn others(received: u64, sent: u64, time: Duration) -> Option<u64> {
-    let others = received.saturating_sub(sent) as f64 / time.as_secs_f64().max(LISTEN.as_secs_f64());
+    let others =
+        received.saturating_sub(sent) as f64 / time.as_secs_f64().max(LISTEN.as_secs_f64());
     (others > OTHERS_MAX as f64).then_some(others as u64)
 }
 

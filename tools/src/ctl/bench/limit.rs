@@ -50,28 +50,49 @@ const RESENT: f64 = 0.01;
 
 impl Meter {
     pub(super) fn start(daemon: &Daemon) -> Result<Self, Failure> {
-        Ok(Self { members: members(daemon)?, sent: sent(), at: Instant::now() })
+        Ok(Self {
+            members: members(daemon)?,
+            sent: sent(),
+            at: Instant::now(),
+        })
     }
 
     /// Evaluates the measurement that has just ended.
-    pub(super) fn stop(self, daemon: &Daemon, streamed: &Streamed, share: u32) -> Result<Limit, Failure> {
+    pub(super) fn stop(
+        self,
+        daemon: &Daemon,
+        streamed: &Streamed,
+        share: u32,
+    ) -> Result<Limit, Failure> {
         let (time, sent, members) = (self.at.elapsed(), sent(), members(daemon)?);
         let interfaces = sent.into_iter().filter_map(|(name, bytes)| {
             let mbit = speed(&name)?;
             let bytes = bytes.checked_sub(*self.sent.get(&name)?)?;
-            Some((name, mbit, bytes as f64 * 8.0 / 1e6 / mbit as f64 / time.as_secs_f64()))
+            Some((
+                name,
+                mbit,
+                bytes as f64 * 8.0 / 1e6 / mbit as f64 / time.as_secs_f64(),
+            ))
         });
         let cpus = members.states().filter_map(|now| {
             let before = self.members.states().find(|before| before.run == now.run)?;
-            let time = now.monotonic_ms.checked_sub(before.monotonic_ms).filter(|time| *time > 0)?;
-            Some((now.label(now.node), now.host.cpu_ms.checked_sub(before.host.cpu_ms)? as f64 / time as f64))
+            let time = now
+                .monotonic_ms
+                .checked_sub(before.monotonic_ms)
+                .filter(|time| *time > 0)?;
+            Some((
+                now.label(now.node),
+                now.host.cpu_ms.checked_sub(before.host.cpu_ms)? as f64 / time as f64,
+            ))
         });
         let (before, now) = (&self.members.local.counters, &members.local.counters);
         let [frames_before, frames] =
             [before, now].map(|it| it.sent_frames.get("regular").copied().unwrap_or(0));
         let observed = Observed {
             frames: frames.saturating_sub(frames_before),
-            resent: now.retransmitted_frames.saturating_sub(before.retransmitted_frames),
+            resent: now
+                .retransmitted_frames
+                .saturating_sub(before.retransmitted_frames),
             interfaces: interfaces.collect(),
             cpus: cpus.collect(),
             streamed: *streamed,
@@ -88,11 +109,20 @@ impl Observed {
             return Limit::Losses(resent * 100.0);
         }
         if let Some((name, mbit, _)) = self.interfaces.iter().find(|(_, _, share)| *share > BUSY) {
-            return Limit::Interface { name: name.clone(), mbit: *mbit };
+            return Limit::Interface {
+                name: name.clone(),
+                mbit: *mbit,
+            };
         }
-        let busiest = self.cpus.iter().max_by(|one, other| one.1.total_cmp(&other.1));
+        let busiest = self
+            .cpus
+            .iter()
+            .max_by(|one, other| one.1.total_cmp(&other.1));
         if let Some((node, share)) = busiest.filter(|(_, share)| *share > BUSY) {
-            return Limit::Cpu { node: node.clone(), percent: (share * 100.0).round() as u64 };
+            return Limit::Cpu {
+                node: node.clone(),
+                percent: (share * 100.0).round() as u64,
+            };
         }
         if self.share < 100 && self.streamed.held_by_share > self.streamed.held_by_daemon {
             return Limit::Share(self.share);
@@ -118,7 +148,10 @@ impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Losses(percent) => {
-                write!(f, "packet loss: {percent:.1} % of all frames were retransmitted")
+                write!(
+                    f,
+                    "packet loss: {percent:.1} % of all frames were retransmitted"
+                )
             }
             Self::Interface { name, mbit } => {
                 write!(f, "interface {name} of this node ({mbit} Mb/s)")
@@ -144,9 +177,15 @@ fn members(daemon: &Daemon) -> Result<Members, Failure> {
 
 /// Bytes that each interface of this node has sent.
 fn sent() -> BTreeMap<String, u64> {
-    let Ok(entries) = fs::read_dir(INTERFACES) else { return BTreeMap::new() };
-    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    names.filter_map(|name| number(&name, "statistics/tx_bytes").map(|bytes| (name, bytes))).collect()
+    let Ok(entries) = fs::read_dir(INTERFACES) else {
+        return BTreeMap::new();
+    };
+    let names = entries
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok());
+    names
+        .filter_map(|name| number(&name, "statistics/tx_bytes").map(|bytes| (name, bytes)))
+        .collect()
 }
 
 /// The speed of an interface in Mb/s, if it has one.
@@ -155,7 +194,11 @@ fn speed(name: &str) -> Option<u64> {
 }
 
 fn number(interface: &str, file: &str) -> Option<u64> {
-    fs::read_to_string(Path::new(INTERFACES).join(interface).join(file)).ok()?.trim().parse().ok()
+    fs::read_to_string(Path::new(INTERFACES).join(interface).join(file))
+        .ok()?
+        .trim()
+        .parse()
+        .ok()
 }
 
 const INTERFACES: &str = "/sys/class/net";
@@ -166,18 +209,59 @@ mod tests {
 
     #[test]
     fn the_limit_is_what_is_exhausted() {
-        let observed = Observed { frames: 10_000, resent: 10, share: 50, ..Observed::default() };
+        let observed = Observed {
+            frames: 10_000,
+            resent: 10,
+            share: 50,
+            ..Observed::default()
+        };
         assert_eq!(observed.limit(), Limit::Latency);
-        let held = Streamed { held_by_share: 9, held_by_daemon: 1, ..Streamed::default() };
-        let observed = Observed { streamed: held, ..observed };
+        let held = Streamed {
+            held_by_share: 9,
+            held_by_daemon: 1,
+            ..Streamed::default()
+        };
+        let observed = Observed {
+            streamed: held,
+            ..observed
+        };
         assert_eq!(observed.limit(), Limit::Share(50));
-        assert_eq!(Observed { share: 100, ..observed.clone() }.limit(), Limit::Latency);
+        assert_eq!(
+            Observed {
+                share: 100,
+                ..observed.clone()
+            }
+            .limit(),
+            Limit::Latency
+        );
         let cpus = vec![("node 1".to_owned(), 0.5), ("node 2".to_owned(), 0.97)];
         let observed = Observed { cpus, ..observed };
-        assert_eq!(observed.limit(), Limit::Cpu { node: "node 2".to_owned(), percent: 97 });
+        assert_eq!(
+            observed.limit(),
+            Limit::Cpu {
+                node: "node 2".to_owned(),
+                percent: 97
+            }
+        );
         let interfaces = vec![("eth0".to_owned(), 1_000, 0.93)];
-        let observed = Observed { interfaces, ..observed };
-        assert_eq!(observed.limit(), Limit::Interface { name: "eth0".to_owned(), mbit: 1_000 });
-        assert_eq!(Observed { resent: 300, ..observed }.limit(), Limit::Losses(3.0));
+        let observed = Observed {
+            interfaces,
+            ..observed
+        };
+        assert_eq!(
+            observed.limit(),
+            Limit::Interface {
+                name: "eth0".to_owned(),
+                mbit: 1_000
+            }
+        );
+        assert_eq!(
+            Observed {
+                resent: 300,
+                ..observed
+            }
+            .limit(),
+            Limit::Losses(3.0)
+        );
     }
 }

@@ -35,7 +35,11 @@ pub(super) struct Streamed {
 
 impl Streamed {
     pub(super) fn messages_per_second(&self) -> f64 {
-        if self.time.is_zero() { 0.0 } else { self.messages as f64 / self.time.as_secs_f64() }
+        if self.time.is_zero() {
+            0.0
+        } else {
+            self.messages as f64 / self.time.as_secs_f64()
+        }
     }
 }
 
@@ -53,7 +57,12 @@ impl Load {
     pub(super) fn start(daemon: &Daemon, in_flight_max: usize) -> Result<Self, Error> {
         let client = daemon.cpg()?;
         client.join(GroupName::new(b"corosyncctl-bench").expect("at most 128 bytes"))?;
-        Ok(Self { client, in_flight_max, sent: 0, received: 0 })
+        Ok(Self {
+            client,
+            in_flight_max,
+            sent: 0,
+            received: 0,
+        })
     }
 
     /// Sends safe messages one after the other. Returns the times until their delivery, ascending.
@@ -83,7 +92,9 @@ impl Load {
         guard: &Guard,
     ) -> Result<Streamed, Failure> {
         let message = vec![0; bytes];
-        let in_flight_max = u64::try_from(self.in_flight_max / bytes).unwrap_or(u64::MAX).max(1);
+        let in_flight_max = u64::try_from(self.in_flight_max / bytes)
+            .unwrap_or(u64::MAX)
+            .max(1);
         let (start, before) = (Instant::now(), self.received);
         let mut streamed = Streamed::default();
         while Instant::now() < until {
@@ -121,7 +132,9 @@ impl Load {
         self.sent += 1;
         while self.received < self.sent {
             if !self.receive(DELIVERY_MAX)? {
-                return Err(Failure::new("stopped: the ring delivers no messages; see `corosyncctl doctor`"));
+                return Err(Failure::new(
+                    "stopped: the ring delivers no messages; see `corosyncctl doctor`",
+                ));
             }
         }
         Ok(())
@@ -133,7 +146,9 @@ impl Load {
         match &event {
             Some(Event::Deliver { .. }) => self.received += 1,
             Some(Event::ConfigurationChange { members, .. }) if members.len() > 1 => {
-                return Err(Failure::new("stopped: another `corosyncctl bench` runs in this cluster"));
+                return Err(Failure::new(
+                    "stopped: another `corosyncctl bench` runs in this cluster",
+                ));
             }
             _ => {}
         }

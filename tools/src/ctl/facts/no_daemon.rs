@@ -21,7 +21,10 @@ const ERRORS_MAX: usize = 4;
 pub(super) fn reasons(daemon: &Daemon, error: &ClientError) -> NoDaemon {
     let mut reasons = match error {
         ClientError::NotRunning { .. } => listener(daemon),
-        error => NoDaemon { error: Some(error.to_string()), ..NoDaemon::default() },
+        error => NoDaemon {
+            error: Some(error.to_string()),
+            ..NoDaemon::default()
+        },
     };
     // Other users cannot read the key, and would report that as a fault.
     if daemon.is_the_systems() && rustix::process::geteuid().is_root() {
@@ -33,13 +36,24 @@ pub(super) fn reasons(daemon: &Daemon, error: &ClientError) -> NoDaemon {
 /// Nothing listens on the admin socket. This finds out whether something else serves corosync's clients.
 pub(super) fn listener(daemon: &Daemon) -> NoDaemon {
     // Only this daemon has that key.
-    let error = match daemon.cmap().and_then(|map| text(&map, "runtime.config.file")) {
+    let error = match daemon
+        .cmap()
+        .and_then(|map| text(&map, "runtime.config.file"))
+    {
         Err(Error::NotRunning(_)) => None,
-        Ok(None) => return NoDaemon { original: Some(String::new()), ..NoDaemon::default() },
+        Ok(None) => {
+            return NoDaemon {
+                original: Some(String::new()),
+                ..NoDaemon::default()
+            };
+        }
         Ok(Some(_)) => Some("the daemon serves its clients, but not its admin socket".to_owned()),
         Err(error) => Some(error.to_string()),
     };
-    NoDaemon { error, ..NoDaemon::default() }
+    NoDaemon {
+        error,
+        ..NoDaemon::default()
+    }
 }
 
 /// The first errors that `corosync -t` prints, and whether a daemon would wait for a name or an address.
@@ -49,8 +63,13 @@ fn check(directory: &Path) -> (Vec<String>, bool) {
     match receiver.recv_timeout(CHECK_MAX) {
         Ok(None) => (Vec::new(), false),
         Ok(Some(problems)) => {
-            let errors = problems.iter().filter(|problem| problem.severity == Severity::Error);
-            (errors.take(ERRORS_MAX).map(ToString::to_string).collect(), problems.may_pass())
+            let errors = problems
+                .iter()
+                .filter(|problem| problem.severity == Severity::Error);
+            (
+                errors.take(ERRORS_MAX).map(ToString::to_string).collect(),
+                problems.may_pass(),
+            )
         }
         // A name server does not answer. The daemon needs the same answer.
         Err(_) => (Vec::new(), true),
@@ -74,8 +93,13 @@ mod tests {
             fs::write(directory.path().join("corosync.toml"), text).expect("the directory is ours");
             // A busy machine can miss the time limit.
             let mut results = std::iter::repeat_with(|| check(directory.path())).take(30);
-            results.find(|(errors, _)| !errors.is_empty()).map(|(errors, may_wait)| (errors.len(), may_wait))
+            results
+                .find(|(errors, _)| !errors.is_empty())
+                .map(|(errors, may_wait)| (errors.len(), may_wait))
         };
-        assert_eq!([may_wait(""), may_wait("version = 1")], [Some((1, true)), Some((2, false))]);
+        assert_eq!(
+            [may_wait(""), may_wait("version = 1")],
+            [Some((1, true)), Some((2, false))]
+        );
     }
 }

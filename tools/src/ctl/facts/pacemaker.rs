@@ -28,9 +28,18 @@ pub(super) fn ask() -> Receiver<Option<Pacemaker>> {
 fn run() -> Option<Pacemaker> {
     let mut command = Command::new(CRM_MON);
     command.args(["--one-shot", "--output-as=xml"]);
-    let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
+    let mut child = command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .ok()?;
     let mut report = String::new();
-    let read = child.stdout.take()?.take(REPORT_BYTES_MAX).read_to_string(&mut report);
+    let read = child
+        .stdout
+        .take()?
+        .take(REPORT_BYTES_MAX)
+        .read_to_string(&mut report);
     let status = child.wait().ok()?;
     read.ok().filter(|_| status.success())?;
     let mut pacemaker = parse(&report)?;
@@ -41,8 +50,13 @@ fn run() -> Option<Pacemaker> {
 
 fn parse(report: &str) -> Option<Pacemaker> {
     let document = Document::parse(report).ok()?;
-    let all = |name: &'static str| document.descendants().filter(move |element| element.has_tag_name(name));
-    let first = |name: &'static str, attribute: &'static str| all(name).next()?.attribute(attribute);
+    let all = |name: &'static str| {
+        document
+            .descendants()
+            .filter(move |element| element.has_tag_name(name))
+    };
+    let first =
+        |name: &'static str, attribute: &'static str| all(name).next()?.attribute(attribute);
     // Resources have elements with this name, too. Those have no state.
     let nodes = all("node").filter(|node| node.has_attribute("online"));
     let node = |element: roxmltree::Node<'_, '_>| {
@@ -84,8 +98,14 @@ mod tests {
   <resources><resource id="ip"><node name="alpha" id="1" cached="true"/></resource></resources>
   <failures><failure op_key="ip_start_0" node="beta"/></failures>
 </pacemaker-result>"#;
-        let online = PacemakerNode { is_online: true, ..PacemakerNode::default() };
-        let unclean = PacemakerNode { is_unclean: true, ..PacemakerNode::default() };
+        let online = PacemakerNode {
+            is_online: true,
+            ..PacemakerNode::default()
+        };
+        let unclean = PacemakerNode {
+            is_unclean: true,
+            ..PacemakerNode::default()
+        };
         let expected = Pacemaker {
             nodes: [(1, online), (2, unclean)].into(),
             has_quorum: true,

@@ -46,18 +46,32 @@ struct Account {
 /// The bars of each node, from `begin` until the diagnosis was made.
 pub(super) fn lanes(facts: &Facts, diagnosis: &Diagnosis, begin: i64) -> BTreeMap<u32, Vec<Bar>> {
     let events = &diagnosis.events;
-    let named = events.iter().flat_map(|event| event.members.iter().chain([&event.node]));
+    let named = events
+        .iter()
+        .flat_map(|event| event.members.iter().chain([&event.node]));
     let configured = facts.members.local.nodes.keys();
     let nodes: BTreeSet<u32> = named.chain(configured).copied().collect();
-    let accounts: BTreeMap<u32, Account> =
-        nodes.iter().map(|&node| (node, Account::of(node, facts, events))).collect();
-    let changes = accounts.values().flat_map(|account| account.states.keys().chain(account.rings.keys()));
-    let times: BTreeSet<i64> =
-        changes.map(|&time| time.max(begin)).filter(|&time| time < diagnosis.now_ms).collect();
+    let accounts: BTreeMap<u32, Account> = nodes
+        .iter()
+        .map(|&node| (node, Account::of(node, facts, events)))
+        .collect();
+    let changes = accounts
+        .values()
+        .flat_map(|account| account.states.keys().chain(account.rings.keys()));
+    let times: BTreeSet<i64> = changes
+        .map(|&time| time.max(begin))
+        .filter(|&time| time < diagnosis.now_ms)
+        .collect();
     let lane = |&node: &u32| {
         let mut bars = Vec::<Bar>::new();
-        for (&from, &to) in times.iter().zip(times.iter().skip(1).chain([&diagnosis.now_ms])) {
-            let own = accounts.get(&node).map(|own| own.state(from)).filter(|&state| state != State::Unknown);
+        for (&from, &to) in times
+            .iter()
+            .zip(times.iter().skip(1).chain([&diagnosis.now_ms]))
+        {
+            let own = accounts
+                .get(&node)
+                .map(|own| own.state(from))
+                .filter(|&state| state != State::Unknown);
             let state = own.unwrap_or_else(|| seen(node, from, &accounts, diagnosis));
             match bars.last_mut() {
                 Some(last) if last.state == state => last.to = to,
@@ -68,9 +82,17 @@ pub(super) fn lanes(facts: &Facts, diagnosis: &Diagnosis, begin: i64) -> BTreeMa
             let (to, lasted) = (time(event), event.lasted_ms.unwrap_or(0).cast_signed());
             match event.kind {
                 EventKind::Paused => {
-                    bars.push(Bar { state: State::Paused, from: to.saturating_sub(lasted), to });
+                    bars.push(Bar {
+                        state: State::Paused,
+                        from: to.saturating_sub(lasted),
+                        to,
+                    });
                 }
-                EventKind::Ring => bars.push(Bar { state: State::NewRing, from: to, to }),
+                EventKind::Ring => bars.push(Bar {
+                    state: State::NewRing,
+                    from: to,
+                    to,
+                }),
                 _ => {}
             }
         }
@@ -83,8 +105,8 @@ pub(super) fn lanes(facts: &Facts, diagnosis: &Diagnosis, begin: i64) -> BTreeMa
 /// A member has the quorum of its ring. Why a node is in no ring is for the diagnosis to say.
 fn seen(node: u32, time: i64, accounts: &BTreeMap<u32, Account>, diagnosis: &Diagnosis) -> State {
     let running = accounts.values().filter_map(|account| {
-        let state =
-            Some(account.state(time)).filter(|state| matches!(state, State::Quorate | State::NoQuorum))?;
+        let state = Some(account.state(time))
+            .filter(|state| matches!(state, State::Quorate | State::NoQuorum))?;
         Some((state, account.rings.range(..=time).next_back()?.1))
     });
     let mut found = State::Unknown;
@@ -94,10 +116,14 @@ fn seen(node: u32, time: i64, accounts: &BTreeMap<u32, Account>, diagnosis: &Dia
         }
         found = State::Lost;
     }
-    let latest =
-        diagnosis.incidents.iter().find(|it| it.start_ms <= time && it.problem.nodes.contains(&node));
+    let latest = diagnosis
+        .incidents
+        .iter()
+        .find(|it| it.start_ms <= time && it.problem.nodes.contains(&node));
     match latest {
-        Some(incident) if found == State::Lost && incident.problem.cause.is_planned() => State::Stopped,
+        Some(incident) if found == State::Lost && incident.problem.cause.is_planned() => {
+            State::Stopped
+        }
         Some(_) => found,
         None => State::Unknown,
     }
@@ -106,8 +132,17 @@ fn seen(node: u32, time: i64, accounts: &BTreeMap<u32, Account>, diagnosis: &Dia
 impl Account {
     fn of(node: u32, facts: &Facts, events: &[Event]) -> Self {
         let own: Vec<&Event> = events.iter().filter(|event| event.node == node).collect();
-        let now = facts.members.states().find(|state| state.node == node && facts.no_daemon.is_none());
-        let running = |is_quorate| if is_quorate { State::Quorate } else { State::NoQuorum };
+        let now = facts
+            .members
+            .states()
+            .find(|state| state.node == node && facts.no_daemon.is_none());
+        let running = |is_quorate| {
+            if is_quorate {
+                State::Quorate
+            } else {
+                State::NoQuorum
+            }
+        };
         // The first change shows what was before it. Without any, it was as it is now.
         let first = own.iter().find_map(|event| match event.kind {
             EventKind::QuorumLost => Some(State::Quorate),
@@ -115,29 +150,42 @@ impl Account {
             EventKind::Started | EventKind::Stopped => Some(State::Unknown),
             _ => None,
         });
-        let first = first.or(now.map(|now| running(now.view.is_quorate))).unwrap_or(State::Unknown);
-        let members = own.iter().find(|event| event.kind == EventKind::Ring).map(|ring| {
-            ring.members
-                .iter()
-                .filter(|member| !ring.joined.contains(member))
-                .chain(&ring.nodes)
-                .copied()
-                .collect()
-        });
-        let members = members.or_else(|| now.map(|now| now.view.members.clone())).unwrap_or_default();
-        let (mut states, mut rings) =
-            (BTreeMap::from([(i64::MIN, first)]), BTreeMap::from([(i64::MIN, members)]));
+        let first = first
+            .or(now.map(|now| running(now.view.is_quorate)))
+            .unwrap_or(State::Unknown);
+        let members = own
+            .iter()
+            .find(|event| event.kind == EventKind::Ring)
+            .map(|ring| {
+                ring.members
+                    .iter()
+                    .filter(|member| !ring.joined.contains(member))
+                    .chain(&ring.nodes)
+                    .copied()
+                    .collect()
+            });
+        let members = members
+            .or_else(|| now.map(|now| now.view.members.clone()))
+            .unwrap_or_default();
+        let (mut states, mut rings) = (
+            BTreeMap::from([(i64::MIN, first)]),
+            BTreeMap::from([(i64::MIN, members)]),
+        );
         let mut last = i64::MIN;
         for event in own {
             let state = match (event.kind, event.cause) {
                 (EventKind::Started, cause) => {
                     if cause.is_some() {
                         // It has recorded no end. The others have, unless they were down, too.
-                        let is_loss =
-                            |other: &&Event| other.kind == EventKind::Ring && other.nodes.contains(&node);
+                        let is_loss = |other: &&Event| {
+                            other.kind == EventKind::Ring && other.nodes.contains(&node)
+                        };
                         let mut losses = events.iter().filter(is_loss).map(time);
                         let lost = losses.find(|lost| (last..=time(event)).contains(lost));
-                        states.insert(lost.unwrap_or(last), lost.map_or(State::Unknown, |_| State::Lost));
+                        states.insert(
+                            lost.unwrap_or(last),
+                            lost.map_or(State::Unknown, |_| State::Lost),
+                        );
                     }
                     rings.insert(time(event), vec![node]);
                     Some(running(now.is_some_and(|now| now.quorum.is_none())))
@@ -156,7 +204,10 @@ impl Account {
     }
 
     fn state(&self, time: i64) -> State {
-        self.states.range(..=time).next_back().map_or(State::Unknown, |(_, state)| *state)
+        self.states
+            .range(..=time)
+            .next_back()
+            .map_or(State::Unknown, |(_, state)| *state)
     }
 }
 
@@ -171,39 +222,103 @@ mod tests {
     use super::{State::*, *};
 
     fn event(node: u32, time_ms: u64, kind: EventKind, cause: Option<Cause>) -> Event {
-        Event { time_ms, node, kind, cause, ..Event::default() }
+        Event {
+            time_ms,
+            node,
+            kind,
+            cause,
+            ..Event::default()
+        }
     }
 
     /// The states of a node from 0 to 1,000. Nodes 1 and 2 have quorum at the end, and node 3 has no event log.
     fn states(node: u32, events: Vec<Event>) -> Vec<(i64, State)> {
-        let view = View { is_quorate: true, ring: None, members: vec![1, 2, 3] };
-        let nodes = [1, 2, 3].map(|node| (node, corosync_client::admin::Node::default())).into();
-        let state = NodeState { view, nodes, quorum: Some(Quorum::default()), ..NodeState::default() };
-        let [local, other] = [1, 2].map(|node| NodeState { node, ..state.clone() });
-        let members = Members { local, others: vec![other], missing: Vec::new() };
-        let diagnosis = Diagnosis { now_ms: 1_000, events, ..Diagnosis::default() };
-        let bars =
-            lanes(&Facts { members, ..Facts::default() }, &diagnosis, 0).remove(&node).expect("a lane");
-        let mut changes: Vec<_> =
-            bars.iter().filter(|bar| bar.state != NewRing).map(|bar| (bar.from, bar.state)).collect();
+        let view = View {
+            is_quorate: true,
+            ring: None,
+            members: vec![1, 2, 3],
+        };
+        let nodes = [1, 2, 3]
+            .map(|node| (node, corosync_client::admin::Node::default()))
+            .into();
+        let state = NodeState {
+            view,
+            nodes,
+            quorum: Some(Quorum::default()),
+            ..NodeState::default()
+        };
+        let [local, other] = [1, 2].map(|node| NodeState {
+            node,
+            ..state.clone()
+        });
+        let members = Members {
+            local,
+            others: vec![other],
+            missing: Vec::new(),
+        };
+        let diagnosis = Diagnosis {
+            now_ms: 1_000,
+            events,
+            ..Diagnosis::default()
+        };
+        let bars = lanes(
+            &Facts {
+                members,
+                ..Facts::default()
+            },
+            &diagnosis,
+            0,
+        )
+        .remove(&node)
+        .expect("a lane");
+        let mut changes: Vec<_> = bars
+            .iter()
+            .filter(|bar| bar.state != NewRing)
+            .map(|bar| (bar.from, bar.state))
+            .collect();
         changes.sort_unstable();
         changes
     }
 
     #[test]
     fn a_node_that_had_quorum_all_the_time_has_a_bar_without_any_event() {
-        assert_eq!([states(1, Vec::new()), states(3, Vec::new())], [[(0, Quorate)]; 2]);
+        assert_eq!(
+            [states(1, Vec::new()), states(3, Vec::new())],
+            [[(0, Quorate)]; 2]
+        );
     }
 
     #[test]
     fn a_crash_begins_when_the_others_lose_the_node_and_a_stop_looks_different() {
-        let lost = Event { members: vec![1, 3], nodes: vec![2], ..event(1, 500, EventKind::Ring, None) };
-        let back =
-            |cause| [event(2, 800, EventKind::Started, cause), event(2, 900, EventKind::QuorumGained, None)];
+        let lost = Event {
+            members: vec![1, 3],
+            nodes: vec![2],
+            ..event(1, 500, EventKind::Ring, None)
+        };
+        let back = |cause| {
+            [
+                event(2, 800, EventKind::Started, cause),
+                event(2, 900, EventKind::QuorumGained, None),
+            ]
+        };
         let crash = [vec![lost.clone()], back(Some(Cause::Crash)).into()].concat();
-        assert_eq!(states(2, crash), [(0, Quorate), (500, Lost), (800, NoQuorum), (900, Quorate)]);
-        let stop =
-            [vec![event(2, 490, EventKind::Stopped, Some(Cause::Asked)), lost], back(None).into()].concat();
-        assert_eq!(states(2, stop), [(0, Quorate), (490, Stopped), (800, NoQuorum), (900, Quorate)]);
+        assert_eq!(
+            states(2, crash),
+            [(0, Quorate), (500, Lost), (800, NoQuorum), (900, Quorate)]
+        );
+        let stop = [
+            vec![event(2, 490, EventKind::Stopped, Some(Cause::Asked)), lost],
+            back(None).into(),
+        ]
+        .concat();
+        assert_eq!(
+            states(2, stop),
+            [
+                (0, Quorate),
+                (490, Stopped),
+                (800, NoQuorum),
+                (900, Quorate)
+            ]
+        );
     }
 }

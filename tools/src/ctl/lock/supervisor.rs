@@ -49,13 +49,23 @@ impl Supervisor {
         // A handler would undo nohup(1) for the child.
         let status = fs::read_to_string("/proc/self/status")?;
         let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        let ignored = ignored.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-        let passed = [SIGHUP, SIGINT, SIGQUIT, SIGTERM].into_iter().filter(|n| (ignored >> (n - 1)) & 1 == 0);
+        let ignored = ignored
+            .and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok())
+            .unwrap_or(0);
+        let passed = [SIGHUP, SIGINT, SIGQUIT, SIGTERM]
+            .into_iter()
+            .filter(|n| (ignored >> (n - 1)) & 1 == 0);
         let mut source = Signals::new(passed.chain([SIGCHLD, ABORT.as_raw()]))?;
         let (sender, signals) = mpsc::channel();
         thread::spawn(move || source.forever().try_for_each(|signal| sender.send(signal)));
-        let inherited = children()?.remove(&process::getpid().as_raw_pid()).unwrap_or_default();
-        Ok(Self { signals, inherited, child: None })
+        let inherited = children()?
+            .remove(&process::getpid().as_raw_pid())
+            .unwrap_or_default();
+        Ok(Self {
+            signals,
+            inherited,
+            child: None,
+        })
     }
 
     /// Starts the child in a process group of its own.
@@ -66,16 +76,25 @@ impl Supervisor {
 
     /// Waits for at most `time`, and passes signals on to the child's group.
     pub(super) fn wait(&mut self, time: Duration) -> Option<Change> {
-        match self.signals.recv_timeout(time).ok().and_then(Signal::from_named_raw) {
+        match self
+            .signals
+            .recv_timeout(time)
+            .ok()
+            .and_then(Signal::from_named_raw)
+        {
             Some(ABORT) => return Some(Change::Aborted),
             Some(Signal::CHILD) | None => {}
             // A stopped process would not handle it.
-            Some(signal) => [signal, Signal::CONT].into_iter().for_each(|signal| self.signal_group(signal)),
+            Some(signal) => [signal, Signal::CONT]
+                .into_iter()
+                .for_each(|signal| self.signal_group(signal)),
         }
         let status = self.reap()?;
         Some(status.stopping_signal().map_or_else(
             || {
-                let code = status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal));
+                let code = status
+                    .exit_status()
+                    .or(status.terminating_signal().map(|signal| 128 + signal));
                 Change::Ended(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
             },
             Change::Stopped,
@@ -94,7 +113,9 @@ impl Supervisor {
             self.signal_group(signal);
             return true;
         };
-        let own = children.remove(&process::getpid().as_raw_pid()).unwrap_or_default();
+        let own = children
+            .remove(&process::getpid().as_raw_pid())
+            .unwrap_or_default();
         let mut open: Vec<i32> = own.difference(&self.inherited).copied().collect();
         let has_any = !open.is_empty();
         while let Some(pid) = open.pop() {
@@ -117,7 +138,9 @@ impl Supervisor {
     /// Reaps all children that have ended. Returns the latest status of the one that it has started.
     fn reap(&mut self) -> Option<WaitStatus> {
         let mut latest = None;
-        while let Ok(Some((pid, status))) = process::wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+        while let Ok(Some((pid, status))) =
+            process::wait(WaitOptions::NOHANG | WaitOptions::UNTRACED)
+        {
             if Some(pid) == self.child {
                 latest = Some(status);
                 self.child.take_if(|_| !status.stopped());
@@ -136,7 +159,9 @@ fn children() -> io::Result<BTreeMap<i32, BTreeSet<i32>>> {
         fields.split_whitespace().nth(1)?.parse().ok()
     };
     let mut children: BTreeMap<i32, BTreeSet<i32>> = BTreeMap::new();
-    for pid in fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()) {
+    for pid in
+        fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+    {
         if let Some(parent) = parent(pid) {
             children.entry(parent).or_default().insert(pid);
         }

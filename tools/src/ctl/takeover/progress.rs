@@ -24,7 +24,11 @@ struct Step {
 
 impl Progress {
     pub(super) fn new(as_json: bool) -> Self {
-        Self { as_json, start: Instant::now(), steps: Vec::new() }
+        Self {
+            as_json,
+            start: Instant::now(),
+            steps: Vec::new(),
+        }
     }
 
     /// Adds what has happened on some nodes.
@@ -32,10 +36,19 @@ impl Progress {
         let after = self.start.elapsed();
         if !self.as_json {
             // The takeover must continue even if stdout is closed.
-            let _ = writeln!(io::stdout(), "{:6.1} s  {}: {text}", after.as_secs_f64(), nodes.join(", "));
+            let _ = writeln!(
+                io::stdout(),
+                "{:6.1} s  {}: {text}",
+                after.as_secs_f64(),
+                nodes.join(", ")
+            );
         }
         let nodes = nodes.iter().map(ToString::to_string).collect();
-        self.steps.push(Step { after, nodes, text: text.to_owned() });
+        self.steps.push(Step {
+            after,
+            nodes,
+            text: text.to_owned(),
+        });
     }
 
     /// Shows the outcome: a code for scripts, and a sentence. The exit status also reports it, so write errors are ignored.
@@ -51,6 +64,7 @@ impl Progress {
                 |step| json!({ "seconds": step.after.as_secs_f64(), "nodes": step.nodes, "text": step.text }),
             )
             .collect();
-        let _ = crate::ctl::print_json(&json!({ "outcome": outcome, "message": text, "steps": steps }));
+        let _ =
+            crate::ctl::print_json(&json!({ "outcome": outcome, "message": text, "steps": steps }));
     }
 }

@@ -55,9 +55,16 @@ impl Node {
         match host {
             None => command.args(["-c", &start]),
             // ssh joins the words, and the remote user's shell, which may be another one, splits them again.
-            Some(host) => command.args(SSH).args([&host.address, "sh", "-c", &format!("'{start}'")]),
+            Some(host) => {
+                command
+                    .args(SSH)
+                    .args([&host.address, "sh", "-c", &format!("'{start}'")])
+            }
         };
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
         let input = Arc::new(Mutex::new(child.stdin.take().expect("the input is piped")));
         let output = BufReader::new(child.stdout.take().expect("the output is piped"));
         keep_lease(Arc::downgrade(&input));
@@ -74,7 +81,9 @@ impl Node {
     /// Sends a request, and waits for the reply. If the connection ends, the step may still be running.
     pub(super) fn ask(&mut self, request: Request) -> Reply {
         if let Some(input) = &self.input {
-            let line = serde_json::to_string(&request).expect("a request has only numbers and names") + "\n";
+            let line = serde_json::to_string(&request)
+                .expect("a request has only numbers and names")
+                + "\n";
             // If the connection has ended, so has the output.
             let _ = write(input, line.as_bytes());
         }
@@ -82,7 +91,11 @@ impl Node {
             match serde_json::from_slice(&line) {
                 Ok(reply) => return reply,
                 // A greeting of the remote shell, a warning of the agent, or the reason why it exits.
-                Err(_) => say(&format!("{}: {}", self.name, String::from_utf8_lossy(&line))),
+                Err(_) => say(&format!(
+                    "{}: {}",
+                    self.name,
+                    String::from_utf8_lossy(&line)
+                )),
             }
         }
         self.is_lost = true;

@@ -67,12 +67,15 @@ fn wait(interval: Duration) -> std::io::Result<Wait> {
 }
 
 fn draw(frame: &mut Frame<'_>, shown: &Result<View, Failure>) {
-    let [main, foot] = Layout::vertical([Constraint::Min(0), Constraint::Length(1)]).areas(frame.area());
+    let [main, foot] =
+        Layout::vertical([Constraint::Min(0), Constraint::Length(1)]).areas(frame.area());
     let (width, height) = (main.width.into(), main.height.into());
     let text = match shown {
         Ok(view) => view.text(width, height).clipped(width),
-        Err(failure) => style::Text(vec![vec![Tone::Bad.of(format_args!("{}; retrying", failure.message))]])
-            .wrapped(width),
+        Err(failure) => style::Text(vec![vec![
+            Tone::Bad.of(format_args!("{}; retrying", failure.message)),
+        ]])
+        .wrapped(width),
     };
     let span = |style::Span { text, tone }| match tone {
         Tone::Plain => Span::raw(text),
@@ -82,7 +85,10 @@ fn draw(frame: &mut Frame<'_>, shown: &Result<View, Failure>) {
         Tone::Warning => text.yellow(),
         Tone::Bad => text.red().bold(),
     };
-    let lines = text.0.into_iter().map(|line| line.into_iter().map(span).collect::<Line<'_>>());
+    let lines = text
+        .0
+        .into_iter()
+        .map(|line| line.into_iter().map(span).collect::<Line<'_>>());
     frame.render_widget(lines.collect::<Text<'_>>(), main);
     frame.render_widget(Line::from("q: quit").dim(), foot);
 }

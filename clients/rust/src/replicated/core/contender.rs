@@ -100,8 +100,19 @@ struct Message {
 impl Contender {
     /// Requests the lock. Ids must grow. With `is_try`, the request fails if another one is ahead.
     pub fn request(&mut self, id: u64, deadline: Duration, is_try: bool) {
-        let phase = if is_try { Phase::Trying } else { Phase::Waiting };
-        self.requests.insert(id, Request { ticket: None, phase, until: deadline });
+        let phase = if is_try {
+            Phase::Trying
+        } else {
+            Phase::Waiting
+        };
+        self.requests.insert(
+            id,
+            Request {
+                ticket: None,
+                phase,
+                until: deadline,
+            },
+        );
     }
 
     /// Releases the lock, or leaves the queue.
@@ -127,19 +138,35 @@ impl Contender {
     }
 
     fn position(&self, id: u64) -> Option<usize> {
-        self.queue.iter().position(|&(_, process, other)| Some(process) == self.group.me && other == id)
+        self.queue
+            .iter()
+            .position(|&(_, process, other)| Some(process) == self.group.me && other == id)
     }
 
-    fn on_message(&mut self, sender: Process, Message { ring, requests, has_released }: Message) {
-        self.in_flight = self.in_flight.saturating_sub(usize::from(Some(sender) == self.group.me));
+    fn on_message(
+        &mut self,
+        sender: Process,
+        Message {
+            ring,
+            requests,
+            has_released,
+        }: Message,
+    ) {
+        self.in_flight = self
+            .in_flight
+            .saturating_sub(usize::from(Some(sender) == self.group.me));
         if Some(ring) != self.group.ring {
             return;
         }
         // Requests of one process keep their order, so those that stay come first.
-        let mut listed: BTreeMap<u64, Ticket> =
-            requests.into_iter().map(|(ticket, id)| (id, ticket)).collect();
-        self.queue.retain(|(_, process, id)| *process != sender || listed.remove(id).is_some());
-        self.queue.extend(listed.into_iter().map(|(id, ticket)| (ticket, sender, id)));
+        let mut listed: BTreeMap<u64, Ticket> = requests
+            .into_iter()
+            .map(|(ticket, id)| (id, ticket))
+            .collect();
+        self.queue
+            .retain(|(_, process, id)| *process != sender || listed.remove(id).is_some());
+        self.queue
+            .extend(listed.into_iter().map(|(id, ticket)| (ticket, sender, id)));
         self.is_released |= has_released;
         self.hear(sender);
     }
@@ -164,7 +191,8 @@ impl Contender {
         let answer = self.group.answer;
         let is_inquorate = answer.is_some_and(|(_, status)| status.quorate_since.is_none());
         self.lose(now, |_, request| request.until <= now || is_inquorate);
-        let is_behind = |id| self.knows_queue() && self.position(id).is_some_and(|position| position > 0);
+        let is_behind =
+            |id| self.knows_queue() && self.position(id).is_some_and(|position| position > 0);
         let is_over = |(&id, request): (&u64, &Request)| {
             let is_refused = request.phase == Phase::Trying && (is_inquorate || is_behind(id));
             (request.until <= now || is_refused).then(|| (id, request.phase, is_behind(id)))
@@ -172,7 +200,11 @@ impl Contender {
         for (id, phase, is_behind) in self.requests.iter().filter_map(is_over).collect::<Vec<_>>() {
             if phase != Phase::Lost {
                 let wait = self.waits_for().unwrap_or(Wait::Ring);
-                let error = if is_behind && !is_inquorate { Error::Locked } else { Error::Unavailable(wait) };
+                let error = if is_behind && !is_inquorate {
+                    Error::Locked
+                } else {
+                    Error::Unavailable(wait)
+                };
                 self.events.push_back(LockEvent::Failed(id, error));
             }
             self.release(id);
@@ -193,7 +225,9 @@ impl Contender {
                 self.group.refresh();
             }
         }
-        let Some((asked, status)) = self.group.answer else { return };
+        let Some((asked, status)) = self.group.answer else {
+            return;
+        };
         let until = asked + LEASE;
         if status.quorate_since.is_none() || until <= now {
             return;
@@ -204,33 +238,61 @@ impl Contender {
                 self.events.push_back(LockEvent::Renewed(id, until));
             }
         }
-        let Some((id, since)) = self.head.filter(|_| self.group.status().is_some()) else { return };
+        let Some((id, since)) = self.head.filter(|_| self.group.status().is_some()) else {
+            return;
+        };
         let is_long = |ms| Duration::from_millis(ms) >= HANDOVER;
         let is_free = is_long(status.stable_ms)
             && !status.may_be_behind
             && (self.is_released || is_long(status.quiet_ms) || since + HANDOVER <= now);
-        let Some(request) = self.requests.get_mut(&id) else { return };
+        let Some(request) = self.requests.get_mut(&id) else {
+            return;
+        };
         if is_free && matches!(request.phase, Phase::Waiting | Phase::Trying) {
-            *request = Request { ticket: Some((0, 0)), phase: Phase::Holding, until };
+            *request = Request {
+                ticket: Some((0, 0)),
+                phase: Phase::Holding,
+                until,
+            };
             let token = (u128::from(status.ring.seq) << 64) | u128::from(status.position);
-            self.events.push_back(LockEvent::Acquired { id, token, until });
+            self.events
+                .push_back(LockEvent::Acquired { id, token, until });
         }
     }
 
     fn send(&mut self) {
         let Some(ring) = self.group.ring else { return };
         if self.knows_queue() {
-            let clock = self.queue.iter().map(|((_, clock), ..)| *clock).max().unwrap_or_default();
-            for request in self.requests.values_mut().filter(|request| request.ticket.is_none()) {
+            let clock = self
+                .queue
+                .iter()
+                .map(|((_, clock), ..)| *clock)
+                .max()
+                .unwrap_or_default();
+            for request in self
+                .requests
+                .values_mut()
+                .filter(|request| request.ticket.is_none())
+            {
                 request.ticket = Some((ring.seq, clock.saturating_add(1)));
                 self.must_send = true;
             }
         }
         if std::mem::take(&mut self.must_send) {
-            let requests =
-                self.requests.iter().filter_map(|(id, request)| Some((request.ticket?, *id))).collect();
+            let requests = self
+                .requests
+                .iter()
+                .filter_map(|(id, request)| Some((request.ticket?, *id)))
+                .collect();
             let has_released = std::mem::take(&mut self.has_released);
-            self.group.send(Guarantee::Agreed, &Message { ring, requests, has_released });
+            self.group.send(
+                Guarantee::Agreed,
+                &Message {
+                    ring,
+                    requests,
+                    has_released,
+                },
+            );
             self.in_flight += 1;
         }
     }
@@ -245,17 +307,27 @@ impl Participant for Contender {
         match self.group.handle(event)? {
             GroupEvent::Message(sender, message) => {
                 // Of two processes with different formats, the later one ends. It cannot have the lock: it has not heard the other.
-                let is_first_ring = self.group.ring.is_some_and(|ring| ring.seq == self.group.joined);
+                let is_first_ring = self
+                    .group
+                    .ring
+                    .is_some_and(|ring| ring.seq == self.group.joined);
                 match decode(sender, &message) {
                     Ok(message) => self.on_message(sender, message),
-                    Err(error) if is_first_ring && self.unheard.contains(&sender) => return Err(error),
+                    Err(error) if is_first_ring && self.unheard.contains(&sender) => {
+                        return Err(error);
+                    }
                     Err(_) => {}
                 }
             }
             GroupEvent::Ring => {
                 self.queue.clear();
                 self.unheard.clone_from(&self.group.members);
-                (self.head, self.is_released, self.has_released, self.must_send) = (None, false, false, true);
+                (
+                    self.head,
+                    self.is_released,
+                    self.has_released,
+                    self.must_send,
+                ) = (None, false, false, true);
             }
             GroupEvent::Members { joined, left } => {
                 // A message that is on its way reaches the new members, too.
@@ -275,38 +347,64 @@ impl Participant for Contender {
         let mut requests = std::mem::take(&mut self.requests);
         requests.retain(|_, request| request.phase != Phase::Lost);
         // The others have removed them, so they start at the end of the queue.
-        requests.values_mut().for_each(|request| request.ticket = None);
-        *self = Self { requests, events: std::mem::take(&mut self.events), ..Self::default() };
+        requests
+            .values_mut()
+            .for_each(|request| request.ticket = None);
+        *self = Self {
+            requests,
+            events: std::mem::take(&mut self.events),
+            ..Self::default()
+        };
     }
 
     fn advance(&mut self, now: Duration) -> Result<(), Error> {
         self.expire(now);
         self.lease(now);
         self.send();
-        let is_urgent =
-            self.head.is_some() || self.requests.values().any(|request| request.phase != Phase::Waiting);
-        self.group.set_interval(if is_urgent { RENEWAL } else { IDLE });
+        let is_urgent = self.head.is_some()
+            || self
+                .requests
+                .values()
+                .any(|request| request.phase != Phase::Waiting);
+        self.group
+            .set_interval(if is_urgent { RENEWAL } else { IDLE });
         Ok(())
     }
 
     fn poll_timeout(&self) -> Duration {
-        self.requests.values().map(|request| request.until).fold(self.group.request_due(), Duration::min)
+        self.requests
+            .values()
+            .map(|request| request.until)
+            .fold(self.group.request_due(), Duration::min)
     }
 
     fn waits_for(&self) -> Option<Wait> {
-        let is_waiting =
-            |(id, _)| self.requests.get(&id).is_some_and(|request| request.phase != Phase::Holding);
-        let members = (!self.knows_queue()).then(|| self.group.awaited(&self.unheard).unwrap_or(Wait::Ring));
-        let is_behind = self.group.answer.is_some_and(|(_, status)| status.may_be_behind);
+        let is_waiting = |(id, _)| {
+            self.requests
+                .get(&id)
+                .is_some_and(|request| request.phase != Phase::Holding)
+        };
+        let members =
+            (!self.knows_queue()).then(|| self.group.awaited(&self.unheard).unwrap_or(Wait::Ring));
+        let is_behind = self
+            .group
+            .answer
+            .is_some_and(|(_, status)| status.may_be_behind);
         let turn = if is_behind { Wait::Nodes } else { Wait::Lease };
-        self.group.waits_for().or(members).or(self.head.is_some_and(is_waiting).then_some(turn))
+        self.group
+            .waits_for()
+            .or(members)
+            .or(self.head.is_some_and(is_waiting).then_some(turn))
     }
 }
 
 #[cfg(test)]
 #[test]
 fn messages_of_earlier_releases_are_read() {
-    let message =
-        Message { ring: RingId { nodeid: 1, seq: 2 }, requests: vec![((3, 4), 5)], has_released: true };
+    let message = Message {
+        ring: RingId { nodeid: 1, seq: 2 },
+        requests: vec![((3, 4), 5)],
+        has_released: true,
+    };
     super::group::check_samples("clients/lock", &[0], &[message]);
 }

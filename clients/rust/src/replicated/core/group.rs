@@ -42,7 +42,10 @@ pub struct Group {
 /// An event, after the group has recorded it.
 pub(super) enum GroupEvent {
     Ring,
-    Members { joined: Vec<Process>, left: Vec<(Process, Reason)> },
+    Members {
+        joined: Vec<Process>,
+        left: Vec<(Process, Reason)>,
+    },
     Message(Process, Bytes),
 }
 
@@ -75,7 +78,9 @@ impl Group {
         if self.request.is_some() || self.ring.is_none() {
             return Duration::MAX;
         }
-        self.answer.filter(|_| !self.is_urgent).map_or(Duration::ZERO, |(asked, _)| asked + self.interval)
+        self.answer
+            .filter(|_| !self.is_urgent)
+            .map_or(Duration::ZERO, |(asked, _)| asked + self.interval)
     }
 
     pub(super) fn set_interval(&mut self, interval: Duration) {
@@ -90,7 +95,9 @@ impl Group {
 
     /// The status, if it is about the ring that the events have reached.
     pub(super) fn status(&self) -> Option<GroupStatus> {
-        self.answer.map(|(_, status)| status).filter(|status| Some(status.ring) == self.ring)
+        self.answer
+            .map(|(_, status)| status)
+            .filter(|status| Some(status.ring) == self.ring)
     }
 
     /// What keeps every protocol from going on.
@@ -98,13 +105,23 @@ impl Group {
         if self.ring.is_none() {
             return Some(Wait::Daemon);
         }
-        self.answer.and_then(|(_, status)| status.quorate_since.is_none().then_some(Wait::Quorum))
+        self.answer
+            .and_then(|(_, status)| status.quorate_since.is_none().then_some(Wait::Quorum))
     }
 
     /// The wait for members that have not answered. If this one is among them, the others may not be to blame.
-    pub(super) fn awaited<'a>(&self, silent: impl IntoIterator<Item = &'a Process>) -> Option<Wait> {
-        let &(node, pid) = silent.into_iter().min_by_key(|member| Some(**member) != self.me)?;
-        Some(if self.me == Some((node, pid)) { Wait::Ring } else { Wait::Member { node, pid } })
+    pub(super) fn awaited<'a>(
+        &self,
+        silent: impl IntoIterator<Item = &'a Process>,
+    ) -> Option<Wait> {
+        let &(node, pid) = silent
+            .into_iter()
+            .min_by_key(|member| Some(**member) != self.me)?;
+        Some(if self.me == Some((node, pid)) {
+            Wait::Ring
+        } else {
+            Wait::Member { node, pid }
+        })
     }
 
     /// Whether `members` are all of them: an event lists only so many.
@@ -113,17 +130,26 @@ impl Group {
     }
 
     pub(super) fn send(&mut self, guarantee: Guarantee, message: &impl Serialize) {
-        let bytes = postcard::to_io(message, vec![FORMAT]).expect("the protocols' types can be encoded");
+        let bytes =
+            postcard::to_io(message, vec![FORMAT]).expect("the protocols' types can be encoded");
         self.outbox.push_back((guarantee, bytes));
     }
 
     pub(super) fn handle(&mut self, event: cpg::Event) -> Result<GroupEvent, Error> {
         let process = |address: &Address| (address.nodeid, address.pid);
         Ok(match event {
-            cpg::Event::Deliver { nodeid, pid, message, .. } => GroupEvent::Message((nodeid, pid), message),
+            cpg::Event::Deliver {
+                nodeid,
+                pid,
+                message,
+                ..
+            } => GroupEvent::Message((nodeid, pid), message),
             // All connections get it. Before the own join, the members are not known, and the ring comes again after that.
             cpg::Event::TotemConfigurationChange { .. } if self.me.is_none() => {
-                GroupEvent::Members { joined: Vec::new(), left: Vec::new() }
+                GroupEvent::Members {
+                    joined: Vec::new(),
+                    left: Vec::new(),
+                }
             }
             cpg::Event::TotemConfigurationChange { ring, .. } => {
                 if self.ring.replace(ring).is_none() {
@@ -133,7 +159,12 @@ impl Group {
                 self.refresh();
                 GroupEvent::Ring
             }
-            cpg::Event::ConfigurationChange { members, joined, left, .. } => {
+            cpg::Event::ConfigurationChange {
+                members,
+                joined,
+                left,
+                ..
+            } => {
                 // The first event is the own join.
                 self.me = self.me.or(joined.first().map(process));
                 self.members = members.iter().map(process).collect();
@@ -148,16 +179,31 @@ impl Group {
                         MEMBERS_MAX - 1
                     )));
                 }
-                let left = left.iter().map(|address| (process(address), address.reason)).collect();
-                GroupEvent::Members { joined: joined.iter().map(process).collect(), left }
+                let left = left
+                    .iter()
+                    .map(|address| (process(address), address.reason))
+                    .collect();
+                GroupEvent::Members {
+                    joined: joined.iter().map(process).collect(),
+                    left,
+                }
             }
         })
     }
 }
 
-pub(super) fn decode<'a, T: Deserialize<'a>>((node, pid): Process, message: &'a [u8]) -> Result<T, Error> {
-    let decoded = message.strip_prefix(&[FORMAT]).and_then(|rest| postcard::from_bytes(rest).ok());
-    decoded.ok_or_else(|| Error::Failed(format!("process {pid} on node {node} uses another message format")))
+pub(super) fn decode<'a, T: Deserialize<'a>>(
+    (node, pid): Process,
+    message: &'a [u8],
+) -> Result<T, Error> {
+    let decoded = message
+        .strip_prefix(&[FORMAT])
+        .and_then(|rest| postcard::from_bytes(rest).ok());
+    decoded.ok_or_else(|| {
+        Error::Failed(format!(
+            "process {pid} on node {node} uses another message format"
+        ))
+    })
 }
 
 /// The first byte of each message.

@@ -38,10 +38,19 @@ pub(super) struct LogEnd {
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) enum Entry {
     /// The first entry of an epoch. Only these replicas go on without a transfer.
-    Start { epoch: Epoch, peers: BTreeMap<Process, ReplicaId>, is_new: bool },
+    Start {
+        epoch: Epoch,
+        peers: BTreeMap<Process, ReplicaId>,
+        is_new: bool,
+    },
     /// Numbered commands; an empty one is a read. The sender has the results of those below `settled`. No earlier entry has
     /// one above `sent_before`.
-    Commands { from: ReplicaId, settled: u64, sent_before: u64, commands: Vec<(u64, Option<ByteBuf>)> },
+    Commands {
+        from: ReplicaId,
+        settled: u64,
+        sent_before: u64,
+        commands: Vec<(u64, Option<ByteBuf>)>,
+    },
     /// Asks `donor` for the state as of this entry.
     Fetch { transfer: Nonce, donor: Process },
     /// The sender has left the group.
@@ -84,7 +93,11 @@ impl History {
     }
 
     pub(super) fn append(&mut self, sender: Process, entry: Entry) {
-        let LogEnd { mut epoch, count, digest } = self.end();
+        let LogEnd {
+            mut epoch,
+            count,
+            digest,
+        } = self.end();
         let name = match &entry {
             Entry::Start { epoch: next, .. } => {
                 epoch = *next;
@@ -97,17 +110,33 @@ impl History {
             Entry::Left => (sender.0.into(), sender.1.into()),
         };
         let mut hasher = fnv::FnvHasher::default();
-        [digest, name.0, name.1].iter().for_each(|word| hasher.write(&word.to_le_bytes()));
-        self.tail.push_back((sender, entry, LogEnd { epoch, count: count + 1, digest: hasher.finish() }));
+        [digest, name.0, name.1]
+            .iter()
+            .for_each(|word| hasher.write(&word.to_le_bytes()));
+        self.tail.push_back((
+            sender,
+            entry,
+            LogEnd {
+                epoch,
+                count: count + 1,
+                digest: hasher.finish(),
+            },
+        ));
     }
 
     /// All replicas that may have the state. Only a committed entry removes one.
     pub(super) fn peers(&self) -> BTreeMap<ReplicaId, Process> {
-        let mut all: BTreeMap<_, _> =
-            self.applied.peers.iter().map(|(process, id)| (*id, *process)).collect();
+        let mut all: BTreeMap<_, _> = self
+            .applied
+            .peers
+            .iter()
+            .map(|(process, id)| (*id, *process))
+            .collect();
         for (sender, entry, _) in &self.tail {
             match entry {
-                Entry::Start { peers, .. } => all.extend(peers.iter().map(|(process, id)| (*id, *process))),
+                Entry::Start { peers, .. } => {
+                    all.extend(peers.iter().map(|(process, id)| (*id, *process)))
+                }
                 Entry::Fetch { transfer, .. } => all.extend([(transfer.0, *sender)]),
                 Entry::Commands { .. } | Entry::Left => {}
             }
@@ -125,27 +154,49 @@ impl Applied {
     ) -> Result<(), Error> {
         self.end = *end;
         match entry {
-            Entry::Start { epoch, peers, is_new } => {
+            Entry::Start {
+                epoch,
+                peers,
+                is_new,
+            } => {
                 self.peers.clone_from(peers);
                 self.generation = if *is_new { *epoch } else { self.generation };
             }
             Entry::Fetch { transfer, .. } => self.peers.extend([(*sender, transfer.0)]),
             Entry::Left => self.peers.retain(|process, _| process != sender),
-            Entry::Commands { from, settled, sent_before, commands } => {
+            Entry::Commands {
+                from,
+                settled,
+                sent_before,
+                commands,
+            } => {
                 if self.sessions.len() >= SESSIONS_MAX && !self.sessions.contains_key(from) {
-                    let oldest =
-                        self.sessions.iter().min_by_key(|(_, session)| session.used).map(|(id, _)| *id);
+                    let oldest = self
+                        .sessions
+                        .iter()
+                        .min_by_key(|(_, session)| session.used)
+                        .map(|(id, _)| *id);
                     self.sessions.retain(|id, _| Some(*id) != oldest);
                     // The sender may have been forgotten, so its earlier commands may have been applied.
-                    self.sessions.insert(*from, Session { last: *sent_before, ..Session::default() });
+                    self.sessions.insert(
+                        *from,
+                        Session {
+                            last: *sent_before,
+                            ..Session::default()
+                        },
+                    );
                 }
                 let session = self.sessions.entry(*from).or_default();
                 session.used = end.count;
                 session.results.retain(|(number, _)| number >= settled);
                 for (number, command) in commands {
-                    let Some(command) = command.as_ref().filter(|_| *number > session.last) else { continue };
+                    let Some(command) = command.as_ref().filter(|_| *number > session.last) else {
+                        continue;
+                    };
                     session.last = *number;
-                    session.results.push_back((*number, run(machine, *sender, command)?));
+                    session
+                        .results
+                        .push_back((*number, run(machine, *sender, command)?));
                 }
             }
         }
@@ -155,14 +206,22 @@ impl Applied {
     /// The result of a command that was applied.
     pub(super) fn result(&self, from: ReplicaId, number: u64) -> Option<&[u8]> {
         let results = &self.sessions.get(&from)?.results;
-        let index = results.binary_search_by_key(&number, |(number, _)| *number).ok()?;
+        let index = results
+            .binary_search_by_key(&number, |(number, _)| *number)
+            .ok()?;
         results.get(index).map(|(_, result)| result.as_slice())
     }
 }
 
-fn run<M: StateMachine>(machine: &mut M, (node, pid): Process, command: &[u8]) -> Result<ByteBuf, Error> {
+fn run<M: StateMachine>(
+    machine: &mut M,
+    (node, pid): Process,
+    command: &[u8],
+) -> Result<ByteBuf, Error> {
     let command = postcard::from_bytes(command).map_err(|error| {
-        Error::Failed(format!("cannot decode a command of process {pid} on node {node}: {error}"))
+        Error::Failed(format!(
+            "cannot decode a command of process {pid} on node {node}: {error}"
+        ))
     })?;
     let result = postcard::to_stdvec(&machine.apply(command));
     result
@@ -173,10 +232,25 @@ fn run<M: StateMachine>(machine: &mut M, (node, pid): Process, command: &[u8]) -
 #[cfg(test)]
 #[test]
 fn transfers_of_earlier_releases_are_read() {
-    let generation = Epoch { ring_seq: 1, position: 14, exchange: (2, 3) };
+    let generation = Epoch {
+        ring_seq: 1,
+        position: 14,
+        exchange: (2, 3),
+    };
     let mut history = History::default();
-    history.append((4, 5), Entry::Start { epoch: generation, peers: BTreeMap::new(), is_new: true });
-    let session = Session { last: 9, used: 10, results: [(11, b"result".to_vec().into())].into() };
+    history.append(
+        (4, 5),
+        Entry::Start {
+            epoch: generation,
+            peers: BTreeMap::new(),
+            is_new: true,
+        },
+    );
+    let session = Session {
+        last: 9,
+        used: 10,
+        results: [(11, b"result".to_vec().into())].into(),
+    };
     let applied = Applied {
         generation,
         end: history.end(),

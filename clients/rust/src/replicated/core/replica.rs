@@ -183,9 +183,14 @@ impl<M: StateMachine> Replica<M> {
     /// Submits an encoded command. Without one, the outcome says that the machine can be read. Numbers must grow from 1, and
     /// deadlines must not fall.
     pub fn submit(&mut self, number: u64, command: Option<Vec<u8>>, deadline: Duration) {
-        self.calls
-            .open
-            .insert(number, OpenCall { command: command.map(ByteBuf::from), deadline, has_forced: false });
+        self.calls.open.insert(
+            number,
+            OpenCall {
+                command: command.map(ByteBuf::from),
+                deadline,
+                has_forced: false,
+            },
+        );
     }
 
     /// The next call that is complete.
@@ -202,7 +207,11 @@ impl<M: StateMachine> Replica<M> {
 
     /// Identifies the history that the machine has. It changes when a state is created or forced.
     pub fn generation(&self) -> Option<(u64, u64, u64)> {
-        let Epoch { ring_seq, position, exchange } = self.history.as_ref()?.applied.generation;
+        let Epoch {
+            ring_seq,
+            position,
+            exchange,
+        } = self.history.as_ref()?.applied.generation;
         Some((ring_seq, position, exchange.0))
     }
 
@@ -223,7 +232,9 @@ impl<M: StateMachine> Replica<M> {
 
     /// The epoch that it follows.
     fn epoch(&self) -> Option<Epoch> {
-        self.end().filter(|_| self.standing == Standing::Active).map(|end| end.epoch)
+        self.end()
+            .filter(|_| self.standing == Standing::Active)
+            .map(|end| end.epoch)
     }
 
     fn activate(&mut self, history: History) {
@@ -246,23 +257,38 @@ impl<M: StateMachine> Replica<M> {
         };
         match message {
             Message::Ask(nonce) if self.exchange.is_none() => {
-                self.exchange = Some(Exchange { nonce, ..Exchange::default() });
+                self.exchange = Some(Exchange {
+                    nonce,
+                    ..Exchange::default()
+                });
             }
             Message::Ask(_) => {}
             Message::Probe(nonce) => {
-                if let Some(exchange) = self.exchange.as_mut().filter(|own| is_own && own.nonce == nonce) {
+                if let Some(exchange) = self
+                    .exchange
+                    .as_mut()
+                    .filter(|own| is_own && own.nonce == nonce)
+                {
                     exchange.probe = Probe::Delivered;
                 }
             }
             Message::Hello(nonce, hello) => {
-                if let Some(exchange) = self.exchange.as_mut().filter(|exchange| exchange.nonce == nonce) {
+                if let Some(exchange) = self
+                    .exchange
+                    .as_mut()
+                    .filter(|exchange| exchange.nonce == nonce)
+                {
                     exchange.hellos.insert(sender, hello);
                     if hello.standing == Standing::Active {
                         self.newest = self.newest.max(hello.newest);
                     }
                 }
             }
-            Message::Entry { epoch, base, entry: entry @ Entry::Start { .. } } => {
+            Message::Entry {
+                epoch,
+                base,
+                entry: entry @ Entry::Start { .. },
+            } => {
                 self.on_start(sender, epoch, base, entry);
             }
             Message::Chunk(transfer, chunk) => {
@@ -271,14 +297,23 @@ impl<M: StateMachine> Replica<M> {
             }
             Message::Entry { epoch, entry, .. } if Some(epoch) == self.epoch() => {
                 let is_batch = is_own && matches!(entry, Entry::Commands { .. });
-                self.calls.batches_in_flight =
-                    self.calls.batches_in_flight.saturating_sub(usize::from(is_batch));
+                self.calls.batches_in_flight = self
+                    .calls
+                    .batches_in_flight
+                    .saturating_sub(usize::from(is_batch));
                 self.append(sender, entry);
             }
-            Message::Entry { entry: Entry::Fetch { transfer, .. }, .. }
-                if self.download.as_ref().is_some_and(|download| download.transfer == transfer) =>
+            Message::Entry {
+                entry: Entry::Fetch { transfer, .. },
+                ..
+            } if self
+                .download
+                .as_ref()
+                .is_some_and(|download| download.transfer == transfer) =>
             {
-                self.download.iter_mut().for_each(|download| download.backlog = Some(Vec::new()));
+                self.download
+                    .iter_mut()
+                    .for_each(|download| download.backlog = Some(Vec::new()));
             }
             Message::Entry { .. } => self.defer(sender, Some(bytes.clone())),
         }
@@ -286,10 +321,14 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn on_start(&mut self, sender: Process, epoch: Epoch, base: Option<LogEnd>, entry: Entry) {
-        let is_valid = |exchange: &&mut Exchange| exchange.nonce == epoch.exchange && !exchange.is_started;
-        let Some(exchange) = self.exchange.as_mut().filter(is_valid) else { return };
+        let is_valid =
+            |exchange: &&mut Exchange| exchange.nonce == epoch.exchange && !exchange.is_started;
+        let Some(exchange) = self.exchange.as_mut().filter(is_valid) else {
+            return;
+        };
         exchange.is_started = true;
-        let is_peer = matches!(&entry, Entry::Start { peers, .. } if peers.values().any(|id| *id == self.id));
+        let is_peer =
+            matches!(&entry, Entry::Start { peers, .. } if peers.values().any(|id| *id == self.id));
         if is_peer && base == self.end() {
             let mut history = self.history.take().unwrap_or_default();
             history.append(sender, entry);
@@ -301,17 +340,29 @@ impl<M: StateMachine> Replica<M> {
 
     fn append(&mut self, sender: Process, entry: Entry) {
         // Nobody waits for the other entries here.
-        self.group.is_urgent |=
-            self.group.me == Some(if let Entry::Fetch { donor, .. } = entry { donor } else { sender });
+        self.group.is_urgent |= self.group.me
+            == Some(if let Entry::Fetch { donor, .. } = entry {
+                donor
+            } else {
+                sender
+            });
         if let Some(history) = &mut self.history {
             history.append(sender, entry);
         }
     }
 
     fn commit(&mut self) -> Result<(), Error> {
-        let Some(history) = &mut self.history else { return Ok(()) };
-        while history.tail.front().is_some_and(|(.., end)| end.count <= self.group.committed) {
-            let Some(next) = history.tail.pop_front() else { break };
+        let Some(history) = &mut self.history else {
+            return Ok(());
+        };
+        while history
+            .tail
+            .front()
+            .is_some_and(|(.., end)| end.count <= self.group.committed)
+        {
+            let Some(next) = history.tail.pop_front() else {
+                break;
+            };
             history.applied.apply(&mut self.machine, &next)?;
             match next {
                 (_, Entry::Commands { from, commands, .. }, _) if from == self.id => {
@@ -322,7 +373,9 @@ impl<M: StateMachine> Replica<M> {
                             } else {
                                 Some(&[][..])
                             };
-                            let outcome = result.map(<[u8]>::to_vec).ok_or(Error::OutcomeUnknown(Wait::Ring));
+                            let outcome = result
+                                .map(<[u8]>::to_vec)
+                                .ok_or(Error::OutcomeUnknown(Wait::Ring));
                             self.calls.done.push_back((number, outcome));
                         }
                     }
@@ -331,15 +384,20 @@ impl<M: StateMachine> Replica<M> {
                     if Some(donor) == self.group.me
                         && Some(end.epoch.ring_seq) == self.group.ring.map(|ring| ring.seq) =>
                 {
-                    let applied =
-                        postcard::to_stdvec(&history.applied).expect("it has only numbers and bytes");
+                    let applied = postcard::to_stdvec(&history.applied)
+                        .expect("it has only numbers and bytes");
                     let head = [&(applied.len() as u64).to_le_bytes()[..], &applied].concat();
                     // A snapshot cannot change the state. If it panics, an empty transfer ends the receiver, and not each donor in turn.
                     let (part, rest) =
                         catch_unwind(AssertUnwindSafe(|| (head.into(), self.machine.snapshot())))
                             .unwrap_or_else(|_| (Bytes::new(), Vec::new().into()));
                     self.uploads.retain(|upload| upload.receiver != receiver);
-                    self.uploads.push_back(Upload { transfer, receiver, part, rest });
+                    self.uploads.push_back(Upload {
+                        transfer,
+                        receiver,
+                        part,
+                        rest,
+                    });
                 }
                 _ => {}
             }
@@ -349,10 +407,18 @@ impl<M: StateMachine> Replica<M> {
 
     /// Keeps an event that follows the snapshot.
     fn defer(&mut self, sender: Process, message: Option<Bytes>) {
-        if let Some(Download { backlog: Some(backlog), backlog_bytes, .. }) = &mut self.download {
+        if let Some(Download {
+            backlog: Some(backlog),
+            backlog_bytes,
+            ..
+        }) = &mut self.download
+        {
             *backlog_bytes += message.as_ref().map_or(0, Bytes::len);
             // A slice would keep the connection's buffer, with the chunks in it.
-            backlog.push((sender, message.map(|message| Bytes::copy_from_slice(&message))));
+            backlog.push((
+                sender,
+                message.map(|message| Bytes::copy_from_slice(&message)),
+            ));
         }
     }
 
@@ -363,19 +429,31 @@ impl<M: StateMachine> Replica<M> {
         transfer: Nonce,
         chunk: &[u8],
     ) -> Result<(), Error> {
-        let Some(download) = self.download.as_mut().filter(|download| download.transfer == transfer) else {
+        let Some(download) = self
+            .download
+            .as_mut()
+            .filter(|download| download.transfer == transfer)
+        else {
             return Ok(());
         };
         download.expires = now + self.donor_silence;
         download.snapshot.extend_from_slice(chunk);
-        let Some(download) = self.download.take_if(|_| chunk.is_empty()) else { return Ok(()) };
-        let parts = download.snapshot.split_first_chunk().and_then(|(length, rest)| {
-            let (applied, state) =
-                rest.split_at_checked(usize::try_from(u64::from_le_bytes(*length)).ok()?)?;
-            Some((postcard::from_bytes::<Applied>(applied).ok()?, state))
-        });
+        let Some(download) = self.download.take_if(|_| chunk.is_empty()) else {
+            return Ok(());
+        };
+        let parts = download
+            .snapshot
+            .split_first_chunk()
+            .and_then(|(length, rest)| {
+                let (applied, state) =
+                    rest.split_at_checked(usize::try_from(u64::from_le_bytes(*length)).ok()?)?;
+                Some((postcard::from_bytes::<Applied>(applied).ok()?, state))
+            });
         let failed = |why: &dyn std::fmt::Display| {
-            Error::Failed(format!("cannot restore the state from node {}: {why}", sender.0))
+            Error::Failed(format!(
+                "cannot restore the state from node {}: {why}",
+                sender.0
+            ))
         };
         let (applied, state) = parts.ok_or_else(|| failed(&"its snapshot has failed"))?;
         let own = self
@@ -387,15 +465,24 @@ impl<M: StateMachine> Replica<M> {
         if is_other && self.forcing.is_none() {
             return Err(Error::StateLost);
         }
-        self.machine.restore(state).map_err(|error| failed(&error))?;
+        self.machine
+            .restore(state)
+            .map_err(|error| failed(&error))?;
         if is_other {
             // Sending them again could apply them twice.
-            while self.calls.open.first_key_value().is_some_and(|(number, _)| *number <= self.calls.ever_sent)
+            while self
+                .calls
+                .open
+                .first_key_value()
+                .is_some_and(|(number, _)| *number <= self.calls.ever_sent)
             {
                 self.calls.fail_first(Wait::Transfer);
             }
         }
-        self.activate(History { applied, tail: VecDeque::new() });
+        self.activate(History {
+            applied,
+            tail: VecDeque::new(),
+        });
         for (sender, message) in download.backlog.unwrap_or_default() {
             match message {
                 Some(message) => self.on_message(now, sender, &message)?,
@@ -407,14 +494,20 @@ impl<M: StateMachine> Replica<M> {
 
     /// Asks, answers, and starts or joins an epoch.
     fn negotiate(&mut self, now: Duration) {
-        if self.download.take_if(|download| download.expires <= now).is_some() {
+        if self
+            .download
+            .take_if(|download| download.expires <= now)
+            .is_some()
+        {
             self.donor_silence *= 2;
         }
-        self.download.take_if(|download| download.backlog_bytes > BACKLOG_BYTES_MAX);
+        self.download
+            .take_if(|download| download.backlog_bytes > BACKLOG_BYTES_MAX);
         let is_idle = self.standing != Standing::Active && self.download.is_none();
         let (status, end) = (self.group.status(), self.end());
         let Some(exchange) = &mut self.exchange else {
-            if is_idle && self.group.ring.is_some() && !std::mem::replace(&mut self.has_asked, true) {
+            if is_idle && self.group.ring.is_some() && !std::mem::replace(&mut self.has_asked, true)
+            {
                 let nonce = self.nonce();
                 self.group.send(Guarantee::Agreed, &Message::Ask(nonce));
             }
@@ -423,28 +516,55 @@ impl<M: StateMachine> Replica<M> {
         // Without quorum, the status has no votes.
         let status = status.filter(|status| status.quorate_since.is_some());
         if (status.is_some() || !is_idle) && !std::mem::replace(&mut exchange.has_answered, true) {
-            let (id, standing, joined, newest, is_forcing) =
-                (self.id, self.standing, self.group.joined, self.newest, self.forcing.is_some());
-            let (voter_set, votes) = status.map_or((0, 0), |status| (status.voter_set, status.votes));
-            let hello = Hello { id, standing, end, joined, newest, voter_set, votes, is_forcing };
-            self.group.send(Guarantee::Agreed, &Message::Hello(exchange.nonce, hello));
-            if let Some(call) = self.forcing.and_then(|number| self.calls.open.get_mut(&number)) {
+            let (id, standing, joined, newest, is_forcing) = (
+                self.id,
+                self.standing,
+                self.group.joined,
+                self.newest,
+                self.forcing.is_some(),
+            );
+            let (voter_set, votes) =
+                status.map_or((0, 0), |status| (status.voter_set, status.votes));
+            let hello = Hello {
+                id,
+                standing,
+                end,
+                joined,
+                newest,
+                voter_set,
+                votes,
+                is_forcing,
+            };
+            self.group
+                .send(Guarantee::Agreed, &Message::Hello(exchange.nonce, hello));
+            if let Some(call) = self
+                .forcing
+                .and_then(|number| self.calls.open.get_mut(&number))
+            {
                 call.has_forced = true;
             }
         }
         if !is_idle {
             return;
         }
-        let active = exchange.hellos.iter().filter(|(_, hello)| hello.standing == Standing::Active);
-        let donors: Vec<_> =
-            active.filter_map(|(process, hello)| Some((*process, hello.end?.epoch))).collect();
+        let active = exchange
+            .hellos
+            .iter()
+            .filter(|(_, hello)| hello.standing == Standing::Active);
+        let donors: Vec<_> = active
+            .filter_map(|(process, hello)| Some((*process, hello.end?.epoch)))
+            .collect();
         if !donors.is_empty() {
             // If a donor does not answer, the next attempt has another one.
             let transfer = self.nonce();
             let (donor, epoch) = donors[(transfer.1 % donors.len() as u64) as usize];
             self.group.send(
                 Guarantee::Safe,
-                &Message::Entry { epoch, base: None, entry: Entry::Fetch { transfer, donor } },
+                &Message::Entry {
+                    epoch,
+                    base: None,
+                    entry: Entry::Fetch { transfer, donor },
+                },
             );
             let expires = now + self.donor_silence;
             self.download = Some(Download {
@@ -458,10 +578,14 @@ impl<M: StateMachine> Replica<M> {
         } else if let Some(is_new) = self.may_start(now) {
             self.start(is_new);
         } else if self.has_waited(now) {
-            if let Some(exchange) = self.exchange.as_mut().filter(|exchange| exchange.probe == Probe::Unsent)
+            if let Some(exchange) = self
+                .exchange
+                .as_mut()
+                .filter(|exchange| exchange.probe == Probe::Unsent)
             {
                 exchange.probe = Probe::Sent;
-                self.group.send(Guarantee::Safe, &Message::Probe(exchange.nonce));
+                self.group
+                    .send(Guarantee::Safe, &Message::Probe(exchange.nonce));
             }
         }
     }
@@ -470,20 +594,27 @@ impl<M: StateMachine> Replica<M> {
     fn has_waited(&self, now: Duration) -> bool {
         self.group.status().is_some_and(|status| {
             // `quiet_ms` also counts processes without a state, and some other groups.
-            let quiet = Duration::from_millis(status.quiet_ms).max(now.saturating_sub(self.absence_since));
+            let quiet =
+                Duration::from_millis(status.quiet_ms).max(now.saturating_sub(self.absence_since));
             status.is_complete && quiet.min(Duration::from_millis(status.stable_ms)) >= ABSENCE_MAX
         })
     }
 
     /// Whether this replica may start an epoch, and whether that begins a new generation.
     fn may_start(&self, now: Duration) -> Option<bool> {
-        let exchange =
-            self.exchange.as_ref().filter(|exchange| !exchange.has_proposed && !exchange.is_started)?;
+        let exchange = self
+            .exchange
+            .as_ref()
+            .filter(|exchange| !exchange.has_proposed && !exchange.is_started)?;
         let status = self.group.status()?;
         let (quorate_since, end) = (status.quorate_since?, self.end());
         let hellos = || exchange.hellos.values();
         let has_all = self.group.is_listed()
-            && self.group.members.iter().all(|member| exchange.hellos.contains_key(member));
+            && self
+                .group
+                .members
+                .iter()
+                .all(|member| exchange.hellos.contains_key(member));
         let is_newest = has_all && hellos().all(|hello| hello.end <= end);
         let forced = (is_newest && hellos().any(|hello| hello.is_forcing)).then_some(true);
         let lacks_none = exchange.probe == Probe::Delivered && self.has_waited(now);
@@ -496,53 +627,93 @@ impl<M: StateMachine> Replica<M> {
         let is_continuous = quorate_since <= epoch.ring_seq;
         // Every partition with quorum has had a replica that is here, and would have seen a later epoch.
         let witnesses = exchange.hellos.iter().filter(|(_, hello)| {
-            hello.joined <= epoch.ring_seq && is_latest(hello.newest) && hello.voter_set == status.voter_set
+            hello.joined <= epoch.ring_seq
+                && is_latest(hello.newest)
+                && hello.voter_set == status.voter_set
         });
-        let votes: BTreeMap<u32, u64> =
-            witnesses.map(|((node, _), hello)| (*node, hello.votes.into())).collect();
+        let votes: BTreeMap<u32, u64> = witnesses
+            .map(|((node, _), hello)| (*node, hello.votes.into()))
+            .collect();
         let is_witnessed = self.voter_set == Some(status.voter_set)
             && votes.values().sum::<u64>() >= status.blocking_votes.into();
         // All replicas that could have gone on are here. And no other state was created while they were disconnected.
         let is_whole = is_newest
-            && history.peers().keys().all(|id| hellos().any(|hello| hello.id == *id))
+            && history
+                .peers()
+                .keys()
+                .all(|id| hellos().any(|hello| hello.id == *id))
             && (lacks_none
                 || hellos().any(|hello| {
-                    hello.standing == Standing::Intact && hello.end.is_some_and(|end| end.epoch == epoch)
+                    hello.standing == Standing::Intact
+                        && hello.end.is_some_and(|end| end.epoch == epoch)
                 }));
-        (is_intact && (is_continuous || is_witnessed) || is_whole).then_some(false).or(forced)
+        (is_intact && (is_continuous || is_witnessed) || is_whole)
+            .then_some(false)
+            .or(forced)
     }
 
     fn start(&mut self, is_new: bool) {
         let base = self.end();
-        let (Some(exchange), Some(status)) = (&mut self.exchange, self.group.status()) else { return };
+        let (Some(exchange), Some(status)) = (&mut self.exchange, self.group.status()) else {
+            return;
+        };
         exchange.has_proposed = true;
         // A known peer follows even if its Hello is late.
-        let known = self.history.iter().flat_map(History::peers).map(|(id, process)| (process, id));
-        let mut peers: BTreeMap<_, _> =
-            known.filter(|(process, _)| self.group.members.contains(process)).collect();
+        let known = self
+            .history
+            .iter()
+            .flat_map(History::peers)
+            .map(|(id, process)| (process, id));
+        let mut peers: BTreeMap<_, _> = known
+            .filter(|(process, _)| self.group.members.contains(process))
+            .collect();
         for (process, hello) in &exchange.hellos {
             peers.remove(process);
             peers.extend((hello.end == base).then_some((*process, hello.id)));
         }
-        let epoch = Epoch { ring_seq: status.ring.seq, position: status.position, exchange: exchange.nonce };
+        let epoch = Epoch {
+            ring_seq: status.ring.seq,
+            position: status.position,
+            exchange: exchange.nonce,
+        };
         self.group.send(
             Guarantee::Safe,
-            &Message::Entry { epoch, base, entry: Entry::Start { epoch, peers, is_new } },
+            &Message::Entry {
+                epoch,
+                base,
+                entry: Entry::Start {
+                    epoch,
+                    peers,
+                    is_new,
+                },
+            },
         );
     }
 
     /// Sends commands and chunks.
     fn serve(&mut self, epoch: Epoch) {
         while let Some(entry) = self.calls.batch(self.id) {
-            self.group.send(Guarantee::Safe, &Message::Entry { epoch, base: None, entry });
+            self.group.send(
+                Guarantee::Safe,
+                &Message::Entry {
+                    epoch,
+                    base: None,
+                    entry,
+                },
+            );
         }
         while self.chunks_in_flight < CHUNKS_IN_FLIGHT {
-            let Some(mut upload) = self.uploads.pop_front() else { break };
+            let Some(mut upload) = self.uploads.pop_front() else {
+                break;
+            };
             // After a panic, the receiver asks again. An end would let it restore a part of the state.
-            let Ok(chunk) = catch_unwind(AssertUnwindSafe(|| upload.next_chunk())) else { continue };
+            let Ok(chunk) = catch_unwind(AssertUnwindSafe(|| upload.next_chunk())) else {
+                continue;
+            };
             let (transfer, is_last) = (upload.transfer, chunk.is_empty());
             self.uploads.extend((!is_last).then_some(upload));
-            self.group.send(Guarantee::Agreed, &Message::Chunk(transfer, chunk.into()));
+            self.group
+                .send(Guarantee::Agreed, &Message::Chunk(transfer, chunk.into()));
             self.chunks_in_flight += 1;
         }
     }
@@ -569,7 +740,8 @@ impl<M: StateMachine> Participant for Replica<M> {
             GroupEvent::Members { joined, left } => {
                 // If a member has got a state since its Hello, its donor is still here or has just left, too.
                 let hellos = self.exchange.take().unwrap_or_default().hellos;
-                let may_have_state = |member| hellos.get(member).is_none_or(|hello| hello.end.is_some());
+                let may_have_state =
+                    |member| hellos.get(member).is_none_or(|hello| hello.end.is_some());
                 if left.iter().any(|(member, _)| may_have_state(member))
                     || self.group.me.is_some_and(|me| joined.contains(&me))
                 {
@@ -595,16 +767,26 @@ impl<M: StateMachine> Participant for Replica<M> {
 
     fn handle_disconnect(&mut self, _: Duration) {
         self.suspend();
-        (self.group, self.standing, self.chunks_in_flight) = (Group::default(), Standing::Behind, 0);
+        (self.group, self.standing, self.chunks_in_flight) =
+            (Group::default(), Standing::Behind, 0);
     }
 
     fn advance(&mut self, now: Duration) -> Result<(), Error> {
         self.commit()?;
-        while self.calls.open.first_key_value().is_some_and(|(_, call)| call.deadline <= now) {
+        while self
+            .calls
+            .open
+            .first_key_value()
+            .is_some_and(|(_, call)| call.deadline <= now)
+        {
             let wait = self.waits_for().unwrap_or(Wait::Ring);
             self.calls.fail_first(wait);
         }
-        if self.forcing.take_if(|number| !self.calls.open.contains_key(number)).is_some() {
+        if self
+            .forcing
+            .take_if(|number| !self.calls.open.contains_key(number))
+            .is_some()
+        {
             self.answer_again();
         }
         self.negotiate(now);
@@ -612,7 +794,10 @@ impl<M: StateMachine> Participant for Replica<M> {
         // Quorum can end without a new ring. Commands would then only fill the logs.
         let may_send = self.group.waits_for().is_none();
         if let Some(end) = active {
-            let status = self.group.status().filter(|status| status.quorate_since.is_some());
+            let status = self
+                .group
+                .status()
+                .filter(|status| status.quorate_since.is_some());
             self.voter_set = status.map(|status| status.voter_set).or(self.voter_set);
             self.group.delivered = end.count;
             if may_send {
@@ -628,9 +813,15 @@ impl<M: StateMachine> Participant for Replica<M> {
     }
 
     fn poll_timeout(&self) -> Duration {
-        let call = self.calls.open.first_key_value().map(|(_, call)| call.deadline);
+        let call = self
+            .calls
+            .open
+            .first_key_value()
+            .map(|(_, call)| call.deadline);
         let download = self.download.as_ref().map(|download| download.expires);
-        call.into_iter().chain(download).fold(self.group.request_due(), Duration::min)
+        call.into_iter()
+            .chain(download)
+            .fold(self.group.request_due(), Duration::min)
     }
 
     fn waits_for(&self) -> Option<Wait> {
@@ -641,15 +832,23 @@ impl<M: StateMachine> Participant for Replica<M> {
         if self.download.is_some() {
             return Some(Wait::Transfer);
         }
-        let Some(Exchange { hellos, .. }) = &self.exchange else { return Some(Wait::Ring) };
-        let silent = self.group.members.iter().filter(|member| !hellos.contains_key(member));
-        self.group.awaited(silent).or(Some(if hellos.values().any(|hello| hello.end.is_some()) {
-            Wait::Replicas
-        } else if self.group.status().is_some_and(|status| status.is_complete) {
-            Wait::Ring
-        } else {
-            Wait::Nodes
-        }))
+        let Some(Exchange { hellos, .. }) = &self.exchange else {
+            return Some(Wait::Ring);
+        };
+        let silent = self
+            .group
+            .members
+            .iter()
+            .filter(|member| !hellos.contains_key(member));
+        self.group
+            .awaited(silent)
+            .or(Some(if hellos.values().any(|hello| hello.end.is_some()) {
+                Wait::Replicas
+            } else if self.group.status().is_some_and(|status| status.is_complete) {
+                Wait::Ring
+            } else {
+                Wait::Nodes
+            }))
     }
 }
 
@@ -662,7 +861,11 @@ impl Upload {
                 let Some(part) = self.rest.next() else { break };
                 self.part = part.into();
             }
-            chunk.extend_from_slice(&self.part.split_to(self.part.len().min(CHUNK_BYTES - chunk.len())));
+            chunk.extend_from_slice(
+                &self
+                    .part
+                    .split_to(self.part.len().min(CHUNK_BYTES - chunk.len())),
+            );
         }
         chunk
     }
@@ -671,7 +874,11 @@ impl Upload {
 impl Calls {
     /// The next calls that were not sent in this epoch. They wait while batches are on their way, so batches grow with the load.
     fn batch(&mut self, from: ReplicaId) -> Option<Entry> {
-        let settled = *self.open.first_key_value().filter(|_| self.batches_in_flight < BATCHES_IN_FLIGHT)?.0;
+        let settled = *self
+            .open
+            .first_key_value()
+            .filter(|_| self.batches_in_flight < BATCHES_IN_FLIGHT)?
+            .0;
         let (mut commands, mut bytes) = (Vec::new(), 0);
         for (number, call) in self.open.range(self.sent + 1..) {
             bytes += call.command.as_ref().map_or(0, |command| command.len()) + 16;
@@ -684,15 +891,26 @@ impl Calls {
         let sent_before = self.ever_sent;
         self.ever_sent = sent_before.max(self.sent);
         self.batches_in_flight += 1;
-        Some(Entry::Commands { from, settled, sent_before, commands })
+        Some(Entry::Commands {
+            from,
+            settled,
+            sent_before,
+            commands,
+        })
     }
 
     fn fail_first(&mut self, wait: Wait) {
-        let Some((number, call)) = self.open.pop_first() else { return };
+        let Some((number, call)) = self.open.pop_first() else {
+            return;
+        };
         let is_unknown = call.has_forced || call.command.is_some() && number <= self.ever_sent;
         self.done.push_back((
             number,
-            Err(if is_unknown { Error::OutcomeUnknown(wait) } else { Error::Unavailable(wait) }),
+            Err(if is_unknown {
+                Error::OutcomeUnknown(wait)
+            } else {
+                Error::Unavailable(wait)
+            }),
         ));
     }
 }
@@ -717,33 +935,68 @@ const STATUS_ACTIVE: Duration = Duration::from_secs(2);
 fn messages_of_earlier_releases_are_read() {
     use super::group::check_samples;
 
-    let epoch = Epoch { ring_seq: 1, position: 14, exchange: (2, 3) };
-    let end = Some(LogEnd { epoch, count: 4, digest: 5 });
-    let hellos =
-        [(Standing::Behind, 10), (Standing::Intact, 11), (Standing::Active, 12)].map(|(standing, id)| {
-            Message::Hello(
-                (6, 7),
-                Hello { id, standing, end, joined: 8, newest: 9, voter_set: 15, votes: 13, is_forcing: true },
-            )
-        });
+    let epoch = Epoch {
+        ring_seq: 1,
+        position: 14,
+        exchange: (2, 3),
+    };
+    let end = Some(LogEnd {
+        epoch,
+        count: 4,
+        digest: 5,
+    });
+    let hellos = [
+        (Standing::Behind, 10),
+        (Standing::Intact, 11),
+        (Standing::Active, 12),
+    ]
+    .map(|(standing, id)| {
+        Message::Hello(
+            (6, 7),
+            Hello {
+                id,
+                standing,
+                end,
+                joined: 8,
+                newest: 9,
+                voter_set: 15,
+                votes: 13,
+                is_forcing: true,
+            },
+        )
+    });
     let entries = || {
         [
-            Entry::Start { epoch, peers: [((6, 7), 8)].into(), is_new: true },
+            Entry::Start {
+                epoch,
+                peers: [((6, 7), 8)].into(),
+                is_new: true,
+            },
             Entry::Commands {
                 from: 6,
                 settled: 7,
                 sent_before: 10,
                 commands: vec![(8, None), (9, Some(b"command".to_vec().into()))],
             },
-            Entry::Fetch { transfer: (6, 7), donor: (8, 9) },
+            Entry::Fetch {
+                transfer: (6, 7),
+                donor: (8, 9),
+            },
             Entry::Left,
         ]
     };
-    let examples =
-        [Message::Ask((1, 2)), Message::Chunk((1, 2), b"chunk".to_vec().into()), Message::Probe((1, 2))]
-            .into_iter()
-            .chain(hellos);
-    let examples = examples.chain(entries().map(|entry| Message::Entry { epoch, base: end, entry }));
+    let examples = [
+        Message::Ask((1, 2)),
+        Message::Chunk((1, 2), b"chunk".to_vec().into()),
+        Message::Probe((1, 2)),
+    ]
+    .into_iter()
+    .chain(hellos);
+    let examples = examples.chain(entries().map(|entry| Message::Entry {
+        epoch,
+        base: end,
+        entry,
+    }));
     check_samples("clients/replica", &[0, 1], &examples.collect::<Vec<_>>());
     check_samples("clients/entries", &[1], &entries());
 }
@@ -760,18 +1013,32 @@ fn a_command_that_is_sent_again_is_not_applied_twice_after_its_sender_was_forgot
             let command = postcard::to_stdvec(&set).ok().map(ByteBuf::from);
             calls.open.insert(
                 calls.ever_sent + 1,
-                OpenCall { command, deadline: Duration::MAX, has_forced: false },
+                OpenCall {
+                    command,
+                    deadline: Duration::MAX,
+                    has_forced: false,
+                },
             );
         }
         count += 1;
-        let entry = ((1, 1), calls.batch(id).expect("a call is open"), LogEnd { count, ..LogEnd::default() });
+        let entry = (
+            (1, 1),
+            calls.batch(id).expect("a call is open"),
+            LogEnd {
+                count,
+                ..LogEnd::default()
+            },
+        );
         applied.apply(&mut map, &entry).expect("it is valid");
         map.get(b"").map(<[u8]>::to_vec).unwrap_or_default()
     };
     let mut calls = Calls::default();
     write(0, &mut calls, Some(b"first"));
     for id in 1..=2000 {
-        assert_eq!(write(id, &mut Calls::default(), Some(&id.to_le_bytes())), id.to_le_bytes());
+        assert_eq!(
+            write(id, &mut Calls::default(), Some(&id.to_le_bytes())),
+            id.to_le_bytes()
+        );
     }
     // A new epoch begins before the sender has seen the commit.
     (calls.sent, calls.batches_in_flight) = (0, 0);

@@ -33,31 +33,45 @@ impl Operational {
         if self.held.is_some() || !common.packer.has_sendable() {
             return;
         }
-        if let Some(holder) = self.pacer.holder().filter(|&holder| self.requests.asked != Some(holder)) {
+        if let Some(holder) = self
+            .pacer
+            .holder()
+            .filter(|&holder| self.requests.asked != Some(holder))
+        {
             self.requests.asked = Some(holder);
             self.send_request(common, Routing::Usual, Destination::Node(holder));
         }
         // In a saturated ring, all members retransmit the token promptly, and requests would only add to the load.
         if !self.is_saturated && !common.timers.is_armed(Timer::TokenHold) {
-            common.timers.arm(Timer::TokenHold, common.now + self.patience(common));
+            common
+                .timers
+                .arm(Timer::TokenHold, common.now + self.patience(common));
         }
     }
 
     /// The token has not come in the usual time: the request or the token is lost, or a link has failed. All members are asked.
     pub(super) fn repeat_request(&mut self, common: &mut Common) {
-        let sent = self.requests.repeats.saturating_add(self.requests.asked.is_some().into());
+        let sent = self
+            .requests
+            .repeats
+            .saturating_add(self.requests.asked.is_some().into());
         if !common.packer.has_sendable() || !rules::may_request_token(sent) {
             return;
         }
         self.requests.repeats = self.requests.repeats.saturating_add(1);
         self.send_request(common, Routing::Redundant, Destination::All);
         self.retransmitter.on_missed(common);
-        common.timers.arm(Timer::TokenHold, common.now + self.patience(common));
+        common
+            .timers
+            .arm(Timer::TokenHold, common.now + self.patience(common));
     }
 
     /// How long this node waits for the token before it asks again.
     fn patience(&self, common: &Common) -> Duration {
-        let usual = self.retransmitter.patience().max(self.congestion.latest_rotation() * 2);
+        let usual = self
+            .retransmitter
+            .patience()
+            .max(self.congestion.latest_rotation() * 2);
         // A paused member forwards the token as soon as it is back.
         let wait = if common.is_waiting {
             Duration::MAX
@@ -68,18 +82,24 @@ impl Operational {
     }
 
     fn send_request(&self, common: &mut Common, routing: Routing, to: Destination) {
-        let notice = HoldCancel { ring: common.installed.ring, token_seq: self.retransmitter.accepted() };
+        let notice = HoldCancel {
+            ring: common.installed.ring,
+            token_seq: self.retransmitter.accepted(),
+        };
         let frame = common.build(|out| notice.encode(out));
         common.send_over(routing, to, frame);
     }
 
     pub(crate) fn on_hold_cancel(&mut self, common: &mut Common, from: Member, notice: HoldCancel) {
-        if notice.ring != common.installed.ring || !rules::may_cancel_hold(common.installed.has_member(from))
+        if notice.ring != common.installed.ring
+            || !rules::may_cancel_hold(common.installed.has_member(from))
         {
             return;
         }
-        let newest =
-            self.retransmitter.accepted().saturating_add(self.retransmitter.members().saturating_sub(1));
+        let newest = self
+            .retransmitter
+            .accepted()
+            .saturating_add(self.retransmitter.members().saturating_sub(1));
         self.requests.highest = self.requests.highest.max(notice.token_seq.min(newest));
         if self.held.is_none() {
             // It may be in flight, or lost.
@@ -91,6 +111,9 @@ impl Operational {
 
     /// Whether another member has requested the token, and has not been visited since.
     pub(super) fn is_requested(&self) -> bool {
-        self.requests.highest.saturating_add(self.retransmitter.members()) > self.retransmitter.accepted()
+        self.requests
+            .highest
+            .saturating_add(self.retransmitter.members())
+            > self.retransmitter.accepted()
     }
 }

@@ -89,7 +89,10 @@ impl Merge {
 
     /// Peers that are up and not in the ring. An earlier incarnation of a member does not count.
     fn foreign_nodes(&self, common: &Common) -> impl Iterator<Item = Member> {
-        common.reach.peers().filter(|peer| !common.installed.has_node(peer.node))
+        common
+            .reach
+            .peers()
+            .filter(|peer| !common.installed.has_node(peer.node))
     }
 
     /// The links report a change of a node that is not a member.
@@ -112,7 +115,10 @@ impl Merge {
             chosen: detect.reach.marked(detect.chosen).collect(),
         };
         if common.reach.learn(from, &detect.reach)
-            || self.notices.get(&from).is_none_or(|old| old.ring != notice.ring)
+            || self
+                .notices
+                .get(&from)
+                .is_none_or(|old| old.ring != notice.ring)
         {
             self.changed = common.now;
         }
@@ -124,10 +130,21 @@ impl Merge {
     pub(crate) fn on_join(&mut self, common: &mut Common, from: Member, join: &Join) -> Step {
         common.reach.learn(from, &join.reach);
         let chosen: Vec<_> = join.reach.marked(join.chosen).collect();
-        self.notices.insert(from, Notice { at: common.now, ring: None, members: vec![from], chosen });
+        self.notices.insert(
+            from,
+            Notice {
+                at: common.now,
+                ring: None,
+                members: vec![from],
+                chosen,
+            },
+        );
         self.announce_soon(common);
         let step = self.consider(common);
-        let agrees = self.notices.get(&from).is_some_and(|notice| notice.chosen == self.chosen);
+        let agrees = self
+            .notices
+            .get(&from)
+            .is_some_and(|notice| notice.chosen == self.chosen);
         if matches!(step, Step::Stay) && agrees && self.chosen != common.installed.members {
             return Step::gather(GatherCause::Join(from.node));
         }
@@ -136,7 +153,10 @@ impl Merge {
 
     /// Chosen nodes that are not in the ring.
     pub(crate) fn tries<'a>(&'a self, common: &'a Common) -> impl Iterator<Item = Member> + 'a {
-        self.chosen.iter().copied().filter(|&member| !common.installed.has_member(member))
+        self.chosen
+            .iter()
+            .copied()
+            .filter(|&member| !common.installed.has_member(member))
     }
 
     /// Timer `MergeDetect`.
@@ -173,13 +193,24 @@ impl Merge {
             return Step::Stay;
         }
         let agrees = |m: &Member| {
-            *m == common.me || self.notices.get(m).is_some_and(|notice| notice.chosen == self.chosen)
+            *m == common.me
+                || self
+                    .notices
+                    .get(m)
+                    .is_some_and(|notice| notice.chosen == self.chosen)
         };
         if !self.chosen.iter().all(agrees) {
             return Step::Stay;
         }
-        let foreign = self.chosen.iter().find(|m| !common.installed.has_member(**m));
-        let left_out = common.installed.members.iter().find(|m| self.chosen.binary_search(m).is_err());
+        let foreign = self
+            .chosen
+            .iter()
+            .find(|m| !common.installed.has_member(**m));
+        let left_out = common
+            .installed
+            .members
+            .iter()
+            .find(|m| self.chosen.binary_search(m).is_err());
         let merge = foreign.map(|foreign| GatherCause::MergeDetected(foreign.node));
         let cause = merge.or(left_out.map(|left_out| GatherCause::PoorLink(left_out.node)));
         cause.map_or(Step::Stay, Step::gather)
@@ -191,14 +222,22 @@ impl Merge {
         let ring = &common.installed.members;
         let old = common.now - common.settings.merge * NOTICE_INTERVALS;
         self.notices.retain(|_, notice| notice.at >= old);
-        let others =
-            self.notices.values().map(|notice| &notice.members).filter(|other| !other.contains(&common.me));
-        if others.chain([ring]).any(|members| common.reach.has_own_quorum(members)) {
+        let others = self
+            .notices
+            .values()
+            .map(|notice| &notice.members)
+            .filter(|other| !other.contains(&common.me));
+        if others
+            .chain([ring])
+            .any(|members| common.reach.has_own_quorum(members))
+        {
             common.damping.on_quorate_side();
         }
         let damped = common.reach.damped_by(common.me);
         let is_candidate = |m: &Member| {
-            self.notices.contains_key(m) && !damped.contains(m) && !common.damping.stays_apart(*m, common.now)
+            self.notices.contains_key(m)
+                && !damped.contains(m)
+                && !common.damping.stays_apart(*m, common.now)
         };
         let heard: Vec<_> = self.foreign_nodes(common).filter(is_candidate).collect();
         let poor = common.reach.has_poor_links(ring);
@@ -208,14 +247,27 @@ impl Merge {
         }
         let met = *self.met.get_or_insert(common.now);
         let until = |member: &Member| self.doubtful_until(common, *member);
-        let (ready, doubtful): (Vec<_>, Vec<_>) = heard.into_iter().partition(|m| until(m) <= common.now);
+        let (ready, doubtful): (Vec<_>, Vec<_>) =
+            heard.into_iter().partition(|m| until(m) <= common.now);
         let opens = self.opens(common, met, &ready);
         if common.now < opens || (ready.is_empty() && !poor) {
             let freed = doubtful.iter().map(until).min();
-            return (ring.clone(), Some(opens).filter(|&at| at > common.now).or(freed));
+            return (
+                ring.clone(),
+                Some(opens).filter(|&at| at > common.now).or(freed),
+            );
         }
-        let with = ready.iter().filter_map(|m| self.notices.get(m)).flat_map(|notice| &notice.members);
-        let all: BTreeSet<_> = ring.iter().chain(&ready).chain(with).copied().take(MEMBERS_MAX).collect();
+        let with = ready
+            .iter()
+            .filter_map(|m| self.notices.get(m))
+            .flat_map(|notice| &notice.members);
+        let all: BTreeSet<_> = ring
+            .iter()
+            .chain(&ready)
+            .chain(with)
+            .copied()
+            .take(MEMBERS_MAX)
+            .collect();
         // A node with a doubtful link is excluded, even if another ring lists it.
         let all: Vec<_> = all.into_iter().filter(|m| !doubtful.contains(m)).collect();
         let group = common.reach.group_if_better(&all, ring);
@@ -229,7 +281,10 @@ impl Merge {
     /// The time from which doubtful links no longer delay a merge with `foreign`. This is the latest time of all members
     /// of its ring that are up: admitting some of them now would cost another change for the rest.
     fn doubtful_until(&self, common: &Common, foreign: Member) -> Instant {
-        let members = self.notices.get(&foreign).map_or(&[][..], |notice| &notice.members);
+        let members = self
+            .notices
+            .get(&foreign)
+            .map_or(&[][..], |notice| &notice.members);
         let up = |member: &Member| {
             common.reach.up_since(*member).is_some() && !common.installed.has_member(*member)
         };
@@ -238,14 +293,23 @@ impl Merge {
             true => self.installed + DOUBTFUL_WAIT,
             false => Instant::ZERO,
         };
-        members.iter().copied().filter(up).map(wait).fold(wait(foreign), Instant::max)
+        members
+            .iter()
+            .copied()
+            .filter(up)
+            .map(wait)
+            .fold(wait(foreign), Instant::max)
     }
 
     /// The time from which a merge with `foreign_nodes` may start.
     fn opens(&self, common: &Common, met: Instant, foreign_nodes: &[Member]) -> Instant {
         let joins = |count| common.settings.join * count;
         let spaced = self.installed + joins(SPACING_JOINS);
-        let gathering = |m: &Member| self.notices.get(m).is_some_and(|notice| notice.ring.is_none());
+        let gathering = |m: &Member| {
+            self.notices
+                .get(m)
+                .is_some_and(|notice| notice.ring.is_none())
+        };
         if !rules::waits_before_merge() {
             return Instant::ZERO;
         }
@@ -268,18 +332,28 @@ impl Merge {
     fn announce(&mut self, common: &mut Common) {
         self.announced = common.now;
         self.announcements_left = self.announcements_left.saturating_sub(1);
-        common.timers.arm_earlier(Timer::MergeDetect, common.now + common.settings.merge);
+        common
+            .timers
+            .arm_earlier(Timer::MergeDetect, common.now + common.settings.merge);
         let serial = common.next_serial();
         let ring = &common.installed.members;
-        let listed: BTreeSet<_> =
-            ring.iter().copied().chain(common.reach.peers()).take(MEMBERS_MAX).collect();
+        let listed: BTreeSet<_> = ring
+            .iter()
+            .copied()
+            .chain(common.reach.peers())
+            .take(MEMBERS_MAX)
+            .collect();
         let reach = common.reach.table(listed.into_iter().collect());
         let notice = MergeDetect {
             ring: common.installed.ring,
             serial,
             members: reach.marks(ring.iter().copied()),
             chosen: reach.marks(self.chosen.iter().copied()),
-            waits: common.damped().map(|damped| damped.announcement(common.now)).take(MEMBERS_MAX).collect(),
+            waits: common
+                .damped()
+                .map(|damped| damped.announcement(common.now))
+                .take(MEMBERS_MAX)
+                .collect(),
             reach,
         };
         let frame = common.build(|out| notice.encode(out));

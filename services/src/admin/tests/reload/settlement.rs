@@ -7,11 +7,24 @@ use super::*;
 const NOTHING: [&str; 0] = [];
 
 /// The first reload of the first ring.
-const FIRST: Agreement = Agreement { forced: 0, seq: 4, rep: 1, round: 1 };
+const FIRST: Agreement = Agreement {
+    forced: 0,
+    seq: 4,
+    rep: 1,
+    round: 1,
+};
 
 /// A file that lists nodes 1 to `nodes`.
-fn file(text: &'static str, version: u64, nodes: u32, agreement: Option<Agreement>) -> InstalledFile {
-    InstalledFile { agreement, ..InstalledFile::new(text.into(), version, (1..=nodes).map(node).collect()) }
+fn file(
+    text: &'static str,
+    version: u64,
+    nodes: u32,
+    agreement: Option<Agreement>,
+) -> InstalledFile {
+    InstalledFile {
+        agreement,
+        ..InstalledFile::new(text.into(), version, (1..=nodes).map(node).collect())
+    }
 }
 
 /// Settings with a cluster key.
@@ -37,7 +50,9 @@ impl Cluster {
         self.order_at(members, Effectiveness::Certain);
         for &number in members {
             assert_eq!(self.take(number), ["check 1 with a file"]);
-            self.with(number, |admin, out| admin.handle_checked(CheckId(1), good(number), None, out));
+            self.with(number, |admin, out| {
+                admin.handle_checked(CheckId(1), good(number), None, out)
+            });
         }
     }
 
@@ -50,7 +65,10 @@ impl Cluster {
 
     /// The agreements that the nodes have found since the last call.
     fn agreed(&mut self) -> Vec<Option<Agreement>> {
-        self.nodes.values_mut().map(|(_, out)| out.agreed.take()?.agreement).collect()
+        self.nodes
+            .values_mut()
+            .map(|(_, out)| out.agreed.take()?.agreement)
+            .collect()
     }
 }
 
@@ -76,7 +94,11 @@ fn without_quorum_a_proposal_is_refused_before_it_is_stored_and_a_reload_is_not(
 
 #[test]
 fn votes_that_cannot_take_effect_refuse_only_a_proposal_without_force() {
-    for (force, first) in [(Some(false), "forget 1"), (Some(true), "apply 1"), (None, "apply 1")] {
+    for (force, first) in [
+        (Some(false), "forget 1"),
+        (Some(true), "apply 1"),
+        (None, "apply 1"),
+    ] {
         let mut cluster = Cluster::new();
         match force {
             Some(force) => cluster.replace_with(1, force),
@@ -85,7 +107,9 @@ fn votes_that_cannot_take_effect_refuse_only_a_proposal_without_force() {
         cluster.order();
         for number in 1..=3 {
             let obstacle = Some("node 4 must return".to_owned());
-            cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), good(number), obstacle, out));
+            cluster.with(number, |admin, out| {
+                admin.handle_checked(CheckId(1), good(number), obstacle, out)
+            });
         }
         cluster.order();
         assert_eq!(cluster.take(1)[1], first, "{force:?}");
@@ -99,7 +123,20 @@ fn a_command_succeeds_when_the_last_member_has_installed_the_file() {
     cluster.install(&[1, 2], &new, &[1, 2, 3]);
     assert_eq!(cluster.take(1), NOTHING);
     // The file of another ring is no confirmation.
-    cluster.install(&[3], &file("other", 1, 3, Some(Agreement { forced: 0, seq: 8, ..FIRST })), &[1, 2, 3]);
+    cluster.install(
+        &[3],
+        &file(
+            "other",
+            1,
+            3,
+            Some(Agreement {
+                forced: 0,
+                seq: 8,
+                ..FIRST
+            }),
+        ),
+        &[1, 2, 3],
+    );
     assert_eq!(cluster.take(1), NOTHING);
     cluster.install(&[3], &new, &[1, 2, 3]);
     assert_eq!(cluster.take(1), ["CS_OK"]);
@@ -117,7 +154,10 @@ fn a_rotation_succeeds_when_the_last_member_has_written_the_key() {
     }
     cluster.order();
     cluster.install(&[1, 2], &InstalledFile::default(), &[1, 2, 3]);
-    assert_eq!(cluster.take(1), ["check 1 with a key", "apply 1", "token 1000"]);
+    assert_eq!(
+        cluster.take(1),
+        ["check 1 with a key", "apply 1", "token 1000"]
+    );
     cluster.install(&[3], &InstalledFile::default(), &[1, 2, 3]);
     assert_eq!(cluster.take(1), ["CS_OK"]);
 }
@@ -141,10 +181,15 @@ fn a_last_verdict_in_the_transitional_configuration_leaves_the_outcome_unknown()
     cluster.with(1, Admin::interrupt);
     cluster.order_at(&[1], Effectiveness::Uncertain);
     cluster.form(&[1, 2], 2);
-    assert!(cluster.nodes[&1].1.messages.is_empty(), "it is not repeated");
+    assert!(
+        cluster.nodes[&1].1.messages.is_empty(),
+        "it is not repeated"
+    );
     assert_eq!(cluster.take(1), ["forget 1"]);
     assert_eq!(cluster.nodes[&1].0.poll_timeout(), Some(at(10_000)));
-    cluster.with(1, |admin, out| admin.handle_timeout(at(10_000), &mut Map::default(), out));
+    cluster.with(1, |admin, out| {
+        admin.handle_timeout(at(10_000), &mut Map::default(), out)
+    });
     assert_eq!(cluster.take(1), ["CS_ERR_INTERRUPT"]);
 }
 
@@ -156,9 +201,14 @@ fn a_reload_in_doubt_is_repeated_and_then_never_reported_as_refused() {
     cluster.order_at(&[1], Effectiveness::Uncertain);
     cluster.form(&[1], 2);
     cluster.order_at(&[1], Effectiveness::Certain);
-    cluster.with(1, |admin, out| admin.handle_checked(CheckId(2), bad("edited again"), None, out));
+    cluster.with(1, |admin, out| {
+        admin.handle_checked(CheckId(2), bad("edited again"), None, out)
+    });
     cluster.order_at(&[1], Effectiveness::Certain);
-    assert_eq!(cluster.take(1), ["forget 1", "check 2", "forget 2", "CS_ERR_INTERRUPT"]);
+    assert_eq!(
+        cluster.take(1),
+        ["forget 1", "check 2", "forget 2", "CS_ERR_INTERRUPT"]
+    );
 }
 
 #[test]
@@ -175,7 +225,16 @@ fn a_request_that_is_delivered_during_the_sync_is_repeated() {
 
 #[test]
 fn force_follows_the_installation_and_only_in_the_ring_of_the_command() {
-    let new = file("new", 1, 3, Some(Agreement { forced: 1, seq: 8, ..FIRST }));
+    let new = file(
+        "new",
+        1,
+        3,
+        Some(Agreement {
+            forced: 1,
+            seq: 8,
+            ..FIRST
+        }),
+    );
     for stays in [true, false] {
         let mut cluster = Cluster::new();
         (cluster.quorate, cluster.needs_force) = (false, true);
@@ -207,7 +266,10 @@ fn a_forced_rotation_with_quorum_drops_no_voter() {
     cluster.order();
     cluster.find_good(1);
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1 with a key", "apply 1", "CS_OK", "token 2000"]);
+    assert_eq!(
+        cluster.take(1),
+        ["check 1 with a key", "apply 1", "CS_OK", "token 2000"]
+    );
     assert!(cluster.forced.is_empty());
 }
 
@@ -227,13 +289,31 @@ fn no_key_is_stored_while_the_members_use_different_ones() {
 fn no_change_is_made_from_a_file_that_a_later_ring_has_superseded() {
     let mut cluster = Cluster::new();
     cluster.install(&[1], &file("lost", 1, 3, Some(FIRST)), &[1, 2, 3]);
-    cluster.install(&[2, 3], &file("won", 1, 3, Some(Agreement { forced: 0, seq: 8, ..FIRST })), &[1, 2, 3]);
+    cluster.install(
+        &[2, 3],
+        &file(
+            "won",
+            1,
+            3,
+            Some(Agreement {
+                forced: 0,
+                seq: 8,
+                ..FIRST
+            }),
+        ),
+        &[1, 2, 3],
+    );
     cluster.replace(1);
     cluster.order();
     assert_eq!(cluster.take(2), NOTHING);
-    cluster.with(1, |admin, out| admin.handle_checked(CheckId(1), good(1), None, out));
+    cluster.with(1, |admin, out| {
+        admin.handle_checked(CheckId(1), good(1), None, out)
+    });
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1 with a file", "forget 1", "CS_ERR_INVALID_PARAM"]);
+    assert_eq!(
+        cluster.take(1),
+        ["check 1 with a file", "forget 1", "CS_ERR_INVALID_PARAM"]
+    );
 }
 
 #[test]
@@ -260,7 +340,11 @@ fn a_removed_node_leaves_when_all_others_have_the_file_and_it_has_no_vote() {
 #[test]
 fn a_list_that_was_edited_by_hand_retires_no_node() {
     let mut cluster = Cluster::new();
-    cluster.install(&[1, 2], &file("edited", 1, 2, Some(Agreement { round: 0, ..FIRST })), &[1, 2, 3]);
+    cluster.install(
+        &[1, 2],
+        &file("edited", 1, 2, Some(Agreement { round: 0, ..FIRST })),
+        &[1, 2, 3],
+    );
     assert_eq!(cluster.take(3), NOTHING);
 }
 
@@ -288,7 +372,12 @@ fn an_edited_file_is_agreed_when_a_majority_with_quorum_uses_it() {
     assert_eq!(cluster.agreed(), [None; 3], "no quorum");
     cluster.quorate = true;
     cluster.form(&[1, 2, 3], 4);
-    let agreement = Some(Agreement { forced: 0, seq: 16, rep: 1, round: 0 });
+    let agreement = Some(Agreement {
+        forced: 0,
+        seq: 16,
+        rep: 1,
+        round: 0,
+    });
     assert_eq!(cluster.agreed(), [None, agreement, agreement]);
 
     // A node that gets the same text later has the same agreement.
@@ -302,7 +391,15 @@ fn a_file_is_agreed_if_all_members_of_a_quorate_half_use_it() {
     let mut cluster = Cluster::new();
     cluster.form(&[1], 2);
     cluster.install(&[1], &file("edited", 9, 2, None), &[1]);
-    assert_eq!(cluster.agreed()[0], Some(Agreement { forced: 0, seq: 8, rep: 1, round: 0 }));
+    assert_eq!(
+        cluster.agreed()[0],
+        Some(Agreement {
+            forced: 0,
+            seq: 8,
+            rep: 1,
+            round: 0
+        })
+    );
 }
 
 #[test]
@@ -317,7 +414,11 @@ fn a_text_that_differs_only_in_local_details_outranks_no_file_of_its_version() {
 fn a_minority_of_the_listed_nodes_agrees_on_no_file() {
     let mut cluster = Cluster::new();
     cluster.install(&[1, 2], &file("edited", 9, 5, None), &[1, 2, 3]);
-    assert_eq!(cluster.agreed(), [None; 3], "two of three members, but of five nodes");
+    assert_eq!(
+        cluster.agreed(),
+        [None; 3],
+        "two of three members, but of five nodes"
+    );
 
     // Without a quorum provider, a node that is alone counts as quorate.
     cluster.quorate = false;
@@ -337,7 +438,11 @@ fn a_minority_of_the_listed_nodes_agrees_on_no_file() {
 #[test]
 fn an_edit_of_the_settings_is_not_agreed_because_its_version_is() {
     let mut cluster = Cluster::new();
-    cluster.install(&[1, 2, 3], &file("distributed", 9, 3, Some(FIRST)), &[1, 2, 3]);
+    cluster.install(
+        &[1, 2, 3],
+        &file("distributed", 9, 3, Some(FIRST)),
+        &[1, 2, 3],
+    );
     cluster.with(3, |admin, _| admin.adopt(&settings(3, 3, 200)));
     cluster.install(&[3], &file("edited", 9, 3, None), &[1, 2, 3]);
     assert_eq!(cluster.agreed(), [None; 3]);
@@ -361,7 +466,10 @@ fn an_earlier_command_of_the_same_ring_confirms_no_later_one() {
     cluster.order();
     cluster.find_good(2);
     cluster.order();
-    assert_eq!(cluster.take(1), ["CS_OK", "check 2 with a file", "apply 2", "token 2000"]);
+    assert_eq!(
+        cluster.take(1),
+        ["CS_OK", "check 2 with a file", "apply 2", "token 2000"]
+    );
 }
 
 #[test]
@@ -371,10 +479,15 @@ fn a_key_needs_the_nodes_that_only_the_files_list() {
     cluster.order();
     for number in 1..=3 {
         let checked = Checked::Good(Box::new(settings(number, 4, 1_000)));
-        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), checked, None, out));
+        cluster.with(number, |admin, out| {
+            admin.handle_checked(CheckId(1), checked, None, out)
+        });
     }
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1 with a key", "forget 1", "CS_ERR_INVALID_PARAM"]);
+    assert_eq!(
+        cluster.take(1),
+        ["check 1 with a key", "forget 1", "CS_ERR_INVALID_PARAM"]
+    );
 }
 
 #[test]

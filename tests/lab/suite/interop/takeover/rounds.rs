@@ -38,8 +38,15 @@ pub(super) const NUMBER: &str = "TAKEOVER_ROUNDS";
 const SUPERVISION_MAX: f64 = 15.0;
 
 pub(super) fn a_resource_keeps_running_through_many_changes_while_nodes_die() {
-    let number = |name: &str| env::var(name).ok().map(|text| text.parse().expect("a number"));
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
+    let number = |name: &str| {
+        env::var(name)
+            .ok()
+            .map(|text| text.parse().expect("a number"))
+    };
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .expect("after 1970")
+        .as_secs();
     let seed = number("TAKEOVER_SEED").unwrap_or(now);
     println!("TAKEOVER_SEED={seed}");
     let mut rng = fastrand::Rng::with_seed(seed);
@@ -47,7 +54,11 @@ pub(super) fn a_resource_keeps_running_through_many_changes_while_nodes_die() {
     nodes.wait(2, IS_SUPERVISED);
     let process = nodes.run(2, PROCESS);
     nodes.run_on(&[1, 2, 3], INSTALL);
-    let mut watcher = nodes.background(2, WATCH).stdout(Stdio::null()).spawn().expect("run nsenter");
+    let mut watcher = nodes
+        .background(2, WATCH)
+        .stdout(Stdio::null())
+        .spawn()
+        .expect("run nsenter");
 
     let mut longest: f64 = 0.0;
     for change in 0..2 * number(NUMBER).expect("the test is listed only with a number of rounds") {
@@ -60,18 +71,32 @@ pub(super) fn a_resource_keeps_running_through_many_changes_while_nodes_die() {
             delay: Duration::from_millis(rng.u64(..1000)),
         });
         let result = change_daemon(&mut nodes, fault.as_ref());
-        assert_eq!(nodes.run(2, PROCESS), process, "the resource must keep running");
+        assert_eq!(
+            nodes.run(2, PROCESS),
+            process,
+            "the resource must keep running"
+        );
         let told = fault.map_or_else(String::new, |Fault { node, step, delay }| {
             let (step, after) = (STEPS[step], result.after_loss);
             format!("; node {node} lost {delay:.1?} after \"{step}\", supervision back {after:.1} s later")
         });
         let (round, seconds) = (change / 2 + 1, result.without_supervision);
-        println!("round {round}: to {}, {seconds:.1} s without supervision{told}", daemons(&nodes)[0]);
-        longest = longest.max(if has_fault { result.after_loss } else { seconds });
+        println!(
+            "round {round}: to {}, {seconds:.1} s without supervision{told}",
+            daemons(&nodes)[0]
+        );
+        longest = longest.max(if has_fault {
+            result.after_loss
+        } else {
+            seconds
+        });
     }
     drop(nodes);
     watcher.wait().expect("wait for a child");
-    assert!(longest <= SUPERVISION_MAX, "supervision came back after {longest:.1} s");
+    assert!(
+        longest <= SUPERVISION_MAX,
+        "supervision came back after {longest:.1} s"
+    );
 }
 
 /// Changes all nodes to the daemon that they do not run, and waits until they have settled.
@@ -99,7 +124,11 @@ fn change_daemon(nodes: &mut Containers, fault: Option<&Fault>) -> Change {
     }
     let status = leader.wait().expect("wait for a child");
     if let Some(fault) = fault {
-        assert!(loss.is_some(), "the command has never reached \"{}\": {report}", STEPS[fault.step]);
+        assert!(
+            loss.is_some(),
+            "the command has never reached \"{}\": {report}",
+            STEPS[fault.step]
+        );
         nodes.power_on(&[fault.node]);
     } else {
         assert!(status.success(), "{status}: {report}");
@@ -109,14 +138,23 @@ fn change_daemon(nodes: &mut Containers, fault: Option<&Fault>) -> Change {
         nodes.wait(node, "! test -e /var/lib/corosync-agent/takeover.json");
     }
     let after = daemons(nodes);
-    assert!(after.iter().all(|daemon| *daemon == after[0]), "{after:?}: {report}");
+    assert!(
+        after.iter().all(|daemon| *daemon == after[0]),
+        "{after:?}: {report}"
+    );
     assert!(fault.is_some() || after != before, "{report}");
     measure(&nodes.run(2, "cat /run/supervision"), begin, loss)
 }
 
 /// Evaluates the lines that [`WATCH`] has written since `begin`: the time, and 1 if the resource was supervised from then on.
 fn measure(log: &str, begin: f64, loss: Option<f64>) -> Change {
-    let (mut since, mut change) = (None, Change { without_supervision: 0.0, after_loss: 0.0 });
+    let (mut since, mut change) = (
+        None,
+        Change {
+            without_supervision: 0.0,
+            after_loss: 0.0,
+        },
+    );
     for line in log.lines() {
         let (time, is_supervised) = line.split_once(' ').expect("two words");
         let time: f64 = time.parse().expect("a number");
@@ -135,7 +173,10 @@ fn measure(log: &str, begin: f64, loss: Option<f64>) -> Change {
 /// Seconds since this machine has booted. Its containers have the same clock.
 fn uptime() -> f64 {
     let text = fs::read_to_string("/proc/uptime").expect("procfs is mounted");
-    text.split(' ').next().and_then(|word| word.parse().ok()).expect("a number")
+    text.split(' ')
+        .next()
+        .and_then(|word| word.parse().ok())
+        .expect("a number")
 }
 
 /// What `corosyncctl takeover` prints after each step.

@@ -10,7 +10,9 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use lab::{Cluster, Ended, Flavour, HANG, Network, NodeNumber, Spec, StateFault, eventually, sandbox};
+use lab::{
+    Cluster, Ended, Flavour, HANG, Network, NodeNumber, Spec, StateFault, eventually, sandbox,
+};
 
 use super::{
     device::Device,
@@ -44,7 +46,11 @@ pub(super) struct Answer {
 
 /// A file that lists these nodes, with one vote each.
 pub(super) fn listing(nodes: &[NodeNumber]) -> File {
-    File { name: "test", nodes: nodes.iter().map(|&node| (node, 1)).collect(), quorum: String::new() }
+    File {
+        name: "test",
+        nodes: nodes.iter().map(|&node| (node, 1)).collect(),
+        quorum: String::new(),
+    }
 }
 
 impl Story {
@@ -60,12 +66,19 @@ impl Story {
 
     /// Machines with the cluster key, but without a configuration. Their state directories can be filled up.
     fn machines(count: NodeNumber) -> Self {
-        let mut cluster = Cluster::new(Spec { flavour: Flavour::Ours, nodes: count, ..Spec::default() });
+        let mut cluster = Cluster::new(Spec {
+            flavour: Flavour::Ours,
+            nodes: count,
+            ..Spec::default()
+        });
         for machine in 1..=count {
             cluster.node_mut(machine).put_state_on_tmpfs();
             fs::remove_file(cluster.node(machine).config()).expect("remove a file");
         }
-        Self { cluster, devices: Vec::new() }
+        Self {
+            cluster,
+            devices: Vec::new(),
+        }
     }
 
     /// Starts daemons. The next [`Self::expect`] waits for them.
@@ -82,7 +95,11 @@ impl Story {
             self.cluster.node_mut(machine).terminate();
         }
         for &machine in machines {
-            assert_eq!(self.cluster.node_mut(machine).wait_end(), Ended::Exit(0), "node {machine}");
+            assert_eq!(
+                self.cluster.node_mut(machine).wait_end(),
+                Ended::Exit(0),
+                "node {machine}"
+            );
         }
     }
 
@@ -114,7 +131,10 @@ impl Story {
     /// Gives a machine the address of another one instead of its own.
     pub(super) fn take_address(&self, machine: NodeNumber, of: NodeNumber) {
         self.ip(machine, "addr flush dev eth0");
-        self.ip(machine, &format!("addr add {}/24 dev eth0", Network::address(of)));
+        self.ip(
+            machine,
+            &format!("addr add {}/24 dev eth0", Network::address(of)),
+        );
         for other in 1..=self.cluster.spec().nodes {
             self.ip(other, "neigh flush all");
         }
@@ -124,7 +144,11 @@ impl Story {
     pub(super) fn wipe(&self, machines: &[NodeNumber]) {
         for &machine in machines {
             let state = self.cluster.node(machine).directory().join("state");
-            sandbox::run(Command::new("find").arg(state).args(["-mindepth", "1", "-delete"]));
+            sandbox::run(
+                Command::new("find")
+                    .arg(state)
+                    .args(["-mindepth", "1", "-delete"]),
+            );
         }
     }
 
@@ -136,7 +160,9 @@ impl Story {
 
     /// Replaces the cluster key of stopped nodes with a second one.
     pub(super) fn install_other_key(&self, machines: &[NodeNumber]) {
-        let key: Vec<u8> = (0..=u8::MAX).map(|byte| byte.wrapping_mul(byte).wrapping_add(byte / 3)).collect();
+        let key: Vec<u8> = (0..=u8::MAX)
+            .map(|byte| byte.wrapping_mul(byte).wrapping_add(byte / 3))
+            .collect();
         for &machine in machines {
             self.cluster.node(machine).set_key(&key);
         }
@@ -145,7 +171,8 @@ impl Story {
     /// Lets the quorum device vote for these running nodes, in any ring. A story keeps them on one side.
     pub(super) fn start_device(&mut self, machines: &[NodeNumber]) {
         for &machine in machines {
-            self.devices.push((machine, Device::start(self.cluster.network().node(machine))));
+            self.devices
+                .push((machine, Device::start(self.cluster.network().node(machine))));
         }
     }
 
@@ -156,7 +183,8 @@ impl Story {
     /// Replaces configuration files, and tells no daemon.
     pub(super) fn write(&self, machines: &[NodeNumber], file: &File) {
         for &machine in machines {
-            fs::write(self.cluster.node(machine).config(), file.text()).expect("write a configuration");
+            fs::write(self.cluster.node(machine).config(), file.text())
+                .expect("write a configuration");
         }
     }
 
@@ -170,32 +198,57 @@ impl Story {
     pub(super) fn edit(&self, machine: NodeNumber, file: &File) -> Answer {
         const NET: &str = "[quorum.device.net]";
         let present = self.file(machine);
-        let version = present.lines().find(|line| line.starts_with("config_version")).unwrap_or_default();
+        let version = present
+            .lines()
+            .find(|line| line.starts_with("config_version"))
+            .unwrap_or_default();
         let edited = sandbox::root().join("edited");
-        let mut text = file.text().replace("[totem]", &format!("[totem]\n{version}"));
+        let mut text = file
+            .text()
+            .replace("[totem]", &format!("[totem]\n{version}"));
         // The command cannot change this local section, so it stays when the device goes.
         if let (Some(at), false) = (present.find(NET), text.contains(NET)) {
-            let keys = present[at + NET.len()..].split("\n[").next().unwrap_or_default();
+            let keys = present[at + NET.len()..]
+                .split("\n[")
+                .next()
+                .unwrap_or_default();
             text = format!("{text}{NET}{keys}\n");
         }
         fs::write(&edited, text).expect("write a file");
         let mut command = self.command(machine, "corosyncctl config edit");
-        let answer = self.answer(machine, command.env("EDITOR", format!("cp {}", edited.display())));
+        let answer = self.answer(
+            machine,
+            command.env("EDITOR", format!("cp {}", edited.display())),
+        );
         // A refused edit leaves its draft.
-        drop(fs::remove_file(self.cluster.node(machine).directory().join("edit.corosync.toml")));
+        drop(fs::remove_file(
+            self.cluster
+                .node(machine)
+                .directory()
+                .join("edit.corosync.toml"),
+        ));
         answer
     }
 
     /// Runs `corosyncctl node add` on a member, and returns a standard input that has the invitation.
     pub(super) fn invite(&self, member: NodeNumber, name: &str) -> PipeReader {
-        let text = self.run(member, &format!("corosyncctl node add {name}")).succeeded();
+        let text = self
+            .run(member, &format!("corosyncctl node add {name}"))
+            .succeeded();
         input(text.lines().next().expect("an invitation"))
     }
 
     /// Invites a machine and fetches its files. This does not start its daemon.
     pub(super) fn join(&self, machine: NodeNumber, name: &str, member: NodeNumber) -> Answer {
-        let line = format!("corosync join --directory {}", self.cluster.node(machine).directory().display());
-        self.answer(machine, self.command(machine, &line).stdin(self.invite(member, name)))
+        let line = format!(
+            "corosync join --directory {}",
+            self.cluster.node(machine).directory().display()
+        );
+        self.answer(
+            machine,
+            self.command(machine, &line)
+                .stdin(self.invite(member, name)),
+        )
     }
 
     /// Runs a command line with a program of this workspace.
@@ -208,7 +261,10 @@ impl Story {
         let mut words = line.split(' ');
         let program: PathBuf = sandbox::program(words.next().expect("a program"));
         let mut command = self.cluster.command(machine, program);
-        command.args(words).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .args(words)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         command
     }
 
@@ -231,7 +287,11 @@ impl Story {
         let is_reached = eventually(HANG, || {
             let is_settled;
             (views, is_settled) = view::look(self.cluster.network(), &running);
-            let sides: BTreeSet<_> = views.iter().filter(|it| it.quorate).map(|it| &it.members).collect();
+            let sides: BTreeSet<_> = views
+                .iter()
+                .filter(|it| it.quorate)
+                .map(|it| &it.members)
+                .collect();
             if is_settled && sides.len() > 1 {
                 return Some(false);
             }
@@ -239,13 +299,26 @@ impl Story {
                 |it: &View| self.devices.iter().all(|(at, _)| *at != it.machine) || it.device_votes;
             let is_named = |it: &View| rings.iter().any(|ring| ring.has(it.machine));
             let is_right = rings.iter().all(|ring| ring.matches(&views))
-                && views.iter().all(|it| has_device(it) && (is_named(it) || !it.quorate));
+                && views
+                    .iter()
+                    .all(|it| has_device(it) && (is_named(it) || !it.quorate));
             (is_settled && is_right).then_some(true)
         });
         let shown: Vec<String> = views.iter().map(ToString::to_string).collect();
-        assert!(is_reached != Some(false), "two rings have quorum:\n{}", shown.join("\n"));
-        assert!(is_reached.is_some(), "expected {rings:?}, but found:\n{}", shown.join("\n"));
-        views.into_iter().find(|it| rings[0].has(it.machine)).expect("the ring has a member")
+        assert!(
+            is_reached != Some(false),
+            "two rings have quorum:\n{}",
+            shown.join("\n")
+        );
+        assert!(
+            is_reached.is_some(),
+            "expected {rings:?}, but found:\n{}",
+            shown.join("\n")
+        );
+        views
+            .into_iter()
+            .find(|it| rings[0].has(it.machine))
+            .expect("the ring has a member")
     }
 
     /// Waits until these machines are one ring in which each has a vote, no other vote is expected, and no change waits.
@@ -264,10 +337,17 @@ impl Story {
 
     fn answer(&self, machine: NodeNumber, command: &mut Command) -> Answer {
         let before = self.file(machine);
-        let arguments: Vec<_> = command.get_args().skip(2).map(|word| word.to_string_lossy()).collect();
+        let arguments: Vec<_> = command
+            .get_args()
+            .skip(2)
+            .map(|word| word.to_string_lossy())
+            .collect();
         println!("node{machine}# {}", arguments.join(" "));
         let answer = Answer::of(command.spawn().expect("run a tool"));
-        Answer { has_changed_file: self.file(machine) != before, ..answer }
+        Answer {
+            has_changed_file: self.file(machine) != before,
+            ..answer
+        }
     }
 
     fn ip(&self, machine: NodeNumber, line: &str) {
@@ -281,18 +361,27 @@ impl File {
     }
 
     pub(super) fn votes(mut self, node: NodeNumber, votes: u32) -> Self {
-        self.nodes.iter_mut().filter(|(listed, _)| *listed == node).for_each(|entry| entry.1 = votes);
+        self.nodes
+            .iter_mut()
+            .filter(|(listed, _)| *listed == node)
+            .for_each(|entry| entry.1 = votes);
         self
     }
 
     /// Adds a line to `[quorum]`.
     pub(super) fn quorum(self, line: &str) -> Self {
-        Self { quorum: format!("{line}\n{}", self.quorum), ..self }
+        Self {
+            quorum: format!("{line}\n{}", self.quorum),
+            ..self
+        }
     }
 
     /// Adds a quorum device with these votes.
     pub(super) fn device(mut self, votes: u32) -> Self {
-        let (algorithm, host) = (if votes == 1 { "ffsplit" } else { "lms" }, Network::outsider());
+        let (algorithm, host) = (
+            if votes == 1 { "ffsplit" } else { "lms" },
+            Network::outsider(),
+        );
         self.quorum += &format!(
             "[quorum.device]\nmodel = \"net\"\nvotes = {votes}\ntimeout = 2000\nsync_timeout = 6000\n\
              [quorum.device.net]\nhost = \"{host}\"\ntls = false\nalgorithm = \"{algorithm}\"\n"
@@ -325,7 +414,11 @@ impl Answer {
         let output = tool.wait_with_output().expect("the tool ends");
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         println!("{text}({})", output.status);
-        Self { is_success: output.status.success(), has_changed_file: false, text }
+        Self {
+            is_success: output.status.success(),
+            has_changed_file: false,
+            text,
+        }
     }
 
     /// Asserts success, and returns all that the command has printed.
@@ -344,7 +437,10 @@ impl Answer {
     /// Asserts that the command has failed without changing the file, and has named this way out.
     #[track_caller]
     pub(super) fn refused(self, way_out: &str) {
-        assert!(!self.is_success && !self.has_changed_file, "the command was not refused: {self:?}");
+        assert!(
+            !self.is_success && !self.has_changed_file,
+            "the command was not refused: {self:?}"
+        );
         self.names(way_out);
     }
 
@@ -352,7 +448,11 @@ impl Answer {
     pub(super) fn names(self, part: &str) {
         // Long messages are wrapped.
         let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(words(&self.text).contains(&words(part)), "the answer lacks {part:?}: {}", self.text);
+        assert!(
+            words(&self.text).contains(&words(part)),
+            "the answer lacks {part:?}: {}",
+            self.text
+        );
     }
 
     /// For a step that may be accepted or refused, because the story checks what follows in either case.

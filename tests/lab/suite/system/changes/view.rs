@@ -41,17 +41,24 @@ pub(super) struct Ring {
 /// nothing has changed while a message of each member has gone round its ring.
 pub(super) fn look(network: &Network, machines: &[NodeNumber]) -> (Vec<View>, bool) {
     let ask = || -> Vec<View> {
-        let view = |&machine: &NodeNumber| network.node(machine).enter(|| View::take(machine).ok()?);
+        let view =
+            |&machine: &NodeNumber| network.node(machine).enter(|| View::take(machine).ok()?);
         machines.iter().filter_map(view).collect()
     };
     let views = ask();
     let is_shared = |view: &View| {
-        let members = views.iter().filter(|other| other.ring == view.ring && other.members == view.members);
+        let members = views
+            .iter()
+            .filter(|other| other.ring == view.ring && other.members == view.members);
         members.count() == view.members.len()
     };
     let is_settled = views.len() == machines.len()
-        && views.iter().all(|view| !view.is_deciding && is_shared(view))
-        && machines.iter().all(|&machine| network.node(machine).enter(round_trip).unwrap_or(false))
+        && views
+            .iter()
+            .all(|view| !view.is_deciding && is_shared(view))
+        && machines
+            .iter()
+            .all(|&machine| network.node(machine).enter(round_trip).unwrap_or(false))
         && ask() == views;
     (views, is_settled)
 }
@@ -66,9 +73,12 @@ fn round_trip() -> Result<bool, Error> {
 impl View {
     /// `None` or an error while the daemon starts or its ring changes.
     fn take(machine: NodeNumber) -> Result<Option<Self>, Error> {
-        let quorum = quorum::Client::connect_within(None, ANSWER_MAX)?.with_busy_timeout(ANSWER_MAX);
+        let quorum =
+            quorum::Client::connect_within(None, ANSWER_MAX)?.with_busy_timeout(ANSWER_MAX);
         quorum.track_start(TrackFlags::CURRENT)?;
-        let Some(quorum::Event::NodeList { ring, members, .. }) = quorum.dispatch(Some(ANSWER_MAX))? else {
+        let Some(quorum::Event::NodeList { ring, members, .. }) =
+            quorum.dispatch(Some(ANSWER_MAX))?
+        else {
             return Ok(None);
         };
         let map = cmap::Client::connect_within(None, ANSWER_MAX)?;
@@ -77,7 +87,13 @@ impl View {
             found => found.map(Some),
         };
         let text = |key: &str| {
-            get(key).map(|value| value.as_ref().and_then(cmap::Value::as_str).unwrap_or_default().to_owned())
+            get(key).map(|value| {
+                value
+                    .as_ref()
+                    .and_then(cmap::Value::as_str)
+                    .unwrap_or_default()
+                    .to_owned()
+            })
         };
         let is_deciding = !text("runtime.quorum.pending")?.is_empty()
             || get("runtime.quorum.changing")? == Some(cmap::Value::U8(1));
@@ -99,7 +115,16 @@ impl View {
 
 impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { machine, members, quorate, present, expected, is_deciding, waiting, .. } = self;
+        let Self {
+            machine,
+            members,
+            quorate,
+            present,
+            expected,
+            is_deciding,
+            waiting,
+            ..
+        } = self;
         write!(
             f,
             "machine {machine}: members {members:?}, quorate {quorate}, {present} of {expected} votes, deciding \
@@ -110,29 +135,47 @@ impl fmt::Display for View {
 
 impl Ring {
     pub(super) fn quorate(machines: &[NodeNumber]) -> Self {
-        Self { quorate: Some(true), ..Self::of(machines) }
+        Self {
+            quorate: Some(true),
+            ..Self::of(machines)
+        }
     }
 
     pub(super) fn inquorate(machines: &[NodeNumber]) -> Self {
-        Self { quorate: Some(false), ..Self::of(machines) }
+        Self {
+            quorate: Some(false),
+            ..Self::of(machines)
+        }
     }
 
     /// With or without quorum.
     pub(super) fn of(machines: &[NodeNumber]) -> Self {
-        Self { machines: machines.to_vec(), ..Self::default() }
+        Self {
+            machines: machines.to_vec(),
+            ..Self::default()
+        }
     }
 
     pub(super) fn votes_present(self, present: usize) -> Self {
-        Self { present: Some(present), ..self }
+        Self {
+            present: Some(present),
+            ..self
+        }
     }
 
     pub(super) fn votes(self, present: usize, expected: usize) -> Self {
-        Self { expected: Some(expected), ..self.votes_present(present) }
+        Self {
+            expected: Some(expected),
+            ..self.votes_present(present)
+        }
     }
 
     /// Whether the votes of the file wait for something.
     pub(super) fn waits(self, waits: bool) -> Self {
-        Self { waits: Some(waits), ..self }
+        Self {
+            waits: Some(waits),
+            ..self
+        }
     }
 
     pub(super) fn has(&self, machine: NodeNumber) -> bool {
@@ -146,8 +189,12 @@ impl Ring {
                 && view.members.len() == own.len()
                 && self.quorate.is_none_or(|quorate| quorate == view.quorate)
                 && self.present.is_none_or(|present| present == view.present)
-                && self.expected.is_none_or(|expected| expected == view.expected)
-                && self.waits.is_none_or(|waits| waits != view.waiting.is_empty())
+                && self
+                    .expected
+                    .is_none_or(|expected| expected == view.expected)
+                && self
+                    .waits
+                    .is_none_or(|waits| waits != view.waiting.is_empty())
         };
         own.len() == self.machines.len() && own.iter().all(is_right)
     }

@@ -44,17 +44,28 @@ impl Figures {
     pub(super) fn new(seed: u64) -> Self {
         let place = sandbox::target_dir().join("system-logs");
         fs::create_dir_all(&place).expect("make a directory");
-        let commit = Command::new("git").args(["-C", REPOSITORY, "describe", "--always", "--dirty"]).output();
+        let commit = Command::new("git")
+            .args(["-C", REPOSITORY, "describe", "--always", "--dirty"])
+            .output();
         let commit = commit.ok().filter(|output| output.status.success());
-        let digest = Sha256::digest(fs::read(sandbox::program("corosync")).expect("read the daemon"));
-        let digest: String = digest[..8].iter().map(|byte| format!("{byte:02x}")).collect();
-        let build = if env::var_os("COROSYNC_BIN").is_some() { "" } else { ", a test build" };
+        let digest =
+            Sha256::digest(fs::read(sandbox::program("corosync")).expect("read the daemon"));
+        let digest: String = digest[..8]
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
+        let build = if env::var_os("COROSYNC_BIN").is_some() {
+            ""
+        } else {
+            ", a test build"
+        };
         let mut figures = Self {
             journal: File::create(place.join("soak.log")).expect("make a file"),
             start: Instant::now(),
             seed,
-            commit: commit
-                .map_or("unknown".to_owned(), |it| String::from_utf8_lossy(&it.stdout).trim().to_owned()),
+            commit: commit.map_or("unknown".to_owned(), |it| {
+                String::from_utf8_lossy(&it.stdout).trim().to_owned()
+            }),
             daemon: format!("SHA-256 `{digest}`{build}"),
             rounds: BTreeMap::new(),
             recoveries: Vec::new(),
@@ -74,8 +85,16 @@ impl Figures {
 
     /// Writes a line with the time of day in UTC, as in the daemons' logs.
     pub(super) fn note(&mut self, text: fmt::Arguments<'_>) {
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let line = format!("{:02}:{:02}:{:02} {text}", now / 3600 % 24, now / 60 % 60, now % 60);
+        let now = SystemTime::UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .as_secs();
+        let line = format!(
+            "{:02}:{:02}:{:02} {text}",
+            now / 3600 % 24,
+            now / 60 % 60,
+            now % 60
+        );
         println!("{line}");
         writeln!(self.journal, "{line}").expect("write the journal");
     }
@@ -87,7 +106,9 @@ impl Figures {
     }
 
     pub(super) fn recovered(&mut self, ring: Duration, pacemaker: Duration) {
-        self.note(format_args!("one ring after {ring:.1?}, pacemaker after {pacemaker:.1?}"));
+        self.note(format_args!(
+            "one ring after {ring:.1?}, pacemaker after {pacemaker:.1?}"
+        ));
         if !self.rounds.is_empty() {
             self.recoveries.push([ring, pacemaker]);
         }
@@ -95,9 +116,11 @@ impl Figures {
 
     /// The figures in Markdown. The first violation ends a run.
     pub(super) fn table(&mut self, has_passed: bool) -> String {
-        let rounds = ROUNDS.map(|(_, name)| format!("{name} {}", self.rounds.get(name).unwrap_or(&0)));
+        let rounds =
+            ROUNDS.map(|(_, name)| format!("{name} {}", self.rounds.get(name).unwrap_or(&0)));
         let recovery = |index: usize| {
-            let mut times: Vec<Duration> = self.recoveries.iter().map(|times| times[index]).collect();
+            let mut times: Vec<Duration> =
+                self.recoveries.iter().map(|times| times[index]).collect();
             times.sort();
             let seconds = |time: Option<&Duration>| time.map_or(0.0, Duration::as_secs_f64);
             format!(
@@ -106,21 +129,58 @@ impl Figures {
                 seconds(times.last())
             )
         };
-        let usage = |usage: Option<Usage>| usage.map_or("not measured".to_owned(), |usage| usage.to_string());
+        let usage = |usage: Option<Usage>| {
+            usage.map_or("not measured".to_owned(), |usage| usage.to_string())
+        };
         let rows = [
-            ("commit; daemon", format!("`{}`; {}", self.commit, self.daemon)),
-            ("duration; seed", format!("{} minutes; {}", self.start.elapsed().as_secs() / 60, self.seed)),
-            ("rounds", format!("{}: {}", self.rounds.values().sum::<usize>(), rounds.join(", "))),
+            (
+                "commit; daemon",
+                format!("`{}`; {}", self.commit, self.daemon),
+            ),
+            (
+                "duration; seed",
+                format!(
+                    "{} minutes; {}",
+                    self.start.elapsed().as_secs() / 60,
+                    self.seed
+                ),
+            ),
+            (
+                "rounds",
+                format!(
+                    "{}: {}",
+                    self.rounds.values().sum::<usize>(),
+                    rounds.join(", ")
+                ),
+            ),
             ("`corosyncctl` commands", self.commands.to_string()),
-            ("rings of node 1; moves of the resource", format!("{}; {}", self.rings, self.moves)),
-            ("deliveries checked; client processes", format!("{}; {}", self.deliveries, self.clients)),
-            ("answers checked for a second quorum", self.samples.to_string()),
+            (
+                "rings of node 1; moves of the resource",
+                format!("{}; {}", self.rings, self.moves),
+            ),
+            (
+                "deliveries checked; client processes",
+                format!("{}; {}", self.deliveries, self.clients),
+            ),
+            (
+                "answers checked for a second quorum",
+                self.samples.to_string(),
+            ),
             ("from the end of a round to one ring", recovery(0)),
-            ("from the end of a round to a settled pacemaker", recovery(1)),
+            (
+                "from the end of a round to a settled pacemaker",
+                recovery(1),
+            ),
             ("most of any daemon in the warm-up", usage(self.warm)),
             ("node 1 at the end", usage(self.last)),
-            ("calm phases that a pause of the machine disturbed", self.excused.to_string()),
-            ("violations, leaks, manual repairs", if has_passed { "0" } else { "FAILED" }.to_owned()),
+            (
+                "calm phases that a pause of the machine disturbed",
+                self.excused.to_string(),
+            ),
+            (
+                "violations, leaks, manual repairs",
+                if has_passed { "0" } else { "FAILED" }.to_owned(),
+            ),
         ];
         let mut table = "| figure | result |\n|---|---|\n".to_owned();
         for (name, value) in rows {
@@ -137,7 +197,9 @@ pub(super) fn publish(table: &str) {
     const END: &str = "<!-- /figures -->";
     let path = format!("{REPOSITORY}/docs/reference/soak.md");
     let page = fs::read_to_string(&path).expect("read the page");
-    let ((head, _), (_, tail)) =
-        page.split_once(BEGIN).zip(page.split_once(END)).expect("the page has markers");
+    let ((head, _), (_, tail)) = page
+        .split_once(BEGIN)
+        .zip(page.split_once(END))
+        .expect("the page has markers");
     fs::write(path, format!("{head}{BEGIN}\n{table}\n{END}{tail}")).expect("write the page");
 }

@@ -76,11 +76,26 @@ impl Load {
             }
         }
         for &node in up {
-            for _ in self.clients.iter().filter(|client| client.node == node).count()..CLIENTS_PER_NODE {
+            for _ in self
+                .clients
+                .iter()
+                .filter(|client| client.node == node)
+                .count()..CLIENTS_PER_NODE
+            {
                 let log = sandbox::root().join(format!("client{}.log", self.logs.len()));
                 fs::write(&log, "").expect("make a log");
-                let program = Program::start(cluster.command(node, &self.program).arg(&log).arg(INTERVAL_MS));
-                self.clients.push(Sender { node, program, is_leaving: false, is_orphan: false });
+                let program = Program::start(
+                    cluster
+                        .command(node, &self.program)
+                        .arg(&log)
+                        .arg(INTERVAL_MS),
+                );
+                self.clients.push(Sender {
+                    node,
+                    program,
+                    is_leaving: false,
+                    is_orphan: false,
+                });
                 self.logs.push(log);
             }
         }
@@ -106,7 +121,10 @@ impl Load {
         for client in &mut self.clients {
             let last = client.program.history().last();
             if last != Some(&whole) {
-                return Err(format!("a client on node {} has {last:?}, not {whole}", client.node));
+                return Err(format!(
+                    "a client on node {} has {last:?}, not {whole}",
+                    client.node
+                ));
             }
         }
         Ok(())
@@ -117,7 +135,9 @@ impl Load {
     }
 
     pub(super) fn is_drained(&self) -> Result<(), String> {
-        self.clients.first().map_or(Ok(()), |client| Err(format!("a client on node {} runs", client.node)))
+        self.clients.first().map_or(Ok(()), |client| {
+            Err(format!("a client on node {} runs", client.node))
+        })
     }
 
     /// Checks the logs of the ended clients, and removes them. Returns the number of clients and of deliveries.
@@ -128,10 +148,16 @@ impl Load {
         };
         let logs: Vec<Log> = self.logs.iter().map(read).collect();
         let violations = check(&logs, GUEST.into(), true);
-        assert!(violations.is_empty(), "{:#?}", &violations[..violations.len().min(5)]);
+        assert!(
+            violations.is_empty(),
+            "{:#?}",
+            &violations[..violations.len().min(5)]
+        );
         let deliveries = logs.iter().map(Log::deliveries).sum();
         assert!(deliveries > 0, "no message was delivered");
-        self.logs.drain(..).for_each(|log| fs::remove_file(log).expect("remove a log"));
+        self.logs
+            .drain(..)
+            .for_each(|log| fs::remove_file(log).expect("remove a log"));
         (logs.len(), deliveries)
     }
 
@@ -146,7 +172,11 @@ impl Drop for Load {
             let place = sandbox::target_dir().join("system-logs/soak-clients");
             drop(fs::remove_dir_all(&place));
             drop(fs::create_dir_all(&place));
-            for (log, name) in self.logs.iter().filter_map(|log| Some((log, log.file_name()?))) {
+            for (log, name) in self
+                .logs
+                .iter()
+                .filter_map(|log| Some((log, log.file_name()?)))
+            {
                 drop(fs::copy(log, place.join(name)));
             }
         }
@@ -166,8 +196,11 @@ impl Sender {
     /// If it has ended without a reason.
     fn is_running(&mut self) -> bool {
         let process = self.program.process();
-        let Some(ended) = process.wait(Duration::ZERO) else { return true };
-        let has_reason = self.is_leaving && ended == Ended::Exit(0) || self.is_orphan && ended == LOST;
+        let Some(ended) = process.wait(Duration::ZERO) else {
+            return true;
+        };
+        let has_reason =
+            self.is_leaving && ended == Ended::Exit(0) || self.is_orphan && ended == LOST;
         assert!(
             has_reason,
             "client {}:{}: {ended:?}: {:?}",

@@ -82,7 +82,9 @@ impl Testbed {
         for &node in &nodes {
             cluster.start_node(node);
         }
-        nodes.iter().for_each(|&node| cluster.node_mut(node).wait_ready());
+        nodes
+            .iter()
+            .for_each(|&node| cluster.node_mut(node).wait_ready());
         Self {
             load: Load::new(random),
             pacemaker: Pacemaker::start(&cluster),
@@ -105,10 +107,20 @@ impl Testbed {
     /// Keeps the resource off the node that never fails, where it would stay for good.
     pub(super) fn ban_eldest(&mut self) {
         let mut command = self.cluster.command(ELDEST, "/usr/sbin/crm_resource");
-        sandbox::run(command.args(["--ban", "--resource", "dummy", "--node", &format!("node{ELDEST}")]));
+        sandbox::run(command.args([
+            "--ban",
+            "--resource",
+            "dummy",
+            "--node",
+            &format!("node{ELDEST}"),
+        ]));
         self.until("the resource to leave", |it| {
             let running = pacemaker::running_on(&it.cluster);
-            if running.is_empty() || running.contains(&ELDEST) { Err(format!("{running:?}")) } else { Ok(()) }
+            if running.is_empty() || running.contains(&ELDEST) {
+                Err(format!("{running:?}"))
+            } else {
+                Ok(())
+            }
         });
         self.resource_on = None;
         self.recover();
@@ -124,7 +136,11 @@ impl Testbed {
     pub(super) fn boot(&mut self, node: NodeNumber) {
         self.start_daemon(node);
         self.until("a daemon to be ready", |it| {
-            it.states.get(&node).and_then(|state| state.view.ring).map(drop).ok_or_else(String::new)
+            it.states
+                .get(&node)
+                .and_then(|state| state.view.ring)
+                .map(drop)
+                .ok_or_else(String::new)
         });
         self.pacemaker.start_node(&self.cluster, node);
         self.managed.insert(node, false);
@@ -158,7 +174,11 @@ impl Testbed {
 
     pub(super) fn await_exit(&mut self, node: NodeNumber, expected: Ended) {
         self.release(node);
-        assert_eq!(self.cluster.node_mut(node).wait_end(), expected, "the daemon of node {node}");
+        assert_eq!(
+            self.cluster.node_mut(node).wait_end(),
+            expected,
+            "the daemon of node {node}"
+        );
     }
 
     pub(super) fn stop_pacemaker(&mut self, node: NodeNumber) {
@@ -168,7 +188,9 @@ impl Testbed {
     }
 
     pub(super) fn pause(&mut self, node: NodeNumber, time: Duration) {
-        self.note(format_args!("pausing the daemon of node {node} for {time:?}"));
+        self.note(format_args!(
+            "pausing the daemon of node {node} for {time:?}"
+        ));
         self.cluster.node_mut(node).pause();
         self.paused = Some(node);
         self.wait(time);
@@ -188,7 +210,10 @@ impl Testbed {
 
     pub(super) fn add_guest(&mut self, invitation: PipeReader) {
         let mut command = self.cluster.command(GUEST, sandbox::program("corosync"));
-        command.args(["join", "--directory"]).arg(self.cluster.node(GUEST).directory()).stdin(invitation);
+        command
+            .args(["join", "--directory"])
+            .arg(self.cluster.node(GUEST).directory())
+            .stdin(invitation);
         sandbox::run(&mut command);
         self.nodes.push(GUEST);
         self.boot(GUEST);
@@ -205,18 +230,30 @@ impl Testbed {
             .args(["--timeout", "60"])
             .args(line.split(' '))
             .stdout(File::create(output).expect("make a file"));
-        Tool { process: Process::start(&mut command, &errors), line: line.to_owned() }
+        Tool {
+            process: Process::start(&mut command, &errors),
+            line: line.to_owned(),
+        }
     }
 
     /// Waits for a command, which must exit with one of these statuses. Returns that, and its output.
-    pub(super) fn finish_tool(&mut self, Tool { mut process, line }: Tool, allowed: &[i32]) -> (i32, String) {
-        let ended = self.until(&line, |_| process.wait(Duration::ZERO).ok_or_else(String::new));
+    pub(super) fn finish_tool(
+        &mut self,
+        Tool { mut process, line }: Tool,
+        allowed: &[i32],
+    ) -> (i32, String) {
+        let ended = self.until(&line, |_| {
+            process.wait(Duration::ZERO).ok_or_else(String::new)
+        });
         let output = fs::read_to_string(sandbox::root().join("tool.out")).expect("read a file");
         match ended {
             Ended::Exit(0) if allowed.contains(&0) => (0, output),
             Ended::Exit(status) if allowed.contains(&status) => {
                 let said = process.log() + &output;
-                self.note(format_args!("status {status}: {}", said.lines().next().unwrap_or_default()));
+                self.note(format_args!(
+                    "status {status}: {}",
+                    said.lines().next().unwrap_or_default()
+                ));
                 (status, output)
             }
             _ => panic!("corosyncctl {line}: {ended:?}\n{output}{}", process.log()),
@@ -230,13 +267,22 @@ impl Testbed {
 
     /// The fingerprint of the key in use.
     pub(super) fn key(&mut self) -> Option<String> {
-        self.until("an answer", |it| Ok(it.states.get(&ELDEST).ok_or("")?.host.config.key.clone()))
+        self.until("an answer", |it| {
+            Ok(it.states.get(&ELDEST).ok_or("")?.host.config.key.clone())
+        })
     }
 
     pub(super) fn token(&mut self) -> u32 {
         let ask = || Client::new(None, PATIENCE).setting("totem.token");
-        let token = self.cluster.network().node(ELDEST).enter(ask).expect("the daemon answers");
-        token.and_then(|token| token.parse().ok()).expect("a number")
+        let token = self
+            .cluster
+            .network()
+            .node(ELDEST)
+            .enter(ask)
+            .expect("the daemon answers");
+        token
+            .and_then(|token| token.parse().ok())
+            .expect("a number")
     }
 
     /// Waits until all nodes are one cluster again, with all their clients.
@@ -244,16 +290,18 @@ impl Testbed {
         let (start, nodes) = (Instant::now(), self.nodes.clone());
         self.until("one ring with all links", |it| {
             it.agreement(&nodes)?;
-            let is_down = |(_, state): &(&NodeNumber, &NodeState)| state.links().any(|(_, link)| !link.is_up);
-            it.states
-                .iter()
-                .find(is_down)
-                .map_or(Ok(()), |(node, _)| Err(format!("a link of node {node} is down")))
+            let is_down =
+                |(_, state): &(&NodeNumber, &NodeState)| state.links().any(|(_, link)| !link.is_up);
+            it.states.iter().find(is_down).map_or(Ok(()), |(node, _)| {
+                Err(format!("a link of node {node} is down"))
+            })
         });
         let ring = start.elapsed();
         self.until("a group with all clients", |it| it.load.is_whole());
         self.await_cluster(&nodes);
-        self.managed.values_mut().for_each(|is_orphan| *is_orphan = false);
+        self.managed
+            .values_mut()
+            .for_each(|is_orphan| *is_orphan = false);
         self.figures.recovered(ring, start.elapsed());
     }
 
@@ -265,9 +313,17 @@ impl Testbed {
             it.agreement(nodes)?;
             let node = View::settled(&it.cluster, nodes)?;
             let running = pacemaker::running_on(&it.cluster);
-            if running.len() == 1 { Ok(node) } else { Err(format!("it runs on {running:?}")) }
+            if running.len() == 1 {
+                Ok(node)
+            } else {
+                Err(format!("it runs on {running:?}"))
+            }
         });
-        self.figures.moves += u64::from(self.resource_on.replace(node).is_some_and(|before| before != node));
+        self.figures.moves += u64::from(
+            self.resource_on
+                .replace(node)
+                .is_some_and(|before| before != node),
+        );
     }
 
     /// Asserts that the ring stays the same and the resource keeps running during `action`.
@@ -275,17 +331,27 @@ impl Testbed {
         let nodes = self.nodes.clone();
         let observe = |it: &mut Self| {
             it.until("one ring", |it| it.agreement(&nodes));
-            let started = nodes.iter().map(|&node| pacemaker::started_at(&it.cluster, node));
+            let started = nodes
+                .iter()
+                .map(|&node| pacemaker::started_at(&it.cluster, node));
             let pauses: u64 = it.states.values().map(|state| state.counters.pauses).sum();
-            ((it.states[&ELDEST].view.ring, started.collect::<Vec<_>>()), pauses)
+            (
+                (it.states[&ELDEST].view.ring, started.collect::<Vec<_>>()),
+                pauses,
+            )
         };
         let (before, pauses_before) = observe(self);
         action(self);
         let (after, pauses) = observe(self);
         if pauses == pauses_before {
-            assert_eq!(before, after, "the ring or the resource has changed without a reason");
+            assert_eq!(
+                before, after,
+                "the ring or the resource has changed without a reason"
+            );
         } else if before != after {
-            self.note(format_args!("the ring has changed, but the machine had paused a daemon"));
+            self.note(format_args!(
+                "the ring has changed, but the machine had paused a daemon"
+            ));
             self.figures.excused += 1;
             self.recover();
         }
@@ -294,7 +360,9 @@ impl Testbed {
     /// Ends all clients and checks their logs. Then checks what the daemons still hold.
     pub(super) fn checkpoint(&mut self, is_warm_up: bool) {
         self.load.drain();
-        self.until("the clients to get their messages back", |it| it.load.is_drained());
+        self.until("the clients to get their messages back", |it| {
+            it.load.is_drained()
+        });
         let (clients, deliveries) = self.load.check();
         self.figures.clients += clients;
         self.figures.deliveries += deliveries;
@@ -302,9 +370,15 @@ impl Testbed {
         self.until("the daemons to close the clients' connections", |it| {
             it.agreement(&it.nodes)?;
             let mut clients = it.states.values().flat_map(|state| &state.host.clients);
-            clients.find(|client| client.name == CLIENT).map_or(Ok(()), |client| Err(format!("{client:?}")))
+            clients
+                .find(|client| client.name == CLIENT)
+                .map_or(Ok(()), |client| Err(format!("{client:?}")))
         });
-        let limit = self.figures.warm.filter(|_| !is_warm_up).map(Usage::with_margin);
+        let limit = self
+            .figures
+            .warm
+            .filter(|_| !is_warm_up)
+            .map(Usage::with_margin);
         for node in self.nodes.clone() {
             let pid = self.cluster.node_mut(node).daemon().pid();
             let usage = self.until("a daemon to free what its clients had", |_| {
@@ -347,7 +421,9 @@ impl Testbed {
             self.tick();
             match look(self) {
                 Ok(found) => return found,
-                Err(lack) if start.elapsed() > PATIENCE => panic!("waited {PATIENCE:?} for {what}: {lack}"),
+                Err(lack) if start.elapsed() > PATIENCE => {
+                    panic!("waited {PATIENCE:?} for {what}: {lack}")
+                }
                 Err(lack) if told.elapsed() > Duration::from_secs(30) => {
                     self.note(format_args!("still waiting for {what}: {lack}"));
                     told = Instant::now();
@@ -361,13 +437,21 @@ impl Testbed {
     fn tick(&mut self) {
         for &node in &self.up {
             let daemon = self.cluster.node_mut(node).daemon();
-            assert_eq!(daemon.wait(Duration::ZERO), None, "the daemon of node {node} has ended by itself");
+            assert_eq!(
+                daemon.wait(Duration::ZERO),
+                None,
+                "the daemon of node {node} has ended by itself"
+            );
         }
         for (&node, &is_orphan) in &self.managed {
             if self.up.contains(&node) && !self.pacemaker.is_running(node) {
-                assert!(is_orphan, "pacemaker has ended on node {node}, although its daemon has not");
+                assert!(
+                    is_orphan,
+                    "pacemaker has ended on node {node}, although its daemon has not"
+                );
                 // Its unit is restarted with that of the daemon.
-                self.figures.note(format_args!("starting pacemaker again on node {node}"));
+                self.figures
+                    .note(format_args!("starting pacemaker again on node {node}"));
                 self.pacemaker.wait_end(node);
                 self.pacemaker.start_node(&self.cluster, node);
             }
@@ -382,7 +466,9 @@ impl Testbed {
         self.states.clear();
         for &node in self.up.iter().filter(|&&node| Some(node) != self.paused) {
             let ask = || Client::new(None, Duration::from_secs(5)).node();
-            let Ok(state) = self.cluster.network().node(node).enter(ask) else { continue };
+            let Ok(state) = self.cluster.network().node(node).enter(ask) else {
+                continue;
+            };
             if let Some(ring) = state.view.ring.filter(|_| state.view.is_quorate) {
                 let (seq, members) = &self.quorate;
                 assert!(
@@ -403,7 +489,10 @@ impl Testbed {
     fn agreement(&self, nodes: &[NodeNumber]) -> Result<(), String> {
         let mut first = None;
         for node in nodes {
-            let state = self.states.get(node).ok_or_else(|| format!("node {node} does not answer"))?;
+            let state = self
+                .states
+                .get(node)
+                .ok_or_else(|| format!("node {node} does not answer"))?;
             let (view, config) = (&state.view, &state.host.config);
             let shared = (view, &config.key, config.digest, config.version);
             let is_decided = state.quorum.as_ref().is_some_and(|quorum| {
@@ -411,8 +500,12 @@ impl Testbed {
                     && quorum.without_vote.is_empty()
                     && quorum.expected as usize == self.nodes.len()
             });
-            let is_whole =
-                view.is_quorate && view.members.iter().copied().eq(nodes.iter().map(|&it| u32::from(it)));
+            let is_whole = view.is_quorate
+                && view
+                    .members
+                    .iter()
+                    .copied()
+                    .eq(nodes.iter().map(|&it| u32::from(it)));
             if !is_whole
                 || !is_decided
                 || state.ring.id != view.ring
@@ -430,17 +523,24 @@ impl Testbed {
     /// From now on, the node's daemon may end.
     fn release(&mut self, node: NodeNumber) {
         self.up.remove(&node);
-        self.managed.entry(node).and_modify(|is_orphan| *is_orphan = true);
+        self.managed
+            .entry(node)
+            .and_modify(|is_orphan| *is_orphan = true);
         self.load.orphan(node);
     }
 
     /// A panic in a helper thread does not end the daemon.
     fn check_logs(&self, node: NodeNumber) {
         let node = self.cluster.node(node);
-        assert_eq!(node.log().lines().find(|line| line.contains("panicked")), None);
-        let logs = ["daemon.log", "pacemaker.log", "pacemakerd.stderr"].map(|name| (name, LOG_BYTES_MAX));
-        for (name, bytes_max) in
-            logs.into_iter().chain([("state/.history/00000001.jsonl", HISTORY_BYTES_MAX)])
+        assert_eq!(
+            node.log().lines().find(|line| line.contains("panicked")),
+            None
+        );
+        let logs =
+            ["daemon.log", "pacemaker.log", "pacemakerd.stderr"].map(|name| (name, LOG_BYTES_MAX));
+        for (name, bytes_max) in logs
+            .into_iter()
+            .chain([("state/.history/00000001.jsonl", HISTORY_BYTES_MAX)])
         {
             let path = node.directory().join(name);
             if fs::metadata(&path).is_ok_and(|file| file.len() > bytes_max) {

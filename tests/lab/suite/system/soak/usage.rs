@@ -22,17 +22,26 @@ impl Usage {
         let process = PathBuf::from(format!("/proc/{pid}"));
         let read = |name| fs::read_to_string(process.join(name)).expect("the daemon runs");
         let status = read("status");
-        let memory = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next());
+        let memory = status
+            .lines()
+            .find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next());
         let threads = entries(&process.join("task"));
         // Some threads have descriptor tables of their own.
-        let links = threads.iter().flat_map(|thread| entries(&thread.join("fd")));
+        let links = threads
+            .iter()
+            .flat_map(|thread| entries(&thread.join("fd")));
         let descriptors: BTreeSet<_> = links
             .filter_map(|link| Some((link.file_name()?.to_owned(), fs::read_link(&link).ok()?)))
             .collect();
         Self {
-            memory_kib: memory.and_then(|kib| kib.parse().ok()).expect("a process has memory"),
+            memory_kib: memory
+                .and_then(|kib| kib.parse().ok())
+                .expect("a process has memory"),
             descriptors: descriptors.len(),
-            mappings: read("maps").lines().filter(|line| line.contains("/qb-")).count(),
+            mappings: read("maps")
+                .lines()
+                .filter(|line| line.contains("/qb-"))
+                .count(),
             threads: threads.len(),
         }
     }
@@ -61,9 +70,17 @@ impl Usage {
 
 impl fmt::Display for Usage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { memory_kib, descriptors, mappings, threads } = self;
+        let Self {
+            memory_kib,
+            descriptors,
+            mappings,
+            threads,
+        } = self;
         let memory = *memory_kib as f64 / 1024.0;
-        write!(f, "{memory:.1} MiB, {descriptors} descriptors, {mappings} shared mappings, {threads} threads")
+        write!(
+            f,
+            "{memory:.1} MiB, {descriptors} descriptors, {mappings} shared mappings, {threads} threads"
+        )
     }
 }
 
@@ -71,10 +88,18 @@ impl fmt::Display for Usage {
 pub(super) fn shared_memory_files(pid: u32) -> Vec<PathBuf> {
     let base = PathBuf::from(format!("/proc/{pid}/root/dev/shm/corosync-0"));
     assert!(base.is_dir(), "the daemon keeps its files elsewhere");
-    entries(&base).iter().flat_map(|user| entries(user)).collect()
+    entries(&base)
+        .iter()
+        .flat_map(|user| entries(user))
+        .collect()
 }
 
 /// Empty if the directory has just been removed.
 fn entries(directory: &Path) -> Vec<PathBuf> {
-    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+    fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+        .collect()
 }

@@ -17,14 +17,18 @@ fn ring_of_two() -> (Ring, Member, RingId, Instant) {
 }
 
 fn token(ring: RingId) -> Token {
-    Token { token_seq: 1 << 40, ..Token::first(ring) }
+    Token {
+        token_seq: 1 << 40,
+        ..Token::first(ring)
+    }
 }
 
 /// Submits a token and returns the tokens that are sent.
 fn visit(ring: &mut Ring, now: Instant, from: Member, token: &Token) -> Vec<Token> {
     let mut frame = BytesMut::new();
     token.encode(&mut frame);
-    ring.handle_frame(now, from, &frame).expect("a well-formed frame");
+    ring.handle_frame(now, from, &frame)
+        .expect("a well-formed frame");
     ring.handle_drained(now);
     let sent = std::iter::from_fn(|| ring.poll_output()).filter_map(|output| match output {
         Output::Send { frame, .. } => match Frame::decode(&frame) {
@@ -39,7 +43,11 @@ fn visit(ring: &mut Ring, now: Instant, from: Member, token: &Token) -> Vec<Toke
 #[test]
 fn a_token_at_the_end_of_all_numbers_is_passed_on() {
     let (mut ring, from, id, now) = ring_of_two();
-    let last = Token { token_seq: u64::MAX, seq: Seq(u64::MAX), ..token(id) };
+    let last = Token {
+        token_seq: u64::MAX,
+        seq: Seq(u64::MAX),
+        ..token(id)
+    };
     assert_eq!(visit(&mut ring, now, from, &last).len(), 1);
 }
 
@@ -49,18 +57,37 @@ fn requests_that_no_member_can_serve_end_with_the_recovery_they_were_made_for() 
     // ring is installed, and the requests are still on the token. If they were passed on for ever, the ring would never
     // be idle, and a full list would leave no room for new requests.
     let (mut ring, from, id, now) = ring_of_two();
-    let old = RingId { nonce: !id.nonce, ..id };
-    let rtr = (0..48).map(|i| RetransmitRange { ring: old, first: Seq(1 + 2 * i), count: 1 }).collect();
+    let old = RingId {
+        nonce: !id.nonce,
+        ..id
+    };
+    let rtr = (0..48)
+        .map(|i| RetransmitRange {
+            ring: old,
+            first: Seq(1 + 2 * i),
+            count: 1,
+        })
+        .collect();
     let passed = visit(&mut ring, now, from, &Token { rtr, ..token(id) });
-    assert_eq!(passed.iter().map(|token| token.rtr.len()).collect::<Vec<_>>(), [0]);
+    assert_eq!(
+        passed
+            .iter()
+            .map(|token| token.rtr.len())
+            .collect::<Vec<_>>(),
+        [0]
+    );
 }
 
 #[test]
 fn a_frame_of_a_sender_outside_the_ring_is_dropped() {
     let (mut ring, from, id, now) = ring_of_two();
     let frame = fixtures::empty_message(NodeId::new(99).unwrap(), id, Seq(1));
-    ring.handle_frame(now, from, &frame).expect("a well-formed frame");
-    assert!(!std::iter::from_fn(|| ring.poll_output()).any(|output| matches!(output, Output::Deliver(_))));
+    ring.handle_frame(now, from, &frame)
+        .expect("a well-formed frame");
+    assert!(
+        !std::iter::from_fn(|| ring.poll_output())
+            .any(|output| matches!(output, Output::Deliver(_)))
+    );
 }
 
 #[test]
@@ -68,7 +95,12 @@ fn a_crowd_of_invented_lives_does_not_push_a_node_out_of_its_own_proposal() {
     let mut net = Net::new(2);
     net.run_for(Duration::from_millis(100));
     let from = net.member(1);
-    let proc: Vec<_> = (0..128).map(|boot| Member { node: from.node, boot: BootId(1000 + boot) }).collect();
+    let proc: Vec<_> = (0..128)
+        .map(|boot| Member {
+            node: from.node,
+            boot: BootId(1000 + boot),
+        })
+        .collect();
     let serial = fixtures::next_serial(net.ring_mut(1));
     let join = join(RingSeq(100), serial, &proc, &[]);
     net.with(2, |ring, now| ring.handle_frame(now, from, &join).unwrap());
@@ -91,7 +123,13 @@ fn a_join_from_before_the_installed_ring_changes_nothing_in_gather() {
     net.cut(|_, _| false);
     net.run_for(secs(1));
     assert!(!net.seen(3).contains(&Seen::Regular(vec![1, 2])) && net.members(2) == [1, 2, 3]);
-    assert_eq!(net.seen(2).iter().filter(|s| matches!(s, Seen::Regular(_))).count(), 2);
+    assert_eq!(
+        net.seen(2)
+            .iter()
+            .filter(|s| matches!(s, Seen::Regular(_)))
+            .count(),
+        2
+    );
 }
 
 fn run_until_commit(net: &mut Net, node: u32) {
@@ -112,11 +150,20 @@ fn a_commit_token_comes_from_the_predecessor_or_not_at_all() {
             proposes.then(|| frame.to_vec())
         });
         let proposal = proposal.expect("1 passes it to 2");
-        net.with(3, |ring, _| ring.handle_frame(at, sender, &proposal).unwrap());
+        net.with(3, |ring, _| {
+            ring.handle_frame(at, sender, &proposal).unwrap()
+        });
         net.phase(3)
     };
-    assert!(phase_after_proposal_from(1).is_some_and(Phase::is_gather), "not from 1");
-    assert_eq!(phase_after_proposal_from(2), Some(Phase::Commit), "but from 2");
+    assert!(
+        phase_after_proposal_from(1).is_some_and(Phase::is_gather),
+        "not from 1"
+    );
+    assert_eq!(
+        phase_after_proposal_from(2),
+        Some(Phase::Commit),
+        "but from 2"
+    );
 }
 
 #[test]
@@ -128,11 +175,18 @@ fn only_the_next_member_can_say_that_a_token_has_arrived() {
     let (now, ring) = (net.now(), net.installed(1));
     let [second, third] = [2, 3].map(|node| net.member(node));
     let mut ack = BytesMut::new();
-    TokenAck { ring, token_seq: u64::MAX }.encode(&mut ack);
+    TokenAck {
+        ring,
+        token_seq: u64::MAX,
+    }
+    .encode(&mut ack);
     let first = net.ring_mut(1);
     assert!(fixtures::retransmits_token(first), "2 has not received it");
     first.handle_frame(now, third, &ack).unwrap();
-    assert!(fixtures::retransmits_token(first), "3 is not the next member");
+    assert!(
+        fixtures::retransmits_token(first),
+        "3 is not the next member"
+    );
     first.handle_frame(now, second, &ack).unwrap();
     assert!(!fixtures::retransmits_token(first));
 }
@@ -145,26 +199,47 @@ fn a_member_that_has_gone_another_way_is_not_waited_for_in_commit() {
     net.drop_in_flight(|_| true);
     let (now, second) = (net.now(), net.member(2));
     let said = |seq| {
-        let reach = ReachTable { members: vec![second], rows: Vec::new() };
-        let ring = RingId { seq, rep: second.node, nonce: 3 };
+        let reach = ReachTable {
+            members: vec![second],
+            rows: Vec::new(),
+        };
+        let ring = RingId {
+            seq,
+            rep: second.node,
+            nonce: 3,
+        };
         let serial = 1000 + u32::try_from(seq.0).unwrap();
         let mut frame = BytesMut::new();
-        MergeDetect { ring, serial, members: Marks(1), chosen: Marks(1), reach, waits: Vec::new() }
-            .encode(&mut frame);
+        MergeDetect {
+            ring,
+            serial,
+            members: Marks(1),
+            chosen: Marks(1),
+            reach,
+            waits: Vec::new(),
+        }
+        .encode(&mut frame);
         frame
     };
     let seq = fixtures::ring_seq(net.ring(1));
     let before = said(RingSeq(seq.0 - 1));
-    net.with(1, |ring, _| ring.handle_frame(now, second, &before).unwrap());
+    net.with(1, |ring, _| {
+        ring.handle_frame(now, second, &before).unwrap()
+    });
     assert_eq!(net.phase(1), Some(Phase::Commit), "an older ring");
-    net.with(1, |ring, _| ring.handle_frame(now, second, &said(seq)).unwrap());
+    net.with(1, |ring, _| {
+        ring.handle_frame(now, second, &said(seq)).unwrap()
+    });
     assert!(net.phase(1).is_some_and(Phase::is_gather));
 }
 
 #[test]
 fn a_token_comes_from_the_predecessor_or_not_at_all() {
     let (mut ring, from, id, now) = ring_of_two();
-    let stranger = Member { node: NodeId::new(9).unwrap(), boot: BootId(9) };
+    let stranger = Member {
+        node: NodeId::new(9).unwrap(),
+        boot: BootId(9),
+    };
     assert_eq!(visit(&mut ring, now, stranger, &token(id)).len(), 0);
     assert_eq!(visit(&mut ring, now, from, &token(id)).len(), 1);
 }

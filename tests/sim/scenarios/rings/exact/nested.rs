@@ -13,12 +13,21 @@ fn a_member_lost_at_any_moment_of_forming_a_ring_is_left_out_at_once() {
         let gone = net.crash(3);
         net.down(gone);
         let (start, limit) = (net.now(), Duration::from_millis(1100));
-        while net.now().since(start) < limit && (net.members(1), net.members(2)) != (vec![1, 2], vec![1, 2]) {
+        while net.now().since(start) < limit
+            && (net.members(1), net.members(2)) != (vec![1, 2], vec![1, 2])
+        {
             net.run_for(Duration::from_millis(10));
         }
         for node in 1..=2 {
-            assert_eq!(net.members(node), [1, 2], "node 3 lost after {step} half hops");
-            assert!(!net.seen(node).contains(&Seen::Regular(vec![node])), "after {step} half hops");
+            assert_eq!(
+                net.members(node),
+                [1, 2],
+                "node 3 lost after {step} half hops"
+            );
+            assert!(
+                !net.seen(node).contains(&Seen::Regular(vec![node])),
+                "after {step} half hops"
+            );
         }
     }
 }
@@ -34,7 +43,11 @@ fn fall_apart(steps: u32, disorder: bool, lose: Option<u64>, side: fn(u32) -> u3
     let mut say = |net: &mut Net| {
         for node in net.running() {
             said += 1;
-            let guarantee = if said % 2 == 0 { Guarantee::Safe } else { Guarantee::Agreed };
+            let guarantee = if said % 2 == 0 {
+                Guarantee::Safe
+            } else {
+                Guarantee::Agreed
+            };
             net.send(node, guarantee, format!("{node}:{said}").into());
         }
     };
@@ -56,10 +69,20 @@ fn fall_apart(steps: u32, disorder: bool, lose: Option<u64>, side: fn(u32) -> u3
     net.lose(None);
     net.run_for(secs(3));
     for node in 1..=4 {
-        assert_eq!(net.members(node), [1, 2, 3, 4], "node {node}, {steps} half hops");
-        let own = net.messages(node).into_iter().filter(|(sender, _)| *sender == node);
+        assert_eq!(
+            net.members(node),
+            [1, 2, 3, 4],
+            "node {node}, {steps} half hops"
+        );
+        let own = net
+            .messages(node)
+            .into_iter()
+            .filter(|(sender, _)| *sender == node);
         let own: Vec<_> = own.map(|(_, body)| body).collect();
-        assert!(own.len() >= if node == 4 { 1 } else { 3 }, "node {node}, {steps} half hops: {own:?}");
+        assert!(
+            own.len() >= if node == 4 { 1 } else { 3 },
+            "node {node}, {steps} half hops: {own:?}"
+        );
     }
     // No message comes twice, and the messages that two nodes have in common are in the same order.
     for a in 1..=4 {
@@ -67,7 +90,10 @@ fn fall_apart(steps: u32, disorder: bool, lose: Option<u64>, side: fn(u32) -> u3
         for b in 1..=4 {
             let theirs = net.messages(b);
             let both: Vec<_> = ours.iter().filter(|m| theirs.contains(m)).collect();
-            assert!(theirs.iter().filter(|m| ours.contains(m)).eq(both), "{a}, {b}, {steps} half hops");
+            assert!(
+                theirs.iter().filter(|m| ours.contains(m)).eq(both),
+                "{a}, {b}, {steps} half hops"
+            );
         }
     }
 }
@@ -85,7 +111,9 @@ fn a_partition_at_any_moment_of_a_change_heals() {
 fn a_partition_heals_although_frames_are_lost_come_twice_and_overtake_each_other() {
     for steps in sample(0..60) {
         fall_apart(steps * 7, true, None, |node| u32::from(node <= 2));
-        fall_apart(steps * 7, true, Some(u64::from(5 + steps % 7)), |node| u32::from(node == 1));
+        fall_apart(steps * 7, true, Some(u64::from(5 + steps % 7)), |node| {
+            u32::from(node == 1)
+        });
     }
 }
 
@@ -99,7 +127,11 @@ fn a_representative_that_dies_unnoticed_at_any_moment_is_left_out() {
         net.run_for(HOP / 2 * steps);
         net.crash(1);
         net.run_for(secs(6));
-        assert_eq!((net.members(2), net.members(3)), (vec![2, 3], vec![2, 3]), "{steps} half hops");
+        assert_eq!(
+            (net.members(2), net.members(3)),
+            (vec![2, 3], vec![2, 3]),
+            "{steps} half hops"
+        );
     }
 }
 

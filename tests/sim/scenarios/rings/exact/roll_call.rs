@@ -28,16 +28,30 @@ fn paused(node: u32, lasts: Duration) -> Net {
 }
 
 fn rings(net: &Net, node: u32) -> usize {
-    net.seen(node).iter().filter(|seen| matches!(seen, Seen::Regular(_))).count()
+    net.seen(node)
+        .iter()
+        .filter(|seen| matches!(seen, Seen::Regular(_)))
+        .count()
 }
 
 /// When `node` last knew that `other` was in the ring, and when `other` last vouched for it.
 fn presence(net: &Net, node: u32, other: u32) -> Visits {
     let visits = |node| net.ring(node).visits().expect("a ring of three");
-    let answer = net.ring(node).answers().find(|(peer, _)| peer.get() == other).map(|(_, at)| at);
-    let promise = net.ring(other).promised().get(&net.member(node).node).copied();
+    let answer = net
+        .ring(node)
+        .answers()
+        .find(|(peer, _)| peer.get() == other)
+        .map(|(_, at)| at);
+    let promise = net
+        .ring(other)
+        .promised()
+        .get(&net.member(node).node)
+        .copied();
     let later = |visit: Instant, call: Option<Instant>| call.map_or(visit, |call| call.max(visit));
-    Visits { previous: later(visits(node).previous, answer), last: later(visits(other).last, promise) }
+    Visits {
+        previous: later(visits(node).previous, answer),
+        last: later(visits(other).last, promise),
+    }
 }
 
 #[test]
@@ -49,19 +63,36 @@ fn a_ring_waits_for_a_member_whose_pause_was_announced() {
         net.say(others[0], "meanwhile");
         for _ in 0..250 {
             net.run_for(ms(100));
-            let [one, other] = [presence(&net, others[0], others[1]), presence(&net, others[1], others[0])];
+            let [one, other] = [
+                presence(&net, others[0], others[1]),
+                presence(&net, others[1], others[0]),
+            ];
             // The quorum lease counts from the first time, and the wait for it from the second one at another member.
-            assert!(one.previous <= one.last && other.previous <= other.last, "{one:?} {other:?}");
+            assert!(
+                one.previous <= one.last && other.previous <= other.last,
+                "{one:?} {other:?}"
+            );
             if lose.is_none() {
-                assert!(net.now().since(one.previous.min(other.previous)) < ms(300), "the lease is renewed");
+                assert!(
+                    net.now().since(one.previous.min(other.previous)) < ms(300),
+                    "the lease is renewed"
+                );
             }
         }
         net.cut(|_, _| false);
         net.run_for(secs(2));
         for id in 1..=3 {
             assert_eq!(rings(&net, id), 1, "node {id}, without {node}, {lose:?}");
-            assert_eq!(net.messages(id).len(), 1, "node {id}, without {node}, {lose:?}");
-            assert_eq!(net.ring(id).awaited(), None, "node {id}, without {node}, {lose:?}");
+            assert_eq!(
+                net.messages(id).len(),
+                1,
+                "node {id}, without {node}, {lose:?}"
+            );
+            assert_eq!(
+                net.ring(id).awaited(),
+                None,
+                "node {id}, without {node}, {lose:?}"
+            );
         }
     }
 }
@@ -85,7 +116,11 @@ fn a_member_that_is_lost_meanwhile_ends_the_wait() {
     net.run_for(secs(5));
     let gone = net.crash(2);
     net.run_for(secs(4));
-    assert_eq!(net.members(1), [1], "nobody waits for node 3 without node 2");
+    assert_eq!(
+        net.members(1),
+        [1],
+        "nobody waits for node 3 without node 2"
+    );
     net.cut(|_, _| false);
     net.down(gone);
     net.run_for(secs(2));
@@ -114,10 +149,21 @@ fn an_announcement_for_another_ring_or_incarnation_has_no_effect() {
     net.run_for(secs(1));
     let (member, installed) = (net.member(3), net.installed(3));
     net.with(1, |ring, now| {
-        let other = RingId { nonce: installed.nonce ^ 1, ..installed };
+        let other = RingId {
+            nonce: installed.nonce ^ 1,
+            ..installed
+        };
         ring.expect_pause(now, other, member, secs(30));
         assert_eq!(ring.awaited(), None);
-        ring.expect_pause(now, installed, Member { boot: BootId(99), ..member }, secs(30));
+        ring.expect_pause(
+            now,
+            installed,
+            Member {
+                boot: BootId(99),
+                ..member
+            },
+            secs(30),
+        );
         assert_eq!(ring.awaited(), None);
     });
 }

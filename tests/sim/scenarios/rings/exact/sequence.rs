@@ -26,7 +26,11 @@ fn places_pass_every_power_of_two_under_load_and_loss() {
         net.lose(Some(10));
         for round in 0..40_u8 {
             for node in 1..=nodes {
-                let guarantee = if round % 3 == 0 { Guarantee::Safe } else { Guarantee::Agreed };
+                let guarantee = if round % 3 == 0 {
+                    Guarantee::Safe
+                } else {
+                    Guarantee::Agreed
+                };
                 net.send(node, guarantee, vec![round; 900].into());
             }
             net.run_for(Duration::from_millis(3));
@@ -37,11 +41,17 @@ fn places_pass_every_power_of_two_under_load_and_loss() {
         for node in 1..=nodes {
             assert_eq!(net.messages(node), first);
             assert_eq!(
-                net.seen(node).iter().filter(|s| matches!(s, Seen::Regular(_))).count(),
+                net.seen(node)
+                    .iter()
+                    .filter(|s| matches!(s, Seen::Regular(_)))
+                    .count(),
                 1,
                 "no change"
             );
-            assert!(net.monitor.delivered_up_to(node) > Seq(1 << bits), "it was passed");
+            assert!(
+                net.monitor.delivered_up_to(node) > Seq(1 << bits),
+                "it was passed"
+            );
         }
         // Such an old ring can also change its members.
         net.lose(None);
@@ -61,7 +71,10 @@ fn a_node_that_could_send_nothing_in_its_visit_requests_the_token() {
     let mut net = Net::new(2);
     net.set_idle_visits(u32::MAX);
     net.run_for(Duration::from_millis(10));
-    while !net.in_flight().any(|(_, to, frame)| to == 1 && frame[0] == 0) {
+    while !net
+        .in_flight()
+        .any(|(_, to, frame)| to == 1 && frame[0] == 0)
+    {
         net.run_for(HOP / 2);
     }
     net.skip_to(Seq(10_000));
@@ -80,11 +93,25 @@ fn a_node_whose_record_went_back_gives_no_ring_a_number_that_it_hears_of() {
     let mut net = Net::new(2);
     let second = net.member(2);
     net.boot(1, RingSeq(0));
-    let ring = RingId { seq: RingSeq(400), rep: second.node, nonce: 3 };
-    let reach = ReachTable { members: vec![second], rows: Vec::new() };
+    let ring = RingId {
+        seq: RingSeq(400),
+        rep: second.node,
+        nonce: 3,
+    };
+    let reach = ReachTable {
+        members: vec![second],
+        rows: Vec::new(),
+    };
     let mut frame = bytes::BytesMut::new();
-    MergeDetect { ring, serial: 1, members: Marks(1), chosen: Marks(1), reach, waits: Vec::new() }
-        .encode(&mut frame);
+    MergeDetect {
+        ring,
+        serial: 1,
+        members: Marks(1),
+        chosen: Marks(1),
+        reach,
+        waits: Vec::new(),
+    }
+    .encode(&mut frame);
     let now = net.now();
     net.with(1, |ring, _| ring.handle_frame(now, second, &frame).unwrap());
     net.cut(|_, _| true);

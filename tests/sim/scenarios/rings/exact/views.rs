@@ -27,7 +27,10 @@ fn a_node_that_died_260_times_without_being_taken_in_is_taken_in_when_it_stays()
     let mut net = Net::new(2);
     net.run_for(secs(1));
     for k in 0..260 {
-        let life = Member { node: NodeId::new(3).unwrap(), boot: BootId(1000 + k) };
+        let life = Member {
+            node: NodeId::new(3).unwrap(),
+            boot: BootId(1000 + k),
+        };
         for n in 1..=2 {
             net.with(n, |ring, now| ring.handle_peer(now, life, PeerChange::Up));
             let j = join(RingSeq(0), 1, &[life], &[]);
@@ -42,7 +45,13 @@ fn a_node_that_died_260_times_without_being_taken_in_is_taken_in_when_it_stays()
     net.run_for(secs(2));
     net.start_with(3, RingSeq(0));
     net.run_for(secs(60));
-    assert_eq!(rings(&net, 1).last().unwrap(), &[1, 2, 3], "{:?} / {:?}", rings(&net, 1), rings(&net, 3));
+    assert_eq!(
+        rings(&net, 1).last().unwrap(),
+        &[1, 2, 3],
+        "{:?} / {:?}",
+        rings(&net, 1),
+        rings(&net, 3)
+    );
 }
 
 #[test]
@@ -68,7 +77,10 @@ fn a_node_that_only_some_members_hold_off_does_not_split_them() {
     while net.members(5) != [2, 3, 5] && net.now() < t + secs(40) {
         net.run_for(ms(10));
     }
-    assert!(net.now().since(t) < secs(1) && !rings(&net, 5).contains(&vec![5]), "slow or split");
+    assert!(
+        net.now().since(t) < secs(1) && !rings(&net, 5).contains(&vec![5]),
+        "slow or split"
+    );
 }
 
 #[test]
@@ -80,13 +92,21 @@ fn links_that_change_without_end_do_not_keep_the_others_from_forming_a_ring() {
     let before = (rings(&net, 1).len(), rings(&net, 2).len());
     net.down(gone);
     link(&mut net, 2, 3, PeerChange::Down);
-    let ghosts: Vec<_> =
-        (5..9).map(|n| Member { node: NodeId::new(n).unwrap(), boot: BootId(900 + u64::from(n)) }).collect();
+    let ghosts: Vec<_> = (5..9)
+        .map(|n| Member {
+            node: NodeId::new(n).unwrap(),
+            boot: BootId(900 + u64::from(n)),
+        })
+        .collect();
     let mut up = [false; 4];
     for step in 0..240 {
         let g = step % 4;
         up[g] = !up[g];
-        let change = if up[g] { PeerChange::Up } else { PeerChange::Down };
+        let change = if up[g] {
+            PeerChange::Up
+        } else {
+            PeerChange::Down
+        };
         let ghost = ghosts[g];
         net.with(3, |ring, now| ring.handle_peer(now, ghost, change));
         if up[g] {
@@ -95,7 +115,10 @@ fn links_that_change_without_end_do_not_keep_the_others_from_forming_a_ring() {
         }
         net.run_for(ms(250));
     }
-    assert!(rings(&net, 1).len() > before.0 && rings(&net, 2).len() > before.1, "a minute without a ring");
+    assert!(
+        rings(&net, 1).len() > before.0 && rings(&net, 2).len() > before.1,
+        "a minute without a ring"
+    );
 }
 
 #[test]
@@ -122,24 +145,42 @@ fn what_another_said_in_a_members_name_does_not_outlive_the_members_own_word() {
     let from = net.member(3);
     let serial = fixtures::next_serial(net.ring_mut(3));
     let members: Vec<_> = net.incarnations();
-    let rows = vec![ReachRow { owner: 1, version: u32::MAX, ..ReachRow::default() }];
+    let rows = vec![ReachRow {
+        owner: 1,
+        version: u32::MAX,
+        ..ReachRow::default()
+    }];
     let reach = ReachTable { members, rows };
     let mut f = bytes::BytesMut::new();
-    Join { ring_seq: RingSeq(100), serial, reach, fail: Marks(0), heard: Marks(7), chosen: Marks(7) }
-        .encode(&mut f);
+    Join {
+        ring_seq: RingSeq(100),
+        serial,
+        reach,
+        fail: Marks(0),
+        heard: Marks(7),
+        chosen: Marks(7),
+    }
+    .encode(&mut f);
     for n in 1..=2 {
         net.with(n, |ring, now| ring.handle_frame(now, from, &f).unwrap());
     }
     net.crash(3);
     net.down(from);
     net.run_for(secs(60));
-    assert_eq!((net.members(1), net.members(2)), (vec![1, 2], vec![1, 2]), "{:?}", rings(&net, 1));
+    assert_eq!(
+        (net.members(1), net.members(2)),
+        (vec![1, 2], vec![1, 2]),
+        "{:?}",
+        rings(&net, 1)
+    );
 }
 
 /// The links of node `at` detect that a newer incarnation has replaced `old`.
 fn replaced(net: &mut Net, at: u32, old: Member) {
     let new = net.member(old.node.get());
-    net.with(at, |ring, now| ring.handle_peer(now, old, PeerChange::Replaced));
+    net.with(at, |ring, now| {
+        ring.handle_peer(now, old, PeerChange::Replaced)
+    });
     link(net, at, new.node.get(), PeerChange::Up);
 }
 
@@ -158,7 +199,11 @@ fn a_life_that_this_node_has_not_met_is_not_taken_for_one_that_is_over() {
     replaced(&mut net, 2, old);
     net.run_for(ms(25));
     assert_eq!([1, 2, 3].map(|node| net.members(node)), [[1, 2, 3]; 3]);
-    assert_eq!([1, 2, 3].map(|node| rings(&net, node).len()), [1, 2, 2], "one change");
+    assert_eq!(
+        [1, 2, 3].map(|node| rings(&net, node).len()),
+        [1, 2, 2],
+        "one change"
+    );
 }
 
 #[test]
@@ -183,10 +228,17 @@ fn a_node_that_still_waits_for_another_refuses_to_go_on_without_it() {
     net.run_for(ms(51));
     net.cut(|a, b| a + b == 3);
     net.run_for(ms(200));
-    assert!(net.phase(1).is_some_and(Phase::is_gather), "it knows what 3 waits for");
+    assert!(
+        net.phase(1).is_some_and(Phase::is_gather),
+        "it knows what 3 waits for"
+    );
     net.cut(|_, _| false);
     replaced(&mut net, 2, old);
     net.run_for(ms(25));
     assert_eq!([1, 2, 3].map(|node| net.members(node)), [[1, 2, 3]; 3]);
-    assert_eq!([1, 2, 3].map(|node| rings(&net, node).len()), [1, 2, 2], "one change");
+    assert_eq!(
+        [1, 2, 3].map(|node| rings(&net, node).len()),
+        [1, 2, 2],
+        "one change"
+    );
 }
