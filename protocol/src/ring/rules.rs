@@ -4,7 +4,7 @@
 //! each says what holds and why; then come the source and the switches that break it ([`crate::mutant`]). "Amir" is
 //! Amir, Moser, Melliar-Smith, Agarwal and Ciarfella 1995, "Moser" is Moser, Amir, Melliar-Smith and Agarwal 1994, and
 //! a "deviation" is a row of `docs/internals/deviations.md`. The table in section 9 of `docs/internals/protocol.md`
-//! adds the property or test that fails when a rule is broken; `tests/sim/scenarios/rule_book.rs` compares the two.
+//! adds the property or test that fails when a rule is broken; `tests/sim/scenarios/meta/rule_book.rs` compares the two.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! One ring, driven by hand. Tests with several rings are in the simulator: `tests/sim/scenarios/rings`.
+//! One ring, driven by hand. Tests with several rings are in the simulator: `tests/sim/scenarios/delivery/rings`.
 
 use super::{
     fixtures::{join, settings},

@@ -1,4 +1,4 @@
-//! One node without peers. Tests with several nodes are in the simulator: `tests/sim/scenarios/executive.rs`.
+//! One node without peers. Tests with several nodes are in the simulator: `tests/sim/scenarios/clients/executive.rs`.
 
 mod rights;
 

@@ -1,7 +1,7 @@
 //! Schedules made for one rule each, so that a breach of the rule is detected. Each of them is a normal test: it fails
 //! if it detects a violation.
 
-#[path = "../scenarios/administration/plans.rs"]
+#[path = "../scenarios/operations/administration/plans.rs"]
 #[expect(dead_code, reason = "some plans detect no mutation")]
 mod administration;
 mod links;

@@ -67,8 +67,15 @@ pub struct Seed {
 impl Seed {
     /// The seed of the test at this path, `target::module::test`: the environment variable `SEED`, or a hash of the
     /// path. A hash of the line number would change with every edit above the test.
+    ///
+    /// The scenarios are in one folder for each subject. The hash leaves that out, so that a file keeps its seeds when it
+    /// moves to another.
     pub fn of_test(path: &str) -> Self {
-        let own = crate::digest::digest(path.as_bytes()) >> 16;
+        let mut names: Vec<&str> = path.split("::").collect();
+        if let ["simulator", _subject, ..] = names[..] {
+            names.remove(1);
+        }
+        let own = crate::digest::digest(names.join("::").as_bytes()) >> 16;
         let value = std::env::var("SEED")
             .ok()
             .and_then(|text| text.parse().ok())

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use protocol::{ring::Guarantee, wire::Frame};
 use sim::rings::{Case, Fate, Rings, cases, matrix, matrix_from};
 
-use crate::rings::{each_sends, ms};
+use super::{each_sends, ms};
 
 /// The longest time between two visits, from the index `since` on.
 fn stall(rings: &Rings, since: usize) -> Duration {

@@ -9,7 +9,7 @@ use sim::{
     rings::{Case, HOP, Rings},
 };
 
-use crate::rings::{FRAME_BYTES, ms, saturate};
+use super::{FRAME_BYTES, ms, saturate};
 
 /// A ring with the daemon's default window, on a network with this one-way delay and loss.
 fn ring(nodes: u32, delay: Duration, loss: u32) -> Rings {

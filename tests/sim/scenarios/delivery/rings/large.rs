@@ -6,7 +6,7 @@ use sim::{
     rings::{Rings, cases, matrix_from},
 };
 
-use crate::rings::{each_sends, ms};
+use super::{each_sends, ms};
 
 #[test]
 fn small_messages_wait_for_no_more_than_a_window_of_a_large_one() {

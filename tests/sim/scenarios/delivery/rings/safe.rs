@@ -9,7 +9,7 @@ use sim::{
     rings::{Case, Fate, HOP, Rings, cases, matrix, matrix_from},
 };
 
-use crate::rings::{FRAME_BYTES, each_sends, ms};
+use super::{FRAME_BYTES, each_sends, ms};
 
 #[test]
 fn safe_and_agreed_messages_mix_and_agreed_ones_wait_behind_safe_ones_only() {

@@ -14,7 +14,7 @@ use sim::{
     rng::Rng,
 };
 
-use crate::rings::{each_sends, ms};
+use super::{each_sends, ms};
 
 #[test]
 fn what_a_visit_numbered_leaves_before_anything_that_comes_in_its_middle() {

@@ -8,7 +8,7 @@ use sim::{
     rings::{Case, Rings, Visit, cases},
 };
 
-use crate::rings::{FRAME_BYTES, ms, saturate};
+use super::{FRAME_BYTES, ms, saturate};
 
 /// The visits of one node, from the index `since` on.
 fn visits_of(rings: &Rings, node: u32, since: usize) -> Vec<Visit> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::ring::Guarantee;
 use sim::rings::{Case, HOP, Rings, cases};
 
-use crate::rings::{FRAME_BYTES, QUEUE_BYTES, ms};
+use super::{FRAME_BYTES, QUEUE_BYTES, ms};
 
 /// The streams send after each such time.
 const STEP: Duration = Duration::from_micros(20);

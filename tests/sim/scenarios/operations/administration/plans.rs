@@ -224,7 +224,7 @@ fn cuts_at_the_decision() -> impl Iterator<Item = (usize, usize, Step)> {
 #[track_caller]
 fn holds(nodes: usize, steps: &[(u64, Step)]) -> Tally {
     let outcome = administration::run(
-        Seed::of_test("simulator::administration"),
+        Seed::of_test("simulator::operations::administration"),
         &Plan::of(nodes, steps),
     );
     if let Some(violation) = outcome.violations.first() {

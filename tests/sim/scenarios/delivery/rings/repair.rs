@@ -5,7 +5,7 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 use protocol::{ring::Guarantee, wire::Frame};
 use sim::rings::{Fate, HOP, Rings, Visit, cases, matrix, matrix_from};
 
-use crate::rings::{FRAME_BYTES, each_sends, ms, saturate};
+use super::{FRAME_BYTES, each_sends, ms, saturate};
 
 #[test]
 fn the_last_frame_before_the_ring_is_idle_is_repaired_within_twenty_milliseconds() {

@@ -13,7 +13,7 @@ use sim::{
     rings::{Case, Fate, Passing, Rings, matrix_from},
 };
 
-use crate::rings::{each_sends, ms};
+use super::{each_sends, ms};
 
 /// All nodes except the last.
 fn survivors(case: &Case) -> Vec<u32> {

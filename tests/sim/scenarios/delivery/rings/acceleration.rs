@@ -9,7 +9,7 @@ use sim::{
     rings::{Case, Rings, cases},
 };
 
-use crate::rings::{ms, saturate};
+use super::{ms, saturate};
 
 /// The number of frames sent after a token that already includes them, while all nodes send as much as they can.
 fn frames_after_the_token(case: &Case) -> u64 {

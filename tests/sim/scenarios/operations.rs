@@ -1,0 +1,7 @@
+//! What an administrator does and sees.
+
+mod administration;
+mod diagnosis;
+mod disk;
+mod keys;
+mod upgrade;

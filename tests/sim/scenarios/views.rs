@@ -1,0 +1,15 @@
+//! Who is a member: nodes start, crash, pause and leave, and partitions merge.
+
+mod admission;
+mod crash;
+mod expected_pause;
+mod large;
+mod leave;
+mod membership;
+mod merge;
+mod partition;
+mod patience;
+mod pause;
+mod restart;
+mod scale;
+mod start;
