@@ -1,4 +1,4 @@
-//! Uses the replicated map or a lock without end, and prints its history for `system::replicated`.
+//! Uses the replicated map or a lock without end, and prints its history for `system::applications::replicated`.
 //!
 //! ```text
 //! replicated-client map      call OPERATION | done OPERATION | refused

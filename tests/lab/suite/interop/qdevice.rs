@@ -9,7 +9,7 @@ use lab::{
     sandbox, system_tests,
 };
 
-use crate::system::{
+use crate::system::monitoring::{
     doctor::wait_finding,
     history::{wait_incident, wait_metric},
 };

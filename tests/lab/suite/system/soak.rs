@@ -22,7 +22,7 @@ use lab::{
 };
 
 use self::testbed::{ELDEST, GUEST, TOKEN_MS, Testbed};
-use super::nodes::input;
+use super::operations::nodes::input;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![[Need::Pacemaker, Need::Libcpg, Need::Libquorum] the_cluster_outlasts_random_faults_and_administration]

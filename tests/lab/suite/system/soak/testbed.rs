@@ -24,7 +24,7 @@ use super::{
     usage::{self, Usage},
     without,
 };
-use crate::system::nodes::prepare;
+use crate::system::operations::nodes::prepare;
 
 /// The node whose daemon runs from the start to the end, so that a leak adds up.
 pub(super) const ELDEST: NodeNumber = 1;

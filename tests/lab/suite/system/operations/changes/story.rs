@@ -18,7 +18,7 @@ use super::{
     device::Device,
     view::{self, Ring, View},
 };
-use crate::system::nodes::input;
+use crate::system::operations::nodes::input;
 
 /// Machines, their daemons, and the stand-ins of a quorum device.
 pub(super) struct Story {

@@ -16,7 +16,7 @@ use lab::{
 };
 use rustix::process::Signal;
 
-use crate::system::history::{wait_incident, wait_metric};
+use crate::system::monitoring::history::{wait_incident, wait_metric};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Libcpg;

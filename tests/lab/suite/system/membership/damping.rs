@@ -8,7 +8,7 @@ use lab::{
     system_tests,
 };
 
-use crate::system::history::wait_metric;
+use crate::system::monitoring::history::wait_metric;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![

@@ -606,7 +606,7 @@ fn a_change_does_not_undo_what_was_edited_while_its_node_was_away() {
 }
 
 /// A cluster whose files are the same on all nodes, as after an installation by this guide.
-pub(super) fn prepare(spec: &Spec) -> Cluster {
+pub(crate) fn prepare(spec: &Spec) -> Cluster {
     let cluster = Cluster::new(spec.clone());
     for number in 1..=spec.nodes {
         let node = cluster.node(number);
@@ -676,7 +676,7 @@ fn invite(cluster: &Cluster, arguments: &[&str]) -> String {
 }
 
 /// A standard input that has this line.
-pub(super) fn input(line: &str) -> PipeReader {
+pub(crate) fn input(line: &str) -> PipeReader {
     let (reader, mut writer) = io::pipe().expect("a pipe");
     writeln!(writer, "{line}").expect("the pipe has room");
     reader

@@ -17,7 +17,7 @@ use lab::{
 };
 use serde_json::Value;
 
-use super::{
+use crate::system::monitoring::{
     doctor::wait_finding,
     history::{wait_incident, wait_metric},
 };

@@ -12,7 +12,7 @@ use lab::{
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::system::history::wait_metric;
+use crate::system::monitoring::history::wait_metric;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Libcpg;

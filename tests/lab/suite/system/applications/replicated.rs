@@ -52,8 +52,8 @@ fn open(cluster: &Cluster, node: NodeNumber, name: &str, timeout: Duration) -> M
 
 fn the_examples_share_a_counter_a_map_and_a_job() {
     let (readme, example) = (
-        include_str!("../../../../README.md"),
-        include_str!("../../../../clients/rust/examples/map.rs"),
+        include_str!("../../../../../README.md"),
+        include_str!("../../../../../clients/rust/examples/map.rs"),
     );
     assert!(
         readme.contains(example),

@@ -1,4 +1,4 @@
-//! The history, the metrics and the page of real daemons. `system_faults` shows what they say of faults.
+//! The history, the metrics and the page of real daemons. `faults` shows what they say of faults.
 
 use std::{collections::BTreeSet, fs, path::Path, time::SystemTime};
 
@@ -214,7 +214,7 @@ fn dashboard_and_alert_rules_use_metrics_of_a_real_daemon() {
             .join(file);
         let used = names(&fs::read_to_string(path).expect("text"));
         let missing: Vec<_> = used.difference(&there).collect();
-        // There are no clients and no arbiters here, and there may be no findings. `system::arbiter` reads that metric.
+        // There are no clients and no arbiters here, and there may be no findings. `system::membership::arbiter` reads that metric.
         let absent = [
             "corosync_arbiter_up",
             "corosync_clients",

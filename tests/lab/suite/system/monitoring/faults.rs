@@ -17,7 +17,7 @@ use lab::{
     system_tests,
 };
 
-use crate::system::history::{find_incident, wait_incident, wait_metric};
+use crate::system::monitoring::history::{find_incident, wait_incident, wait_metric};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![

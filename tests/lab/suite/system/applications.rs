@@ -1,0 +1,26 @@
+//! The client libraries, and the guarantees that their users rely on.
+
+use lab::sandbox::Test;
+
+mod clients;
+mod cmap;
+mod control;
+mod evs;
+mod examples;
+mod order;
+mod replicated;
+mod tutorial;
+
+pub(crate) fn tests() -> Vec<Test> {
+    [
+        clients::tests(),
+        cmap::tests(),
+        control::tests(),
+        evs::tests(),
+        examples::tests(),
+        order::tests(),
+        replicated::tests(),
+        tutorial::tests(),
+    ]
+    .concat()
+}

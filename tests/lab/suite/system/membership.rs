@@ -1,0 +1,22 @@
+//! Rings and quorum while nodes start, fail and return.
+
+use lab::sandbox::Test;
+
+mod arbiter;
+mod cluster;
+mod damping;
+mod failover;
+mod quorum;
+mod start;
+
+pub(crate) fn tests() -> Vec<Test> {
+    [
+        arbiter::tests(),
+        cluster::tests(),
+        damping::tests(),
+        failover::tests(),
+        quorum::tests(),
+        start::tests(),
+    ]
+    .concat()
+}
