@@ -1,0 +1,6 @@
+//! What is recorded of a run.
+
+pub mod digest;
+pub mod history;
+pub mod points;
+pub mod ring_history;

@@ -1,0 +1,12 @@
+//! The kinds of seeded runs, their faults, and the reduction of a run that has failed.
+
+pub mod administration;
+pub mod admission;
+pub mod arbitration;
+pub mod availability;
+pub mod case;
+pub mod effort;
+pub mod incidents;
+pub mod randomised;
+pub mod schedule;
+pub mod shrink;
