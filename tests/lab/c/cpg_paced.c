@@ -1,6 +1,6 @@
 /*
  * cpg_paced LOG INTERVAL_MS: a client of the system's libcpg and libquorum that sends a message in each interval, verifies the
- * content of all deliveries, and writes the log that tests/lab/src/order.rs describes.
+ * content of all deliveries, and writes the log that tests/lab/src/checks/order.rs describes.
  *
  * It prints "members N" at each change of the group. After SIGTERM it waits for its own messages, and exits with status 0. The
  * status is 1 after a wrong delivery, 2 after wrong usage, and 3 when the daemon has ended.

@@ -1,5 +1,11 @@
 //! A cluster: a network with one namespace for each node.
 
+pub(crate) mod files;
+pub(crate) mod host;
+mod log;
+mod notify;
+pub(crate) mod process;
+
 use std::{
     ffi::OsStr,
     fs::{self, File},
@@ -17,11 +23,10 @@ use std::{
 
 use rustix::process::Signal;
 
+use self::notify::NotifySocket;
 use crate::{
     Client, ClientOptions, Ended, EvsClient, Flavour, HANG, Host, Namespace, Network, Process,
-    Spec, Watch, eventually, host, log,
-    notify::NotifySocket,
-    now_ns,
+    Spec, Watch, eventually, now_ns,
     sandbox::{self, program, run},
 };
 
@@ -361,7 +366,7 @@ impl Node {
 
     /// Replaces the node's key file.
     pub fn set_key(&self, key: &[u8]) {
-        super::files::write_private(&self.directory.join("authkey"), key);
+        files::write_private(&self.directory.join("authkey"), key);
     }
 
     /// The node's running daemon.

@@ -27,8 +27,8 @@ use rustix::{
 
 use crate::{
     Flavour, LinkNumber, Network, NodeNumber, eventually,
+    network::slow_names::SlowNames,
     sandbox::{self, run},
-    slow_names::SlowNames,
 };
 
 /// Nodes with the names `node1`, `node2` and so on. Dropping the value kills all their processes.

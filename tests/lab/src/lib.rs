@@ -9,37 +9,16 @@
 //! No test sleeps to let something happen. It waits for an event: readiness, a membership, a delivery, the end of a
 //! process. The limits of those waits only prevent a test from hanging; they are not measurements.
 
-pub mod arbiter;
-mod attack;
-mod client;
+mod checks;
+mod clients;
 mod cluster;
-pub mod compare;
 pub mod containers;
-pub mod degraded_node;
-mod dialogue;
-pub mod differential;
-pub mod dlm;
-mod evs;
-mod files;
-mod host;
-pub mod joins;
-pub mod link_trials;
-mod log;
+mod measurements;
 mod network;
-mod notify;
-pub mod order;
-pub mod pacemaker;
-mod process;
 pub mod production;
-mod program;
-pub mod qdevice;
-pub mod quorum_trials;
-mod relay;
 pub mod runner;
 pub mod sandbox;
-mod slow_names;
-pub mod trials;
-mod watch;
+mod stack;
 
 use std::{
     fmt::Debug,
@@ -52,17 +31,20 @@ use rustix::{
     thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid},
 };
 
-pub use attack::{Datagram, Injector, PORT, Sniffer, record};
-pub use client::{Client, ClientOptions, Departure, Event, Members, Report, settle};
+pub use checks::{compare, differential, order};
+pub use clients::client::{Client, ClientOptions, Departure, Event, Members, Report, settle};
+pub use clients::dialogue::{compile, compile_file};
+pub use clients::evs::{EvsClient, EvsLibrary, EvsReport};
+pub use clients::program::Program;
+pub use clients::watch::{Info, Watch, Watched};
+pub use cluster::files::{Crypto, Flavour, Spec};
+pub use cluster::host::Host;
+pub use cluster::process::{Ended, Process};
 pub use cluster::{Cluster, Node, NodeNumber, StateFault};
-pub use dialogue::{compile, compile_file};
-pub use evs::{EvsClient, EvsLibrary, EvsReport};
-pub use files::{Crypto, Flavour, Spec};
-pub use host::Host;
+pub use measurements::{degraded_node, joins, link_trials, quorum_trials, trials};
+pub use network::attack::{Datagram, Injector, PORT, Sniffer, record};
 pub use network::{LinkNumber, Namespace, Network, SentPackets};
-pub use process::{Ended, Process};
-pub use program::Program;
-pub use watch::{Info, Watch, Watched};
+pub use stack::{arbiter, dlm, pacemaker, qdevice};
 
 /// The limit of a wait for an event that must happen. It is long enough for a machine that is busy with other work.
 pub const HANG: Duration = Duration::from_secs(60);

@@ -5,6 +5,10 @@
 //! delays, a [`Relay`] is inserted between a node and the bridge, or replaces the bridge. Rates are limited with `tc tbf`.
 //! In tests, the nodes' interfaces have receive offload.
 
+pub(crate) mod attack;
+mod relay;
+pub(crate) mod slow_names;
+
 use std::{
     fs::{self, File},
     io::Write as _,
@@ -18,7 +22,8 @@ use std::{
 
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
-use crate::{NodeNumber, PORT, relay::Relay, runner, sandbox::run};
+use self::relay::Relay;
+use crate::{NodeNumber, PORT, runner, sandbox::run};
 
 /// A network namespace. It ends with this value and its last process.
 #[derive(Debug)]

@@ -4,7 +4,9 @@ use std::{fs, process::Stdio};
 
 use rustix::process::Signal;
 
-use crate::{Cluster, HANG, Host, Network, NodeNumber, Process, eventually, host, sandbox::run};
+use crate::{
+    Cluster, HANG, Host, Network, NodeNumber, Process, cluster::host, eventually, sandbox::run,
+};
 
 /// The arbitrator, connected to the bridge. Its address is [`Network::outsider`].
 #[derive(Debug)]
@@ -178,7 +180,7 @@ impl Qdevice {
     }
 }
 
-/// The device's section for [`Spec::quorum`](super::Spec).
+/// The device's section for [`Spec::quorum`](crate::Spec).
 #[must_use]
 pub fn settings(spec: &DeviceSpec) -> String {
     let DeviceSpec {

@@ -12,14 +12,14 @@ use serde::Deserialize;
 
 use crate::{
     HANG, Process,
-    dialogue::{Dialogue, compile},
-    process::Ended,
+    clients::dialogue::{Dialogue, compile},
+    cluster::process::Ended,
 };
 
 /// Processes in a group: (node, pid, reason). The reason is 0 in a list of members.
 pub type Members = Vec<(u32, u32, u32)>;
 
-/// A client's counters. Times are on the clock of [`now_ns`](super::now_ns).
+/// A client's counters. Times are on the clock of [`now_ns`](crate::now_ns).
 #[derive(Clone, Debug, Deserialize)]
 pub struct Report {
     /// The time of this report.

@@ -37,7 +37,7 @@ pub struct View {
 }
 
 impl Pacemaker {
-    /// Starts pacemaker on all nodes. Each node needs private files; see [`Spec::hosts`](super::Spec::hosts).
+    /// Starts pacemaker on all nodes. Each node needs private files; see [`Spec::hosts`](crate::Spec::hosts).
     #[must_use]
     pub fn start(cluster: &Cluster) -> Self {
         let mut pacemaker = Self::default();

@@ -9,8 +9,8 @@ use std::{
 
 use crate::{
     Ended, HANG, Process,
-    dialogue::Dialogue,
-    process::quiet,
+    clients::dialogue::Dialogue,
+    cluster::process::quiet,
     sandbox::{self, run},
 };
 

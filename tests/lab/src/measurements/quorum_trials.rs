@@ -99,7 +99,7 @@ impl Pauses {
             self.cluster.network().cut(&[victim], &others);
         }
         self.cluster.node_mut(victim).resume();
-        let resumed_at = super::now_ns();
+        let resumed_at = crate::now_ns();
         let answers = asker.first_answers(questions);
         self.cluster.network().heal();
         let told_at = self

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     Process,
-    process::quiet,
+    cluster::process::quiet,
     sandbox::{self, run},
 };
 

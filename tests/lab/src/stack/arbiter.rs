@@ -11,7 +11,8 @@ use std::{
 
 use crate::{
     Cluster, Flavour, HANG, Namespace, Network, NodeNumber, Process, Spec, Watch, Watched,
-    eventually, host, now_ns,
+    cluster::host,
+    eventually, now_ns,
     qdevice::{Qdevice, Qnetd},
     sandbox::{program, run},
 };

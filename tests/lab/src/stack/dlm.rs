@@ -17,7 +17,7 @@ use rustix::{
 
 use crate::{Cluster, Ended, HANG, NodeNumber, Process, compile, eventually, sandbox};
 
-/// `dlm_controld` on some nodes of a cluster. Each node needs private files; see [`Spec::hosts`](super::Spec::hosts).
+/// `dlm_controld` on some nodes of a cluster. Each node needs private files; see [`Spec::hosts`](crate::Spec::hosts).
 #[derive(Debug)]
 pub struct Dlm {
     stand_in: PathBuf,

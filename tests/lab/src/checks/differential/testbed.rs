@@ -7,7 +7,8 @@ use super::{
     record::{Callback, Record, settled_at},
 };
 use crate::{
-    Cluster, Flavour, HANG, NodeNumber, Spec, compile, dialogue::Dialogue, eventually, now_ns,
+    Cluster, Flavour, HANG, NodeNumber, Spec, clients::dialogue::Dialogue, compile, eventually,
+    now_ns,
 };
 
 pub(super) struct Testbed {

@@ -20,7 +20,7 @@ use rustix::{
     process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal},
 };
 
-use crate::{Namespace, NodeNumber, process::quiet, sandbox::run};
+use crate::{Namespace, NodeNumber, cluster::process::quiet, sandbox::run};
 
 /// A node's private files and host name. Dropping the value kills every process in it.
 #[derive(Debug)]
@@ -175,7 +175,7 @@ fn kill(pid: Pid) {
         Err(Errno::SRCH) => return,
         Err(error) => panic!("kill a process of a node: {error}"),
     }
-    let limit = Timespec::try_from(super::HANG).expect("a limit of seconds");
+    let limit = Timespec::try_from(crate::HANG).expect("a limit of seconds");
     let ended =
         poll(&mut [PollFd::new(&handle, PollFlags::IN)], Some(&limit)).expect("poll a process");
     assert_ne!(ended, 0, "a killed process does not exit");

@@ -6,11 +6,11 @@ use serde::Deserialize;
 
 use crate::{
     HANG, Process,
-    dialogue::{Dialogue, compile},
+    clients::dialogue::{Dialogue, compile},
     eventually,
 };
 
-/// An event that a watcher reports. Times are on the clock of [`now_ns`](super::now_ns).
+/// An event that a watcher reports. Times are on the clock of [`now_ns`](crate::now_ns).
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
 #[expect(

@@ -1,0 +1,5 @@
+//! Checks of what clients saw: against the guarantees, and against Debian's corosync.
+
+pub mod compare;
+pub mod differential;
+pub mod order;

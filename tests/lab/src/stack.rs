@@ -1,0 +1,6 @@
+//! The daemons that run beside a cluster or on top of it.
+
+pub mod arbiter;
+pub mod dlm;
+pub mod pacemaker;
+pub mod qdevice;
