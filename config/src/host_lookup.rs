@@ -11,8 +11,8 @@ use nix::ifaddrs::getifaddrs;
 
 use crate::keyfile::{self, KeyFile, KeyFileError};
 
-/// The queries. Tests use a simulated machine.
-pub(crate) trait Host {
+/// What a configuration needs to know about its machine. Tests use a simulated machine.
+pub trait Host {
     /// The addresses of a host name or of an address in text form.
     fn resolve(&self, name: &str, port: u16) -> io::Result<Vec<SocketAddr>>;
     /// Whether this machine has the address, and a socket can be bound to it.

@@ -13,14 +13,10 @@ pub mod convert;
 mod delta;
 pub mod diagnostic;
 pub mod edit;
-pub mod example;
-#[cfg(fuzzing)]
-pub mod fuzzing;
 mod host_lookup;
 pub mod invitation;
 pub mod keyfile;
 pub mod keys;
-pub mod manual;
 mod parser;
 pub mod replace;
 pub mod sbd;
@@ -37,6 +33,7 @@ use std::{
 
 pub use delta::{Delta, Refusal, reload};
 pub use diagnostic::{Diagnostic, Diagnostics, Location, Severity};
+pub use host_lookup::Host;
 pub use settings::{
     ClusterSettings, Config, DeviceSettings, FileChoice, IpcSettings, IpcTransport, LogLevel,
     LoggingSettings, NodeSettings, ObserveSettings, QuorumSettings, Subsystem, SystemSettings,
@@ -44,7 +41,7 @@ pub use settings::{
 };
 
 use diagnostic::Report;
-use host_lookup::{Host, ThisHost};
+use host_lookup::ThisHost;
 use parser::{
     conf_syntax,
     document::{Document, FILE_BYTES_MAX, dialect_of},
@@ -218,7 +215,11 @@ pub fn parse(text: &str, file_name: &str, directory: &Path) -> Result<Config, Di
     parse_on(&ThisHost, text, file_name, directory)
 }
 
-fn parse_on(
+/// The same for another machine.
+///
+/// # Errors
+/// As for [`load`].
+pub fn parse_on(
     host: &dyn Host,
     text: &str,
     file_name: &str,

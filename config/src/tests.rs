@@ -4,8 +4,8 @@ mod cmap_entries;
 mod conf;
 mod convert;
 mod corpus;
+mod example;
 mod fuzz;
-mod generated;
 mod good;
 mod links;
 mod quorum;
@@ -88,6 +88,8 @@ impl Host for FakeHost {
 fn address(last: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, last))
 }
+
+const EXAMPLE: &str = include_str!("../../corosync.toml.example");
 
 /// A list of two nodes; the first one is this node. Occupies lines 1 to 8 of a test file.
 const NODES: &str = "\

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::{CONF_NODES, NODES, as_conf, assert_same, parse};
-use crate::{convert, example::example, keys, parser::document::FILE_BYTES_MAX};
+use crate::{convert, keys, parser::document::FILE_BYTES_MAX};
 
 /// Parses a text. An error must have at least one message.
 fn survives(text: &str) {
@@ -150,7 +150,7 @@ proptest! {
     fn a_damaged_example_is_read_without_a_panic(
         cut in any::<prop::sample::Index>(), len in 0_usize..40, with in "\\PC{0,3}",
     ) {
-        let mut text = example();
+        let mut text = super::EXAMPLE.to_owned();
         let start = (0..=cut.index(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
         let end = (start..=(start + len).min(text.len())).rev().find(|at| text.is_char_boundary(*at));
         text.replace_range(start..end.unwrap_or(start), &with);

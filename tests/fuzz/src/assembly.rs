@@ -246,7 +246,7 @@ fn parts_of_any_peer(input: &mut Input<'_>) {
 fn settings() -> RingSettings {
     thread_local! {
         static SETTINGS: RingSettings =
-            config::fuzzing::parse(crate::config_text::NODES).expect("they are right").executive.ring;
+            crate::config_host::parse(crate::config_text::NODES).expect("they are right").executive.ring;
     }
     let listen = Duration::from_secs(1);
     SETTINGS.with(|settings| RingSettings {

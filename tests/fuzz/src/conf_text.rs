@@ -1,7 +1,7 @@
 //! The configuration file in corosync's own syntax. The result is either settings or a message with the place of
 //! the error. A conversion to TOML must keep all settings.
 
-use config::{Config, convert, fuzzing};
+use config::{Config, convert};
 
 use crate::text;
 
@@ -10,14 +10,14 @@ pub fn run(bytes: &[u8]) {
     let syntax = text::Syntax {
         file: "corosync.conf",
         nodes: NODES,
-        parse: fuzzing::parse_conf,
+        parse: crate::config_host::parse_conf,
     };
     text::run(bytes, syntax, survives);
 }
 
 fn survives(text: &str) {
     let converted = convert::convert(text, "corosync.conf");
-    match fuzzing::parse_conf(text) {
+    match crate::config_host::parse_conf(text) {
         Ok(config) => {
             assert_eq!(
                 config.executive.links.check(),
@@ -25,7 +25,8 @@ fn survives(text: &str) {
                 "settings that cannot be"
             );
             let converted = converted.expect("what is good can be converted");
-            let again = fuzzing::parse(&converted.text).expect("it is as good as before");
+            let again =
+                crate::config_host::parse(&converted.text).expect("it is as good as before");
             assert_eq!(
                 settings(&config),
                 settings(&again),

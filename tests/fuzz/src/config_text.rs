@@ -7,13 +7,13 @@ pub fn run(bytes: &[u8]) {
     let syntax = text::Syntax {
         file: "corosync.toml",
         nodes: NODES,
-        parse: config::fuzzing::parse,
+        parse: crate::config_host::parse,
     };
     text::run(bytes, syntax, survives);
 }
 
 fn survives(text: &str) {
-    match config::fuzzing::parse(text) {
+    match crate::config_host::parse(text) {
         Ok(config) => {
             let executive = config.executive;
             assert_eq!(executive.links.check(), Ok(()), "settings that cannot be");

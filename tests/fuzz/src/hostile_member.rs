@@ -121,6 +121,6 @@ fn parsed(node: u32, nodes: u32) -> ExecutiveSettings {
     for node in 1..=nodes {
         text += &format!("[[nodelist.node]]\nnodeid = {node}\nring0_addr = \"192.0.2.{node}\"\n");
     }
-    let config = config::fuzzing::parse(&text).unwrap_or_else(|problems| panic!("{problems}"));
+    let config = crate::config_host::parse(&text).unwrap_or_else(|problems| panic!("{problems}"));
     config.executive
 }

@@ -25,6 +25,7 @@
 pub mod arbiter;
 pub mod assembly;
 pub mod conf_text;
+pub mod config_host;
 pub mod config_text;
 pub mod datagram;
 pub mod handshake;

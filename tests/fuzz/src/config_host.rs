@@ -2,20 +2,18 @@
 
 use std::{io, net::SocketAddr, path::Path};
 
-use protocol::crypto::ClusterKey;
-use zeroize::Zeroizing;
-
-use crate::{
-    Config, Diagnostics,
-    host_lookup::Host,
+use config::{
+    Config, Diagnostics, Host,
     keyfile::{KeyFile, KeyFileError},
     parse_on,
 };
+use protocol::crypto::ClusterKey;
+use zeroize::Zeroizing;
 
 /// Parses a `corosync.toml` without access to this machine.
 ///
 /// # Errors
-/// As for [`parse`](crate::parse).
+/// As for [`parse`](config::parse).
 pub fn parse(text: &str) -> Result<Config, Diagnostics> {
     parse_on(&Nowhere, text, "corosync.toml", Path::new("/nonexistent"))
 }
@@ -23,7 +21,7 @@ pub fn parse(text: &str) -> Result<Config, Diagnostics> {
 /// Parses a `corosync.conf` without access to this machine.
 ///
 /// # Errors
-/// As for [`parse`](crate::parse).
+/// As for [`parse`](config::parse).
 pub fn parse_conf(text: &str) -> Result<Config, Diagnostics> {
     parse_on(&Nowhere, text, "corosync.conf", Path::new("/nonexistent"))
 }

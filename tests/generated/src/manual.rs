@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    example::facts,
-    keys::{ChangedBy, Key, Origin, ROOT, Reloadable, Section, Support},
-};
+use config::keys::{ChangedBy, Key, Origin, ROOT, Reloadable, Section, Support};
+
+use crate::example::facts;
 
 /// The page in man(7) macros.
-pub fn manual() -> String {
+pub(crate) fn manual() -> String {
     let mut page = Page::default();
     page.raw(".\\\" Generated from config/src/keys; a test compares the two.");
     page.raw(".TH COROSYNC.TOML 5 \"\" corosync \"File formats\"");

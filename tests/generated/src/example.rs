@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
-use crate::keys::{ChangedBy, Fallback, Key, Kind, ROOT, Section, Shape, Support};
+use config::keys::{ChangedBy, Fallback, Key, Kind, ROOT, Section, Shape, Support};
 
 /// Line width of comments, in columns.
 const WIDTH: usize = 100;
 
 /// The example file: a cluster of three nodes. All other keys are commented out and show their defaults.
-pub fn example() -> String {
+pub(crate) fn example() -> String {
     let mut out = String::new();
     comment(
         &mut out,
