@@ -3,6 +3,7 @@
 
 pub(crate) mod conf_syntax;
 pub(crate) mod document;
+pub(crate) mod file;
 mod lines;
 pub(crate) mod scalar;
 pub(crate) mod setting;

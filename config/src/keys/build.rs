@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::{ChangedBy, Fallback, Key, Kind, MapType, Origin, Reloadable, Section, Support, Unit};
+use super::row::{
+    ChangedBy, Fallback, Key, Kind, MapType, Origin, Reloadable, Section, Support, Unit,
+};
 
 pub(super) const fn key(name: &'static str, kind: Kind) -> Key {
     Key {
@@ -135,3 +137,5 @@ pub(super) const fn moot(path: &'static str, support: Support) -> Section {
         ..Section::once(path)
     }
 }
+
+pub(super) const OLD: &str = "corosync removed it in version 2";

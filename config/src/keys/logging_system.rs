@@ -1,8 +1,8 @@
 //! Keys of the sections `logging` and `system`.
 
 use super::{
-    Kind, MapType, STOP_THIS, Section, Support, Unit,
     build::{boolean, choice, integer, key, moot, no_effect, path, text},
+    row::{Kind, MapType, STOP_THIS, Section, Support, Unit},
 };
 
 pub(super) static LOGGING: Section = Section {

@@ -1,8 +1,8 @@
 //! Keys of the sections `nodelist` and `uidgid`: the nodes, and the local users that may connect.
 
 use super::{
-    ChangedBy, Section, Unit,
     build::{account, address, choice, integer, link_address, local_address, text},
+    row::{ChangedBy, Section, Unit},
 };
 
 pub(super) static NODELIST: Section = Section {

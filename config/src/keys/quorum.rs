@@ -1,9 +1,9 @@
 //! Keys of the section `quorum`, with the quorum device.
 
 use super::{
-    ChangedBy, MapType, STOP_ALL, Section, Unit,
     build::{boolean, choice, integer, milliseconds, no_effect, passed_on, text, tie_breaker},
     nodelist::VOTES_MAX,
+    row::{ChangedBy, Key, MapType, STOP_ALL, Section, Unit},
 };
 
 pub(super) static QUORUM: Section = Section {
@@ -107,7 +107,7 @@ pub(super) static QUORUM: Section = Section {
 };
 
 /// A boolean that is off by default, and that clients read as 0 or 1.
-const fn flag(name: &'static str) -> super::Key {
+const fn flag(name: &'static str) -> Key {
     boolean(name).map(MapType::U8).or("false")
 }
 

@@ -3,11 +3,11 @@
 use protocol::links::LinkSettings;
 
 use super::{
-    MapType, OLD, STOP_ALL, Section, Support, Unit,
     build::{
-        boolean, choice, dscp, foreign, integer, millis, milliseconds, moot, no_effect, path,
+        OLD, boolean, choice, dscp, foreign, integer, millis, milliseconds, moot, no_effect, path,
         refused, text,
     },
+    row::{MapType, STOP_ALL, Section, Support, Unit},
 };
 
 pub(super) static TOTEM: Section = Section {

@@ -3,10 +3,14 @@
 
 use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
 
-use super::{document::Document, tree::Dialect};
+use super::{
+    document::Document,
+    file::{EXPOSED, read_text},
+    tree::Dialect,
+};
 use crate::{
     diagnostic::{Location, Report},
-    keys, read_text,
+    keys,
 };
 
 /// Maximum number of files in the directory.
@@ -74,7 +78,7 @@ fn read_file(path: &Path, report: &mut Report) -> Option<Document> {
         return None;
     };
     if metadata.mode() & 0o002 != 0 {
-        report.warning(&start, crate::EXPOSED);
+        report.warning(&start, EXPOSED);
     }
     match read_text(path) {
         Ok(text) => {

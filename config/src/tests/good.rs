@@ -389,7 +389,7 @@ fn a_file_that_all_users_may_write_is_warned_about() {
     let warnings: Vec<_> = config
         .warnings
         .iter()
-        .filter(|warning| warning.message == crate::EXPOSED)
+        .filter(|warning| warning.message == crate::parser::file::EXPOSED)
         .collect();
     assert_eq!(warnings.len(), 2, "{:?}", config.warnings);
 }

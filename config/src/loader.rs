@@ -1,0 +1,209 @@
+//! Finds the configuration file, and passes it through the parser and the checks.
+
+use std::{
+    io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    check, convert,
+    diagnostic::{Diagnostic, Diagnostics, Location, Report, Severity},
+    host_lookup::{Host, ThisHost},
+    keys,
+    parser::{
+        conf_syntax,
+        document::{Document, dialect_of},
+        file::{EXPOSED, read_text},
+        tree::Dialect,
+        uidgid,
+    },
+    settings::{Config, FileChoice},
+};
+
+/// Reads and checks a configuration file for the start of a node. The syntax is determined by its name, `.toml` or
+/// `.conf`. For any other name, the first line that is neither empty nor a comment determines it.
+///
+/// Blocks on the file system, and on name resolution if the node list or the `uidgid` sections contain names. Do not
+/// call it in the daemon's main loop.
+///
+/// # Errors
+/// All problems, sorted by position. A problem of the whole file is reported at line 1.
+pub fn load(path: &Path) -> Result<Config, Diagnostics> {
+    let file_name = path.to_string_lossy();
+    let text = read_text(path).map_err(|error| unreadable(&file_name, &error))?;
+    let mut config = parse(&text, &file_name, path.parent().unwrap_or(Path::new(".")))?;
+    if path
+        .metadata()
+        .is_ok_and(|metadata| metadata.mode() & 0o002 != 0)
+    {
+        let warning = Diagnostic {
+            location: start_of(path),
+            severity: Severity::Warning,
+            message: EXPOSED.to_owned(),
+        };
+        config.warnings.push(warning);
+    }
+    if let Some(other) = newer_conf(path) {
+        let message = format!("{OTHER_FILE}; {WHAT_TO_DO}");
+        config.warnings.push(Diagnostic {
+            location: start_of(&other),
+            severity: Severity::Warning,
+            message,
+        });
+    }
+    Ok(config)
+}
+
+/// The text of a configuration file.
+///
+/// # Errors
+/// If it cannot be read, is too long, or is not text.
+pub fn text_of(path: &Path) -> io::Result<String> {
+    read_text(path)
+}
+
+/// Reads and checks a configuration file for a reload.
+///
+/// # Errors
+/// As for [`load`], and a [`conflicting_file`].
+pub fn load_for_reload(path: &Path, choice: FileChoice) -> Result<Config, Diagnostics> {
+    conflicting_file(path, choice).map_or_else(|| load(path), Err)
+}
+
+/// The `corosync.toml` that has appeared beside a `corosync.conf` in use: the next start reads it. `choice`: how the daemon
+/// chose `path`.
+pub fn next_file(path: &Path, choice: FileChoice) -> Option<PathBuf> {
+    let next = path.with_file_name(NATIVE);
+    let is_read =
+        choice == FileChoice::Found && path.file_name()? == CONF && next.symlink_metadata().is_ok();
+    is_read.then_some(next)
+}
+
+/// Why the file in use must be neither reloaded nor replaced, if the daemon chose it by default.
+///
+/// A [`next_file`] would undo the change. And a program that has changed a `corosync.conf` after the `corosync.toml` in use
+/// would believe that the cluster has its change; a new `corosync.toml` would hide that.
+pub fn conflicting_file(path: &Path, choice: FileChoice) -> Option<Diagnostics> {
+    let mut report = Report::default();
+    if let Some(next) = next_file(path, choice) {
+        report.error(
+            &start_of(&next),
+            "the daemon still uses corosync.conf, and switches to this file at its next restart: nothing changes until \
+             then; restart the nodes one at a time, or remove this file",
+        );
+    } else {
+        let other = newer_conf(path).filter(|_| choice == FileChoice::Found)?;
+        report.error(
+            &start_of(&other),
+            format!("{OTHER_FILE}: nothing is reloaded; {WHAT_TO_DO}"),
+        );
+    }
+    Some(Diagnostics::from(report))
+}
+
+const OTHER_FILE: &str =
+    "this file was changed after corosync.toml, but only corosync.toml is read";
+const WHAT_TO_DO: &str = "make the change in corosync.toml, which `corosyncctl convert` can regenerate, or remove one \
+                          of the two files";
+
+/// The `corosync.conf` beside this `corosync.toml`, if it was changed later. A file that has only comments is ignored:
+/// `corosyncctl convert` leaves one that names the file in use.
+fn newer_conf(path: &Path) -> Option<PathBuf> {
+    if path.file_name()? != NATIVE {
+        return None;
+    }
+    let conf = path.with_file_name(CONF);
+    let changed = |path: &Path| {
+        path.metadata()
+            .and_then(|metadata| metadata.modified())
+            .ok()
+    };
+    let is_newer = changed(&conf)? > changed(path)?;
+    (is_newer && !conf_syntax::is_only_comments(&read_text(&conf).ok()?)).then_some(conf)
+}
+
+fn start_of(path: &Path) -> Location {
+    Location {
+        file: path.to_string_lossy().into(),
+        line: 1,
+        column: 1,
+    }
+}
+
+/// The name of a configuration file in TOML.
+pub(crate) const NATIVE: &str = "corosync.toml";
+/// The name of a configuration file in corosync's syntax.
+pub(crate) const CONF: &str = "corosync.conf";
+
+/// The configuration file of a directory: `corosync.toml`, or `corosync.conf` if the former does not exist. If
+/// neither exists, `corosync.toml`, which [`load`] then reports as missing.
+pub fn find(directory: &Path) -> PathBuf {
+    let (native, conf) = (directory.join(NATIVE), directory.join(CONF));
+    // A file that exists but cannot be read is not skipped, so that the error is reported.
+    let missing = |path: &Path| {
+        path.symlink_metadata()
+            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    };
+    if missing(&native) && !missing(&conf) {
+        conf
+    } else {
+        native
+    }
+}
+
+fn unreadable(file_name: &str, error: &io::Error) -> Diagnostics {
+    let mut report = Report::default();
+    let start = start_of(Path::new(file_name));
+    let hint = match error.kind() {
+        io::ErrorKind::NotFound => {
+            "; start with a copy of corosync.toml.example, or use an existing corosync.conf"
+        }
+        _ => "",
+    };
+    report.error(
+        &start,
+        format!("cannot read the configuration: {error}{hint}"),
+    );
+    Diagnostics::from(report)
+}
+
+/// Checks the text of a configuration. Relative file names are resolved against `directory`, which may also contain
+/// `uidgid.d`.
+///
+/// # Errors
+/// As for [`load`].
+pub fn parse(text: &str, file_name: &str, directory: &Path) -> Result<Config, Diagnostics> {
+    parse_on(&ThisHost, text, file_name, directory)
+}
+
+/// The same for another machine.
+///
+/// # Errors
+/// As for [`load`].
+pub fn parse_on(
+    host: &dyn Host,
+    text: &str,
+    file_name: &str,
+    directory: &Path,
+) -> Result<Config, Diagnostics> {
+    let mut report = Report::default();
+    let dialect = dialect_of(Path::new(file_name), text);
+    let document = Document::read(text, dialect, file_name, &keys::ROOT, &mut report);
+    let uidgid_files = uidgid::read_directory(&directory.join("uidgid.d"), &mut report);
+    let config = check::check(&document, &uidgid_files, directory, host, &mut report);
+    if dialect == Dialect::Conf
+        && !report.has_errors()
+        && let Some(note) = convert::defaults_note(&document)
+    {
+        report.note(&document.start, note);
+    }
+    let Some(config) = config.filter(|_| !report.has_errors()) else {
+        return Err(Diagnostics::from(report));
+    };
+    Ok(Config {
+        warnings: report.warnings(),
+        text: text.into(),
+        ..config
+    })
+}

@@ -1,0 +1,59 @@
+//! Reads the text of a configuration file.
+
+use std::{
+    io::{self, Read},
+    path::Path,
+};
+
+use super::{
+    document::{FILE_BYTES_MAX, dialect_of},
+    tree::Dialect,
+};
+use crate::keyfile;
+
+/// The warning about a world-writable file.
+pub(crate) const EXPOSED: &str =
+    "this file is world-writable, so any user can grant themselves access: chmod o-w";
+
+/// Reads a regular text file of limited size. `corosync.conf` may have comments in any character set, everything else
+/// must be UTF-8.
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+    let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
+    let file = keyfile::open_regular(path)?
+        .ok_or_else(|| invalid("it is not a regular file".to_owned()))?;
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(invalid(format!("it has more than {FILE_BYTES_MAX} bytes")));
+    }
+    String::from_utf8(bytes).or_else(|error| {
+        let offset = error.utf8_error().valid_up_to();
+        let text = text_in_any_set(error.as_bytes());
+        match dialect_of(path, &text) {
+            Dialect::Conf => Ok(text),
+            Dialect::Toml => Err(invalid(format!(
+                "it is not UTF-8 text: byte {} is wrong",
+                offset + 1
+            ))),
+        }
+    })
+}
+
+/// The text with a replacement for each byte that is not UTF-8, except for the non-breaking space of Latin-1: corosync reads
+/// that as white space.
+fn text_in_any_set(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        let replaced = |byte: &u8| {
+            if *byte == 0xA0 {
+                ' '
+            } else {
+                char::REPLACEMENT_CHARACTER
+            }
+        };
+        text.extend(chunk.invalid().iter().map(replaced));
+    }
+    text
+}
