@@ -62,13 +62,8 @@ pub(crate) fn check(
         return None;
     }
     let totem = document.once("totem");
-    let timers = Timers::check(
-        &totem,
-        detection(document),
-        document.repeated("nodelist.node").len(),
-        report,
-    );
-    let window = Window::check(&totem, report);
+    let timers = Timers::check(document, report);
+    let max_messages = max_messages(&totem, report);
     let interfaces = Interfaces::read(document, report);
     let cluster = nodelist::check(document, &interfaces, host, report);
     let is_local = cluster.as_ref().is_some_and(is_local);
@@ -83,17 +78,16 @@ pub(crate) fn check(
     let system = SystemSettings {
         state_dir: absolute(directory, &system.text("state_dir").value),
         sched_rr: system.boolean("sched_rr").value,
-        sched_rr_priority: i32::try_from(system.integer("sched_rr_priority").value)
-            .expect("at most 99"),
+        sched_rr_priority: system.integer("sched_rr_priority").narrow(),
         nice: nice(&system, report),
     };
 
-    let (cluster, protection) = (cluster?, protection?);
-    let links = links(&totem, &timers, &cluster, &interfaces, protection)?;
+    let cluster = cluster?;
+    let links = links(&totem, &timers, &cluster, &interfaces, protection?);
     if let (Err(error), false) = (links.check(), report.has_errors()) {
         report.error(&totem.location, error.to_string());
     }
-    let ring = ring(&timers, &window, &links);
+    let ring = ring(&totem, &timers, max_messages, &links);
     let device = quorum.as_ref().and_then(|quorum| quorum.device.as_ref());
     let arbiters = device.map_or_else(ArbiterList::default, |device| ArbiterList {
         arbiters: device
@@ -120,12 +114,12 @@ pub(crate) fn check(
         },
         cluster,
         quorum,
-        ipc: ipc?,
+        ipc,
         logging,
         system,
         observe,
         key_file: absolute(directory, &totem.text("keyfile").value),
-        ip_dscp: u8::try_from(totem.integer("ip_dscp").value).unwrap_or_default(),
+        ip_dscp: totem.integer("ip_dscp").narrow(),
         udp_offload: totem.boolean("udp_offload").value,
         warnings: Vec::new(),
         at_restart: Vec::new(),
@@ -150,40 +144,33 @@ pub(crate) fn detection(document: &Document) -> FailureDetection {
     }
 }
 
-/// The timers of the section `totem`.
+/// The timers of the section `totem` that depend on each other.
 struct Timers {
     detection: FailureDetection,
-    token: Setting<u64>,
-    token_retransmit: Setting<u64>,
-    hold: Setting<u64>,
-    join: Setting<u64>,
-    consensus: Setting<u64>,
-    merge: Setting<u64>,
-    heartbeat: Setting<u64>,
-    peer_timeout: Setting<u64>,
+    token: Duration,
+    token_retransmit: Duration,
+    hold: Duration,
+    join: Duration,
+    consensus: Duration,
+    heartbeat: Duration,
+    peer_timeout: Duration,
 }
 
 impl Timers {
-    fn check(
-        totem: &Found,
-        detection: FailureDetection,
-        nodes: usize,
-        report: &mut Report,
-    ) -> Self {
+    fn check(document: &Document, report: &mut Report) -> Self {
+        let totem = &document.once("totem");
+        let detection = detection(document);
+        let nodes = document.repeated("nodelist.node").len();
         let token = effective_token(totem, detection, nodes);
         let retransmits = totem.integer("token_retransmits_before_loss_const");
         let token_retransmit = totem.integer("token_retransmit");
         let usual = token_retransmit.derived(
             (token.value * 10 / (retransmits.value * 10 + 2)).max(2),
-            "computed from token".to_owned(),
+            "computed from token",
             &[&retransmits, &token],
         );
         // corosync computes its hold time in the same way, but without a maximum.
-        let retransmit_there = if token_retransmit.is_given() {
-            token_retransmit.value
-        } else {
-            usual.value
-        };
+        let retransmit_there = token_retransmit.given().unwrap_or(usual.value);
         let token_retransmit = below(token_retransmit, usual, &token, report);
         let hold = totem.integer("hold");
         let usual = hold.derived(
@@ -191,26 +178,14 @@ impl Timers {
                 .saturating_sub(10)
                 .max(token_retransmit.value / 2)
                 .min(HOLD_MAX_MS),
-            "computed from token_retransmit".to_owned(),
+            "computed from token_retransmit",
             &[&token_retransmit],
         );
-        let hold_there = if hold.is_given() {
-            hold.value
-        } else {
-            retransmit_there * 8 / 10
-        };
+        let hold_there = hold.given().unwrap_or(retransmit_there * 8 / 10);
         let hold = below(hold, usual, &token_retransmit, report);
         let consensus = totem.integer("consensus");
-        let least = consensus.derived(
-            (token.value * 12).div_ceil(10),
-            "1.2 * token".to_owned(),
-            &[&token],
-        );
-        let consensus_there = if consensus.is_given() {
-            consensus.value
-        } else {
-            least.value
-        };
+        let least = consensus.derived((token.value * 12).div_ceil(10), "1.2 * token", &[&token]);
+        let consensus_there = consensus.given().unwrap_or(least.value);
         let consensus = at_least(consensus, least, &token, report);
         let join = below(
             totem.integer("join"),
@@ -237,7 +212,7 @@ impl Timers {
         };
         let peer_timeout = totem.integer("peer_timeout").or_derived(
             silence.max(3 * heartbeat.value),
-            how.to_owned(),
+            how,
             &[&base, &heartbeat],
         );
         if peer_timeout.value < 3 * heartbeat.value
@@ -250,17 +225,15 @@ impl Timers {
             );
             complain(&peer_timeout, &heartbeat, &message, report);
         }
-        let merge = totem.integer("merge");
         Self {
             detection,
-            token,
-            token_retransmit,
-            hold,
-            join,
-            consensus,
-            merge,
-            heartbeat,
-            peer_timeout,
+            token: token.duration(),
+            token_retransmit: token_retransmit.duration(),
+            hold: hold.duration(),
+            join: join.duration(),
+            consensus: consensus.duration(),
+            heartbeat: heartbeat.duration(),
+            peer_timeout: peer_timeout.duration(),
         }
     }
 }
@@ -274,19 +247,16 @@ fn below(
     report: &mut Report,
 ) -> Setting<u64> {
     let is_bad = given.value >= limit.value && !limit.is_invalid();
-    match given.location().filter(|_| given.is_given() && is_bad) {
-        None if given.is_given() || given.is_invalid() => given,
-        None => usual,
-        Some(location) => {
-            let message = format!(
-                "{}, but must be less than {limit}: using {} ms",
-                given.statement(),
-                usual.value
-            );
-            report.note(location, message);
-            usual
-        }
+    if given.is_invalid() || given.is_given() && !is_bad {
+        return given;
     }
+    let message = format!(
+        "{}, but must be less than {limit}: using {} ms",
+        given.statement(),
+        usual.value
+    );
+    given.note(report, message);
+    usual
 }
 
 /// `given`, or `least` if the file has no value or a lower one. corosync accepts a `consensus` that is too short for the
@@ -301,15 +271,11 @@ fn at_least(
     {
         return given;
     }
-    if let Some(location) = given.location() {
-        report.note(
-            location,
-            format!(
-                "{} is raised to {} ms: 1.2 * {token}",
-                given.name, least.value
-            ),
-        );
-    }
+    let message = format!(
+        "{} is raised to {} ms: 1.2 * {token}",
+        given.name, least.value
+    );
+    given.note(report, message);
     least
 }
 
@@ -335,47 +301,19 @@ fn effective_token(totem: &Found, detection: FailureDetection, nodes: usize) -> 
         "{} ms + {above_two} * {} ms for {nodes} nodes",
         token.value, coefficient.value
     );
-    token.derived(value, how, &[&token, &coefficient])
+    token.derived(value, &how, &[&token, &coefficient])
 }
 
-/// The limits for frames in the section `totem`.
-struct Window {
-    window_size: Setting<u64>,
-    max_messages: Setting<u64>,
-    accelerated: bool,
-    seqno_unchanged_const: Setting<u64>,
-}
-
-impl Window {
-    fn check(totem: &Found, report: &mut Report) -> Self {
-        let window_size = totem.integer("window_size");
-        let max_messages = totem.integer("max_messages");
-        let is_invalid = max_messages.is_invalid() || window_size.is_invalid();
-        let max_messages = if max_messages.value <= window_size.value || is_invalid {
-            max_messages
-        } else {
-            if let Some(location) = max_messages.location() {
-                report.note(
-                    location,
-                    format!(
-                        "{}, but is limited to {window_size}",
-                        max_messages.statement()
-                    ),
-                );
-            }
-            max_messages.derived(
-                window_size.value,
-                "at most window_size".to_owned(),
-                &[&window_size],
-            )
-        };
-        Self {
-            window_size,
-            max_messages,
-            accelerated: totem.boolean("accelerated_ring").value,
-            seqno_unchanged_const: totem.integer("seqno_unchanged_const"),
-        }
+/// `max_messages`, but at most `window_size`.
+fn max_messages(totem: &Found, report: &mut Report) -> u32 {
+    let window_size = totem.integer("window_size");
+    let given = totem.integer("max_messages");
+    if given.value <= window_size.value || window_size.is_invalid() {
+        return given.narrow();
     }
+    let message = format!("{}, but is limited to {window_size}", given.statement());
+    given.note(report, message);
+    window_size.narrow()
 }
 
 /// Reports a violated rule at the first of the two keys that the file contains.
@@ -418,32 +356,21 @@ fn protection(
     if !encrypted && !hashed {
         return unprotected(location, &cleartext, is_local, report);
     }
-    if let (Some(location), "aes128" | "aes192") = (cipher.location(), cipher.value.as_str()) {
-        report.note(
-            location,
-            format!(
-                "crypto_cipher {} is treated as aes256 (AES-256-GCM)",
-                cipher.value
-            ),
-        );
+    if let name @ ("aes128" | "aes192") = cipher.value.as_str() {
+        let message = format!("crypto_cipher {name} is treated as aes256 (AES-256-GCM)");
+        cipher.note(report, message);
     }
-    if let (Some(location), true, false) = (hash.location(), encrypted, hashed) {
-        report.note(
-            location,
-            "crypto_hash \"none\" has no effect: crypto_cipher always authenticates",
-        );
+    if !hashed {
+        let message = "crypto_hash \"none\" has no effect: crypto_cipher always authenticates";
+        hash.note(report, message);
     }
-    if let (Some(location), false, true) = (hash.location(), encrypted, hash.value != "sha256") {
-        report.note(
-            location,
-            format!("crypto_hash {} is treated as sha256", hash.value),
-        );
+    if !encrypted && hash.value != "sha256" {
+        let message = format!("crypto_hash {} is treated as sha256", hash.value);
+        hash.note(report, message);
     }
-    if let (true, Some(location)) = (cleartext.value, cleartext.location()) {
-        report.warning(
-            location,
-            "insecure_cleartext has no effect: packets are protected; remove it",
-        );
+    if cleartext.value {
+        let message = "insecure_cleartext has no effect: packets are protected; remove it";
+        cleartext.warn(report, message);
     }
     if !encrypted {
         report.warning(location, "packets are authenticated, but not encrypted");
@@ -548,17 +475,16 @@ fn unprotected(
     Some(Protection::Cleartext)
 }
 
-/// Returns `None` only for values out of range, which the table of keys has already excluded.
 fn links(
     totem: &Found,
     timers: &Timers,
     cluster: &ClusterSettings,
     interfaces: &Interfaces,
     protection: Protection,
-) -> Option<LinkSettings> {
+) -> LinkSettings {
     let local = cluster.local.node;
     let peers = cluster.nodes.iter().filter(|node| node.node != local);
-    Some(LinkSettings {
+    LinkSettings {
         node: local,
         protection,
         cluster_name: cluster.name.clone(),
@@ -568,43 +494,35 @@ fn links(
                 addresses: peer.addresses.clone(),
             })
             .collect(),
-        netmtu: u16::try_from(totem.integer("netmtu").value).ok()?,
-        heartbeat: duration(&timers.heartbeat),
-        peer_timeout: duration(&timers.peer_timeout),
+        netmtu: totem.integer("netmtu").narrow(),
+        heartbeat: timers.heartbeat,
+        peer_timeout: timers.peer_timeout,
         detection: timers.detection,
         mode: link_mode(&totem.text("link_mode").value),
         priorities: interfaces.priorities,
         versions: Versions::OURS,
-    })
+    }
 }
 
-fn ring(timers: &Timers, window: &Window, links: &LinkSettings) -> RingSettings {
+fn ring(totem: &Found, timers: &Timers, max_messages: u32, links: &LinkSettings) -> RingSettings {
     RingSettings {
         node: links.node,
-        token_timeout: duration(&timers.token),
-        token_retransmit: duration(&timers.token_retransmit),
-        token_hold: duration(&timers.hold),
-        join: duration(&timers.join),
-        consensus: duration(&timers.consensus),
-        merge: duration(&timers.merge),
+        token_timeout: timers.token,
+        token_retransmit: timers.token_retransmit,
+        token_hold: timers.hold,
+        join: timers.join,
+        consensus: timers.consensus,
+        merge: totem.integer("merge").duration(),
         listen: LISTEN,
-        window_size: count(&window.window_size),
-        max_messages: count(&window.max_messages),
-        accelerated: window.accelerated,
-        seqno_unchanged_const: count(&window.seqno_unchanged_const),
+        window_size: totem.integer("window_size").narrow(),
+        max_messages: max_messages,
+        accelerated: totem.boolean("accelerated_ring").value,
+        seqno_unchanged_const: totem.integer("seqno_unchanged_const").narrow(),
         frame_bytes_max: links.frame_bytes_max(),
         message_bytes_max: services::MESSAGE_BYTES_MAX,
         send_queue_bytes_max: SEND_QUEUE_BYTES_MAX,
         peers: links.peers.len(),
     }
-}
-
-fn duration(setting: &Setting<u64>) -> Duration {
-    Duration::from_millis(setting.value)
-}
-
-fn count(setting: &Setting<u64>) -> u32 {
-    u32::try_from(setting.value).unwrap_or(u32::MAX)
 }
 
 /// The settings of the history and the metrics.
@@ -647,7 +565,7 @@ fn ipc(
     uidgid_files: &[Document],
     host: &dyn Host,
     report: &mut Report,
-) -> Option<IpcSettings> {
+) -> IpcSettings {
     let system = document.once("system");
     let transport = match system.text("qb_ipc_type").value.as_str() {
         "socket" => IpcTransport::Socket,
@@ -685,12 +603,12 @@ fn ipc(
         }
     }
     let instance = Some(instance.value).filter(|name| !name.is_empty());
-    Some(IpcSettings {
+    IpcSettings {
         transport,
         instance,
         uids,
         gids,
-    })
+    }
 }
 
 /// A user or group id. `None` if the section has none, or after an error was reported.

@@ -11,11 +11,7 @@ use services::executive::Right;
 use crate::{
     Config, LogLevel,
     keys::{self, Key, MapType, Shape, Support},
-    parser::{
-        document::Document,
-        scalar::{Account, Value},
-        setting::Found,
-    },
+    parser::{document::Document, scalar::Value, setting::Found},
     settings::TypedValue,
 };
 
@@ -227,21 +223,7 @@ impl Entries {
 /// Converts a value to the cmap type of its key. `None` if the type cannot hold it; this occurs only for keys without
 /// an effect.
 fn typed(key: &Key, value: &Value) -> Option<TypedValue> {
-    let text = match value {
-        Value::Integer(number) => number.to_string(),
-        Value::Boolean(truth) => match (key.map_type, truth) {
-            (MapType::Text, true) => "yes",
-            (MapType::Text, false) => "no",
-            (MapType::OnOff, true) => "on",
-            (MapType::OnOff, false) => "off",
-            (_, true) => "1",
-            (_, false) => "0",
-        }
-        .to_owned(),
-        Value::Text(text) => text.clone(),
-        Value::Account(Account::Number(number)) => number.to_string(),
-        Value::Account(Account::Name(name)) => name.clone(),
-    };
+    let text = value.to_conf(key);
     Some(match key.map_type {
         MapType::U8 => TypedValue::U8(text.parse().ok()?),
         MapType::U16 => TypedValue::U16(text.parse().ok()?),

@@ -186,11 +186,7 @@ impl OldFile {
     ) {
         for item in &table.items {
             let name = item.alias.unwrap_or(&item.name);
-            let key = if path.is_empty() {
-                name.to_owned()
-            } else {
-                format!("{path}.{name}")
-            };
+            let key = keys::full_name(path, name);
             match &item.content {
                 Content::Table(inner) => {
                     let section = section.and_then(|section| section.section(&item.name));
@@ -204,7 +200,7 @@ impl OldFile {
                         (Some(reason), _) => Some(Fate::Dropped(reason)),
                         (None, Some(known)) => changed(known, item.alias.is_some(), path, before),
                         // A key for another program is copied unchanged.
-                        (None, None) if is_for_others(section, &item.name) => None,
+                        (None, None) if section.is_some_and(|it| it.passes_on(&item.name)) => None,
                         (None, None) => Some(Fate::Dropped("the key is unknown")),
                     };
                     let (location, before) = (item.location.clone(), quoted(before));
@@ -219,13 +215,6 @@ impl OldFile {
             }
         }
     }
-}
-
-/// Whether only other programs read this key.
-fn is_for_others(section: Option<&Section>, name: &str) -> bool {
-    section
-        .and_then(|section| section.others)
-        .is_some_and(|prefix| name.starts_with(prefix))
 }
 
 /// The change of a supported key; `None` if it is copied unchanged.
@@ -332,7 +321,7 @@ fn section_written(found: &Found, out: &mut String) {
     for other in found
         .others
         .iter()
-        .filter(|other| is_for_others(Some(section), &other.name))
+        .filter(|other| section.passes_on(&other.name))
     {
         lines.insert(
             &other.location,

@@ -1,6 +1,6 @@
 //! Errors, warnings and notes about a configuration file, each with its position.
 
-use std::{collections::BTreeSet, fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, path::Path, sync::Arc};
 
 /// A position in a file. Lines and columns start at one; columns count characters.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -11,6 +11,32 @@ pub struct Location {
     pub line: usize,
     /// Column number, in characters.
     pub column: usize,
+}
+
+impl Location {
+    /// The first position of a file, for problems of the whole file.
+    pub(crate) fn start_of(file: impl AsRef<Path>) -> Self {
+        Self {
+            file: file.as_ref().to_string_lossy().into(),
+            line: 1,
+            column: 1,
+        }
+    }
+
+    /// The position that follows the text `before` on this line.
+    pub(crate) fn after(file: &Arc<str>, line: usize, before: &str) -> Self {
+        // If the whole file is one line, counting its characters for each position would take seconds.
+        let column = if before.len() > 4096 {
+            before.len()
+        } else {
+            before.chars().count()
+        };
+        Self {
+            file: file.clone(),
+            line,
+            column: column + 1,
+        }
+    }
 }
 
 impl fmt::Display for Location {

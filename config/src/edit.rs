@@ -28,11 +28,11 @@ use crate::{
     diagnostic::{Diagnostics, Report, quoted},
     host_lookup::{Impatient, LOOKUPS_MAX, ThisHost},
     keyfile,
-    keys::{self, Key, MapType, Section, Shape},
+    keys::{self, Section, Shape, full_name, section},
     parser::{
         conf_syntax,
         document::{FILE_BYTES_MAX, dialect_of, similar},
-        scalar::{Account, Value, free_text, from_text},
+        scalar::{free_text, from_text},
         toml_syntax,
         tree::{Content, Dialect, Scalar, Table},
     },
@@ -656,7 +656,7 @@ impl ConfigText {
         let value = from_text(key, text).map_err(EditError::Value)?;
         Ok(match self.dialect {
             Dialect::Toml => toml_value(key, &value),
-            Dialect::Conf => conf_value(key, &value),
+            Dialect::Conf => value.to_conf(key),
         })
     }
 
@@ -689,16 +689,10 @@ fn home(key: &str) -> Result<(&'static Section, &str), EditError> {
             .map(|hint| format!("; did you mean {hint}?"))
             .unwrap_or_default(),
     };
-    let Some(section) = sections
-        .iter()
-        .copied()
-        .find(|section| section.path == path)
-    else {
+    let Some(section) = keys::find_section(path) else {
         return Err(unknown(None));
     };
-    let is_for_others = section
-        .others
-        .is_some_and(|prefix| !name.is_empty() && name.starts_with(prefix));
+    let is_for_others = !name.is_empty() && section.passes_on(name);
     if section.key(name).is_none() && !is_for_others {
         let full = |section: &Section, name: &str| full_name(section.path, name);
         let elsewhere = || {
@@ -718,30 +712,11 @@ fn home(key: &str) -> Result<(&'static Section, &str), EditError> {
 }
 
 fn is_section(path: &str) -> bool {
-    !path.is_empty() && keys::ROOT.all().iter().any(|section| section.path == path)
-}
-
-fn full_name(path: &str, name: &str) -> String {
-    if path.is_empty() {
-        name.to_owned()
-    } else {
-        format!("{path}.{name}")
-    }
-}
-
-fn section(path: &str) -> &'static Section {
-    let section = keys::ROOT
-        .all()
-        .into_iter()
-        .find(|section| section.path == path);
-    section.expect("the table of keys has every section that is asked for")
+    !path.is_empty() && keys::find_section(path).is_some()
 }
 
 fn is_repeated(path: &str) -> bool {
-    keys::ROOT
-        .all()
-        .iter()
-        .any(|section| section.path == path && section.shape == Shape::Repeated)
+    keys::find_section(path).is_some_and(|section| section.shape == Shape::Repeated)
 }
 
 fn address_key(link: u8) -> String {
@@ -754,24 +729,6 @@ fn link_of(key: &str) -> Option<u8> {
         .strip_suffix("_addr")?
         .parse()
         .ok()
-}
-
-/// A value in the syntax of corosync.conf, as corosync itself expects it.
-fn conf_value(key: &Key, value: &Value) -> String {
-    match value {
-        Value::Integer(number) => number.to_string(),
-        Value::Boolean(truth) => {
-            let words = match key.map_type {
-                MapType::OnOff => ["off", "on"],
-                MapType::Text => ["no", "yes"],
-                _ => ["0", "1"],
-            };
-            words[usize::from(*truth)].to_owned()
-        }
-        Value::Text(text) => text.clone(),
-        Value::Account(Account::Number(number)) => number.to_string(),
-        Value::Account(Account::Name(name)) => name.clone(),
-    }
 }
 
 /// Collects the keys of a section and its subsections. The section has this path, and this index among those of its name.

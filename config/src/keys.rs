@@ -25,10 +25,26 @@ pub(crate) use self::{logging_system::FACILITIES, row::STOP_THIS};
 /// The key with this full name, for example `totem.token`.
 pub fn find(full_name: &str) -> Option<&'static Key> {
     let (path, name) = full_name.rsplit_once('.')?;
-    ROOT.all()
-        .into_iter()
-        .find(|section| section.path == path)?
-        .key(name)
+    find_section(path)?.key(name)
+}
+
+/// The section with this full name.
+pub(crate) fn find_section(path: &str) -> Option<&'static Section> {
+    ROOT.all().into_iter().find(|section| section.path == path)
+}
+
+/// The same for a name that is a constant of the code, and does not come from a user.
+pub(crate) fn section(path: &str) -> &'static Section {
+    find_section(path).expect("the table of keys has every section that is asked for")
+}
+
+/// The full name of a key or section inside the section `path`.
+pub(crate) fn full_name(path: &str, name: &str) -> String {
+    if path.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{path}.{name}")
+    }
 }
 
 /// The top level of the configuration file.

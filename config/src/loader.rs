@@ -38,7 +38,7 @@ pub fn load(path: &Path) -> Result<Config, Diagnostics> {
         .is_ok_and(|metadata| metadata.mode() & 0o002 != 0)
     {
         let warning = Diagnostic {
-            location: start_of(path),
+            location: Location::start_of(path),
             severity: Severity::Warning,
             message: EXPOSED.to_owned(),
         };
@@ -47,7 +47,7 @@ pub fn load(path: &Path) -> Result<Config, Diagnostics> {
     if let Some(other) = newer_conf(path) {
         let message = format!("{OTHER_FILE}; {WHAT_TO_DO}");
         config.warnings.push(Diagnostic {
-            location: start_of(&other),
+            location: Location::start_of(&other),
             severity: Severity::Warning,
             message,
         });
@@ -88,14 +88,14 @@ pub fn conflicting_file(path: &Path, choice: FileChoice) -> Option<Diagnostics> 
     let mut report = Report::default();
     if let Some(next) = next_file(path, choice) {
         report.error(
-            &start_of(&next),
+            &Location::start_of(&next),
             "the daemon still uses corosync.conf, and switches to this file at its next restart: nothing changes until \
              then; restart the nodes one at a time, or remove this file",
         );
     } else {
         let other = newer_conf(path).filter(|_| choice == FileChoice::Found)?;
         report.error(
-            &start_of(&other),
+            &Location::start_of(&other),
             format!("{OTHER_FILE}: nothing is reloaded; {WHAT_TO_DO}"),
         );
     }
@@ -123,14 +123,6 @@ fn newer_conf(path: &Path) -> Option<PathBuf> {
     (is_newer && !conf_syntax::is_only_comments(&read_text(&conf).ok()?)).then_some(conf)
 }
 
-fn start_of(path: &Path) -> Location {
-    Location {
-        file: path.to_string_lossy().into(),
-        line: 1,
-        column: 1,
-    }
-}
-
 /// The name of a configuration file in TOML.
 pub(crate) const NATIVE: &str = "corosync.toml";
 /// The name of a configuration file in corosync's syntax.
@@ -154,7 +146,7 @@ pub fn find(directory: &Path) -> PathBuf {
 
 fn unreadable(file_name: &str, error: &io::Error) -> Diagnostics {
     let mut report = Report::default();
-    let start = start_of(Path::new(file_name));
+    let start = Location::start_of(file_name);
     let hint = match error.kind() {
         io::ErrorKind::NotFound => {
             "; start with a copy of corosync.toml.example, or use an existing corosync.conf"

@@ -31,10 +31,10 @@ impl Interfaces {
         };
         for section in document.repeated("totem.interface") {
             let number = section.integer("linknumber");
-            let link = u8::try_from(number.value).ok().and_then(LinkId::new);
-            let Some(link) = link.filter(|_| !number.is_invalid()) else {
+            if number.is_invalid() {
                 continue;
-            };
+            }
+            let link = LinkId::new(number.narrow()).expect("the table of keys limits linknumber");
             let location = number.location().unwrap_or(&section.location).clone();
             if let Some(earlier) = interfaces.locations.insert(link, location.clone()) {
                 let line = earlier.line;
@@ -45,12 +45,10 @@ impl Interfaces {
             }
             let index = usize::from(link.get());
             if section.has("mcastport") {
-                interfaces.ports[index] =
-                    u16::try_from(section.integer("mcastport").value).unwrap_or(u16::MAX);
+                interfaces.ports[index] = section.integer("mcastport").narrow();
             }
             if section.has("knet_link_priority") {
-                interfaces.priorities[index] =
-                    u8::try_from(section.integer("knet_link_priority").value).unwrap_or(u8::MAX);
+                interfaces.priorities[index] = section.integer("knet_link_priority").narrow();
             }
         }
         interfaces

@@ -38,15 +38,14 @@ pub(crate) fn check(document: &Document, directory: &Path, report: &mut Report) 
 /// The level set by `level` or `debug`, if one of them is set.
 fn level(section: &Found, report: &mut Report) -> Option<LogLevel> {
     let (debug, level) = (section.boolean("debug"), section.text("level"));
-    if let (true, Some(level_location), Some(debug_location)) =
-        (level.is_given(), level.location(), debug.location())
+    if let Some(debug_location) = debug.location()
         && debug.value != (level.value == "debug" || level.value == "trace")
     {
         let message = format!(
             "level is \"{}\", but debug is {} on line {}: level takes precedence",
             level.value, debug.value, debug_location.line
         );
-        report.warning(level_location, message);
+        level.warn(report, message);
     }
     if debug.value && !level.is_given() {
         return Some(LogLevel::Debug);
@@ -63,26 +62,21 @@ fn level(section: &Found, report: &mut Report) -> Option<LogLevel> {
 }
 
 fn logfile(section: &Found, report: &mut Report) -> Option<String> {
-    let (on, file) = (section.boolean("to_logfile"), section.text("logfile"));
-    match (on.value, file.is_given()) {
-        (true, true) => Some(file.value),
-        (true, false) => {
-            if let (Some(location), false) = (on.location(), file.is_invalid()) {
-                report.warning(
-                    location,
-                    "to_logfile has no effect without `logfile`, which names the file",
-                );
-            }
-            None
-        }
-        (false, true) => {
-            if let (Some(location), false) = (file.location(), on.is_invalid()) {
-                report.note(location, "logfile has no effect without to_logfile");
-            }
-            None
-        }
-        (false, false) => None,
+    let on = section.boolean("to_logfile");
+    let file = section.text("logfile");
+    if on.is_invalid() || file.is_invalid() {
+        return None;
     }
+    if !on.value {
+        file.note(report, "logfile has no effect without to_logfile");
+        return None;
+    }
+    if !file.is_given() {
+        let message = "to_logfile has no effect without `logfile`, which names the file";
+        on.warn(report, message);
+        return None;
+    }
+    Some(file.value)
 }
 
 /// Converts a syslog priority to the nearest level of the daemon.

@@ -13,10 +13,7 @@ use votes::{Caution, Contradiction, DeviceOptions, Options, Voter};
 use crate::{
     arbiters::{self, ListedArbiter},
     diagnostic::{Location, Report},
-    parser::{
-        document::Document,
-        setting::{Found, Setting},
-    },
+    parser::{document::Document, setting::Found},
     settings::{ClusterSettings, DeviceSettings, QuorumSettings, TieBreaker},
 };
 
@@ -152,9 +149,7 @@ impl Checker<'_> {
             two_node: settings.voter_set.rules().two_node,
             wait_for_all: settings.wait_for_all,
             last_man_standing: settings.last_man_standing.is_some(),
-            last_man_standing_window: milliseconds(
-                &self.section.integer("last_man_standing_window"),
-            ),
+            last_man_standing_window: self.section.integer("last_man_standing_window").duration(),
             auto_tie_breaker: features.tie_breaker,
             allow_downscale: options.allow_downscale,
             expected_votes_tracking: settings.expected_votes_tracking,
@@ -241,14 +236,14 @@ impl Checker<'_> {
             votes: if self.has_one_voter() {
                 Some(0)
             } else {
-                count(&device.integer("votes"))
+                device.integer("votes").given()
             },
             timeout: match device.integer("timeout") {
-                timeout if timeout.is_given() => Some(milliseconds(&timeout)),
+                timeout if timeout.is_given() => Some(timeout.duration()),
                 _ => (self.detection == FailureDetection::Fast).then_some(FAST_DEVICE_TIMEOUT),
             },
             arbiters: 0,
-            sync_timeout: Some(milliseconds(&device.integer("sync_timeout"))),
+            sync_timeout: Some(device.integer("sync_timeout").duration()),
             master_wins: device.boolean("master_wins").value,
         });
         let device = qdevice.or_else(|| self.arbiter_options());
@@ -260,7 +255,7 @@ impl Checker<'_> {
             two_node: features.two_node,
             wait_for_all: features.wait_for_all,
             last_man_standing: features.last_man_standing,
-            last_man_standing_window: Some(milliseconds(&window)),
+            last_man_standing_window: Some(window.duration()),
             tie_breaker: features.tie_breaker.as_ref().map(|breaker| match breaker {
                 TieBreaker::Lowest => votes::TieBreaker::Lowest,
                 TieBreaker::Highest => votes::TieBreaker::Highest,
@@ -280,22 +275,21 @@ impl Checker<'_> {
             return None;
         }
         // Arbiters break ties. With an odd sum there are none, and one more vote would only raise quorum.
-        let sum: u32 = self.cluster.nodes.iter().map(|node| node.votes).sum();
         Some(DeviceOptions {
-            votes: Some(1 - sum % 2),
+            votes: Some(1 - self.node_votes() % 2),
             arbiters: arbiters::id(&self.arbiters),
             ..DeviceOptions::default()
         })
     }
 
+    /// The votes of all nodes together.
+    fn node_votes(&self) -> u32 {
+        self.cluster.nodes.iter().map(|node| node.votes).sum()
+    }
+
     /// Whether all nodes together have one vote: a cluster that is just being set up.
     fn has_one_voter(&self) -> bool {
-        self.cluster
-            .nodes
-            .iter()
-            .map(|node| node.votes)
-            .sum::<u32>()
-            == 1
+        self.node_votes() == 1
     }
 
     /// `expected_votes`, but at least the sum of all votes: with fewer, two partitions could both have a majority.
@@ -306,17 +300,11 @@ impl Checker<'_> {
         device: Option<DeviceOptions>,
     ) -> Option<u32> {
         let setting = self.section.integer("expected_votes");
-        let expected = count(&setting)?;
+        let expected: u32 = setting.given()?;
         let nodes = self.cluster.nodes.len();
         let usual = u32::try_from(nodes).unwrap_or(u32::MAX).saturating_sub(1);
         let device_votes = device.map_or(0, |device| device.votes.unwrap_or(usual));
-        let total: u32 = self
-            .cluster
-            .nodes
-            .iter()
-            .map(|node| node.votes)
-            .sum::<u32>()
-            + device_votes;
+        let total: u32 = self.node_votes() + device_votes;
         let why = if expected < total && !features.allow_downscale {
             "with fewer, two partitions could both have quorum"
         } else if expected > total && features.two_node && nodes == 2 {
@@ -324,12 +312,10 @@ impl Checker<'_> {
         } else {
             return Some(expected);
         };
-        if let Some(location) = setting.location() {
-            let message = format!(
-                "expected_votes is {expected}, but the sum of all votes, {total}, is used instead: {why}"
-            );
-            self.report.warning(location, message);
-        }
+        let message = format!(
+            "expected_votes is {expected}, but the sum of all votes, {total}, is used instead: {why}"
+        );
+        setting.warn(self.report, message);
         Some(total)
     }
 
@@ -387,14 +373,13 @@ impl Checker<'_> {
             );
         }
         let setting = self.section.integer("preferred_node");
-        let prefer = count(&setting).and_then(NodeId::new);
-        if let (Some(node), Some(location)) = (prefer, setting.location())
+        let prefer = setting.given().and_then(NodeId::new);
+        if let Some(node) = prefer
             && self.cluster.nodes.iter().all(|listed| listed.node != node)
         {
-            self.report.warning(
-                location,
-                format!("preferred_node is {node}, but no node of the list has that nodeid"),
-            );
+            let message =
+                format!("preferred_node is {node}, but no node of the list has that nodeid");
+            setting.warn(self.report, message);
         }
         Some(DeviceSettings {
             arbiters: self.arbiters.clone(),
@@ -420,7 +405,7 @@ impl Checker<'_> {
             self.report.warning(&device.location, message);
         }
         if let Some(location) = model.location().filter(|_| model.value == "net") {
-            let votes = count(&device.integer("votes")).unwrap_or(checked.votes);
+            let votes = device.integer("votes").given().unwrap_or(checked.votes);
             self.check_net(location, votes);
         }
         Some(DeviceSettings {
@@ -442,13 +427,11 @@ impl Checker<'_> {
             return self.report.warning(location, message);
         };
         let algorithm = net.text("algorithm");
-        if let (Some(location), "ffsplit", true) =
-            (algorithm.location(), algorithm.value.as_str(), votes != 1)
-        {
+        if algorithm.value == "ffsplit" && votes != 1 {
             let message = format!(
                 "algorithm ffsplit needs a device with 1 vote, but it has {votes}; corosync-qdevice does not start"
             );
-            self.report.warning(location, message);
+            algorithm.warn(self.report, message);
         }
     }
 
@@ -495,15 +478,9 @@ impl Checker<'_> {
             }
         }
         let tracking = self.section.boolean("expected_votes_tracking");
-        if let (Some(location), true, false) = (
-            tracking.location(),
-            features.allow_downscale,
-            tracking.value,
-        ) {
-            self.report.note(
-                location,
-                "expected_votes_tracking stays on, because allow_downscale needs it",
-            );
+        if features.allow_downscale && !tracking.value {
+            let message = "expected_votes_tracking stays on, because allow_downscale needs it";
+            tracking.note(self.report, message);
         }
     }
 
@@ -549,31 +526,13 @@ impl Checker<'_> {
 
     /// The position of a key, if this section or the device section has it.
     fn location(&self, name: &str) -> Option<Location> {
-        let mut given = [Some(self.section), self.device]
-            .into_iter()
-            .flatten()
-            .flat_map(Found::given);
-        given
-            .find(|(key, ..)| key.name == name)
-            .map(|(_, location, _)| location.clone())
+        let location = self.section.location_of(name);
+        location.or_else(|| self.device?.location_of(name)).cloned()
     }
 
     /// The position of a boolean key, if the section has it and it is true.
     fn on(&self, name: &'static str) -> Option<Location> {
         self.location(name)
             .filter(|_| self.section.boolean(name).value)
-    }
-}
-
-fn milliseconds(setting: &Setting<u64>) -> Duration {
-    Duration::from_millis(setting.value)
-}
-
-/// The value of a key, if the file has it.
-fn count(setting: &Setting<u64>) -> Option<u32> {
-    if setting.is_given() {
-        u32::try_from(setting.value).ok()
-    } else {
-        None
     }
 }

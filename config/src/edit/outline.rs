@@ -7,8 +7,10 @@ use toml::{
     de::{DeTable, DeValue},
 };
 
-use super::full_name;
-use crate::parser::{conf_syntax, tree::Dialect};
+use crate::{
+    keys::full_name,
+    parser::{conf_syntax, tree::Dialect},
+};
 
 /// One occurrence of a section.
 #[derive(Debug)]

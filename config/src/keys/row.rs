@@ -63,6 +63,11 @@ impl Section {
         self.keys.iter().find(|key| key.name == name)
     }
 
+    /// Whether a name that the table lacks is a key for another program.
+    pub(crate) fn passes_on(&self, name: &str) -> bool {
+        self.others.is_some_and(|prefix| name.starts_with(prefix))
+    }
+
     /// Finds a subsection by the last part of its path.
     pub fn section(&self, name: &str) -> Option<&'static Section> {
         self.sections

@@ -7,7 +7,10 @@
 use std::{borrow::Cow, sync::Arc};
 
 use super::tree::{Content, Item, Scalar, Table, excess};
-use crate::diagnostic::{Location, Report, quoted};
+use crate::{
+    diagnostic::{Location, Report, quoted},
+    keys::full_name,
+};
 
 /// Alternative names that corosync accepts: a key, or one value of a key, that has another name in the table of keys.
 const ALIASES: &[Alias] = &[
@@ -63,12 +66,8 @@ pub(crate) struct Parsed<'t> {
 
 /// Parses `text` and reports syntax errors.
 pub(crate) fn parse<'t>(text: &'t str, file: &str, report: &mut Report) -> Parsed<'t> {
-    let file: Arc<str> = file.into();
-    let start = Location {
-        file: file.clone(),
-        line: 1,
-        column: 1,
-    };
+    let start = Location::start_of(file);
+    let file = start.file.clone();
     let mut reader = Reader {
         open: vec![Open {
             name: "",
@@ -112,11 +111,7 @@ pub(crate) fn looks_like_it(line: &str) -> bool {
 
 /// Whether the first line that is neither empty nor a comment has this syntax.
 pub(crate) fn is_text_of_it(text: &str) -> bool {
-    let mut lines = text
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty() && !line.starts_with('#'));
-    lines.next().is_some_and(looks_like_it)
+    first_statement(text).is_some_and(looks_like_it)
 }
 
 /// The name in the table of keys for a key that may have an alternative name in the file.
@@ -132,11 +127,16 @@ fn alias(section: &str, name: &str, value: &str) -> Option<&'static Alias> {
     })
 }
 
-/// Whether a text has only comments and empty lines.
-pub(crate) fn is_only_comments(text: &str) -> bool {
+/// The first line that is neither empty nor a comment, in either syntax.
+pub(crate) fn first_statement(text: &str) -> Option<&str> {
     text.lines()
         .map(str::trim)
-        .all(|line| line.is_empty() || line.starts_with('#'))
+        .find(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// Whether a text has only comments and empty lines.
+pub(crate) fn is_only_comments(text: &str) -> bool {
+    first_statement(text).is_none()
 }
 
 fn is_word(text: &str) -> bool {
@@ -158,17 +158,7 @@ impl Line<'_, '_> {
     fn location(&self, part: &str) -> Location {
         let offset = (part.as_ptr() as usize).saturating_sub(self.text.as_ptr() as usize);
         let before = self.text.get(..offset).unwrap_or_default();
-        // As for TOML: counting the characters of a single line as large as the file would take seconds.
-        let column = if before.len() > 4096 {
-            before.len()
-        } else {
-            before.chars().count()
-        };
-        Location {
-            file: self.file.clone(),
-            line: self.number,
-            column: column + 1,
-        }
+        Location::after(self.file, self.number, before)
     }
 }
 
@@ -237,11 +227,7 @@ impl<'t> Reader<'_, 't> {
             self.too_deep = 1;
             return self.broken(&location, message);
         }
-        let path = if parent.is_empty() {
-            name.to_owned()
-        } else {
-            format!("{parent}.{name}")
-        };
+        let path = full_name(parent, name);
         self.open.push(Open {
             name,
             path,

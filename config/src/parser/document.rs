@@ -68,22 +68,13 @@ impl Document {
     ) -> Self {
         if let Some(message) = other_syntax(dialect, text) {
             // All other errors would be consequences of this one.
-            let location = Location {
-                file: file.into(),
-                line: 1,
-                column: 1,
-            };
+            let location = Location::start_of(file);
             report.error(&location, message);
-            return Self::of(
-                &Table {
-                    location,
-                    items: Vec::new(),
-                },
-                false,
-                dialect,
-                root,
-                report,
-            );
+            let empty = Table {
+                location,
+                items: Vec::new(),
+            };
+            return Self::of(&empty, false, dialect, root, report);
         }
         match dialect {
             Dialect::Toml => {
@@ -122,15 +113,10 @@ impl Document {
 
     /// A section that can occur once. If the file does not have it, an empty one at the start of the file.
     pub(crate) fn once(&self, path: &str) -> Found {
-        let section = keys::ROOT
-            .all()
-            .into_iter()
-            .find(|section| section.path == path);
-        let section = section.expect("the table of keys has every section that is asked for");
         self.repeated(path)
             .first()
             .cloned()
-            .unwrap_or_else(|| Found::new(self.start.clone(), section))
+            .unwrap_or_else(|| Found::new(self.start.clone(), keys::section(path)))
     }
 
     /// All occurrences of a section, in the order of the file.
@@ -192,10 +178,7 @@ impl Reader<'_> {
                     self.again(item, &found, &entry);
                     found.insert(key, entry);
                 }
-            } else if section
-                .others
-                .is_some_and(|prefix| name.starts_with(prefix))
-            {
+            } else if section.passes_on(name) {
                 self.other(item, &mut found);
             } else {
                 self.unknown(item, section);
@@ -233,27 +216,11 @@ impl Reader<'_> {
     }
 
     fn inner_section(&mut self, item: &Item<'_>, section: &'static Section) {
-        let header = section.header();
-        match section.support {
-            Support::Now | Support::Foreign(_) => {}
-            Support::Moot(reason) => {
-                return self.report.note(
-                    &item.location,
-                    format!("{header} has no effect here: {reason}"),
-                );
-            }
-            Support::Missing(_) if is_off(&item.content) => return,
-            Support::Missing(reason) => {
-                return self.report.warning(
-                    &item.location,
-                    format!("{header} has no effect here: {reason}"),
-                );
-            }
-            Support::Refused(reason) => {
-                return self
-                    .report
-                    .error(&item.location, format!("{header} is not allowed: {reason}"));
-            }
+        if matches!(section.support, Support::Missing(_)) && is_off(&item.content) {
+            return;
+        }
+        if section.support != Support::Now {
+            return self.unsupported(&section.header(), section.support, &item.location);
         }
         match (self.dialect, section.shape, &item.content) {
             (_, Shape::Once, Content::Table(table)) | (Dialect::Conf, _, Content::Table(table)) => {
@@ -271,6 +238,26 @@ impl Reader<'_> {
         }
     }
 
+    /// Reports a key or a section if the daemon does not act on it.
+    fn unsupported(&mut self, name: &str, support: Support, at: &Location) {
+        let report = &mut *self.report;
+        match support {
+            Support::Now => {}
+            Support::Foreign(reader) => {
+                report.note(at, format!("{name} is only passed on to cmap: {reader}"));
+            }
+            Support::Moot(reason) => {
+                report.note(at, format!("{name} has no effect here: {reason}"))
+            }
+            Support::Missing(reason) => {
+                report.warning(at, format!("{name} has no effect here: {reason}"));
+            }
+            Support::Refused(reason) => {
+                report.error(at, format!("{name} is not allowed: {reason}"))
+            }
+        }
+    }
+
     fn misshaped(&mut self, section: &Section, location: &Location) {
         let header = match (self.dialect, section.shape) {
             (Dialect::Conf, _) => format!("{} {{", section.name()),
@@ -285,47 +272,18 @@ impl Reader<'_> {
 
     /// Converts a value. `None` if the key counts as missing.
     fn entry(&mut self, key: &'static Key, section: &Section, item: &Item<'_>) -> Option<Entry> {
-        let full_name = || match section.path {
-            "" => format!("`{}`", key.name),
-            path => format!("`{path}.{}`", key.name),
-        };
-        match key.support {
-            Support::Now => {}
-            Support::Foreign(reader) => {
-                self.report.note(
-                    &item.location,
-                    format!("{} is only passed on to cmap: {reader}", full_name()),
-                );
-            }
-            Support::Moot(reason) => {
-                self.report.note(
-                    &item.location,
-                    format!("{} has no effect here: {reason}", full_name()),
-                );
-            }
-            Support::Missing(reason) => {
-                self.report.warning(
-                    &item.location,
-                    format!("{} has no effect here: {reason}", full_name()),
-                );
-            }
-            Support::Refused(reason) => {
-                self.report.error(
-                    &item.location,
-                    format!("{} is not allowed: {reason}", full_name()),
-                );
-                return Some(Entry::Invalid);
-            }
+        let name = format!("`{}`", keys::full_name(section.path, key.name));
+        self.unsupported(&name, key.support, &item.location);
+        if let Support::Refused(_) = key.support {
+            return Some(Entry::Invalid);
         }
         let (scalar, location) = match &item.content {
             Content::Scalar(scalar, location) | Content::List(scalar, location, _) => {
                 (*scalar, location.clone())
             }
             Content::Table(_) => {
-                self.report.error(
-                    &item.location,
-                    format!("{} is a key, not a section", full_name()),
-                );
+                self.report
+                    .error(&item.location, format!("{name} is a key, not a section"));
                 return Some(Entry::Invalid);
             }
             Content::Broken => return Some(Entry::Invalid),

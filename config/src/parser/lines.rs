@@ -34,17 +34,7 @@ impl<'t> Lines<'t> {
             .text
             .get(start..offset.min(self.text.len()))
             .unwrap_or_default();
-        // If the whole text is one line, counting its characters for each position would take seconds.
-        let column = if before.len() > 4096 {
-            before.len()
-        } else {
-            before.chars().count()
-        };
-        Location {
-            file: self.file.clone(),
-            line,
-            column: column + 1,
-        }
+        Location::after(&self.file, line, before)
     }
 
     /// The text of a line, without the line break.

@@ -24,6 +24,25 @@ pub(crate) enum Value {
     Account(Account),
 }
 
+impl Value {
+    /// The value as corosync expects it in corosync.conf, and as its clients expect it in cmap.
+    pub(crate) fn to_conf(&self, key: &Key) -> String {
+        match self {
+            Self::Integer(number) => number.to_string(),
+            Self::Boolean(truth) => {
+                let words = match key.map_type {
+                    MapType::OnOff => ["off", "on"],
+                    MapType::Text => ["no", "yes"],
+                    _ => ["0", "1"],
+                };
+                words[usize::from(*truth)].to_owned()
+            }
+            Self::Text(text) | Self::Account(Account::Name(text)) => text.clone(),
+            Self::Account(Account::Number(number)) => number.to_string(),
+        }
+    }
+}
+
 /// A user or group, as written in the file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Account {
@@ -84,30 +103,29 @@ fn typed(key: &Key, value: &DeValue<'_>) -> Result<Value, String> {
         (Kind::Choice(choices), DeValue::String(text)) => {
             choice(key, text, choices).map(Value::Text)
         }
-        (Kind::Text { bytes_max }, DeValue::String(text)) => {
-            plain(key, text, bytes_max).map(Value::Text)
-        }
-        (Kind::Path, DeValue::String(text)) => plain(key, text, PATH_BYTES_MAX).map(Value::Text),
-        (Kind::Address, DeValue::String(text)) => {
-            plain(key, text, ADDRESS_BYTES_MAX).map(Value::Text)
-        }
+        (
+            Kind::Text { .. }
+            | Kind::Path
+            | Kind::Address
+            | Kind::Dscp
+            | Kind::Account
+            | Kind::TieBreaker,
+            DeValue::String(text),
+        ) => from_text(key, text),
         (Kind::Dscp, DeValue::Integer(number)) => {
             integer(key, whole(number), 0, DSCP_MAX, Unit::None).map(Value::Integer)
         }
-        (Kind::Dscp, DeValue::String(text)) => dscp(key, text).map(Value::Integer),
         (Kind::Account, DeValue::Integer(number)) => {
             let id = integer(key, whole(number), 0, ACCOUNT_MAX, Unit::None)?;
             u32::try_from(id)
                 .map(|id| Value::Account(Account::Number(id)))
                 .map_err(|error| error.to_string())
         }
-        (Kind::Account, DeValue::String(text)) => account(key, text).map(Value::Account),
-        (Kind::TieBreaker, DeValue::String(text)) => tie_breaker(key, text).map(Value::Text),
         (Kind::TieBreaker, DeValue::Integer(number)) => nodeid(key, whole(number)).map(Value::Text),
         (Kind::TieBreaker, DeValue::Array(list)) if !list.is_empty() => {
             let numbers = list.iter().map(|element| match element.get_ref() {
                 DeValue::Integer(number) => nodeid(key, whole(number)),
-                _ => Err(mistyped(key, value)),
+                _ => Err(unexpected(key, &kind(value))),
             });
             Ok(Value::Text(
                 numbers.collect::<Result<Vec<String>, String>>()?.join(" "),
@@ -122,7 +140,7 @@ fn typed(key: &Key, value: &DeValue<'_>) -> Result<Value, String> {
             Ok(Value::Text(words[usize::from(*truth)].to_owned()))
         }
         (Kind::Any, _) => free_text(key.name, Scalar::Typed(value)).map(Value::Text),
-        _ => Err(mistyped(key, value)),
+        _ => Err(unexpected(key, &kind(value))),
     }
 }
 
@@ -211,12 +229,7 @@ pub(crate) fn from_text(key: &Key, text: &str) -> Result<Value, String> {
             match number.parse::<i128>() {
                 Ok(number) => integer(key, Some(number), min, max, unit).map(Value::Integer),
                 Err(_) if digits => integer(key, None, min, max, unit).map(Value::Integer),
-                Err(_) => Err(format!(
-                    "{} must be {}, not {}",
-                    key.name,
-                    wanted(key),
-                    quoted(text)
-                )),
+                Err(_) => Err(unexpected(key, &quoted(text))),
             }
         }
         Kind::Boolean => match text.to_ascii_lowercase().as_str() {
@@ -338,12 +351,7 @@ fn tie_breaker(key: &Key, text: &str) -> Result<String, String> {
     let words = text.split([' ', '\t', ',']).filter(|word| !word.is_empty());
     let numbers: Option<Vec<i128>> = words.map(|word| word.parse().ok()).collect();
     let Some(numbers) = numbers.filter(|numbers| !numbers.is_empty()) else {
-        return Err(format!(
-            "{} must be {}, not {}",
-            key.name,
-            wanted(key),
-            quoted(text)
-        ));
+        return Err(unexpected(key, &quoted(text)));
     };
     let numbers = numbers.into_iter().map(|number| nodeid(key, Some(number)));
     Ok(numbers.collect::<Result<Vec<String>, String>>()?.join(" "))
@@ -428,8 +436,8 @@ fn account(key: &Key, text: &str) -> Result<Account, String> {
     })
 }
 
-fn mistyped(key: &Key, value: &DeValue<'_>) -> String {
-    format!("{} must be {}, not {}", key.name, wanted(key), kind(value))
+fn unexpected(key: &Key, found: &str) -> String {
+    format!("{} must be {}, not {found}", key.name, wanted(key))
 }
 
 fn wanted(key: &Key) -> String {

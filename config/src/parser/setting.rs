@@ -1,10 +1,10 @@
 //! The value of a key, with its origin: the file, a default, or a computation.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
 use super::scalar::{Account, Value};
 use crate::{
-    diagnostic::Location,
+    diagnostic::{Location, Report},
     keys::{Fallback, Key, Kind, Section, Unit},
 };
 
@@ -69,6 +69,20 @@ impl<T> Setting<T> {
         }
     }
 
+    /// Adds a note at the key. Does nothing if the file lacks it: a default needs no comment.
+    pub(crate) fn note(&self, report: &mut Report, message: impl Into<String>) {
+        if let Some(location) = self.location() {
+            report.note(location, message);
+        }
+    }
+
+    /// The same with a warning.
+    pub(crate) fn warn(&self, report: &mut Report, message: impl Into<String>) {
+        if let Some(location) = self.location() {
+            report.warning(location, message);
+        }
+    }
+
     /// Whether the file contains a valid value.
     pub(crate) fn is_given(&self) -> bool {
         matches!(self.source, Source::File(_))
@@ -81,14 +95,30 @@ impl<T> Setting<T> {
 }
 
 impl Setting<u64> {
+    /// The value in the type of its field. The range in the table of keys must fit into that.
+    pub(crate) fn narrow<N: TryFrom<u64>>(&self) -> N {
+        N::try_from(self.value)
+            .unwrap_or_else(|_| panic!("the range of {} fits its field", self.name))
+    }
+
+    /// The value of a key in milliseconds.
+    pub(crate) fn duration(&self) -> Duration {
+        Duration::from_millis(self.value)
+    }
+
+    /// The value, if the file has it.
+    pub(crate) fn given<N: TryFrom<u64>>(&self) -> Option<N> {
+        self.is_given().then(|| self.narrow())
+    }
+
     /// The same setting with a value computed from `inputs`.
-    pub(crate) fn derived(&self, value: u64, how: String, inputs: &[&Self]) -> Self {
+    pub(crate) fn derived(&self, value: u64, how: &str, inputs: &[&Self]) -> Self {
         let invalid = inputs.iter().any(|input| input.is_invalid());
         let location = inputs.iter().find_map(|input| input.location().cloned());
         let source = if invalid {
             Source::Invalid
         } else {
-            Source::Derived(how, location)
+            Source::Derived(how.to_owned(), location)
         };
         Self {
             value,
@@ -98,7 +128,7 @@ impl Setting<u64> {
     }
 
     /// The setting itself if the file has it, otherwise [`Self::derived`].
-    pub(crate) fn or_derived(self, value: u64, how: String, inputs: &[&Self]) -> Self {
+    pub(crate) fn or_derived(self, value: u64, how: &str, inputs: &[&Self]) -> Self {
         if self.is_given() || self.is_invalid() {
             self
         } else {

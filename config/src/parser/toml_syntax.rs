@@ -124,11 +124,7 @@ fn first_excess(text: &str) -> Option<(usize, String)> {
 
 /// Whether the first line that is neither empty nor a comment has this syntax: `[section]` or `key = value`.
 pub(crate) fn is_text_of_it(text: &str) -> bool {
-    let mut lines = text
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty() && !line.starts_with('#'));
-    lines.next().is_some_and(|line| {
+    conf_syntax::first_statement(text).is_some_and(|line| {
         let is_key = |(name, _): (&str, &str)| !name.is_empty() && !name.contains([':', '{']);
         line.starts_with('[') || line.split_once('=').is_some_and(is_key)
     })

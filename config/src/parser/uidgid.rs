@@ -22,6 +22,7 @@ const LEFT_BEHIND: [&str; 6] = ["~", ".bak", ".orig", ".swp", ".rpmsave", ".dpkg
 /// Reads all files of the directory, sorted by name. Names that end in `.toml` are read as TOML. All others have the
 /// syntax of corosync.conf, which packages made for corosync use. A missing directory counts as empty.
 pub(crate) fn read_directory(directory: &Path, report: &mut Report) -> Vec<Document> {
+    let start = Location::start_of(directory);
     let names = match names(directory) {
         Ok(names) => names,
         Err(error)
@@ -33,18 +34,12 @@ pub(crate) fn read_directory(directory: &Path, report: &mut Report) -> Vec<Docum
             return Vec::new();
         }
         Err(error) => {
-            report.error(
-                &start(directory),
-                format!("cannot read the directory: {error}"),
-            );
+            report.error(&start, format!("cannot read the directory: {error}"));
             return Vec::new();
         }
     };
     if names.len() > FILES_MAX {
-        report.error(
-            &start(directory),
-            format!("it has more than {FILES_MAX} files"),
-        );
+        report.error(&start, format!("it has more than {FILES_MAX} files"));
         return Vec::new();
     }
     names
@@ -63,7 +58,7 @@ fn names(directory: &Path) -> io::Result<Vec<std::ffi::OsString>> {
 }
 
 fn read_file(path: &Path, report: &mut Report) -> Option<Document> {
-    let start = start(path);
+    let start = Location::start_of(path);
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     if name.starts_with('.') || LEFT_BEHIND.iter().any(|end| name.ends_with(end)) {
         report.warning(
@@ -102,13 +97,5 @@ fn read_file(path: &Path, report: &mut Report) -> Option<Document> {
             report.error(&start, format!("cannot read the file: {error}"));
             None
         }
-    }
-}
-
-fn start(path: &Path) -> Location {
-    Location {
-        file: path.to_string_lossy().into(),
-        line: 1,
-        column: 1,
     }
 }
