@@ -19,7 +19,7 @@ use protocol::{
 };
 use services::executive::KEY_LASTING_BYTES;
 
-use crate::{Config, diagnostic::quoted};
+use crate::diagnostic::quoted;
 
 /// The name of the quorum device that arbiters form, in the node's status.
 pub const MODEL: &str = "arbiter";
@@ -43,11 +43,6 @@ pub struct ListedArbiter {
 }
 
 impl ListedArbiter {
-    /// The key that this cluster shares with the arbiter. A rotation of the cluster key does not change it.
-    pub fn key(&self, config: &Config) -> ArbiterKey {
-        self.settings(&config.executive.links.protection).key
-    }
-
     pub(crate) fn settings(&self, protection: &Protection) -> ArbiterSettings {
         let secret = protection
             .key()

@@ -25,6 +25,7 @@ use services::executive::{Accounts, ArbiterList, ExecutiveSettings, Right};
 
 use self::interfaces::{Interfaces, link_mode};
 use crate::{
+    arbiters::ListedArbiter,
     cmap_entries,
     diagnostic::{Location, Report, quoted},
     host_lookup::Host,
@@ -72,7 +73,8 @@ pub(crate) fn check(
     let logging = logging::check(document, directory, report);
     let quorum = cluster
         .as_ref()
-        .and_then(|cluster| quorum::check(document, cluster, report));
+        .and_then(|cluster| quorum::check(document, cluster, report))
+        .unwrap_or_default();
     let system = document.once("system");
     let observe = observe(&system, report);
     let system = SystemSettings {
@@ -88,15 +90,11 @@ pub(crate) fn check(
         report.error(&totem.location, error.to_string());
     }
     let ring = ring(&totem, &timers, max_messages, &links);
-    let device = quorum.as_ref().and_then(|quorum| quorum.device.as_ref());
-    let arbiters = device.map_or_else(ArbiterList::default, |device| ArbiterList {
-        arbiters: device
-            .arbiters
-            .iter()
-            .map(|arbiter| arbiter.settings(&links.protection))
-            .collect(),
-        preferred: device.prefer,
-    });
+    let with_key = |arbiter: &ListedArbiter| arbiter.settings(&links.protection);
+    let arbiters = ArbiterList {
+        arbiters: quorum.arbiters.iter().map(with_key).collect(),
+        preferred: quorum.preferred,
+    };
     let mut config = Config {
         file: PathBuf::from(&*document.start.file),
         choice: FileChoice::default(),
@@ -104,7 +102,7 @@ pub(crate) fn check(
         executive: ExecutiveSettings {
             ring,
             links,
-            quorum: quorum.as_ref().map(|quorum| quorum.settings.clone()),
+            quorum: quorum.votes,
             arbiters,
             addresses: cluster.local.addresses.clone(),
             accounts: Accounts {
@@ -113,7 +111,8 @@ pub(crate) fn check(
             },
         },
         cluster,
-        quorum,
+        device_model: quorum.device_model,
+        arbiters: quorum.arbiters,
         ipc,
         logging,
         system,
@@ -123,9 +122,9 @@ pub(crate) fn check(
         udp_offload: totem.boolean("udp_offload").value,
         warnings: Vec::new(),
         at_restart: Vec::new(),
-        entries: Vec::new(),
+        entries: BTreeMap::new(),
     };
-    config.entries = cmap_entries::of(document, &config);
+    cmap_entries::fill(&mut config, document);
     Some(config)
 }
 

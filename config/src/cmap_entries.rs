@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use services::executive::Right;
 
 use crate::{
-    Config, LogLevel,
     keys::{self, Key, MapType, Shape, Support},
     parser::{document::Document, scalar::Value, setting::Found},
-    settings::TypedValue,
+    setting_value::SettingValue,
+    settings::{Config, LogLevel, TypedValue},
 };
 
-/// All cmap entries of a configuration, sorted by name.
-pub(crate) fn of(document: &Document, config: &Config) -> Vec<(String, TypedValue)> {
+/// Gives a new configuration its cmap entries.
+pub(crate) fn fill(config: &mut Config, document: &Document) {
     let mut entries = Entries::default();
     for section in keys::ROOT.all() {
         // Users and groups come from other files as well, and names must be resolved: see `fixed`.
@@ -26,33 +26,31 @@ pub(crate) fn of(document: &Document, config: &Config) -> Vec<(String, TypedValu
             }
         }
     }
-    entries.fixed(config);
-    entries.runtime(config, document);
-    entries.map.into_iter().collect()
+    entries.fixed(config, document);
+    config.entries = entries.map;
+    update_runtime(config);
 }
 
 /// The keys that a reload has left unchanged, separated by commas.
 const RESTART_NEEDED: &str = "config.restart_needed";
 
-/// The entries after a reload that has left these keys unchanged: `new` has the values of the file, and `running`
-/// those in use.
-pub(crate) fn after_reload(
-    new: Vec<(String, TypedValue)>,
-    running: &[(String, TypedValue)],
-    keys: &[&str],
-) -> Vec<(String, TypedValue)> {
-    let mut map: BTreeMap<String, TypedValue> = new.into_iter().collect();
-    for key in keys {
-        let name = format!("runtime.config.{key}");
-        map.extend(running.iter().find(|(other, _)| *other == name).cloned());
+/// Writes the entries that tell the values in use. After a reload, they can differ from the file.
+pub(crate) fn update_runtime(config: &mut Config) {
+    for (name, key) in keys::all().filter(|(_, key)| key.in_runtime_map) {
+        let number = match key.in_use.value(config) {
+            Some(SettingValue::Number(number)) => u32::try_from(number),
+            Some(SettingValue::Time(time)) => u32::try_from(time.as_millis()),
+            _ => unreachable!("the table of keys has a number or a time for {name}"),
+        };
+        let name = format!("runtime.config.{name}");
+        let value = TypedValue::U32(number.unwrap_or(u32::MAX));
+        config.entries.insert(name, value);
     }
-    if !keys.is_empty() {
-        map.insert(
-            RESTART_NEEDED.to_owned(),
-            TypedValue::String(keys.join(", ")),
-        );
+    let waiting: Vec<&str> = config.restart_needed().collect();
+    if !waiting.is_empty() {
+        let value = TypedValue::String(waiting.join(", "));
+        config.entries.insert(RESTART_NEEDED.to_owned(), value);
     }
-    map.into_iter().collect()
 }
 
 /// The prefix of all keys of a section.
@@ -111,7 +109,7 @@ impl Entries {
     }
 
     /// Adds entries that clients expect even if the file does not have them.
-    fn fixed(&mut self, config: &Config) {
+    fn fixed(&mut self, config: &Config, document: &Document) {
         let nodes = &config.cluster.nodes;
         if let Some(at) = nodes
             .iter()
@@ -127,11 +125,7 @@ impl Entries {
             self.number(&format!("nodelist.node.{index}.nodeid"), node.node.get());
         }
         // corosync-qdevice would use its own default.
-        if let Some(device) = config
-            .quorum
-            .as_ref()
-            .and_then(|quorum| quorum.device.as_ref())
-            && device.arbiters.is_empty()
+        if let Some(device) = config.qdevice()
             && device.timeout != votes::DeviceSettings::TIMEOUT
         {
             self.number(
@@ -146,6 +140,12 @@ impl Entries {
                 .insert("quorum.two_node".to_owned(), TypedValue::U8(0));
         }
         self.number("totem.version", 2);
+        // Packets from machines that are not in the node list are always dropped.
+        self.number("runtime.config.totem.block_unlisted_ips", 1);
+        // The daemon does not keep it: it only enters the default of token_retransmit.
+        let name = "token_retransmits_before_loss_const";
+        let retransmits = document.once("totem").integer(name).narrow();
+        self.number(&format!("runtime.config.totem.{name}"), retransmits);
         // Always `knet`, regardless of the file: clients then use the calls for the status of nodes and links, which
         // this daemon supports.
         self.text("totem.transport", "knet");
@@ -179,34 +179,6 @@ impl Entries {
                 self.map
                     .insert(format!("uidgid.config.{kind}.{number}"), value);
             }
-        }
-    }
-
-    /// Adds the values in use, including computed ones.
-    fn runtime(&mut self, config: &Config, document: &Document) {
-        let ring = &config.executive.ring;
-        let totem = document.once("totem");
-        let retransmits = totem.integer("token_retransmits_before_loss_const").value;
-        let milliseconds =
-            |duration: std::time::Duration| u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
-        for (name, value) in [
-            ("token", milliseconds(ring.token_timeout)),
-            ("token_retransmit", milliseconds(ring.token_retransmit)),
-            (
-                "token_retransmits_before_loss_const",
-                u32::try_from(retransmits).unwrap_or(u32::MAX),
-            ),
-            ("hold", milliseconds(ring.token_hold)),
-            ("join", milliseconds(ring.join)),
-            ("consensus", milliseconds(ring.consensus)),
-            ("merge", milliseconds(ring.merge)),
-            ("window_size", ring.window_size),
-            ("max_messages", ring.max_messages),
-            ("seqno_unchanged_const", ring.seqno_unchanged_const),
-            // Always 1: packets from machines that are not in the node list are dropped.
-            ("block_unlisted_ips", 1),
-        ] {
-            self.number(&format!("runtime.config.totem.{name}"), value);
         }
     }
 

@@ -1,18 +1,11 @@
 //! Compares two configurations: what a reload changes, what waits for a restart of the node, and what it refuses.
 
-use std::{collections::BTreeMap, fmt, net::SocketAddr, time::Duration};
-
-use protocol::{
-    NodeId,
-    crypto::Protection,
-    links::{LinkId, LinkMode},
-};
-use services::executive::Right;
+use std::collections::BTreeSet;
 
 use crate::{
     cmap_entries,
-    keys::{self, Reloadable, STOP_THIS},
-    settings::{Config, DeviceSettings, KeyChange, LogLevel, NodeSettings, QuorumSettings},
+    keys::{self, InUse, Reloadable, STOP_THIS},
+    settings::{Config, KeyChange},
 };
 
 /// The changes made by a reload.
@@ -35,8 +28,8 @@ pub struct Refusal {
 
 impl Refusal {
     /// Full name of the key, for example `totem.cluster_name`.
-    pub fn key(&self) -> &'static str {
-        self.change.key
+    pub fn key(&self) -> &str {
+        &self.change.key
     }
 }
 
@@ -48,35 +41,43 @@ impl Refusal {
 /// # Errors
 /// All changes that no reload can make. In this case no change may be applied.
 pub fn reload(running: &Config, file: Config) -> Result<(Config, Delta), Vec<Refusal>> {
-    let (mut applied, mut at_restart, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
-    for change in Comparison::between(running, &file).changes {
-        // A section has no entry of its own. A reload can change it as a whole.
-        match keys::find(change.key).map_or(Reloadable::Always, |key| key.reload) {
-            Reloadable::Always => applied.push(change),
-            Reloadable::AtRestart => at_restart.push(change),
-            // Changes to other nodes are reported under the name of the section.
-            Reloadable::ForOthers => refusals.push(Refusal {
-                change,
-                remedy: STOP_THIS,
-            }),
-            Reloadable::Never(remedy) => refusals.push(Refusal { change, remedy }),
+    let mut applied = Vec::new();
+    let mut at_restart = Vec::new();
+    let mut refusals = Vec::new();
+    for (name, key) in keys::all() {
+        for change in changes(&name, key.in_use, running, &file) {
+            match key.reload {
+                Reloadable::Always => applied.push(change),
+                Reloadable::AtRestart => at_restart.push(change),
+                // The row has this node's own value. Its section has those of the other nodes.
+                Reloadable::ForOthers => refusals.push(Refusal {
+                    change,
+                    remedy: STOP_THIS,
+                }),
+                Reloadable::Never(remedy) => refusals.push(Refusal { change, remedy }),
+            }
         }
     }
     if !refusals.is_empty() {
         return Err(refusals);
     }
+    for section in keys::ROOT.all() {
+        applied.extend(changes(section.path, section.in_use, running, &file));
+    }
+
     let mut next = file;
     next.choice = running.choice;
-    next.keep_until_restart(running);
-    let keys: Vec<&str> = at_restart.iter().map(|change| change.key).collect();
-    next.entries = cmap_entries::after_reload(next.entries, &running.entries, &keys);
-    let is_new = |change: &&KeyChange| !running.at_restart.contains(change);
-    let delta = Delta {
-        applied,
-        at_restart: at_restart.iter().filter(is_new).cloned().collect(),
-    };
-    next.at_restart = at_restart;
-    Ok((next, delta))
+    next.at_restart.clone_from(&at_restart);
+    keep_until_restart(running, &mut next);
+    cmap_entries::update_runtime(&mut next);
+    at_restart.retain(|change| !running.at_restart.contains(change));
+    Ok((
+        next,
+        Delta {
+            applied,
+            at_restart,
+        },
+    ))
 }
 
 impl Delta {
@@ -95,380 +96,44 @@ impl Delta {
     }
 }
 
-/// Collects differences.
-struct Comparison {
-    changes: Vec<KeyChange>,
-}
-
-impl Comparison {
-    /// All differences between two configurations of one node.
-    fn between(running: &Config, new: &Config) -> Self {
-        let mut comparison = Self {
-            changes: Vec::new(),
-        };
-        comparison.all_nodes(running, new);
-        comparison.this_node(running, new);
-        comparison.log(running, new);
-        comparison.times(running, new);
-        comparison.nodes(running, new);
-        if let (Some(was), Some(is)) = (&running.quorum, &new.quorum) {
-            comparison.quorum(was, is);
-        }
-        comparison.clients(running, new);
-        comparison
-    }
-
-    /// Settings of the ring and the links that all nodes share.
-    fn all_nodes(&mut self, running: &Config, new: &Config) {
-        let (was, is) = (&running.executive, &new.executive);
-        self.text(
-            "totem.cluster_name",
-            &running.cluster.name,
-            &new.cluster.name,
-        );
-        let (cipher, key) = (suite(&was.links.protection), suite(&is.links.protection));
-        self.value("totem.crypto_cipher", cipher, key);
-        if cipher == key && secret(&was.links.protection) != secret(&is.links.protection) {
-            self.push(
-                "totem.keyfile",
-                "the key in use".to_owned(),
-                "another key".to_owned(),
-            );
-        }
-        self.value("totem.netmtu", was.links.netmtu, is.links.netmtu);
-        self.value(
-            "totem.window_size",
-            was.ring.window_size,
-            is.ring.window_size,
-        );
-        self.value(
-            "totem.max_messages",
-            was.ring.max_messages,
-            is.ring.max_messages,
-        );
-        self.value(
-            "totem.accelerated_ring",
-            was.ring.accelerated,
-            is.ring.accelerated,
-        );
-        self.value(
-            "totem.seqno_unchanged_const",
-            was.ring.seqno_unchanged_const,
-            is.ring.seqno_unchanged_const,
-        );
-        self.value("totem.ip_dscp", running.ip_dscp, new.ip_dscp);
-        self.value("totem.udp_offload", running.udp_offload, new.udp_offload);
-        self.text("totem.link_mode", mode(was.links.mode), mode(is.links.mode));
-        let priorities = was.links.priorities.iter().zip(&is.links.priorities);
-        for (link, (was, is)) in LinkId::all().zip(priorities) {
-            let of = |priority: &u8| format!("{priority} on link {link}");
-            self.text("totem.interface.knet_link_priority", &of(was), &of(is));
-        }
-    }
-
-    /// Settings of this node and its daemon process.
-    fn this_node(&mut self, running: &Config, new: &Config) {
-        self.value(
-            "nodelist.node.nodeid",
-            running.cluster.local.node,
-            new.cluster.local.node,
-        );
-        let transport = |config: &Config| format!("{:?}", config.ipc.transport);
-        self.text("system.qb_ipc_type", &transport(running), &transport(new));
-        let instance = |config: &Config| config.ipc.instance.clone().unwrap_or_default();
-        self.text("system.ipc_instance", &instance(running), &instance(new));
-        let (was, is) = (&running.system, &new.system);
-        self.value(
-            "system.state_dir",
-            was.state_dir.display(),
-            is.state_dir.display(),
-        );
-        self.value("system.sched_rr", was.sched_rr, is.sched_rr);
-        self.value(
-            "system.sched_rr_priority",
-            was.sched_rr_priority,
-            is.sched_rr_priority,
-        );
-        self.value("system.priority", was.nice, is.nice);
-        let (was, is) = (&running.observe, &new.observe);
-        self.value("system.history_bytes", was.history_bytes, is.history_bytes);
-        let address =
-            |address: Option<SocketAddr>| address.map_or_else(String::new, |at| at.to_string());
-        self.text(
-            "system.metrics_address",
-            &address(was.metrics_address),
-            &address(is.metrics_address),
-        );
-        let provider =
-            |config: &Config| config.quorum.as_ref().map_or("", |_| "corosync_votequorum");
-        self.text("quorum.provider", provider(running), provider(new));
-    }
-
-    fn log(&mut self, running: &Config, new: &Config) {
-        let (was, is) = (&running.logging, &new.logging);
-        self.value("logging.to_stderr", was.to_stderr, is.to_stderr);
-        self.value("logging.to_syslog", was.to_syslog, is.to_syslog);
-        let timestamp = |config: &Config| format!("{:?}", config.logging.timestamp).to_lowercase();
-        self.text("logging.timestamp", &timestamp(running), &timestamp(new));
-        let logfile = |config: &Config| {
-            config
-                .logging
-                .logfile
-                .as_ref()
-                .map_or_else(String::new, |path| path.display().to_string())
-        };
-        self.text("logging.logfile", &logfile(running), &logfile(new));
-        self.value("logging.fileline", was.fileline, is.fileline);
-        self.value(
-            "logging.syslog_facility",
-            was.syslog_facility,
-            is.syslog_facility,
-        );
-        let level = |level: LogLevel| format!("{level:?}").to_lowercase();
-        self.text(
-            "logging.logfile_priority",
-            &level(was.logfile_level),
-            &level(is.logfile_level),
-        );
-        self.text(
-            "logging.syslog_priority",
-            &level(was.syslog_level),
-            &level(is.syslog_level),
-        );
-    }
-
-    fn times(&mut self, running: &Config, new: &Config) {
-        let (was, is) = (&running.executive.ring, &new.executive.ring);
-        self.time("totem.token", was.token_timeout, is.token_timeout);
-        self.time(
-            "totem.token_retransmit",
-            was.token_retransmit,
-            is.token_retransmit,
-        );
-        self.time("totem.hold", was.token_hold, is.token_hold);
-        self.time("totem.join", was.join, is.join);
-        self.time("totem.consensus", was.consensus, is.consensus);
-        self.time("totem.merge", was.merge, is.merge);
-        let (was, is) = (&running.executive.links, &new.executive.links);
-        self.text(
-            "totem.failure_detection",
-            was.detection.name(),
-            is.detection.name(),
-        );
-        self.time("totem.heartbeat", was.heartbeat, is.heartbeat);
-        self.time("totem.peer_timeout", was.peer_timeout, is.peer_timeout);
-    }
-
-    fn nodes(&mut self, running: &Config, new: &Config) {
-        let list = |config: &Config| -> BTreeMap<NodeId, NodeSettings> {
-            config
-                .cluster
-                .nodes
-                .iter()
-                .map(|node| (node.node, node.clone()))
-                .collect()
-        };
-        let (was, is) = (list(running), list(new));
-        let describe = |node: Option<&NodeSettings>| match node {
-            Some(settings) => {
-                let NodeSettings {
-                    node, name, votes, ..
-                } = settings;
-                format!(
-                    "node {node} {name:?} at {} with votes {votes}",
-                    addresses(settings)
-                )
-            }
-            None => "nothing".to_owned(),
-        };
-        let mut all: Vec<NodeId> = was.keys().chain(is.keys()).copied().collect();
-        all.sort_unstable();
-        all.dedup();
-        for node in all {
-            self.text(
-                "nodelist.node",
-                &describe(was.get(&node)),
-                &describe(is.get(&node)),
-            );
-        }
-    }
-
-    fn quorum(&mut self, was: &QuorumSettings, is: &QuorumSettings) {
-        self.value(
-            "quorum.expected_votes",
-            was.expected_votes,
-            is.expected_votes,
-        );
-        self.value("quorum.two_node", was.two_node, is.two_node);
-        self.value("quorum.wait_for_all", was.wait_for_all, is.wait_for_all);
-        self.value(
-            "quorum.last_man_standing",
-            was.last_man_standing,
-            is.last_man_standing,
-        );
-        self.time(
-            "quorum.last_man_standing_window",
-            was.last_man_standing_window,
-            is.last_man_standing_window,
-        );
-        let breaker = |settings: &QuorumSettings| format!("{:?}", settings.auto_tie_breaker);
-        self.text("quorum.auto_tie_breaker", &breaker(was), &breaker(is));
-        self.value(
-            "quorum.allow_downscale",
-            was.allow_downscale,
-            is.allow_downscale,
-        );
-        self.value(
-            "quorum.expected_votes_tracking",
-            was.expected_votes_tracking,
-            is.expected_votes_tracking,
-        );
-        self.value("quorum.lease", was.settings.lease, is.settings.lease);
-        let arbiters = |settings: &QuorumSettings| {
-            let listed = settings.device.iter().flat_map(|device| &device.arbiters);
-            listed
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-                .join(" ")
-        };
-        self.text("quorum.arbiters", &arbiters(was), &arbiters(is));
-        let preferred = |settings: &QuorumSettings| {
-            let node = settings.device.as_ref().and_then(|device| device.prefer);
-            node.map(|node| node.to_string()).unwrap_or_default()
-        };
-        self.text("quorum.preferred_node", &preferred(was), &preferred(is));
-        let device = |settings: &QuorumSettings| {
-            let Some(device) = settings
-                .device
-                .as_ref()
-                .filter(|device| device.arbiters.is_empty())
-            else {
-                return String::new();
-            };
-            let DeviceSettings {
-                model,
-                votes,
-                timeout,
-                sync_timeout,
-                master_wins,
-                ..
-            } = device;
-            format!(
-                "model {model} (votes {votes}, timeout {} ms, sync_timeout {} ms, master_wins {master_wins})",
-                timeout.as_millis(),
-                sync_timeout.as_millis()
-            )
-        };
-        self.text("quorum.device", &device(was), &device(is));
-    }
-
-    fn clients(&mut self, running: &Config, new: &Config) {
-        let level = |config: &Config| format!("{:?}", config.logging.level).to_lowercase();
-        self.text("logging.level", &level(running), &level(new));
-        let parts = |config: &Config| format!("{:?}", config.logging.subsystems);
-        self.text("logging.logger_subsys", &parts(running), &parts(new));
-        let rights = |rights: &BTreeMap<u32, Right>| {
-            let list = rights
-                .iter()
-                .map(|(id, right)| format!("{id} ({})", right.name()));
-            list.collect::<Vec<_>>().join(", ")
-        };
-        self.text(
-            "uidgid.uid",
-            &rights(&running.ipc.uids),
-            &rights(&new.ipc.uids),
-        );
-        self.text(
-            "uidgid.gid",
-            &rights(&running.ipc.gids),
-            &rights(&new.ipc.gids),
-        );
-    }
-
-    fn value(&mut self, key: &'static str, from: impl fmt::Display, to: impl fmt::Display) {
-        self.text(key, &from.to_string(), &to.to_string());
-    }
-
-    fn time(&mut self, key: &'static str, from: Duration, to: Duration) {
-        self.text(
-            key,
-            &format!("{} ms", from.as_millis()),
-            &format!("{} ms", to.as_millis()),
-        );
-    }
-
-    fn text(&mut self, key: &'static str, from: &str, to: &str) {
-        if from != to {
-            let named = |text: &str| {
-                if text.is_empty() {
-                    "nothing".to_owned()
-                } else {
-                    text.to_owned()
-                }
-            };
-            self.push(key, named(from), named(to));
-        }
-    }
-
-    fn push(&mut self, key: &'static str, from: String, to: String) {
-        let is_section = || keys::ROOT.all().iter().any(|section| section.path == key);
-        debug_assert!(
-            keys::find(key).is_some() || is_section(),
-            "{key} is not in the table of keys"
-        );
-        self.changes.push(KeyChange { key, from, to });
-    }
-}
-
-/// The addresses of a node, such as `10.0.0.1:5405 and 10.1.0.1:5406 (link 1)`.
-fn addresses(node: &NodeSettings) -> String {
-    let home = |(link, address): (LinkId, SocketAddr)| {
-        let bound = node.bound.on(link).filter(|bound| *bound != address);
-        let bound = bound
-            .map(|bound| format!(", bound to {bound}"))
-            .unwrap_or_default();
-        let link = if link == LinkId::default() {
-            String::new()
-        } else {
-            format!(" (link {link})")
-        };
-        format!("{address}{link}{bound}")
+/// The differences between two configurations in one row of the table.
+fn changes(name: &str, in_use: InUse, running: &Config, file: &Config) -> Vec<KeyChange> {
+    let change = |from, to| KeyChange {
+        key: name.to_owned(),
+        from,
+        to,
     };
-    node.addresses
-        .iter()
-        .map(home)
-        .collect::<Vec<String>>()
-        .join(" and ")
+    let mut changes = Vec::new();
+    if let InUse::Each(values) = in_use {
+        let mut old = values(running);
+        let mut new = values(file);
+        let numbers: BTreeSet<u32> = old.keys().chain(new.keys()).copied().collect();
+        for number in numbers {
+            changes.push(change(old.remove(&number), new.remove(&number)));
+        }
+    } else {
+        changes.push(change(in_use.value(running), in_use.value(file)));
+    }
+    changes.retain(|change| change.from != change.to);
+    changes
 }
 
-/// The name of a mode in the file.
-const fn mode(mode: LinkMode) -> &'static str {
-    match mode {
-        LinkMode::Passive => "passive",
-        LinkMode::Active => "active",
-        LinkMode::RoundRobin => "rr",
+/// Copies the values of all keys that change only when the node restarts.
+fn keep_until_restart(running: &Config, next: &mut Config) {
+    for (_, key) in keys::all() {
+        if let InUse::UntilRestart(field) = key.in_use {
+            (field.copy)(running, next);
+        }
     }
-}
-
-/// Name of the protection, without the key.
-fn suite(protection: &Protection) -> &'static str {
-    match protection {
-        Protection::Aes256Gcm(_) => "aes256",
-        Protection::HmacSha256(_) => "none (crypto_hash sha256)",
-        Protection::Cleartext => "none (cleartext)",
-    }
-}
-
-fn secret(protection: &Protection) -> &[u8] {
-    match protection {
-        Protection::Aes256Gcm(key) | Protection::HmacSha256(key) => &key.0,
-        Protection::Cleartext => &[],
-    }
+    // It was computed from the file's netmtu, and larger frames would not fit into the packets.
+    next.executive.ring.frame_bytes_max = running.executive.ring.frame_bytes_max;
 }
 
 #[cfg(test)]
 mod tests {
-    use protocol::crypto::ClusterKey;
+    use std::time::Duration;
+
+    use protocol::crypto::{ClusterKey, Protection};
     use zeroize::Zeroizing;
 
     use super::*;
@@ -489,22 +154,29 @@ nodeid = 2
 ring0_addr = "10.0.0.2"
 "#;
 
+    fn secret(protection: &Protection) -> &[u8] {
+        match protection {
+            Protection::Aes256Gcm(key) | Protection::HmacSha256(key) => &key.0,
+            Protection::Cleartext => &[],
+        }
+    }
+
     fn good(text: &str) -> Config {
         parse(text).unwrap_or_else(|problems| panic!("{problems}"))
     }
 
     /// The changes of a reload, or the keys that it refuses.
-    fn reload(change: impl FnOnce(String) -> String) -> Result<Vec<String>, Vec<&'static str>> {
+    fn reload(change: impl FnOnce(String) -> String) -> Result<Vec<String>, Vec<String>> {
         match super::reload(&good(BASE), good(&change(BASE.to_owned()))) {
             Ok((_, delta)) => {
                 assert_eq!(delta.at_restart(), [""; 0]);
                 Ok(delta.lines())
             }
-            Err(refusals) => Err(refusals.iter().map(Refusal::key).collect()),
+            Err(refusals) => Err(refusals.iter().map(|it| it.key().to_owned()).collect()),
         }
     }
 
-    fn totem(line: &str) -> Result<Vec<String>, Vec<&'static str>> {
+    fn totem(line: &str) -> Result<Vec<String>, Vec<String>> {
         reload(|text| text.replace("[totem]", &format!("[totem]\n{line}")))
     }
 
@@ -633,7 +305,7 @@ ring0_addr = "10.0.0.2"
         let lines = reload(|text| text + "[logging]\nlevel = \"debug\"\n[[uidgid]]\nuid = 7\n")
             .expect("free");
         let user = "uidgid.uid changes from nothing to 7 (use)";
-        assert_eq!(lines, ["logging.level changes from info to debug", user]);
+        assert_eq!(lines, [user, "logging.level changes from info to debug"]);
         for (line, change) in [
             (
                 "to_syslog = false\nto_stderr = false",
@@ -704,12 +376,12 @@ ring0_addr = "10.0.0.2"
     fn what_would_split_the_cluster_is_refused() {
         assert_eq!(
             totem("cluster_name = \"other\""),
-            Err(vec!["totem.cluster_name"])
+            Err(vec!["totem.cluster_name".to_owned()])
         );
         let other = reload(|text| text.replace("local_nodeid = 1", "local_nodeid = 2"));
-        assert_eq!(other, Err(vec!["nodelist.node.nodeid"]));
+        assert_eq!(other, Err(vec!["nodelist.node.nodeid".to_owned()]));
         let instance = reload(|text| text.replace("[system]", "[system]\nipc_instance = \"two\""));
-        assert_eq!(instance, Err(vec!["system.ipc_instance"]));
+        assert_eq!(instance, Err(vec!["system.ipc_instance".to_owned()]));
     }
 
     #[test]
@@ -735,9 +407,9 @@ ring0_addr = "10.0.0.2"
         assert_eq!(
             delta.at_restart(),
             [
-                "totem.netmtu changes from 9216 to 1400 when this node restarts",
                 "totem.window_size changes from 512 to 50 when this node restarts",
                 "totem.max_messages changes from 256 to 17 when this node restarts",
+                "totem.netmtu changes from 9216 to 1400 when this node restarts",
             ]
         );
         let (ring, links) = (&next.executive.ring, &next.executive.links);
@@ -756,7 +428,7 @@ ring0_addr = "10.0.0.2"
             Some(TypedValue::U32(512)),
             "in use"
         );
-        let names = "totem.netmtu, totem.window_size, totem.max_messages";
+        let names = "totem.window_size, totem.max_messages, totem.netmtu";
         assert_eq!(
             entry(&next, "config.restart_needed"),
             Some(TypedValue::String(names.to_owned()))

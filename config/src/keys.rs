@@ -4,6 +4,7 @@
 //! reload can change are all derived from this table. Rules that involve several keys are in `check`.
 
 mod build;
+mod in_use;
 mod logging_system;
 mod nodelist;
 mod quorum;
@@ -20,12 +21,16 @@ use self::{
     quorum::QUORUM,
     totem::TOTEM,
 };
-pub(crate) use self::{logging_system::FACILITIES, row::STOP_THIS};
+pub(crate) use self::{in_use::InUse, logging_system::FACILITIES, row::STOP_THIS};
 
-/// The key with this full name, for example `totem.token`.
-pub fn find(full_name: &str) -> Option<&'static Key> {
-    let (path, name) = full_name.rsplit_once('.')?;
-    find_section(path)?.key(name)
+/// All keys in the order of the table, each with its full name, for example `totem.token`.
+pub(crate) fn all() -> impl Iterator<Item = (String, &'static Key)> {
+    ROOT.all().into_iter().flat_map(|section| {
+        section
+            .keys
+            .iter()
+            .map(|key| (full_name(section.path, key.name), key))
+    })
 }
 
 /// The section with this full name.

@@ -22,6 +22,7 @@ mod parser;
 pub mod replace;
 pub mod sbd;
 pub mod selection;
+mod setting_value;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -33,9 +34,8 @@ pub use loader::{
     conflicting_file, find, load, load_for_reload, next_file, parse, parse_on, text_of,
 };
 pub use settings::{
-    ClusterSettings, Config, DeviceSettings, FileChoice, IpcSettings, IpcTransport, LogLevel,
-    LoggingSettings, NodeSettings, ObserveSettings, QuorumSettings, Subsystem, SystemSettings,
-    TieBreaker, Timestamp, TypedValue,
+    ClusterSettings, Config, FileChoice, IpcSettings, IpcTransport, LogLevel, LoggingSettings,
+    NodeSettings, ObserveSettings, Subsystem, SystemSettings, Timestamp, TypedValue,
 };
 
 use loader::{CONF, NATIVE};

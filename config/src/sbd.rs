@@ -61,12 +61,9 @@ impl Sbd {
 
     /// Why sbd would reset a healthy node as soon as it has this configuration, and what to do.
     pub fn objection_to(self, config: &Config) -> Option<String> {
-        let device = config.quorum.as_ref()?.device.as_ref()?;
+        let device = config.qdevice()?;
         // sbd compares whole seconds, and does not see arbiters.
-        if !self.is_diskless
-            || !device.arbiters.is_empty()
-            || device.sync_timeout.as_secs() <= self.watchdog.as_secs()
-        {
+        if !self.is_diskless || device.sync_timeout.as_secs() <= self.watchdog.as_secs() {
             return None;
         }
         Some(format!(

@@ -1,15 +1,16 @@
 //! The result of a valid configuration file: settings for each part of a node.
 
-use std::{collections::BTreeMap, fmt, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, net::SocketAddr, path::PathBuf, sync::Arc};
 
 use protocol::{
     NodeId,
+    arbiter::ArbiterKey,
     crypto::{ClusterKey, Protection},
     links::{Addresses, FailureDetection},
 };
 use services::executive::{ExecutiveSettings, Right};
 
-use crate::diagnostic::Diagnostic;
+use crate::{arbiters::ListedArbiter, diagnostic::Diagnostic, setting_value::SettingValue};
 
 /// A complete, valid configuration.
 #[derive(Clone, Debug)]
@@ -24,8 +25,10 @@ pub struct Config {
     pub executive: ExecutiveSettings,
     /// The node list, and which node is this one.
     pub cluster: ClusterSettings,
-    /// Quorum settings. `None` without a provider: then every partition counts as quorate.
-    pub quorum: Option<QuorumSettings>,
+    /// `quorum.device.model`, or [`arbiters::MODEL`](crate::arbiters::MODEL). `None` without a device.
+    pub device_model: Option<String>,
+    /// `quorum.arbiters`, as the file lists them.
+    pub(crate) arbiters: Vec<ListedArbiter>,
     /// Settings of the IPC server.
     pub ipc: IpcSettings,
     /// Settings of the log.
@@ -45,13 +48,13 @@ pub struct Config {
     /// Differences between the file and the values in use, since a reload: they take effect when the node restarts.
     pub(crate) at_restart: Vec<KeyChange>,
     /// See [`Config::cmap_entries`].
-    pub(crate) entries: Vec<(String, TypedValue)>,
+    pub(crate) entries: BTreeMap<String, TypedValue>,
 }
 
 impl Config {
     /// Whether a network partition would cause split brain: there are several nodes and no quorum provider.
     pub fn risks_split_brain(&self) -> bool {
-        self.quorum.is_none() && self.cluster.nodes.len() > 1
+        self.executive.quorum.is_none() && self.cluster.nodes.len() > 1
     }
 
     /// One sentence on how long a silent node stays a member.
@@ -75,18 +78,14 @@ impl Config {
     }
 
     /// The keys whose new values take effect when the node restarts.
-    pub fn restart_needed(&self) -> impl Iterator<Item = &'static str> {
-        self.at_restart.iter().map(|change| change.key)
+    pub fn restart_needed(&self) -> impl Iterator<Item = &str> {
+        self.at_restart.iter().map(|change| change.key.as_str())
     }
 
     /// `totem.config_version`: increases with each change that `corosyncctl` makes. 0 without one.
     pub fn version(&self) -> u64 {
-        let version = self
-            .entries
-            .iter()
-            .find(|(name, _)| name == "totem.config_version");
-        match version {
-            Some((_, TypedValue::U64(version))) => *version,
+        match self.entries.get("totem.config_version") {
+            Some(TypedValue::U64(version)) => *version,
             _ => 0,
         }
     }
@@ -102,6 +101,17 @@ impl Config {
             .map(|(name, value)| (name.as_str(), value))
     }
 
+    /// The key that this cluster shares with an arbiter. A rotation of the cluster key does not change it.
+    pub fn arbiter_key(&self, arbiter: &ListedArbiter) -> ArbiterKey {
+        arbiter.settings(&self.executive.links.protection).key
+    }
+
+    /// The quorum device, unless it consists of arbiters.
+    pub(crate) fn qdevice(&self) -> Option<votes::DeviceSettings> {
+        let device = self.executive.quorum.as_ref()?.device;
+        device.filter(|device| device.arbiters == 0)
+    }
+
     /// Uses this cluster key in place of the one in the key file. Does nothing if the cluster has no key.
     pub fn set_key(&mut self, key: ClusterKey) {
         let protection = &mut self.executive.links.protection;
@@ -111,35 +121,28 @@ impl Config {
             Protection::Cleartext => Protection::Cleartext,
         };
     }
-
-    /// Copies the values from `running` for all keys that change only when the node restarts.
-    pub(crate) fn keep_until_restart(&mut self, running: &Self) {
-        let (was, is) = (&running.executive, &mut self.executive);
-        is.links.netmtu = was.links.netmtu;
-        is.ring.frame_bytes_max = was.ring.frame_bytes_max;
-        is.ring.window_size = was.ring.window_size;
-        is.ring.max_messages = was.ring.max_messages;
-        is.ring.accelerated = was.ring.accelerated;
-        is.ring.seqno_unchanged_const = was.ring.seqno_unchanged_const;
-        self.ipc.transport = running.ipc.transport;
-        self.system.clone_from(&running.system);
-        self.observe.clone_from(&running.observe);
-    }
 }
 
 /// A key with its old and new value.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct KeyChange {
     /// Full name, for example `totem.token`, or the name of a section as a whole.
-    pub(crate) key: &'static str,
-    pub(crate) from: String,
-    pub(crate) to: String,
+    pub(crate) key: String,
+    pub(crate) from: Option<SettingValue>,
+    pub(crate) to: Option<SettingValue>,
 }
 
 impl fmt::Display for KeyChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { key, from, to } = self;
-        write!(f, "{key} changes from {from} to {to}")
+        if let Some(SettingValue::KeyFingerprint(_)) = to {
+            return write!(f, "{key} changes from the key in use to another key");
+        }
+        let text = |value: &Option<SettingValue>| match value {
+            Some(value) => value.to_string(),
+            None => "nothing".to_owned(),
+        };
+        write!(f, "{key} changes from {} to {}", text(from), text(to))
     }
 }
 
@@ -168,66 +171,6 @@ pub enum TypedValue {
     U64(u64),
     /// A string, without the terminating NUL that the IPC protocol adds.
     String(String),
-}
-
-/// The section `quorum`, with conflicts resolved. See votequorum(5).
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct QuorumSettings {
-    /// The votes when all nodes are present: `expected_votes`, or else the sum of the votes of all nodes and of the
-    /// device. At least 1.
-    pub expected_votes: u32,
-    /// The votes of each node. Their sum is at least 1.
-    pub votes: BTreeMap<NodeId, u32>,
-    /// A single node of two is quorate. Only with two nodes, and never with a device or a tie breaker.
-    pub two_node: bool,
-    /// The cluster becomes quorate for the first time only after all nodes were present at the same time. Enabled by
-    /// `two_node`, unless the file sets it to false.
-    pub wait_for_all: bool,
-    /// Expected votes are reduced after nodes were lost. Only with one vote for each node, and never with a device.
-    pub last_man_standing: bool,
-    /// Time from the loss of a node to the reduction.
-    pub last_man_standing_window: Duration,
-    /// The half that stays quorate after an even split, if configured. Never with a device.
-    pub auto_tie_breaker: Option<TieBreaker>,
-    /// Expected votes are reduced when a node leaves by a normal shutdown. Never with a device.
-    pub allow_downscale: bool,
-    /// The highest expected votes so far are stored on disk. Enabled by `allow_downscale`.
-    pub expected_votes_tracking: bool,
-    /// The quorum device, if configured.
-    pub device: Option<DeviceSettings>,
-    /// The same settings in the form that the `votes` crate uses.
-    pub settings: votes::Settings,
-}
-
-/// The half that stays quorate after an even split.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum TieBreaker {
-    /// The half with the lowest nodeid.
-    Lowest,
-    /// The half with the highest nodeid.
-    Highest,
-    /// The half with the first node of this list that was present before the split. All entries are nodes of the
-    /// cluster, without duplicates.
-    List(Vec<NodeId>),
-}
-
-/// The quorum device. Further settings for corosync-qdevice are only in cmap.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct DeviceSettings {
-    /// `model`, for example `net`; or [`arbiters::MODEL`](crate::arbiters::MODEL).
-    pub model: String,
-    /// If corosync-qdevice does not report within this time, the device has no vote.
-    pub timeout: Duration,
-    /// How long nodes wait for a decision of the device after a change of membership.
-    pub sync_timeout: Duration,
-    /// `quorum.arbiters`. Empty with corosync-qdevice.
-    pub arbiters: Vec<crate::arbiters::ListedArbiter>,
-    /// `quorum.preferred_node`: with arbiters, the half with this node wins an even split.
-    pub prefer: Option<NodeId>,
-    /// Number of votes of the device.
-    pub votes: u32,
-    /// `master_wins`: the partition that has the device's vote is quorate regardless of all other votes.
-    pub master_wins: bool,
 }
 
 /// The cluster name and the node list.

@@ -170,7 +170,7 @@ fn settings(config: &Config) -> String {
     let Config {
         executive,
         cluster,
-        quorum,
+        device_model,
         ipc,
         logging,
         system,
@@ -178,7 +178,7 @@ fn settings(config: &Config) -> String {
         ..
     } = config;
     format!(
-        "{executive:#?} {cluster:#?} {quorum:#?} {ipc:#?} {logging:#?} {system:#?} {observe:#?}"
+        "{executive:#?} {cluster:#?} {device_model:#?} {ipc:#?} {logging:#?} {system:#?} {observe:#?}"
     )
 }
 

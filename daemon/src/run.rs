@@ -172,7 +172,7 @@ fn start(
         .map_err(|error| StartError::System("cannot start the network monitor", error))?;
     // The state is read only after the IPC sockets are bound: they prove that no earlier incarnation still writes to
     // the directory.
-    let clients = Clients::bind(&config.ipc, config.quorum.is_some())?;
+    let clients = Clients::bind(&config.ipc, config.executive.quorum.is_some())?;
     let admin = Admin::start(tasks, &config, observer.begin())
         .map_err(|error| StartError::System("cannot start the admin API", error))?;
     let host = Host::new(state.clone(), is_memory_locked);

@@ -5,17 +5,26 @@
 //! never be reached, and settings that corosync-qdevice rejects. Where features exclude each other, the one that gives
 //! quorum to fewer partitions stays on: tools write such files temporarily, and corosync runs with them.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use protocol::{NodeId, links::FailureDetection};
-use votes::{Caution, Contradiction, DeviceOptions, Options, Voter};
+use votes::{Caution, Contradiction, DeviceOptions, Options, TieBreaker, Voter};
 
 use crate::{
     arbiters::{self, ListedArbiter},
     diagnostic::{Location, Report},
     parser::{document::Document, setting::Found},
-    settings::{ClusterSettings, DeviceSettings, QuorumSettings, TieBreaker},
+    settings::ClusterSettings,
 };
+
+/// The section `quorum`, with conflicts resolved. The default stands for no provider.
+#[derive(Default)]
+pub(crate) struct QuorumSettings {
+    pub(crate) votes: Option<votes::Settings>,
+    pub(crate) device_model: Option<String>,
+    pub(crate) arbiters: Vec<ListedArbiter>,
+    pub(crate) preferred: Option<NodeId>,
+}
 
 /// Checks the section. `None` if there is no provider, or after an error was reported.
 pub(crate) fn check(
@@ -96,15 +105,6 @@ fn listed_arbiters(
     None
 }
 
-/// The special features that are enabled, with conflicts resolved.
-struct Features {
-    two_node: bool,
-    wait_for_all: Option<bool>,
-    last_man_standing: bool,
-    tie_breaker: Option<TieBreaker>,
-    allow_downscale: bool,
-}
-
 struct Checker<'a> {
     cluster: &'a ClusterSettings,
     section: &'a Found,
@@ -116,12 +116,11 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    fn check(&mut self) -> Option<QuorumSettings> {
-        if self.section.has_invalid() || self.device.is_some_and(Found::has_invalid) {
+    fn check(mut self) -> Option<QuorumSettings> {
+        if self.device.is_some_and(Found::has_invalid) {
             return None;
         }
-        let features = self.features();
-        let options = self.options(&features);
+        let options = self.options();
         let (settings, cautions) = match options.check() {
             Ok(checked) => checked,
             Err(wrong) => {
@@ -136,81 +135,79 @@ impl Checker<'_> {
             self.caution(caution);
         }
         self.reachable(&settings, &options);
-        self.without_effect(&features);
-        let votes: BTreeMap<NodeId, u32> = self
-            .cluster
-            .nodes
-            .iter()
-            .map(|node| (node.node, node.votes))
-            .collect();
-        Some(QuorumSettings {
-            expected_votes: settings.voter_set.expected(),
-            votes,
-            two_node: settings.voter_set.rules().two_node,
-            wait_for_all: settings.wait_for_all,
-            last_man_standing: settings.last_man_standing.is_some(),
-            last_man_standing_window: self.section.integer("last_man_standing_window").duration(),
-            auto_tie_breaker: features.tie_breaker,
-            allow_downscale: options.allow_downscale,
-            expected_votes_tracking: settings.expected_votes_tracking,
-            device: self
-                .arbiter_settings(&settings)
-                .or_else(|| self.qdevice_settings(&settings)),
-            settings,
-        })
+        self.without_effect(&options);
+        let mut quorum = QuorumSettings::default();
+        if let Some(checked) = settings.device {
+            if let Some(device) = self.device {
+                self.check_qdevice(device, checked.votes);
+                quorum.device_model = Some(device.text("model").value);
+            } else {
+                quorum.preferred = self.check_arbiters(checked.votes);
+                quorum.device_model = Some(arbiters::MODEL.to_owned());
+                quorum.arbiters = self.arbiters;
+            }
+        }
+        quorum.votes = Some(settings);
+        Some(quorum)
     }
 
-    /// Resolves which features are on.
-    fn features(&mut self) -> Features {
-        let tie_breaker = self.tie_breaker();
-        let flag = |name| self.section.boolean(name).value;
-        let wait_for_all = self.section.boolean("wait_for_all");
-        let mut features = Features {
+    /// Converts the keys of the file to the options of the `votes` crate.
+    fn options(&mut self) -> Options {
+        let section = self.section;
+        let flag = |name| section.boolean(name).value;
+        let voters = self.cluster.nodes.iter().map(|node| Voter {
+            node: node.node.get(),
+            votes: node.votes,
+        });
+        let mut options = Options {
+            node: self.cluster.local.node.get(),
+            nodes: voters.collect(),
             two_node: flag("two_node"),
-            wait_for_all: wait_for_all.is_given().then_some(wait_for_all.value),
+            wait_for_all: section.has("wait_for_all").then(|| flag("wait_for_all")),
             last_man_standing: flag("last_man_standing"),
-            tie_breaker,
+            last_man_standing_window: Some(section.integer("last_man_standing_window").duration()),
+            tie_breaker: self.tie_breaker(),
             allow_downscale: flag("allow_downscale"),
+            device: self.qdevice_options().or_else(|| self.arbiter_options()),
+            no_lease: !flag("lease"),
+            ..Options::default()
         };
-        if self.device.is_some() || !self.arbiters.is_empty() {
-            self.turned_off("two_node", &mut features.two_node, "a quorum device");
-            self.turned_off(
-                "last_man_standing",
-                &mut features.last_man_standing,
-                "a quorum device",
-            );
-            self.turned_off(
-                "allow_downscale",
-                &mut features.allow_downscale,
-                "a quorum device",
-            );
-            let mut has_tie_breaker = features.tie_breaker.is_some();
-            self.turned_off("auto_tie_breaker", &mut has_tie_breaker, "a quorum device");
-            features.tie_breaker = None;
+        self.resolve_conflicts(&mut options);
+        options.expected_votes = self.expected_votes(&options);
+        options.expected_votes_tracking =
+            flag("expected_votes_tracking") || options.allow_downscale;
+        options
+    }
+
+    /// Turns off the features that another one excludes.
+    fn resolve_conflicts(&mut self, options: &mut Options) {
+        if options.device.is_some() {
+            let other = "a quorum device";
+            self.turn_off("two_node", &mut options.two_node, other);
+            self.turn_off("last_man_standing", &mut options.last_man_standing, other);
+            self.turn_off("allow_downscale", &mut options.allow_downscale, other);
+            let mut has_tie_breaker = options.tie_breaker.take().is_some();
+            self.turn_off("auto_tie_breaker", &mut has_tie_breaker, other);
         }
-        if features.two_node && self.cluster.nodes.len() == 2 {
-            if features.tie_breaker.is_some() {
+        if options.two_node && self.cluster.nodes.len() == 2 {
+            if options.tie_breaker.is_some() {
                 // As in corosync, which also keeps the wait_for_all that two_node has enabled.
-                self.turned_off("two_node", &mut features.two_node, "auto_tie_breaker");
-                features.wait_for_all = features.wait_for_all.or(Some(true));
+                self.turn_off("two_node", &mut options.two_node, "auto_tie_breaker");
+                options.wait_for_all = options.wait_for_all.or(Some(true));
             } else {
-                self.turned_off(
-                    "last_man_standing",
-                    &mut features.last_man_standing,
-                    "two_node",
-                );
-                self.turned_off("allow_downscale", &mut features.allow_downscale, "two_node");
+                let other = "two_node";
+                self.turn_off("last_man_standing", &mut options.last_man_standing, other);
+                self.turn_off("allow_downscale", &mut options.allow_downscale, other);
             }
         }
         if self.cluster.nodes.iter().any(|node| node.votes != 1) {
-            let others = "nodes that have more or fewer than one vote";
-            self.turned_off("last_man_standing", &mut features.last_man_standing, others);
+            let other = "nodes that have more or fewer than one vote";
+            self.turn_off("last_man_standing", &mut options.last_man_standing, other);
         }
-        features
     }
 
     /// Turns a feature off, because it cannot be combined with another one.
-    fn turned_off(&mut self, key: &'static str, feature: &mut bool, other: &str) {
+    fn turn_off(&mut self, key: &'static str, feature: &mut bool, other: &str) {
         if std::mem::take(feature)
             && let Some(location) = self.location(key)
         {
@@ -219,19 +216,9 @@ impl Checker<'_> {
         }
     }
 
-    /// Converts the keys of the file to the options of the `votes` crate.
-    fn options(&mut self, features: &Features) -> Options {
-        let flag = |name| self.section.boolean(name).value;
-        let (lease, tracking) = (
-            flag("lease"),
-            flag("expected_votes_tracking") || features.allow_downscale,
-        );
-        let window = self.section.integer("last_man_standing_window");
-        let voters = self.cluster.nodes.iter().map(|node| Voter {
-            node: node.node.get(),
-            votes: node.votes,
-        });
-        let qdevice = self.device.map(|device| DeviceOptions {
+    fn qdevice_options(&self) -> Option<DeviceOptions> {
+        let device = self.device?;
+        Some(DeviceOptions {
             // A single voter could not have a majority without the device.
             votes: if self.has_one_voter() {
                 Some(0)
@@ -245,29 +232,7 @@ impl Checker<'_> {
             arbiters: 0,
             sync_timeout: Some(device.integer("sync_timeout").duration()),
             master_wins: device.boolean("master_wins").value,
-        });
-        let device = qdevice.or_else(|| self.arbiter_options());
-        Options {
-            node: self.cluster.local.node.get(),
-            nodes: voters.collect(),
-            expected_votes: self.expected_votes(features, device),
-            votes: None,
-            two_node: features.two_node,
-            wait_for_all: features.wait_for_all,
-            last_man_standing: features.last_man_standing,
-            last_man_standing_window: Some(window.duration()),
-            tie_breaker: features.tie_breaker.as_ref().map(|breaker| match breaker {
-                TieBreaker::Lowest => votes::TieBreaker::Lowest,
-                TieBreaker::Highest => votes::TieBreaker::Highest,
-                TieBreaker::List(nodes) => {
-                    votes::TieBreaker::List(nodes.iter().map(|node| node.get()).collect())
-                }
-            }),
-            allow_downscale: features.allow_downscale,
-            expected_votes_tracking: tracking,
-            device,
-            no_lease: !lease,
-        }
+        })
     }
 
     fn arbiter_options(&self) -> Option<DeviceOptions> {
@@ -294,20 +259,18 @@ impl Checker<'_> {
 
     /// `expected_votes`, but at least the sum of all votes: with fewer, two partitions could both have a majority.
     /// crmsh adds a node to the list first and corrects `expected_votes` later.
-    fn expected_votes(
-        &mut self,
-        features: &Features,
-        device: Option<DeviceOptions>,
-    ) -> Option<u32> {
+    fn expected_votes(&mut self, options: &Options) -> Option<u32> {
         let setting = self.section.integer("expected_votes");
         let expected: u32 = setting.given()?;
         let nodes = self.cluster.nodes.len();
         let usual = u32::try_from(nodes).unwrap_or(u32::MAX).saturating_sub(1);
-        let device_votes = device.map_or(0, |device| device.votes.unwrap_or(usual));
+        let device_votes = options
+            .device
+            .map_or(0, |device| device.votes.unwrap_or(usual));
         let total: u32 = self.node_votes() + device_votes;
-        let why = if expected < total && !features.allow_downscale {
+        let why = if expected < total && !options.allow_downscale {
             "with fewer, two partitions could both have quorum"
-        } else if expected > total && features.two_node && nodes == 2 {
+        } else if expected > total && options.two_node && nodes == 2 {
             "the cluster would wait for more nodes than it has"
         } else {
             return Some(expected);
@@ -360,17 +323,17 @@ impl Checker<'_> {
             self.report.warning(location, message);
             return None;
         }
-        Some(TieBreaker::List(list))
+        Some(TieBreaker::List(
+            list.into_iter().map(NodeId::get).collect(),
+        ))
     }
 
-    fn arbiter_settings(&mut self, settings: &votes::Settings) -> Option<DeviceSettings> {
-        let location = self.location("arbiters")?;
-        let checked = settings.device?;
-        if checked.votes == 0 {
-            self.report.note(
-                &location,
-                "the arbiters have no vote as long as the nodes' votes cannot be split evenly",
-            );
+    /// Reports what has no effect with these arbiters, and returns `preferred_node`.
+    fn check_arbiters(&mut self, votes: u32) -> Option<NodeId> {
+        if votes == 0 {
+            let message =
+                "the arbiters have no vote as long as the nodes' votes cannot be split evenly";
+            self.section.text("arbiters").note(self.report, message);
         }
         let setting = self.section.integer("preferred_node");
         let prefer = setting.given().and_then(NodeId::new);
@@ -381,42 +344,24 @@ impl Checker<'_> {
                 format!("preferred_node is {node}, but no node of the list has that nodeid");
             setting.warn(self.report, message);
         }
-        Some(DeviceSettings {
-            arbiters: self.arbiters.clone(),
-            prefer,
-            model: arbiters::MODEL.to_owned(),
-            timeout: checked.timeout,
-            sync_timeout: checked.sync_timeout,
-            votes: checked.votes,
-            master_wins: false,
-        })
+        prefer
     }
 
-    fn qdevice_settings(&mut self, settings: &votes::Settings) -> Option<DeviceSettings> {
-        let (device, checked) = (self.device?, settings.device?);
+    fn check_qdevice(&mut self, device: &Found, votes: u32) {
         let model = device.text("model");
         if self.has_one_voter() {
             self.report.note(
                 &device.location,
                 "the quorum device has no vote as long as only one node has one",
             );
-        } else if checked.votes == 0 {
+        } else if votes == 0 {
             let message = "the quorum device has 0 votes and no effect; remove [quorum.device] or set its votes";
             self.report.warning(&device.location, message);
         }
         if let Some(location) = model.location().filter(|_| model.value == "net") {
-            let votes = device.integer("votes").given().unwrap_or(checked.votes);
+            let votes = device.integer("votes").given().unwrap_or(votes);
             self.check_net(location, votes);
         }
-        Some(DeviceSettings {
-            arbiters: Vec::new(),
-            prefer: None,
-            model: model.value,
-            timeout: checked.timeout,
-            sync_timeout: checked.sync_timeout,
-            votes: checked.votes,
-            master_wins: device.boolean("master_wins").value,
-        })
     }
 
     /// Warns about settings that corosync-qdevice rejects. `location` is the position of `model`.
@@ -466,7 +411,7 @@ impl Checker<'_> {
     }
 
     /// Reports keys that have no effect because of another key.
-    fn without_effect(&mut self, features: &Features) {
+    fn without_effect(&mut self, options: &Options) {
         for (key, needs) in [
             ("last_man_standing_window", "last_man_standing"),
             ("auto_tie_breaker_node", "auto_tie_breaker"),
@@ -478,7 +423,7 @@ impl Checker<'_> {
             }
         }
         let tracking = self.section.boolean("expected_votes_tracking");
-        if features.allow_downscale && !tracking.value {
+        if options.allow_downscale && !tracking.value {
             let message = "expected_votes_tracking stays on, because allow_downscale needs it";
             tracking.note(self.report, message);
         }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::row::{
-    ChangedBy, Fallback, Key, Kind, MapType, Origin, Reloadable, Section, Support, Unit,
+use super::{
+    in_use::InUse,
+    row::{ChangedBy, Fallback, Key, Kind, MapType, Origin, Reloadable, Section, Support, Unit},
 };
 
 pub(super) const fn key(name: &'static str, kind: Kind) -> Key {
@@ -26,6 +27,8 @@ pub(super) const fn key(name: &'static str, kind: Kind) -> Key {
         },
         common: false,
         any_number: false,
+        in_use: InUse::Indirect,
+        in_runtime_map: false,
     }
 }
 

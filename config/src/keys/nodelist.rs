@@ -1,8 +1,17 @@
 //! Keys of the sections `nodelist` and `uidgid`: the nodes, and the local users that may connect.
 
+use std::collections::BTreeMap;
+
+use protocol::links::LinkId;
+
 use super::{
     build::{account, address, choice, integer, link_address, local_address, text},
+    in_use::{InUse, ToValue},
     row::{ChangedBy, Section, Unit},
+};
+use crate::{
+    setting_value::SettingValue,
+    settings::{Config, NodeSettings},
 };
 
 pub(super) static NODELIST: Section = Section {
@@ -20,7 +29,7 @@ static NODE: Section = Section {
             .reloads_for_others()
             .common()
             .any_number()
-            .doc("The number of the node, unique in the cluster."),
+            .in_use(|it| it.cluster.local.node.to_value()).doc("The number of the node, unique in the cluster."),
         text("name", 255).shared().absent("the address of the node", "\"alpha\"").reloads().doc(
             "The name of the node, unique in the cluster. Usually its host name: a node can use it to identify \
              itself in the list (see system.local_nodeid).",
@@ -65,6 +74,7 @@ static NODE: Section = Section {
                  not be 0."
             ),
     ],
+    in_use: InUse::Each(nodes),
     ..Section::repeated("nodelist.node")
 };
 
@@ -78,11 +88,11 @@ pub(super) static UIDGID: Section = Section {
           uidgid.d next to this file can contain further sections: in TOML if the file name ends in .toml, otherwise \
           in the syntax of corosync.conf.",
     keys: &[
-        account("uid").absent("no user", "\"hacluster\"").reloads().doc("The name or number of the user."),
+        account("uid").absent("no user", "\"hacluster\"").reloads().in_use(|it| it.ipc.uids.to_value()).doc("The name or number of the user."),
         account("gid")
             .absent("no group", "\"haclient\"")
             .reloads()
-            .doc("The name or number of the group. Only the primary group of a process counts."),
+            .in_use(|it| it.ipc.gids.to_value()).doc("The name or number of the group. Only the primary group of a process counts."),
         choice("may", &["read", "use", "manage"]).local().or("\"use\"").ours().reloads().doc(
             "The access level. \"read\": query members, links, quorum, keys and statistics, for monitoring. \
              \"use\": also join groups, and send and receive messages. \"manage\": also stop nodes, reload, change \
@@ -93,3 +103,28 @@ pub(super) static UIDGID: Section = Section {
     changed_by: ChangedBy::Root,
     ..Section::repeated("uidgid")
 };
+
+fn nodes(config: &Config) -> BTreeMap<u32, SettingValue> {
+    let entry = |node: &NodeSettings| (node.node.get(), SettingValue::Text(describe(node)));
+    config.cluster.nodes.iter().map(entry).collect()
+}
+
+/// For example `node 1 "alpha" at 10.0.0.1:5405 and 10.1.0.1:5406 (link 1) with votes 1`.
+fn describe(node: &NodeSettings) -> String {
+    let mut addresses = Vec::new();
+    for (link, address) in node.addresses.iter() {
+        let mut text = address.to_string();
+        if link != LinkId::default() {
+            text += &format!(" (link {link})");
+        }
+        if let Some(bound) = node.bound.on(link).filter(|bound| *bound != address) {
+            text += &format!(", bound to {bound}");
+        }
+        addresses.push(text);
+    }
+    let addresses = addresses.join(" and ");
+    format!(
+        "node {} {:?} at {addresses} with votes {}",
+        node.node, node.name, node.votes
+    )
+}

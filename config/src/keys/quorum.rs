@@ -2,20 +2,22 @@
 
 use super::{
     build::{boolean, choice, integer, milliseconds, no_effect, passed_on, text, tie_breaker},
+    in_use::ToValue,
     nodelist::VOTES_MAX,
     row::{ChangedBy, Key, MapType, STOP_ALL, Section, Unit},
 };
+use crate::{setting_value::SettingValue, settings::Config};
 
 pub(super) static QUORUM: Section = Section {
     doc: "Quorum prevents split brain: it decides which partition of the cluster may run services. Without a provider, \
      every partition \
           counts as quorate. All nodes of a cluster must have the same values. See votequorum(5).",
     keys: &[
-        choice("provider", &["corosync_votequorum"])
+        choice("provider", &[PROVIDER])
             .absent("every partition counts as quorate", "\"corosync_votequorum\"")
             .common()
             .never_reloads(STOP_ALL)
-            .doc(
+            .in_use(|it| it.executive.quorum.as_ref().and(PROVIDER.to_value())).doc(
                 "The quorum provider. corosync_votequorum counts votes: a partition with a majority of the votes \
                  is quorate."
             ),
@@ -24,11 +26,11 @@ pub(super) static QUORUM: Section = Section {
             .common()
             .reloads()
             .any_number()
-            .doc(
+            .in_use(|it| it.executive.quorum.as_ref()?.voter_set.expected().to_value()).doc(
                 "The number of votes when all nodes are present. Quorum is a majority of it. If it is lower than \
                  the sum of all votes, the sum counts; allow_downscale is the exception.",
             ),
-        flag("two_node").common().reloads().doc(
+        flag("two_node").common().reloads().in_use(|it| it.executive.quorum.as_ref()?.voter_set.rules().two_node.to_value()).doc(
             "For clusters of two nodes with one vote each: a single node is quorate. In a network partition both nodes are \
              quorate (split brain), and fencing must decide which one continues. Enables wait_for_all, unless that is set \
              explicitly.",
@@ -38,11 +40,11 @@ pub(super) static QUORUM: Section = Section {
             .derived("the value of two_node", "false")
             .common()
             .reloads()
-            .doc(
+            .in_use(|it| it.executive.quorum.as_ref()?.wait_for_all.to_value()).doc(
                 "Whether the cluster becomes quorate for the first time only after all nodes were present at the \
                  same time."
             ),
-        flag("auto_tie_breaker").common().reloads().doc(
+        flag("auto_tie_breaker").common().reloads().in_use(|it| it.executive.quorum.as_ref()?.voter_set.rules().tie_breaker.to_value()).doc(
             "Whether one half stays quorate if the cluster splits into two equal halves. auto_tie_breaker_node \
              selects this half.",
         ),
@@ -50,7 +52,7 @@ pub(super) static QUORUM: Section = Section {
             "The half that stays quorate: the one with the lowest or the highest nodeid of all nodes that have \
              votes, or the one with the first node of a list.",
         ),
-        flag("last_man_standing").common().reloads().doc(
+        flag("last_man_standing").common().reloads().in_use(|it| it.executive.quorum.as_ref()?.last_man_standing.is_some().to_value()).doc(
             "Whether expected_votes is reduced after nodes were lost. This happens after last_man_standing_window, \
              and only while the remaining nodes are quorate. Every node must have one vote. Use it together with \
              wait_for_all.",
@@ -60,10 +62,10 @@ pub(super) static QUORUM: Section = Section {
             .common()
             .reloads()
             .any_number()
-            .doc(
+            .in_use(|it| it.executive.quorum.as_ref()?.last_man_standing.to_value()).doc(
                 "Time between the loss of nodes and the reduction of expected_votes by last_man_standing."
             ),
-        flag("allow_downscale").common().reloads().doc(
+        flag("allow_downscale").common().reloads().in_use(|it| it.executive.quorum.as_ref()?.downscale_floor.is_some().to_value()).doc(
             "Whether expected_votes is reduced when a node leaves the cluster by a normal shutdown, but not below \
              the configured expected_votes, or else a majority of all votes. Enables expected_votes_tracking.",
         ),
@@ -72,11 +74,11 @@ pub(super) static QUORUM: Section = Section {
             .derived("the value of allow_downscale", "false")
             .common()
             .reloads()
-            .doc(
+            .in_use(|it| it.executive.quorum.as_ref()?.expected_votes_tracking.to_value()).doc(
                 "Whether the highest expected_votes so far is stored in the state directory. After a restart, the \
                  node uses at least this value.",
             ),
-        boolean("lease").or("true").ours().map(MapType::U8).common().reloads().doc(
+        boolean("lease").or("true").ours().map(MapType::U8).common().reloads().in_use(|it| it.executive.quorum.as_ref()?.lease.to_value()).doc(
             "Whether a partition that gains quorum informs its clients only after the quorum leases of the lost \
              nodes have expired. Without it, clients in two partitions can both be informed for a short time that \
              they are quorate.",
@@ -87,7 +89,7 @@ pub(super) static QUORUM: Section = Section {
             .common()
             .reloads()
             .ours()
-            .doc(
+            .in_use(listed_arbiters).doc(
                 "Up to 5 arbiters, with semicolons between them; `corosyncctl arbiter add` writes this key. Each is a random \
                  salt for its key, @, and the IP addresses of its machine, with commas between them. If the nodes have an \
                  even number of votes, most arbiters together give one more. They turn off two_node, auto_tie_breaker, \
@@ -98,7 +100,7 @@ pub(super) static QUORUM: Section = Section {
             .common()
             .reloads()
             .ours()
-            .doc("With arbiters: after an even split, the half with this nodeid asks first, and so keeps quorum."),
+            .in_use(|it| it.executive.arbiters.preferred.to_value()).doc("With arbiters: after an even split, the half with this nodeid asks first, and so keeps quorum."),
         no_effect("votes", "the votes of a node are set by quorum_votes in nodelist").map(MapType::U32),
         no_effect("leaving_timeout", "a node that leaves announces this to the others").map(MapType::U32),
     ],
@@ -119,7 +121,7 @@ static DEVICE: Section = Section {
             .shared()
             .required("\"net\"")
             .reloads()
-            .doc("A model of corosync-qdevice(8)."),
+            .in_use(|it| it.qdevice().and(it.device_model.as_ref())?.to_value()).doc("A model of corosync-qdevice(8)."),
         integer("votes", 0, VOTES_MAX, Unit::None)
             .derived(
                 "the sum of quorum_votes - 1, if every node has one vote",
@@ -127,16 +129,16 @@ static DEVICE: Section = Section {
             )
             .common()
             .reloads()
-            .doc("The number of votes of the device. The algorithm ffsplit requires 1, lms the default."),
-        milliseconds("timeout", 1, 3_600_000).derived("3000, or 10000 if totem.failure_detection is compatible", "3000").reloads().doc(
+            .in_use(|it| it.qdevice()?.votes.to_value()).doc("The number of votes of the device. The algorithm ffsplit requires 1, lms the default."),
+        milliseconds("timeout", 1, 3_600_000).derived("3000, or 10000 if totem.failure_detection is compatible", "3000").reloads().in_use(|it| it.qdevice()?.timeout.to_value()).doc(
             "If corosync-qdevice(8) does not report within this time, the vote of the device does not count. With two nodes, \
              failover takes 1.5 times as long.",
         ),
         milliseconds("sync_timeout", 1, 3_600_000)
             .or("30000")
             .reloads()
-            .doc("How long the nodes wait for a decision of the device after a change of membership."),
-        flag("master_wins").reloads().doc(
+            .in_use(|it| it.qdevice()?.sync_timeout.to_value()).doc("How long the nodes wait for a decision of the device after a change of membership."),
+        flag("master_wins").reloads().in_use(|it| it.qdevice()?.master_wins.to_value()).doc(
             "Whether the partition that has the vote of the device is quorate regardless of all other votes. \
              corosync-qdevice(8) can override this.",
         ),
@@ -200,3 +202,10 @@ static HEURISTICS: Section = Section {
     others: Some("exec_"),
     ..Section::once("quorum.device.heuristics")
 };
+
+const PROVIDER: &str = "corosync_votequorum";
+
+fn listed_arbiters(config: &Config) -> Option<SettingValue> {
+    let entries: Vec<String> = config.arbiters.iter().map(ToString::to_string).collect();
+    entries.join(" ").to_value()
+}

@@ -1,5 +1,10 @@
 //! What a row of the table says about a key or a section.
 
+use std::collections::BTreeMap;
+
+use super::in_use::{ConfigField, Getter, InUse};
+use crate::{setting_value::SettingValue, settings::Config};
+
 /// A section of the file.
 #[derive(Debug)]
 pub struct Section {
@@ -19,6 +24,8 @@ pub struct Section {
     pub support: Support,
     /// With [`ChangedBy::Root`], all that it contains is local. Otherwise, each key says so itself.
     pub changed_by: ChangedBy,
+    /// For a section that a reload compares and changes as a whole, not key by key.
+    pub(crate) in_use: InUse,
 }
 
 impl Section {
@@ -37,16 +44,16 @@ impl Section {
 
     /// An empty section that can occur once.
     pub(super) const fn once(path: &'static str) -> Self {
-        let (keys, sections, changed_by) = (&[], &[], ChangedBy::Member);
         Self {
             path,
             shape: Shape::Once,
             doc: "",
-            keys,
-            sections,
+            keys: &[],
+            sections: &[],
             others: None,
             support: Support::Now,
-            changed_by,
+            changed_by: ChangedBy::Member,
+            in_use: InUse::Indirect,
         }
     }
 
@@ -123,115 +130,123 @@ pub struct Key {
     /// Whether corosync accepts any number: 0 then stands for the default, and a number above the maximum is reduced.
     /// This applies only to the syntax of `corosync.conf`.
     pub any_number: bool,
+    /// Where the value in use is.
+    pub(crate) in_use: InUse,
+    /// Whether cmap also has the value in use, below `runtime.config`.
+    pub(crate) in_runtime_map: bool,
 }
 
 impl Key {
-    pub(super) const fn or(self, value: &'static str) -> Self {
-        Self {
-            fallback: Fallback::Default(value),
-            ..self
-        }
+    pub(super) const fn or(mut self, value: &'static str) -> Self {
+        self.fallback = Fallback::Default(value);
+        self
     }
 
-    pub(super) const fn required(self, example: &'static str) -> Self {
-        Self {
-            fallback: Fallback::Required(example),
-            ..self
-        }
+    pub(super) const fn required(mut self, example: &'static str) -> Self {
+        self.fallback = Fallback::Required(example);
+        self
     }
 
-    pub(super) const fn derived(self, how: &'static str, example: &'static str) -> Self {
-        Self {
-            fallback: Fallback::Derived(how, example),
-            ..self
-        }
+    pub(super) const fn derived(mut self, how: &'static str, example: &'static str) -> Self {
+        self.fallback = Fallback::Derived(how, example);
+        self
     }
 
-    pub(super) const fn absent(self, meaning: &'static str, example: &'static str) -> Self {
-        Self {
-            fallback: Fallback::Absent(meaning, example),
-            ..self
-        }
+    pub(super) const fn absent(mut self, meaning: &'static str, example: &'static str) -> Self {
+        self.fallback = Fallback::Absent(meaning, example);
+        self
     }
 
     /// Sets the cmap type, if it differs from the default for the kind.
-    pub(super) const fn map(self, map_type: MapType) -> Self {
-        Self { map_type, ..self }
+    pub(super) const fn map(mut self, map_type: MapType) -> Self {
+        self.map_type = map_type;
+        self
     }
 
     /// Sets corosync's default, if it differs.
-    pub(super) const fn theirs(self, elsewhere: &'static str) -> Self {
-        Self {
-            elsewhere: Some(elsewhere),
-            ..self
-        }
+    pub(super) const fn theirs(mut self, elsewhere: &'static str) -> Self {
+        self.elsewhere = Some(elsewhere);
+        self
     }
 
-    pub(super) const fn ours(self) -> Self {
-        Self {
-            origin: Origin::New,
-            ..self
-        }
+    pub(super) const fn ours(mut self) -> Self {
+        self.origin = Origin::New;
+        self
+    }
+
+    /// Where the daemon keeps the value, so that a reload notices a change.
+    pub(super) const fn in_use(mut self, get: Getter<Config>) -> Self {
+        self.in_use = InUse::One(get);
+        self
+    }
+
+    /// The same for a key that has one value for each node or link.
+    pub(super) const fn in_use_each(
+        mut self,
+        get: fn(&Config) -> BTreeMap<u32, SettingValue>,
+    ) -> Self {
+        self.in_use = InUse::Each(get);
+        self
+    }
+
+    /// A new value takes effect when the node restarts. Until then, reloads keep this field.
+    pub(super) const fn at_restart(mut self, field: ConfigField) -> Self {
+        self.reload = Reloadable::AtRestart;
+        self.in_use = InUse::UntilRestart(field);
+        self
+    }
+
+    /// cmap also has the value in use, below `runtime.config`. Only for numbers and times.
+    pub(super) const fn in_runtime_map(mut self) -> Self {
+        self.in_runtime_map = true;
+        self
     }
 
     /// A reload can change it.
-    pub(super) const fn reloads(self) -> Self {
-        Self {
-            reload: Reloadable::Always,
-            ..self
-        }
+    pub(super) const fn reloads(mut self) -> Self {
+        self.reload = Reloadable::Always;
+        self
     }
 
     /// A reload can change it for the other nodes of the list.
-    pub(super) const fn reloads_for_others(self) -> Self {
-        Self {
-            reload: Reloadable::ForOthers,
-            ..self
-        }
+    pub(super) const fn reloads_for_others(mut self) -> Self {
+        self.reload = Reloadable::ForOthers;
+        self
     }
 
     /// A reload is refused if it would change it. `remedy`: what to do instead.
-    pub(super) const fn never_reloads(self, remedy: &'static str) -> Self {
-        Self {
-            reload: Reloadable::Never(remedy),
-            ..self
-        }
+    pub(super) const fn never_reloads(mut self, remedy: &'static str) -> Self {
+        self.reload = Reloadable::Never(remedy);
+        self
     }
 
     /// All nodes must have the same value.
-    pub(super) const fn common(self) -> Self {
-        Self {
-            common: true,
-            ..self
-        }
+    pub(super) const fn common(mut self) -> Self {
+        self.common = true;
+        self
     }
 
     /// Only root of a machine may change it there, although its kind is harmless.
-    pub(super) const fn local(self) -> Self {
-        Self {
-            changed_by: ChangedBy::Root,
-            ..self
-        }
+    pub(super) const fn local(mut self) -> Self {
+        self.changed_by = ChangedBy::Root;
+        self
     }
 
     /// Any member may change it, although it is free text.
-    pub(super) const fn shared(self) -> Self {
-        Self {
-            changed_by: ChangedBy::Member,
-            ..self
-        }
+    pub(super) const fn shared(mut self) -> Self {
+        self.changed_by = ChangedBy::Member;
+        self
     }
 
     /// corosync accepts any number; see [`Key::any_number`].
-    pub(super) const fn any_number(self) -> Self {
-        Self {
-            any_number: true,
-            ..self
-        }
+    pub(super) const fn any_number(mut self) -> Self {
+        self.any_number = true;
+        self
     }
 
-    pub(super) const fn doc(self, doc: &'static str) -> Self {
-        Self { doc, ..self }
+    pub(super) const fn doc(mut self, doc: &'static str) -> Self {
+        self.doc = doc;
+        self
     }
 
     /// The value shown in the example file.

@@ -1,5 +1,7 @@
 //! Keys of the section `totem`: the ring and its links.
 
+use std::collections::BTreeMap;
+
 use protocol::links::LinkSettings;
 
 use super::{
@@ -7,8 +9,10 @@ use super::{
         OLD, boolean, choice, dscp, foreign, integer, millis, milliseconds, moot, no_effect, path,
         refused, text,
     },
+    in_use::{ToValue, field},
     row::{MapType, STOP_ALL, Section, Support, Unit},
 };
+use crate::{setting_value::SettingValue, settings::Config};
 
 pub(super) static TOTEM: Section = Section {
     doc: "The ring and its links. All nodes of a cluster must have the same values.",
@@ -20,17 +24,17 @@ pub(super) static TOTEM: Section = Section {
             .absent("the cluster has no name", "\"example\"")
             .common()
             .never_reloads(STOP_ALL)
-            .doc(
+            .in_use(|it| it.executive.links.cluster_name.to_value()).doc(
                 "The name of the cluster. Packet keys are derived from it, so clusters with different names never \
                  communicate, even if they have the same key file.",
             ),
-        choice("failure_detection", &["fast", "compatible"]).or("\"fast\"").ours().common().reloads().doc(
+        choice("failure_detection", &["fast", "compatible"]).or("\"fast\"").ours().common().reloads().in_use(|it| it.executive.links.detection.name().to_value()).doc(
             "How long a silent or paused node stays a member. \"fast\": for token, and a node with heavy packet loss is \
              evicted within seconds. \"compatible\": as long as with corosync, which is about token plus consensus, and \
              token and token_coefficient have corosync's defaults. A corosync.conf has the default \"compatible\". A daemon \
              that crashes or stops is noticed at once with either value. corosync -t prints the resulting time.",
         ),
-        milliseconds("token", 30, 600_000).or("1000").theirs("3000").common().reloads().any_number().doc(
+        milliseconds("token", 30, 600_000).or("1000").theirs("3000").common().reloads().any_number().in_use(|it| it.executive.ring.token_timeout.to_value()).in_runtime_map().doc(
             "Token timeout. If the token does not arrive within this time, a node declares the ring lost and forms \
              a new one. For each node above two, token_coefficient is added. A longer timeout tolerates CPU load, pauses \
              and network latency; a shorter one gives faster failover. With failure_detection \"compatible\", the \
@@ -51,7 +55,7 @@ pub(super) static TOTEM: Section = Section {
             .common()
             .reloads()
             .any_number()
-            .doc(
+            .in_use(|it| it.executive.ring.token_retransmit.to_value()).in_runtime_map().doc(
                 "After a node has passed on the token, it waits this long for a sign that the token has arrived. \
                  Then it retransmits the token. Must be less than token.",
             ),
@@ -69,14 +73,14 @@ pub(super) static TOTEM: Section = Section {
             .common()
             .reloads()
             .any_number()
-            .doc(
+            .in_use(|it| it.executive.ring.token_hold.to_value()).in_runtime_map().doc(
                 "Token hold time: how long a node holds the token while the ring is idle, or while only that node sends. \
                  Must be \
                  less than token_retransmit, otherwise the other nodes retransmit the token. Above 250 ms, an idle \
                  ring needs more packets, because the token no longer shows soon enough that all nodes are alive. An \
                  idle ring waits for its token this much longer than the token timeout.",
             ),
-        milliseconds("join", 1, 60_000).or("50").common().reloads().any_number().doc(
+        milliseconds("join", 1, 60_000).or("50").common().reloads().any_number().in_use(|it| it.executive.ring.join.to_value()).in_runtime_map().doc(
             "Time between two join messages of a node while a new ring forms. Must be less than consensus.",
         ),
         milliseconds("consensus", 30, 720_000)
@@ -84,28 +88,28 @@ pub(super) static TOTEM: Section = Section {
             .common()
             .reloads()
             .any_number()
-            .doc(
+            .in_use(|it| it.executive.ring.consensus.to_value()).in_runtime_map().doc(
                 "How long nodes that form a new ring wait for nodes that do not respond. After that, they form the \
                  ring without them. At least 1.2 * token; a lower value is raised.",
             ),
-        milliseconds("merge", 30, 600_000).or("200").common().reloads().any_number().doc(
+        milliseconds("merge", 30, 600_000).or("200").common().reloads().any_number().in_use(|it| it.executive.ring.merge.to_value()).in_runtime_map().doc(
             "Interval at which a ring announces itself to nodes outside it. Through these announcements, separate \
              rings detect each other and merge when a network partition has ended.",
         ),
-        integer("window_size", 1, 8192, Unit::Frames).or("512").theirs("50").any_number().doc(
+        integer("window_size", 1, 8192, Unit::Frames).or("512").theirs("50").any_number().at_restart(field!(executive.ring.window_size)).in_runtime_map().doc(
             "Maximum number of frames that all nodes together send during one rotation of the token. The kernel's \
              receive buffers must be large enough for them. If nodes have different values, the ring uses the \
              smallest one, but at least two frames for each member.",
         ),
-        integer("max_messages", 1, 8192, Unit::Frames).or("256").theirs("17").any_number().doc(
+        integer("max_messages", 1, 8192, Unit::Frames).or("256").theirs("17").any_number().at_restart(field!(executive.ring.max_messages)).in_runtime_map().doc(
             "Maximum number of frames that one node sends during one visit of the token. At most window_size.",
         ),
-        boolean("accelerated_ring").or("true").ours().doc(
+        boolean("accelerated_ring").or("true").ours().at_restart(field!(executive.ring.accelerated)).doc(
             "Whether a node may pass on the token before it has sent all the frames that it has sequenced. The \
              next node can then start earlier. The ring uses this only under load, and only if it is enabled on all \
              members. Turn it off only for benchmarking.",
         ),
-        integer("seqno_unchanged_const", 1, 100_000, Unit::None).or("1").theirs("30").any_number().doc(
+        integer("seqno_unchanged_const", 1, 100_000, Unit::None).or("1").theirs("30").any_number().at_restart(field!(executive.ring.seqno_unchanged_const)).in_runtime_map().doc(
             "After this many rotations of the token without a new message, the last sender holds the token. More rotations \
              cost CPU time and gain nothing.",
         ),
@@ -113,7 +117,7 @@ pub(super) static TOTEM: Section = Section {
             .or("9216")
             .theirs("65536")
             .any_number()
-            .doc(
+            .at_restart(field!(executive.links.netmtu)).doc(
                 "The largest IP packet that a node sends. Rarely needed: each node runs path MTU discovery to every other \
                  node, from 576 bytes (IPv6: 1280) up to this limit, and detects changes.",
             ),
@@ -121,7 +125,7 @@ pub(super) static TOTEM: Section = Section {
             .or("\"aes256\"")
             .theirs("\"none\"")
             .never_reloads(STOP_ALL)
-            .doc(
+            .in_use(|it| it.executive.links.protection.to_value()).doc(
                 "\"aes256\" encrypts and authenticates every packet with AES-256-GCM. \"aes192\" and \"aes128\" are \
                  treated as \"aes256\", with a note in the log. With \"none\", packets are not encrypted; crypto_hash \
                  then decides whether they are authenticated. corosync's default is \"none\".",
@@ -140,7 +144,7 @@ pub(super) static TOTEM: Section = Section {
              to a node can then join the cluster or disrupt it. Not needed if all nodes have loopback addresses, \
              because then no packet leaves the machine.",
         ),
-        path("keyfile").or("\"/etc/corosync/authkey\"").reloads().doc(
+        path("keyfile").or("\"/etc/corosync/authkey\"").reloads().in_use(cluster_key).doc(
             "The file with the shared key of the cluster. It must be the same on all nodes. corosync-keygen(8) \
              creates it. It must have 32 to 4096 bytes and must not be accessible to all users.",
         ),
@@ -153,7 +157,7 @@ pub(super) static TOTEM: Section = Section {
                 "The UDP port of link 0. Link n uses this port plus n, unless its [[totem.interface]] section sets \
                  another one.",
             ),
-        choice("link_mode", &["passive", "active", "rr"]).or("\"passive\"").reloads().doc(
+        choice("link_mode", &["passive", "active", "rr"]).or("\"passive\"").reloads().in_use(|it| it.executive.links.mode.to_value()).doc(
             "How traffic uses redundant links. \"passive\": the link with the best quality, with failover to the others; \
              ties go to the highest knet_link_priority, then to the lowest link number. \"active\": every packet is sent \
              on all links. \"rr\": round robin. Each node selects links separately for each peer.",
@@ -163,13 +167,13 @@ pub(super) static TOTEM: Section = Section {
             .ours()
             .common()
             .reloads()
-            .doc("Interval between heartbeats to each other node."),
+            .in_use(|it| it.executive.links.heartbeat.to_value()).doc("Interval between heartbeats to each other node."),
         milliseconds("peer_timeout", 30, 600_000)
             .derived("token (without token_coefficient), at least 3 * heartbeat", "1000")
             .ours()
             .common()
             .reloads()
-            .doc(
+            .in_use(|it| it.executive.links.peer_timeout.to_value()).doc(
                 "If nothing is received from a node for this long, the node counts as unreachable. With failure_detection \
                  \"compatible\", the default is token plus consensus, less the time for which an idle token is held. Must be at \
                  least 3 * heartbeat, so that the loss of two heartbeats has no effect.",
@@ -186,12 +190,12 @@ pub(super) static TOTEM: Section = Section {
             .absent("no identifier", "\"4d6ad5fb14e24b0a8e5c1d3f7a9b2c6e\"")
             .reloads()
             .doc("An identifier that pcs(8) writes. Clients can read it from cmap."),
-        dscp("ip_dscp").map(MapType::U8).or("0").reloads().doc(
+        dscp("ip_dscp").map(MapType::U8).or("0").reloads().in_use(|it| it.ip_dscp.to_value()).doc(
             "The differentiated services code point of all packets (RFC 2474), for networks that give some traffic \
              priority: a number, or one of the names \"cs0\" to \"cs7\", \"af11\" to \"af43\" and \"ef\". With 0, packets \
              are not marked.",
         ),
-        boolean("udp_offload").or("true").reloads().doc(
+        boolean("udp_offload").or("true").reloads().in_use(|it| it.udp_offload.to_value()).doc(
             "Whether the kernel sends and receives packets in batches (UDP segmentation offload and generic receive \
              offload). Switch it off if a network driver loses such batches. Large messages then take more CPU time.",
         ),
@@ -255,7 +259,7 @@ static INTERFACE: Section = Section {
             .or("1")
             .map(MapType::U8)
             .reloads()
-            .doc("The priority of the link if link_mode is \"passive\". Of several good links, the one with the highest \
+            .in_use_each(link_priorities).doc("The priority of the link if link_mode is \"passive\". Of several good links, the one with the highest \
                   priority carries the packets."),
         no_effect("knet_ping_interval", HEARTBEAT).map(MapType::U32),
         no_effect("knet_ping_timeout", HEARTBEAT).map(MapType::U32),
@@ -279,3 +283,17 @@ static MEMBER: Section = moot(
 const HEARTBEAT: &str = "heartbeats are always sent; see totem.heartbeat and totem.peer_timeout";
 const COMPRESSION: &str = "packets are not compressed";
 const NODEID: &str = "nodeids are defined in nodelist";
+
+/// The content of the file counts, not its name.
+fn cluster_key(config: &Config) -> Option<SettingValue> {
+    let fingerprint = config.executive.links.cluster_key();
+    Some(SettingValue::KeyFingerprint(fingerprint.0))
+}
+
+fn link_priorities(config: &Config) -> BTreeMap<u32, SettingValue> {
+    let describe = |link, priority| SettingValue::Text(format!("{priority} on link {link}"));
+    (0..)
+        .zip(config.executive.links.priorities)
+        .map(|(link, priority)| (link, describe(link, priority)))
+        .collect()
+}

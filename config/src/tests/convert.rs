@@ -76,7 +76,14 @@ fn a_converted_file_has_the_same_settings() {
         "what has no effect is a comment: {:?}",
         after.warnings
     );
-    assert!(before.quorum.expect("a provider").device.is_some());
+    assert!(
+        before
+            .executive
+            .quorum
+            .expect("a provider")
+            .device
+            .is_some()
+    );
 }
 
 #[test]

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use protocol::NodeId;
+use votes::{Settings, TieBreaker};
 
 use super::{good, parse, warnings};
-use crate::{QuorumSettings, TieBreaker};
 
 /// The settings of two nodes with a provider and `more`. The provider is on line 10.
-fn quorum(more: &str) -> QuorumSettings {
+fn quorum(more: &str) -> Settings {
     good(&format!(
         "[quorum]\nprovider = \"corosync_votequorum\"\n{more}"
     ))
+    .executive
     .quorum
     .expect("it has a provider")
 }
@@ -44,16 +44,12 @@ fn nodes(votes: &[u32], more: &str) -> String {
     format!("{text}[quorum]\nprovider = \"corosync_votequorum\"\n{more}")
 }
 
-fn node(id: u32) -> NodeId {
-    NodeId::new(id).expect("not zero")
-}
-
 #[test]
 fn without_a_provider_there_is_no_quorum_and_settings_for_it_are_warned_about() {
-    assert_eq!(good("").quorum, None);
-    assert_eq!(good("[quorum]\n").quorum, None);
+    assert_eq!(good("").executive.quorum, None);
+    assert_eq!(good("[quorum]\n").executive.quorum, None);
     let config = good("[quorum]\ntwo_node = true\n");
-    assert_eq!(config.quorum, None);
+    assert_eq!(config.executive.quorum, None);
     assert_eq!(
         config.warnings[0].to_string(),
         "c:10:12: warning: two_node has no effect: without a provider every partition counts as quorate; set \
@@ -68,15 +64,27 @@ fn without_a_provider_there_is_no_quorum_and_settings_for_it_are_warned_about() 
 #[test]
 fn the_shortest_section_counts_one_vote_for_each_node() {
     let quorum = quorum("");
-    assert_eq!(quorum.expected_votes, 2);
+    assert_eq!(quorum.voter_set.expected(), 2);
     assert_eq!(
-        quorum.votes.into_iter().collect::<Vec<_>>(),
-        [(node(1), 1), (node(2), 1)]
+        quorum
+            .voter_set
+            .seats()
+            .iter()
+            .map(|seat| (seat.node, seat.votes))
+            .collect::<Vec<_>>(),
+        [(1, 1), (2, 1)]
     );
-    assert!(!quorum.two_node && !quorum.wait_for_all && !quorum.last_man_standing);
-    assert!(!quorum.allow_downscale && !quorum.expected_votes_tracking);
-    assert_eq!(quorum.last_man_standing_window, Duration::from_secs(10));
-    assert_eq!(quorum.auto_tie_breaker, None);
+    assert!(
+        !quorum.voter_set.rules().two_node
+            && !quorum.wait_for_all
+            && quorum.last_man_standing.is_none()
+    );
+    assert!(quorum.downscale_floor.is_none() && !quorum.expected_votes_tracking);
+    assert_eq!(
+        self::quorum("last_man_standing = true\n").last_man_standing,
+        Some(Duration::from_secs(10))
+    );
+    assert_eq!(quorum.voter_set.rules().tie_breaker.clone(), None);
     assert_eq!(quorum.device, None);
 }
 
@@ -85,9 +93,11 @@ fn votes_add_up_unless_the_file_says_what_to_expect() {
     let expected = |text: &str| {
         parse(text)
             .expect("good")
+            .executive
             .quorum
             .expect("a provider")
-            .expected_votes
+            .voter_set
+            .expected()
     };
     assert_eq!(expected(&nodes(&[3, 1, 0], "")), 4);
     assert_eq!(expected(&nodes(&[3, 1, 0], "expected_votes = 5\n")), 5);
@@ -98,27 +108,36 @@ fn votes_add_up_unless_the_file_says_what_to_expect() {
 #[test]
 fn some_keys_turn_others_on() {
     let two = quorum("two_node = true\n");
-    assert!(two.two_node && two.wait_for_all);
+    assert!(two.voter_set.rules().two_node && two.wait_for_all);
     let down = quorum("allow_downscale = true\n");
-    assert!(down.allow_downscale && down.expected_votes_tracking);
+    assert!(down.expected_votes_tracking);
+    let three = parse(&nodes(&[1; 3], "allow_downscale = true\n")).expect("good");
+    let down = three.executive.quorum.expect("a provider");
+    assert!(down.downscale_floor.is_some() && down.expected_votes_tracking);
     let split = quorum("two_node = true\nwait_for_all = false\n");
-    assert!(split.two_node && !split.wait_for_all);
+    assert!(split.voter_set.rules().two_node && !split.wait_for_all);
 }
 
 #[test]
 fn a_tie_is_broken_by_the_lowest_the_highest_or_a_list() {
-    let breaker = |more: &str| quorum(&format!("auto_tie_breaker = true\n{more}")).auto_tie_breaker;
+    let breaker = |more: &str| {
+        quorum(&format!("auto_tie_breaker = true\n{more}"))
+            .voter_set
+            .rules()
+            .tie_breaker
+            .clone()
+    };
     assert_eq!(breaker(""), Some(TieBreaker::Lowest));
     assert_eq!(
         breaker("auto_tie_breaker_node = \"highest\"\n"),
         Some(TieBreaker::Highest)
     );
-    let list = Some(TieBreaker::List(vec![node(2), node(1)]));
+    let list = Some(TieBreaker::List([2, 1].into()));
     assert_eq!(breaker("auto_tie_breaker_node = [2, 1]\n"), list);
     assert_eq!(breaker("auto_tie_breaker_node = \"2  1\"\n"), list);
     assert_eq!(
         breaker("auto_tie_breaker_node = 2\n"),
-        Some(TieBreaker::List(vec![node(2)]))
+        Some(TieBreaker::List([2].into()))
     );
 }
 
@@ -133,9 +152,12 @@ fn a_list_of_tie_breakers_names_nodes_of_the_cluster() {
         said("[1, 3]"),
         ["c:12:25: warning: auto_tie_breaker_node names nodeid 3, but no node of the list has it"]
     );
-    let rest =
-        quorum("auto_tie_breaker = true\nauto_tie_breaker_node = [3, 2, 2]\n").auto_tie_breaker;
-    assert_eq!(rest, Some(TieBreaker::List(vec![node(2)])));
+    let rest = quorum("auto_tie_breaker = true\nauto_tie_breaker_node = [3, 2, 2]\n")
+        .voter_set
+        .rules()
+        .tie_breaker
+        .clone();
+    assert_eq!(rest, Some(TieBreaker::List([2].into())));
     assert_eq!(
         said("[0]"),
         ["c:12:25: auto_tie_breaker_node is 0, but must be between 1 and 4294967295"]
@@ -152,23 +174,30 @@ fn a_list_of_tie_breakers_names_nodes_of_the_cluster() {
 
 #[test]
 fn a_device_has_its_own_votes_and_times() {
-    let device = quorum(
-        "[quorum.device]\nmodel = \"net\"\ntimeout = 5000\n[quorum.device.net]\nhost = \"q\"\nalgorithm = \"ffsplit\"\n",
+    let config = good(
+        "[quorum]\nprovider = \"corosync_votequorum\"\n[quorum.device]\nmodel = \"net\"\n\
+         timeout = 5000\n[quorum.device.net]\nhost = \"q\"\nalgorithm = \"ffsplit\"\n",
     );
-    assert_eq!(device.expected_votes, 3);
+    let model = config.device_model.expect("it has a device");
+    let device = config.executive.quorum.expect("it has a provider");
+    assert_eq!(device.voter_set.expected(), 3);
     let device = device.device.expect("it is there");
     assert_eq!(
-        (device.model.as_str(), device.votes, device.master_wins),
+        (model.as_str(), device.votes, device.master_wins),
         ("net", 1, false)
     );
     assert_eq!(device.timeout, Duration::from_secs(5));
     assert_eq!(device.sync_timeout, Duration::from_secs(30));
     let five = parse(&nodes(&[1; 5], "[quorum.device]\nmodel = \"own\"\n"))
         .expect("good")
+        .executive
         .quorum
         .expect("a provider");
     assert_eq!(
-        (five.expected_votes, five.device.expect("it is there").votes),
+        (
+            five.voter_set.expected(),
+            five.device.expect("it is there").votes
+        ),
         (9, 4)
     );
 }
@@ -209,10 +238,19 @@ fn of_features_that_exclude_each_other_the_stricter_one_stays_on() {
     let all = "two_node = true\nlast_man_standing = true\nallow_downscale = true\nauto_tie_breaker = true\n";
     let with_device = quorum(&format!("{all}{device}"));
     assert!(
-        !with_device.two_node && !with_device.last_man_standing && !with_device.allow_downscale
+        !with_device.voter_set.rules().two_node
+            && with_device.last_man_standing.is_none()
+            && with_device.downscale_floor.is_none()
+    );
+    assert!(
+        !with_device.expected_votes_tracking,
+        "allow_downscale is off"
     );
     assert_eq!(
-        (with_device.auto_tie_breaker, with_device.expected_votes),
+        (
+            with_device.voter_set.rules().tie_breaker.clone(),
+            with_device.voter_set.expected()
+        ),
         (None, 3)
     );
 
@@ -223,10 +261,13 @@ fn of_features_that_exclude_each_other_the_stricter_one_stays_on() {
     );
     let both = quorum(both);
     assert!(
-        !both.two_node && both.wait_for_all,
+        !both.voter_set.rules().two_node && both.wait_for_all,
         "a node that restarts alone waits, as in corosync"
     );
-    assert_eq!(both.auto_tie_breaker, Some(TieBreaker::Lowest));
+    assert_eq!(
+        both.voter_set.rules().tie_breaker.clone(),
+        Some(TieBreaker::Lowest)
+    );
     assert_eq!(
         said_of(&nodes(&[2, 1], "last_man_standing = true\n")),
         [
@@ -254,7 +295,13 @@ fn of_features_that_exclude_each_other_the_stricter_one_stays_on() {
 fn expected_votes_that_trail_the_list_count_as_the_sum() {
     // So is the file of a cluster for a moment, while crmsh adds a node.
     let joining = quorum("expected_votes = 1\ntwo_node = true\n");
-    assert_eq!((joining.expected_votes, joining.two_node), (2, true));
+    assert_eq!(
+        (
+            joining.voter_set.expected(),
+            joining.voter_set.rules().two_node
+        ),
+        (2, true)
+    );
     assert_eq!(
         said_of(&nodes(&[1; 4], "expected_votes = 2\n")),
         [
@@ -264,11 +311,15 @@ fn expected_votes_that_trail_the_list_count_as_the_sum() {
     );
     let device = "[quorum.device]\nmodel = \"own\"\nvotes = 3\n";
     assert_eq!(
-        quorum(&format!("expected_votes = 4\n{device}")).expected_votes,
+        quorum(&format!("expected_votes = 4\n{device}"))
+            .voter_set
+            .expected(),
         5
     );
     assert_eq!(
-        quorum("expected_votes = 3\ntwo_node = true\n").expected_votes,
+        quorum("expected_votes = 3\ntwo_node = true\n")
+            .voter_set
+            .expected(),
         2,
         "there are only two nodes"
     );
@@ -279,10 +330,10 @@ fn the_only_node_needs_no_device() {
     // crmsh sets up a device for the first node, and corosync starts with it.
     let device = "[quorum.device]\nmodel = \"net\"\nvotes = 1\n[quorum.device.net]\nhost = \"q\"\nalgorithm = \"ffsplit\"\n";
     let alone = parse(&nodes(&[1], device)).unwrap_or_else(|problems| panic!("{problems}"));
-    let quorum = alone.quorum.expect("a provider");
+    let quorum = alone.executive.quorum.expect("a provider");
     assert_eq!(
         (
-            quorum.expected_votes,
+            quorum.voter_set.expected(),
             quorum.device.expect("it is there").votes
         ),
         (1, 0)
@@ -428,7 +479,12 @@ fn arbiters_have_a_vote_only_where_the_nodes_can_tie() {
     ] {
         let config = parse(&nodes(votes, ARBITER)).unwrap_or_else(|problems| panic!("{problems}"));
         assert_eq!(
-            config.quorum.expect("it has a provider").expected_votes,
+            config
+                .executive
+                .quorum
+                .expect("it has a provider")
+                .voter_set
+                .expected(),
             expected,
             "{votes:?}"
         );

@@ -1,6 +1,6 @@
 //! Compares the table of keys with what a reload does.
 
-use super::{CONF_NODES, as_conf, settings};
+use super::{CONF_NODES, as_conf};
 use crate::{
     Config, Delta,
     keys::{Key, Kind, ROOT, Reloadable, Section, Support},
@@ -137,7 +137,7 @@ fn a_reload_compares_the_keys_that_must_be_the_same_on_all_nodes() {
 #[test]
 fn a_reload_changes_the_keys_that_the_table_says() {
     for (name, key, one, other) in pairs() {
-        let in_use = format!("{} {}", settings(&one), one.ip_dscp);
+        let in_use = all_fields(&one);
         match (key.reload, crate::reload(&one, other)) {
             // The two configurations never differ in this node's own entry.
             (Reloadable::Always | Reloadable::ForOthers, Ok((_, delta))) => {
@@ -145,11 +145,7 @@ fn a_reload_changes_the_keys_that_the_table_says() {
             }
             (Reloadable::AtRestart, Ok((next, delta))) => {
                 assert_eq!(delta.lines(), [""; 0], "{name}");
-                assert_eq!(
-                    format!("{} {}", settings(&next), next.ip_dscp),
-                    in_use,
-                    "{name}"
-                );
+                assert_eq!(all_fields(&next), in_use, "{name}");
             }
             // Some pairs of values have the same meaning.
             (Reloadable::Never(_), Ok((_, delta))) => assert_eq!(delta, Delta::default(), "{name}"),
@@ -157,4 +153,30 @@ fn a_reload_changes_the_keys_that_the_table_says() {
             (_, Err(refusals)) => panic!("{name}: {refusals:?}"),
         }
     }
+}
+
+#[test]
+fn a_reload_notices_each_key_that_changes_a_field() {
+    for (name, _, one, other) in pairs() {
+        let differs = all_fields(&one) != all_fields(&other);
+        if let Ok((_, delta)) = crate::reload(&one, other) {
+            assert_eq!(
+                delta != Delta::default(),
+                differs,
+                "the row of {name} must name its field; see keys.rs"
+            );
+        }
+    }
+}
+
+/// All that the daemon acts on, as text. It includes the fields that are added later.
+fn all_fields(config: &Config) -> String {
+    let mut config = config.clone();
+    config.text = "".into();
+    config.warnings.clear();
+    config.entries.clear();
+    config.at_restart.clear();
+    // Another file with the same key changes nothing.
+    config.key_file.clear();
+    format!("{config:#?}")
 }

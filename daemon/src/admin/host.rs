@@ -141,11 +141,7 @@ fn add_names(state: &mut NodeState, running: &Config) {
         .as_mut()
         .and_then(|quorum| quorum.device.as_mut())
     {
-        let configured = running
-            .quorum
-            .as_ref()
-            .and_then(|quorum| quorum.device.as_ref());
-        device.model = configured.map(|device| device.model.clone());
+        device.model.clone_from(&running.device_model);
     }
 }
 

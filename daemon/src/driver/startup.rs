@@ -42,7 +42,7 @@ impl Startup {
     pub(crate) fn new(config: &Config, state: StateDir) -> Self {
         Self {
             state,
-            has_votes: config.quorum.is_some(),
+            has_votes: config.executive.quorum.is_some(),
             step: Step::Nothing,
         }
     }

@@ -357,7 +357,7 @@ fn install(directory: &Path, welcome: Welcome) -> Result<Installed, JoinError> {
         let path = directory.join(keyfile::NAME);
         keyfile::create(&path, key, &pending_key).map_err(failed(&path))?;
     }
-    if config.quorum.is_some() {
+    if config.executive.quorum.is_some() {
         // Without a record, several new machines could found a second cluster.
         let state = StateDir::new(&config.system.state_dir, config.cluster.local.node);
         let record = |disk| StoredVotes::joining(config.executive.cluster_id(), DiskId(disk));
@@ -458,7 +458,7 @@ impl Lack {
         if members.len() < 2 {
             return Ok(Some(Self::Ring));
         }
-        if config.quorum.is_none() {
+        if config.executive.quorum.is_none() {
             return Ok(None);
         }
         let map = cmap::Client::connect_within(None, ANSWER_MAX)?;

@@ -48,13 +48,13 @@ fn settings(config: &Config) -> String {
     let Config {
         executive,
         cluster,
-        quorum,
+        device_model,
         ipc,
         logging,
         system,
         ..
     } = config;
-    format!("{executive:?} {cluster:?} {quorum:?} {ipc:?} {logging:?} {system:?}")
+    format!("{executive:?} {cluster:?} {device_model:?} {ipc:?} {logging:?} {system:?}")
 }
 
 /// A list of two nodes. The first one is this node.

@@ -124,14 +124,8 @@ fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let mut all = Vec::new();
     for arbiter in &device.arbiters {
         let key_id = keys.as_ref().and_then(|(listed, config)| {
-            Some(
-                listed
-                    .iter()
-                    .find(|it| it.addresses == arbiter.addresses)?
-                    .key(config)
-                    .id()
-                    .to_string(),
-            )
+            let listed = listed.iter().find(|it| it.addresses == arbiter.addresses)?;
+            Some(config.arbiter_key(listed).id().to_string())
         });
         let addresses: Vec<String> = arbiter
             .addresses
@@ -212,7 +206,7 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         return Ok(exit);
     }
     let name = file.state.cluster_name.as_deref().unwrap_or_default();
-    let invitation = Invitation::new(name, new.key(&config)).to_text();
+    let invitation = Invitation::new(name, config.arbiter_key(&new)).to_text();
     // Scripts and `ssh` need the invitation alone.
     if !as_json {
         if had_two_node {
@@ -340,7 +334,7 @@ fn resolve(text: &str) -> Result<Vec<SocketAddr>, Failure> {
 }
 
 fn leave_hint(old: &ListedArbiter, config: &config::Config) -> String {
-    let (address, id) = (old.addresses[0].ip(), old.key(config).id());
+    let (address, id) = (old.addresses[0].ip(), config.arbiter_key(old).id());
     format!("If {address} still has the former key, delete it there: corosync-arbiter leave {id}")
 }
 

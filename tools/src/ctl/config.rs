@@ -369,7 +369,12 @@ impl File {
         let sbd = watchdog::diskless_sbd(daemon)?;
         let has_two_node = |text: &ConfigText| {
             let config = text.clone().check_as(self.state.node, self.directory());
-            config.is_ok_and(|config| config.quorum.is_some_and(|quorum| quorum.two_node))
+            config.is_ok_and(|config| {
+                config
+                    .executive
+                    .quorum
+                    .is_some_and(|quorum| quorum.voter_set.rules().two_node)
+            })
         };
         (has_two_node(&self.text) && !has_two_node(&self.before))
             .then(|| watchdog::objection_to_two_node(sbd))

@@ -279,7 +279,10 @@ mod tests {
 
             let config = config::load(&at("127.0.0.1").unwrap()).unwrap();
             assert_eq!(
-                (config.cluster.name.as_str(), config.quorum.is_some()),
+                (
+                    config.cluster.name.as_str(),
+                    config.executive.quorum.is_some()
+                ),
                 ("shop", true)
             );
             assert!(matches!(
