@@ -71,8 +71,8 @@ pub static UIDGID_ROOT: Section = Section {
 static RESOURCES: Section = moot(
     "resources",
     Support::Missing(
-        "watchdog devices and load monitoring are not supported; systemd can monitor the daemon (WatchdogSec= in \
-         the unit file)",
+        "watchdog devices and load monitoring are not supported; systemd can monitor the daemon \
+         (WatchdogSec= in the unit file)",
     ),
 );
 static NOZZLE: Section = moot(

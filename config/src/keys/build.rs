@@ -7,6 +7,14 @@ use super::{
     row::{ChangedBy, Fallback, Key, Kind, MapType, Origin, Reloadable, Section, Support, Unit},
 };
 
+/// The keys of a section. The doc comment of a row becomes its [`Key::doc`].
+macro_rules! rows {
+    (&[$($(#[doc = $line:literal])* $($function:ident $arguments:tt).+),+ $(,)?]) => {
+        &[$($($function $arguments).+.doc(concat!($($line),*).trim_ascii_start())),+]
+    };
+}
+pub(super) use rows;
+
 pub(super) const fn key(name: &'static str, kind: Kind) -> Key {
     Key {
         name,
@@ -70,29 +78,19 @@ pub(super) const fn address(name: &'static str) -> Key {
 }
 
 /// A key for the address of a node on an additional link.
-pub(super) const fn link_address(
-    name: &'static str,
-    example: &'static str,
-    doc: &'static str,
-) -> Key {
+pub(super) const fn link_address(name: &'static str, example: &'static str) -> Key {
     address(name)
         .absent("the node does not have this link", example)
         .reloads()
         .common()
-        .doc(doc)
 }
 
 /// A key for the address of this machine that a node uses on a link, if the others reach it at another one.
-pub(super) const fn local_address(
-    name: &'static str,
-    example: &'static str,
-    doc: &'static str,
-) -> Key {
+pub(super) const fn local_address(name: &'static str, example: &'static str) -> Key {
     address(name)
         .absent("the node binds to the address that the others use", example)
         .ours()
         .reloads()
-        .doc(doc)
 }
 
 pub(super) const fn account(name: &'static str) -> Key {

@@ -285,7 +285,8 @@ pub enum Reloadable {
 }
 
 /// What to do instead of a reload if nodes with different values would not form one cluster.
-pub(crate) const STOP_ALL: &str = "change it on all nodes and restart the whole cluster (stop all nodes, then start them); or keep the old value";
+pub(crate) const STOP_ALL: &str = "change it on all nodes and restart the whole cluster (stop all \
+                                   nodes, then start them); or keep the old value";
 
 /// What to do instead of a reload if a node's own entry in the list changes.
 pub(crate) const STOP_THIS: &str =

@@ -7,7 +7,7 @@ use protocol::links::LinkSettings;
 use super::{
     build::{
         OLD, boolean, choice, dscp, foreign, integer, millis, milliseconds, moot, no_effect, path,
-        refused, text,
+        refused, rows, text,
     },
     in_use::{ToValue, field},
     row::{MapType, STOP_ALL, Section, Support, Unit},
@@ -16,261 +16,370 @@ use crate::{setting_value::SettingValue, settings::Config};
 
 pub(super) static TOTEM: Section = Section {
     doc: "The ring and its links. All nodes of a cluster must have the same values.",
-    keys: &[
-        integer("version", 2, 2, Unit::None)
-            .or("2")
-            .doc("The version of the configuration format."),
-        text("cluster_name", 255).shared()
+    keys: rows!(&[
+        /// The version of the configuration format.
+        integer("version", 2, 2, Unit::None).or("2"),
+        /// The name of the cluster. Packet keys are derived from it, so clusters with different
+        /// names never communicate, even if they have the same key file.
+        text("cluster_name", 255)
+            .shared()
             .absent("the cluster has no name", "\"example\"")
             .common()
             .never_reloads(STOP_ALL)
-            .in_use(|it| it.executive.links.cluster_name.to_value()).doc(
-                "The name of the cluster. Packet keys are derived from it, so clusters with different names never \
-                 communicate, even if they have the same key file.",
-            ),
-        choice("failure_detection", &["fast", "compatible"]).or("\"fast\"").ours().common().reloads().in_use(|it| it.executive.links.detection.name().to_value()).doc(
-            "How long a silent or paused node stays a member. \"fast\": for token, and a node with heavy packet loss is \
-             evicted within seconds. \"compatible\": as long as with corosync, which is about token plus consensus, and \
-             token and token_coefficient have corosync's defaults. A corosync.conf has the default \"compatible\". A daemon \
-             that crashes or stops is noticed at once with either value. corosync -t prints the resulting time.",
-        ),
-        milliseconds("token", 30, 600_000).or("1000").theirs("3000").common().reloads().any_number().in_use(|it| it.executive.ring.token_timeout.to_value()).in_runtime_map().doc(
-            "Token timeout. If the token does not arrive within this time, a node declares the ring lost and forms \
-             a new one. For each node above two, token_coefficient is added. A longer timeout tolerates CPU load, pauses \
-             and network latency; a shorter one gives faster failover. With failure_detection \"compatible\", the \
-             default is 3000 ms, and the ring is kept for peer_timeout.",
-        ),
+            .in_use(|it| it.executive.links.cluster_name.to_value()),
+        /// How long a silent or paused node stays a member. "fast": for token, and a node with
+        /// heavy packet loss is evicted within seconds. "compatible": as long as with corosync,
+        /// which is about token plus consensus, and token and token_coefficient have corosync's
+        /// defaults. A corosync.conf has the default "compatible". A daemon that crashes or stops
+        /// is noticed at once with either value. corosync -t prints the resulting time.
+        choice("failure_detection", &["fast", "compatible"])
+            .or("\"fast\"")
+            .ours()
+            .common()
+            .reloads()
+            .in_use(|it| it.executive.links.detection.name().to_value()),
+        /// Token timeout. If the token does not arrive within this time, a node declares the ring
+        /// lost and forms a new one. For each node above two, token_coefficient is added. A longer
+        /// timeout tolerates CPU load, pauses and network latency; a shorter one gives faster
+        /// failover. With failure_detection "compatible", the default is 3000 ms, and the ring is
+        /// kept for peer_timeout.
+        milliseconds("token", 30, 600_000)
+            .or("1000")
+            .theirs("3000")
+            .common()
+            .reloads()
+            .any_number()
+            .in_use(|it| it.executive.ring.token_timeout.to_value())
+            .in_runtime_map(),
+        /// This value is added to token for each node above two. With 0, token is the same for all
+        /// cluster sizes. With failure_detection "compatible", the default is 650 ms.
         milliseconds("token_coefficient", 0, 60_000)
             .or("125")
             .theirs("650")
             .common()
             .reloads()
-            .any_number()
-            .doc(
-                "This value is added to token for each node above two. With 0, token is the same for all cluster \
-                 sizes. With failure_detection \"compatible\", the default is 650 ms.",
-            ),
+            .any_number(),
+        /// After a node has passed on the token, it waits this long for a sign that the token has
+        /// arrived. Then it retransmits the token. Must be less than token.
         milliseconds("token_retransmit", 2, 600_000)
-            .derived("token (including token_coefficient) / (token_retransmits_before_loss_const + 0.2)", "267")
+            .derived(
+                "token (including token_coefficient) / (token_retransmits_before_loss_const + 0.2)",
+                "267"
+            )
             .common()
             .reloads()
             .any_number()
-            .in_use(|it| it.executive.ring.token_retransmit.to_value()).in_runtime_map().doc(
-                "After a node has passed on the token, it waits this long for a sign that the token has arrived. \
-                 Then it retransmits the token. Must be less than token.",
-            ),
+            .in_use(|it| it.executive.ring.token_retransmit.to_value())
+            .in_runtime_map(),
+        /// How many times the token is retransmitted before it counts as lost. token_retransmit and
+        /// hold are computed from it.
         integer("token_retransmits_before_loss_const", 1, 1000, Unit::None)
             .or("4")
             .common()
             .reloads()
-            .any_number()
-            .doc(
-                "How many times the token is retransmitted before it counts as lost. token_retransmit and hold are \
-                 computed from it.",
-            ),
+            .any_number(),
+        /// Token hold time: how long a node holds the token while the ring is idle, or while only
+        /// that node sends. Must be less than token_retransmit, otherwise the other nodes
+        /// retransmit the token. Above 250 ms, an idle ring needs more packets, because the token
+        /// no longer shows soon enough that all nodes are alive. An idle ring waits for its token
+        /// this much longer than the token timeout.
         milliseconds("hold", 1, 600_000)
-            .derived("0.8 * token_retransmit - 10 ms, at least half of token_retransmit, at most 180 ms", "180")
+            .derived(
+                "0.8 * token_retransmit - 10 ms, at least half of token_retransmit, at most 180 ms",
+                "180"
+            )
             .common()
             .reloads()
             .any_number()
-            .in_use(|it| it.executive.ring.token_hold.to_value()).in_runtime_map().doc(
-                "Token hold time: how long a node holds the token while the ring is idle, or while only that node sends. \
-                 Must be \
-                 less than token_retransmit, otherwise the other nodes retransmit the token. Above 250 ms, an idle \
-                 ring needs more packets, because the token no longer shows soon enough that all nodes are alive. An \
-                 idle ring waits for its token this much longer than the token timeout.",
-            ),
-        milliseconds("join", 1, 60_000).or("50").common().reloads().any_number().in_use(|it| it.executive.ring.join.to_value()).in_runtime_map().doc(
-            "Time between two join messages of a node while a new ring forms. Must be less than consensus.",
-        ),
+            .in_use(|it| it.executive.ring.token_hold.to_value())
+            .in_runtime_map(),
+        /// Time between two join messages of a node while a new ring forms. Must be less than
+        /// consensus.
+        milliseconds("join", 1, 60_000)
+            .or("50")
+            .common()
+            .reloads()
+            .any_number()
+            .in_use(|it| it.executive.ring.join.to_value())
+            .in_runtime_map(),
+        /// How long nodes that form a new ring wait for nodes that do not respond. After that, they
+        /// form the ring without them. At least 1.2 * token; a lower value is raised.
         milliseconds("consensus", 30, 720_000)
             .derived("1.2 * token (including token_coefficient)", "1350")
             .common()
             .reloads()
             .any_number()
-            .in_use(|it| it.executive.ring.consensus.to_value()).in_runtime_map().doc(
-                "How long nodes that form a new ring wait for nodes that do not respond. After that, they form the \
-                 ring without them. At least 1.2 * token; a lower value is raised.",
-            ),
-        milliseconds("merge", 30, 600_000).or("200").common().reloads().any_number().in_use(|it| it.executive.ring.merge.to_value()).in_runtime_map().doc(
-            "Interval at which a ring announces itself to nodes outside it. Through these announcements, separate \
-             rings detect each other and merge when a network partition has ended.",
-        ),
-        integer("window_size", 1, 8192, Unit::Frames).or("512").theirs("50").any_number().at_restart(field!(executive.ring.window_size)).in_runtime_map().doc(
-            "Maximum number of frames that all nodes together send during one rotation of the token. The kernel's \
-             receive buffers must be large enough for them. If nodes have different values, the ring uses the \
-             smallest one, but at least two frames for each member.",
-        ),
-        integer("max_messages", 1, 8192, Unit::Frames).or("256").theirs("17").any_number().at_restart(field!(executive.ring.max_messages)).in_runtime_map().doc(
-            "Maximum number of frames that one node sends during one visit of the token. At most window_size.",
-        ),
-        boolean("accelerated_ring").or("true").ours().at_restart(field!(executive.ring.accelerated)).doc(
-            "Whether a node may pass on the token before it has sent all the frames that it has sequenced. The \
-             next node can then start earlier. The ring uses this only under load, and only if it is enabled on all \
-             members. Turn it off only for benchmarking.",
-        ),
-        integer("seqno_unchanged_const", 1, 100_000, Unit::None).or("1").theirs("30").any_number().at_restart(field!(executive.ring.seqno_unchanged_const)).in_runtime_map().doc(
-            "After this many rotations of the token without a new message, the last sender holds the token. More rotations \
-             cost CPU time and gain nothing.",
-        ),
-        integer("netmtu", LinkSettings::NETMTU_MIN as u64, 65_535, Unit::Bytes)
-            .or("9216")
-            .theirs("65536")
+            .in_use(|it| it.executive.ring.consensus.to_value())
+            .in_runtime_map(),
+        /// Interval at which a ring announces itself to nodes outside it. Through these
+        /// announcements, separate rings detect each other and merge when a network partition has
+        /// ended.
+        milliseconds("merge", 30, 600_000)
+            .or("200")
+            .common()
+            .reloads()
             .any_number()
-            .at_restart(field!(executive.links.netmtu)).doc(
-                "The largest IP packet that a node sends. Rarely needed: each node runs path MTU discovery to every other \
-                 node, from 576 bytes (IPv6: 1280) up to this limit, and detects changes.",
-            ),
+            .in_use(|it| it.executive.ring.merge.to_value())
+            .in_runtime_map(),
+        /// Maximum number of frames that all nodes together send during one rotation of the token.
+        /// The kernel's receive buffers must be large enough for them. If nodes have different
+        /// values, the ring uses the smallest one, but at least two frames for each member.
+        integer("window_size", 1, 8192, Unit::Frames)
+            .or("512")
+            .theirs("50")
+            .any_number()
+            .at_restart(field!(executive.ring.window_size))
+            .in_runtime_map(),
+        /// Maximum number of frames that one node sends during one visit of the token. At most
+        /// window_size.
+        integer("max_messages", 1, 8192, Unit::Frames)
+            .or("256")
+            .theirs("17")
+            .any_number()
+            .at_restart(field!(executive.ring.max_messages))
+            .in_runtime_map(),
+        /// Whether a node may pass on the token before it has sent all the frames that it has
+        /// sequenced. The next node can then start earlier. The ring uses this only under load, and
+        /// only if it is enabled on all members. Turn it off only for benchmarking.
+        boolean("accelerated_ring")
+            .or("true")
+            .ours()
+            .at_restart(field!(executive.ring.accelerated)),
+        /// After this many rotations of the token without a new message, the last sender holds the
+        /// token. More rotations cost CPU time and gain nothing.
+        integer("seqno_unchanged_const", 1, 100_000, Unit::None)
+            .or("1")
+            .theirs("30")
+            .any_number()
+            .at_restart(field!(executive.ring.seqno_unchanged_const))
+            .in_runtime_map(),
+        /// The largest IP packet that a node sends. Rarely needed: each node runs path MTU
+        /// discovery to every other node, from 576 bytes (IPv6: 1280) up to this limit, and detects
+        /// changes.
+        integer(
+            "netmtu",
+            LinkSettings::NETMTU_MIN as u64,
+            65_535,
+            Unit::Bytes
+        )
+        .or("9216")
+        .theirs("65536")
+        .any_number()
+        .at_restart(field!(executive.links.netmtu)),
+        /// "aes256" encrypts and authenticates every packet with AES-256-GCM. "aes192" and "aes128"
+        /// are treated as "aes256", with a note in the log. With "none", packets are not encrypted;
+        /// crypto_hash then decides whether they are authenticated. corosync's default is "none".
         choice("crypto_cipher", &["aes256", "aes192", "aes128", "none"])
             .or("\"aes256\"")
             .theirs("\"none\"")
             .never_reloads(STOP_ALL)
-            .in_use(|it| it.executive.links.protection.to_value()).doc(
-                "\"aes256\" encrypts and authenticates every packet with AES-256-GCM. \"aes192\" and \"aes128\" are \
-                 treated as \"aes256\", with a note in the log. With \"none\", packets are not encrypted; crypto_hash \
-                 then decides whether they are authenticated. corosync's default is \"none\".",
-            ),
-        choice("crypto_hash", &["sha256", "sha1", "sha384", "sha512", "md5", "none"])
-            .or("\"sha256\"")
-            .theirs("\"none\"")
-            .never_reloads(STOP_ALL)
-            .doc(
-                "Authentication of packets if crypto_cipher is \"none\": HMAC-SHA256, regardless of which hash is \
-                 named. With \"none\", packets are not authenticated; this also requires insecure_cleartext. If \
-                 crypto_cipher is not \"none\", this key has no effect.",
-            ),
-        boolean("insecure_cleartext").or("false").ours().never_reloads(STOP_ALL).doc(
-            "Must be true for a cluster without encryption and authentication. Any machine that can send packets \
-             to a node can then join the cluster or disrupt it. Not needed if all nodes have loopback addresses, \
-             because then no packet leaves the machine.",
-        ),
-        path("keyfile").or("\"/etc/corosync/authkey\"").reloads().in_use(cluster_key).doc(
-            "The file with the shared key of the cluster. It must be the same on all nodes. corosync-keygen(8) \
-             creates it. It must have 32 to 4096 bytes and must not be accessible to all users.",
-        ),
+            .in_use(|it| it.executive.links.protection.to_value()),
+        /// Authentication of packets if crypto_cipher is "none": HMAC-SHA256, regardless of which
+        /// hash is named. With "none", packets are not authenticated; this also requires
+        /// insecure_cleartext. If crypto_cipher is not "none", this key has no effect.
+        choice(
+            "crypto_hash",
+            &["sha256", "sha1", "sha384", "sha512", "md5", "none"]
+        )
+        .or("\"sha256\"")
+        .theirs("\"none\"")
+        .never_reloads(STOP_ALL),
+        /// Must be true for a cluster without encryption and authentication. Any machine that can
+        /// send packets to a node can then join the cluster or disrupt it. Not needed if all nodes
+        /// have loopback addresses, because then no packet leaves the machine.
+        boolean("insecure_cleartext")
+            .or("false")
+            .ours()
+            .never_reloads(STOP_ALL),
+        /// The file with the shared key of the cluster. It must be the same on all nodes.
+        /// corosync-keygen(8) creates it. It must have 32 to 4096 bytes and must not be accessible
+        /// to all users.
+        path("keyfile")
+            .or("\"/etc/corosync/authkey\"")
+            .reloads()
+            .in_use(cluster_key),
+        /// The UDP port of link 0. Link n uses this port plus n, unless its [[totem.interface]]
+        /// section sets another one.
         integer("mcastport", 1, 65_535, Unit::None)
             .or("5405")
             .ours()
             .common()
+            .reloads(),
+        /// How traffic uses redundant links. "passive": the link with the best quality, with
+        /// failover to the others; ties go to the highest knet_link_priority, then to the lowest
+        /// link number. "active": every packet is sent on all links. "rr": round robin. Each node
+        /// selects links separately for each peer.
+        choice("link_mode", &["passive", "active", "rr"])
+            .or("\"passive\"")
             .reloads()
-            .doc(
-                "The UDP port of link 0. Link n uses this port plus n, unless its [[totem.interface]] section sets \
-                 another one.",
-            ),
-        choice("link_mode", &["passive", "active", "rr"]).or("\"passive\"").reloads().in_use(|it| it.executive.links.mode.to_value()).doc(
-            "How traffic uses redundant links. \"passive\": the link with the best quality, with failover to the others; \
-             ties go to the highest knet_link_priority, then to the lowest link number. \"active\": every packet is sent \
-             on all links. \"rr\": round robin. Each node selects links separately for each peer.",
-        ),
-        milliseconds("heartbeat", millis(LinkSettings::HEARTBEAT_MIN), millis(LinkSettings::HEARTBEAT_MAX))
-            .or("100")
-            .ours()
-            .common()
-            .reloads()
-            .in_use(|it| it.executive.links.heartbeat.to_value()).doc("Interval between heartbeats to each other node."),
+            .in_use(|it| it.executive.links.mode.to_value()),
+        /// Interval between heartbeats to each other node.
+        milliseconds(
+            "heartbeat",
+            millis(LinkSettings::HEARTBEAT_MIN),
+            millis(LinkSettings::HEARTBEAT_MAX)
+        )
+        .or("100")
+        .ours()
+        .common()
+        .reloads()
+        .in_use(|it| it.executive.links.heartbeat.to_value()),
+        /// If nothing is received from a node for this long, the node counts as unreachable. With
+        /// failure_detection "compatible", the default is token plus consensus, less the time for
+        /// which an idle token is held. Must be at least 3 * heartbeat, so that the loss of two
+        /// heartbeats has no effect.
         milliseconds("peer_timeout", 30, 600_000)
-            .derived("token (without token_coefficient), at least 3 * heartbeat", "1000")
+            .derived(
+                "token (without token_coefficient), at least 3 * heartbeat",
+                "1000"
+            )
             .ours()
             .common()
             .reloads()
-            .in_use(|it| it.executive.links.peer_timeout.to_value()).doc(
-                "If nothing is received from a node for this long, the node counts as unreachable. With failure_detection \
-                 \"compatible\", the default is token plus consensus, less the time for which an idle token is held. Must be at \
-                 least 3 * heartbeat, so that the loss of two heartbeats has no effect.",
-            ),
-        choice("ip_version", &["ipv4", "ipv6", "ipv4-6", "ipv6-4"]).or("\"ipv6-4\"").reloads().doc(
-            "The IP version to use if an address in nodelist is a host name. \"ipv4-6\" and \"ipv6-4\" allow both versions and \
-             prefer the first one.",
-        ),
-        integer("config_version", 0, i64::MAX as u64, Unit::None).or("0").map(MapType::U64).reloads().doc(
-            "The version of this file. Each change by corosyncctl(8) raises it. A node that rejoins with a lower version \
-             receives the newer file from the cluster.",
-        ),
-        text("cluster_uuid", 255).shared()
+            .in_use(|it| it.executive.links.peer_timeout.to_value()),
+        /// The IP version to use if an address in nodelist is a host name. "ipv4-6" and "ipv6-4"
+        /// allow both versions and prefer the first one.
+        choice("ip_version", &["ipv4", "ipv6", "ipv4-6", "ipv6-4"])
+            .or("\"ipv6-4\"")
+            .reloads(),
+        /// The version of this file. Each change by corosyncctl(8) raises it. A node that rejoins
+        /// with a lower version receives the newer file from the cluster.
+        integer("config_version", 0, i64::MAX as u64, Unit::None)
+            .or("0")
+            .map(MapType::U64)
+            .reloads(),
+        /// An identifier that pcs(8) writes. Clients can read it from cmap.
+        text("cluster_uuid", 255)
+            .shared()
             .absent("no identifier", "\"4d6ad5fb14e24b0a8e5c1d3f7a9b2c6e\"")
+            .reloads(),
+        /// The differentiated services code point of all packets (RFC 2474), for networks that give
+        /// some traffic priority: a number, or one of the names "cs0" to "cs7", "af11" to "af43"
+        /// and "ef". With 0, packets are not marked.
+        dscp("ip_dscp")
+            .map(MapType::U8)
+            .or("0")
             .reloads()
-            .doc("An identifier that pcs(8) writes. Clients can read it from cmap."),
-        dscp("ip_dscp").map(MapType::U8).or("0").reloads().in_use(|it| it.ip_dscp.to_value()).doc(
-            "The differentiated services code point of all packets (RFC 2474), for networks that give some traffic \
-             priority: a number, or one of the names \"cs0\" to \"cs7\", \"af11\" to \"af43\" and \"ef\". With 0, packets \
-             are not marked.",
-        ),
-        boolean("udp_offload").or("true").reloads().in_use(|it| it.udp_offload.to_value()).doc(
-            "Whether the kernel sends and receives packets in batches (UDP segmentation offload and generic receive \
-             offload). Switch it off if a network driver loses such batches. Large messages then take more CPU time.",
-        ),
-        boolean("clear_node_high_bit").or("false").reloads_for_others().doc(
-            "Whether the highest bit of a nodeid that is computed from an IPv4 address is cleared. No effect on nodes \
-             that have a nodeid.",
-        ),
+            .in_use(|it| it.ip_dscp.to_value()),
+        /// Whether the kernel sends and receives packets in batches (UDP segmentation offload and
+        /// generic receive offload). Switch it off if a network driver loses such batches. Large
+        /// messages then take more CPU time.
+        boolean("udp_offload")
+            .or("true")
+            .reloads()
+            .in_use(|it| it.udp_offload.to_value()),
+        /// Whether the highest bit of a nodeid that is computed from an IPv4 address is cleared. No
+        /// effect on nodes that have a nodeid.
+        boolean("clear_node_high_bit")
+            .or("false")
+            .reloads_for_others(),
         no_effect("transport", "the only transport is unicast UDP"),
-        no_effect("secauth", "packets are encrypted by default; see crypto_cipher and crypto_hash"),
-        no_effect("crypto_model", "the cryptographic library cannot be selected").local(),
+        no_effect(
+            "secauth",
+            "packets are encrypted by default; see crypto_cipher and crypto_hash"
+        ),
+        no_effect(
+            "crypto_model",
+            "the cryptographic library cannot be selected"
+        )
+        .local(),
         refused(
             "key",
-            "all users can read the key here; write it into a file with mode 0400 and name that file in keyfile",
+            "all users can read the key here; write it into a file with mode 0400 and name that \
+             file in keyfile",
         ),
-        no_effect("token_warning", "the warning is always on, at half of the token timeout").map(MapType::U32),
+        no_effect(
+            "token_warning",
+            "the warning is always on, at half of the token timeout"
+        )
+        .map(MapType::U32),
         no_effect("send_join", "joins are sent without a delay").map(MapType::U32),
-        no_effect("downcheck", "the daemon always waits until the node's address is available").map(MapType::U32),
-        no_effect("fail_recv_const", "a node that does not receive is excluded after the token timeout").map(MapType::U32),
-        no_effect("miss_count_const", "missing frames are requested after one rotation of the token")
-            .map(MapType::U32),
+        no_effect(
+            "downcheck",
+            "the daemon always waits until the node's address is available"
+        )
+        .map(MapType::U32),
+        no_effect(
+            "fail_recv_const",
+            "a node that does not receive is excluded after the token timeout"
+        )
+        .map(MapType::U32),
+        no_effect(
+            "miss_count_const",
+            "missing frames are requested after one rotation of the token"
+        )
+        .map(MapType::U32),
         no_effect("heartbeat_failures_allowed", HEARTBEAT).map(MapType::U32),
         no_effect("max_network_delay", HEARTBEAT).map(MapType::U32),
-        no_effect("block_unlisted_ips", "packets from machines that are not in the list of nodes are always dropped"),
-        no_effect("cancel_token_hold_on_retransmit", "a member that misses a frame always gets the token"),
+        no_effect(
+            "block_unlisted_ips",
+            "packets from machines that are not in the list of nodes are always dropped"
+        ),
+        no_effect(
+            "cancel_token_hold_on_retransmit",
+            "a member that misses a frame always gets the token"
+        ),
         no_effect("knet_mtu", "see netmtu").map(MapType::U32),
-        no_effect("knet_pmtud_interval", "the path MTU is measured continuously; see netmtu")
-            .map(MapType::U32),
+        no_effect(
+            "knet_pmtud_interval",
+            "the path MTU is measured continuously; see netmtu"
+        )
+        .map(MapType::U32),
         no_effect("knet_compression_model", COMPRESSION).local(),
         no_effect("knet_compression_threshold", COMPRESSION).map(MapType::U32),
         no_effect("knet_compression_level", COMPRESSION).map(MapType::I32),
         no_effect("nodeid", NODEID).map(MapType::U32),
         no_effect("threads", OLD).map(MapType::U32),
         no_effect("vsftype", OLD),
-        foreign("rrp_mode", "dlm_controld reads it at its start, and uses SCTP instead of TCP unless it is \"none\""),
+        foreign(
+            "rrp_mode",
+            "dlm_controld reads it at its start, and uses SCTP instead of TCP unless it is \"none\""
+        ),
         no_effect("rrp_token_expired_timeout", OLD).map(MapType::U32),
         no_effect("rrp_problem_count_timeout", OLD).map(MapType::U32),
         no_effect("rrp_problem_count_threshold", OLD).map(MapType::U32),
         no_effect("rrp_problem_count_mcast_threshold", OLD).map(MapType::U32),
         no_effect("rrp_autorecovery_check_timeout", OLD).map(MapType::U32),
-    ],
+    ]),
     sections: &[&INTERFACE],
     ..Section::once("totem")
 };
 
 static INTERFACE: Section = Section {
-    doc: "Settings of a link. Not needed if the defaults are suitable: a link exists if nodes have an address on it \
-          (ring0_addr to ring7_addr).",
-    keys: &[
+    doc: "Settings of a link. Not needed if the defaults are suitable: a link exists if nodes \
+          have an address on it (ring0_addr to ring7_addr).",
+    keys: rows!(&[
+        /// The number of the link.
         integer("linknumber", 0, 7, Unit::None)
             .or("0")
             .map(MapType::U8)
-            .reloads()
-            .doc("The number of the link."),
+            .reloads(),
+        /// The link's UDP port, the same on all nodes.
         integer("mcastport", 1, 65_535, Unit::None)
             .derived("totem.mcastport + linknumber", "5405")
             .map(MapType::U16)
             .common()
-            .reloads()
-            .doc("The link's UDP port, the same on all nodes."),
+            .reloads(),
+        /// The priority of the link if link_mode is "passive". Of several good links, the one with
+        /// the highest priority carries the packets.
         integer("knet_link_priority", 0, 255, Unit::None)
             .or("1")
             .map(MapType::U8)
             .reloads()
-            .in_use_each(link_priorities).doc("The priority of the link if link_mode is \"passive\". Of several good links, the one with the highest \
-                  priority carries the packets."),
+            .in_use_each(link_priorities),
         no_effect("knet_ping_interval", HEARTBEAT).map(MapType::U32),
         no_effect("knet_ping_timeout", HEARTBEAT).map(MapType::U32),
         no_effect("knet_ping_precision", HEARTBEAT).map(MapType::U32),
         no_effect("knet_pong_count", HEARTBEAT).map(MapType::U32),
         no_effect("knet_transport", "the only transport is unicast UDP"),
-        no_effect("bindnetaddr", "a node binds to its own addresses in nodelist; see ring0_bind"),
+        no_effect(
+            "bindnetaddr",
+            "a node binds to its own addresses in nodelist; see ring0_bind"
+        ),
         no_effect("mcastaddr", "packets are unicast"),
         no_effect("broadcast", "packets are unicast"),
         no_effect("ttl", "packets are unicast, with the system's default TTL").map(MapType::U8),
-    ],
+    ]),
     sections: &[&MEMBER],
     ..Section::repeated("totem.interface")
 };
