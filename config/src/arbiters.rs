@@ -75,13 +75,16 @@ impl FromStr for ListedArbiter {
                     .collect::<Option<_>>()?,
             })
         });
-        parsed.filter(|arbiter| arbiter.addresses.len() <= ADDRESSES_MAX).ok_or_else(|| {
-            format!(
-                "{} is not an arbiter: expected 32 hexadecimal digits, @, and up to {ADDRESSES_MAX} IP addresses with commas \
-                 between them; `corosyncctl arbiter add` writes this key",
-                quoted(word)
-            )
-        })
+        parsed
+            .filter(|arbiter| arbiter.addresses.len() <= ADDRESSES_MAX)
+            .ok_or_else(|| {
+                format!(
+                    "{} is not an arbiter: expected 32 hexadecimal digits, @, and up to \
+                 {ADDRESSES_MAX} IP addresses with commas between them; `corosyncctl arbiter add` \
+                 writes this key",
+                    quoted(word)
+                )
+            })
     }
 }
 
@@ -94,7 +97,8 @@ pub fn parse(text: &str) -> Result<Vec<ListedArbiter>, String> {
         .split(SEPARATOR)
         .map(str::parse)
         .collect::<Result<_, _>>()?;
-    let (mut salts, mut addresses) = (BTreeSet::new(), BTreeSet::new());
+    let mut salts = BTreeSet::new();
+    let mut addresses = BTreeSet::new();
     for arbiter in &arbiters {
         if !salts.insert(arbiter.salt) {
             return Err(format!(

@@ -34,7 +34,6 @@ use crate::{
         document::Document,
         scalar::{Account, absolute},
         setting::{Found, Setting},
-        tree::Dialect,
     },
     settings::{
         ClusterSettings, Config, FileChoice, IpcSettings, IpcTransport, ObserveSettings,
@@ -86,7 +85,9 @@ pub(crate) fn check(
 
     let cluster = cluster?;
     let links = links(&totem, &timers, &cluster, &interfaces, protection?);
-    if let (Err(error), false) = (links.check(), report.has_errors()) {
+    if !report.has_errors()
+        && let Err(error) = links.check()
+    {
         report.error(&totem.location, error.to_string());
     }
     let ring = ring(&totem, &timers, max_messages, &links);
@@ -128,21 +129,6 @@ pub(crate) fn check(
     Some(config)
 }
 
-/// A `corosync.conf` means what it means to corosync, unless it says otherwise.
-pub(crate) fn detection(document: &Document) -> FailureDetection {
-    let given = document.once("totem").text("failure_detection");
-    let is_compatible = if given.is_given() {
-        given.value == FailureDetection::Compatible.name()
-    } else {
-        document.dialect == Dialect::Conf
-    };
-    if is_compatible {
-        FailureDetection::Compatible
-    } else {
-        FailureDetection::Fast
-    }
-}
-
 /// The timers of the section `totem` that depend on each other.
 struct Timers {
     detection: FailureDetection,
@@ -158,7 +144,7 @@ struct Timers {
 impl Timers {
     fn check(document: &Document, report: &mut Report) -> Self {
         let totem = &document.once("totem");
-        let detection = detection(document);
+        let detection = document.detection();
         let nodes = document.repeated("nodelist.node").len();
         let token = effective_token(totem, detection, nodes);
         let retransmits = totem.integer("token_retransmits_before_loss_const");
@@ -196,7 +182,8 @@ impl Timers {
             let message = format!("{}, but must be less than {consensus}", join.statement());
             complain(&join, &consensus, &message, report);
         }
-        let (base, heartbeat) = (totem.integer("token"), totem.integer("heartbeat"));
+        let base = totem.integer("token");
+        let heartbeat = totem.integer("heartbeat");
         let (silence, how) = match detection {
             // Without `token_coefficient`: the detection of a lost peer does not depend on the size of the cluster.
             FailureDetection::Fast => (base.value, "computed from token and heartbeat"),
@@ -341,7 +328,8 @@ fn protection(
     host: &dyn Host,
     report: &mut Report,
 ) -> Option<Protection> {
-    let (cipher, hash) = (totem.text("crypto_cipher"), totem.text("crypto_hash"));
+    let cipher = totem.text("crypto_cipher");
+    let hash = totem.text("crypto_hash");
     let cleartext = totem.boolean("insecure_cleartext");
     if cipher.is_invalid() || hash.is_invalid() || cleartext.is_invalid() {
         return None;
@@ -374,23 +362,23 @@ fn protection(
     if !encrypted {
         report.warning(location, "packets are authenticated, but not encrypted");
     }
-    let key = key(totem, is_local, directory, host, report)?;
-    Some(match key {
-        Some(key) if encrypted => Protection::Aes256Gcm(key),
-        Some(key) => Protection::HmacSha256(key),
-        None => Protection::Cleartext,
-    })
+    let protect = if encrypted {
+        Protection::Aes256Gcm
+    } else {
+        Protection::HmacSha256
+    };
+    with_key(protect, totem, is_local, directory, host, report)
 }
 
-/// Reads the key file. The outer `None` means an error was reported; the inner one means there is no key and none is
-/// needed.
-fn key(
+/// Reads the key file, and passes the key to `protect`. `None` after an error was reported.
+fn with_key(
+    protect: fn(ClusterKey) -> Protection,
     totem: &Found,
     is_local: bool,
     directory: &Path,
     host: &dyn Host,
     report: &mut Report,
-) -> Option<Option<ClusterKey>> {
+) -> Option<Protection> {
     let keyfile = totem.text("keyfile");
     if keyfile.is_invalid() {
         return None;
@@ -405,7 +393,7 @@ fn key(
                     format!("the key file {name} is accessible to its group (mode {mode:04o})");
                 report.warning(location, message);
             }
-            Some(Some(file.key))
+            Some(protect(file.key))
         }
         Err(KeyFileError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
             // A first test on a single machine works without a key.
@@ -413,10 +401,11 @@ fn key(
                 report.warning(
                     location,
                     format!(
-                        "packets are neither encrypted nor authenticated: there is no key file; {ONLY_LOCAL}"
+                        "packets are neither encrypted nor authenticated: there is no key file; \
+                         {ONLY_LOCAL}"
                     ),
                 );
-                return Some(None);
+                return Some(Protection::Cleartext);
             }
             let hint = "create one with corosync-keygen and copy it to all nodes";
             report.error(
@@ -446,8 +435,9 @@ pub(crate) const TOKEN_KEYS: [&str; 2] = ["token", "token_coefficient"];
 const PROTECTION: [&str; 3] = ["crypto_cipher", "crypto_hash", "keyfile"];
 
 /// Why a cluster may run without protection, and what to do before that changes.
-const ONLY_LOCAL: &str = "this is allowed because all nodes have loopback addresses; before you add another machine, \
-                          create a key with corosync-keygen and copy it to all nodes";
+const ONLY_LOCAL: &str = "this is allowed because all nodes have loopback addresses; before you \
+                          add another machine, create a key with corosync-keygen and copy it to \
+                          all nodes";
 
 /// A cluster without protection must opt in explicitly, unless no packet leaves the machine.
 fn unprotected(
@@ -457,17 +447,20 @@ fn unprotected(
     report: &mut Report,
 ) -> Option<Protection> {
     if cleartext.value {
-        let message = "cluster traffic is not authenticated: any machine that can send packets to a node can join it";
+        let message = "cluster traffic is not authenticated: any machine that can send packets to \
+                       a node can join it";
         report.warning(cleartext.location().unwrap_or(location), message);
     } else if is_local {
         let message = format!(
-            "packets are neither encrypted nor authenticated; {ONLY_LOCAL}, and remove crypto_cipher and crypto_hash"
+            "packets are neither encrypted nor authenticated; {ONLY_LOCAL}, and remove \
+             crypto_cipher and crypto_hash"
         );
         report.warning(location, message);
     } else {
-        let message = "crypto_cipher and crypto_hash are \"none\": any machine in the network could join the \
-                       cluster; run corosync-keygen on one node, copy /etc/corosync/authkey to the others and remove \
-                       these two lines, or set insecure_cleartext to allow this";
+        let message = "crypto_cipher and crypto_hash are \"none\": any machine in the network \
+                       could join the cluster; run corosync-keygen on one node, copy \
+                       /etc/corosync/authkey to the others and remove these two lines, or set \
+                       insecure_cleartext to allow this";
         report.error(location, message);
         return None;
     }
@@ -528,7 +521,9 @@ fn ring(totem: &Found, timers: &Timers, max_messages: u32, links: &LinkSettings)
 fn observe(system: &Found, report: &mut Report) -> ObserveSettings {
     let address = system.text("metrics_address");
     let metrics_address = address.value.parse().ok();
-    if let (Some(location), None) = (address.location(), metrics_address) {
+    if let Some(location) = address.location()
+        && metrics_address.is_none()
+    {
         report.error(
             location,
             "metrics_address must be an IP address with a port, for example \"127.0.0.1:9664\"",
@@ -549,7 +544,9 @@ fn nice(system: &Found, report: &mut Report) -> i32 {
         "min" => Some(i32::MAX),
         number => number.parse().ok(),
     };
-    if let (Some(location), None) = (priority.location(), nice) {
+    if let Some(location) = priority.location()
+        && nice.is_none()
+    {
         report.error(
             location,
             "priority must be \"max\", \"min\" or a nice value from -20 to 19",
@@ -572,13 +569,16 @@ fn ipc(
     };
     let instance = system.text("ipc_instance");
     let plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '_' || letter == '.';
-    if let (Some(location), false) = (instance.location(), instance.value.chars().all(plain)) {
+    if let Some(location) = instance.location()
+        && !instance.value.chars().all(plain)
+    {
         report.error(
             location,
             "ipc_instance must consist of letters, digits, \"_\" and \".\"",
         );
     }
-    let (mut uids, mut gids) = (BTreeMap::new(), BTreeMap::new());
+    let mut uids = BTreeMap::new();
+    let mut gids = BTreeMap::new();
     for section in [document]
         .into_iter()
         .chain(uidgid_files)

@@ -98,7 +98,8 @@ impl fmt::Display for Change {
             Fate::OtherDefault(value) => {
                 write!(
                     f,
-                    "{location}: default: {key} is not set: corosync's default is {before}, here it is {value}"
+                    "{location}: default: {key} is not set: corosync's default is {before}, here \
+                     it is {value}"
                 )
             }
         }
@@ -126,15 +127,12 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
         .filter(|key| !totem.has(key.name))
     {
         // Otherwise the conversion would make the cluster evict nodes sooner.
-        let (location, text) = (
-            document.start.clone(),
-            FailureDetection::Compatible.name().to_owned(),
-        );
-        let (key, before) = (format!("totem.{DETECTION}"), quoted_toml(&text));
+        let location = document.start.clone();
+        let text = FailureDetection::Compatible.name().to_owned();
         changes.push(Change {
             location: location.clone(),
-            key,
-            before,
+            key: format!("totem.{DETECTION}"),
+            before: quoted_toml(&text),
             fate: Fate::Added,
         });
         totem.insert(
@@ -145,12 +143,14 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
             },
         );
     }
-    changes.extend(other_defaults(&document).map(|(key, theirs, ours)| Change {
-        location: document.start.clone(),
-        key,
-        before: theirs.to_owned(),
-        fate: Fate::OtherDefault(ours.to_owned()),
-    }));
+    for OtherDefault { key, theirs, ours } in other_defaults(&document) {
+        changes.push(Change {
+            location: document.start.clone(),
+            key,
+            before: theirs.to_owned(),
+            fate: Fate::OtherDefault(ours.to_owned()),
+        });
+    }
     Ok(Conversion {
         text: written(&document, &totem, file_name),
         changes,
@@ -162,8 +162,8 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
 pub fn pointer(new: &Path, kept: &Path) -> String {
     let name = |path: &Path| path.to_string_lossy().replace(char::is_control, "");
     format!(
-        "# The daemon reads {} instead of this file.\n# The configuration that was here is kept in {}.\n# Changes to \
-         corosync.conf have no effect: edit the other file.\n",
+        "# The daemon reads {} instead of this file.\n# The configuration that was here is kept \
+         in {}.\n# Changes to corosync.conf have no effect: edit the other file.\n",
         name(new),
         name(kept)
     )
@@ -203,11 +203,10 @@ impl OldFile {
                         (None, None) if section.is_some_and(|it| it.passes_on(&item.name)) => None,
                         (None, None) => Some(Fate::Dropped("the key is unknown")),
                     };
-                    let (location, before) = (item.location.clone(), quoted(before));
                     self.changes.extend(fate.map(|fate| Change {
-                        location,
+                        location: item.location.clone(),
                         key,
-                        before,
+                        before: quoted(before),
                         fate,
                     }));
                 }
@@ -244,38 +243,39 @@ fn reason(support: Support) -> Option<&'static str> {
     }
 }
 
-/// Keys that the file does not have and whose defaults differ: full name, corosync's default, and the default here.
-fn other_defaults(
-    document: &Document,
-) -> impl Iterator<Item = (String, &'static str, &'static str)> {
-    let sections = keys::ROOT
-        .all()
-        .into_iter()
-        .filter(|section| section.shape == Shape::Once);
-    let is_compatible = check::detection(document) == FailureDetection::Compatible;
-    let differs = move |key: &&Key| !(is_compatible && check::TOKEN_KEYS.contains(&key.name));
-    sections.flat_map(move |section| {
-        let found = document.once(section.path);
-        let keys = section
-            .keys
-            .iter()
-            .filter(differs)
-            .filter(move |key| !found.has(key.name));
-        keys.filter_map(move |key| {
-            Some((
-                format!("{}.{}", section.path, key.name),
-                key.elsewhere?,
-                key.example(),
-            ))
-        })
-    })
+/// A key that the file does not have, and whose default differs from corosync's.
+struct OtherDefault {
+    key: String,
+    theirs: &'static str,
+    ours: &'static str,
+}
+
+fn other_defaults(document: &Document) -> Vec<OtherDefault> {
+    let is_compatible = document.detection() == FailureDetection::Compatible;
+    let mut defaults = Vec::new();
+    for section in keys::ROOT.all() {
+        for key in section.keys {
+            let follows_corosync = is_compatible && check::TOKEN_KEYS.contains(&key.name);
+            if let Some(theirs) = key.elsewhere
+                && section.shape == Shape::Once
+                && !follows_corosync
+                && !document.once(section.path).has(key.name)
+            {
+                defaults.push(OtherDefault {
+                    key: keys::full_name(section.path, key.name),
+                    theirs,
+                    ours: key.example(),
+                });
+            }
+        }
+    }
+    defaults
 }
 
 /// One line about all keys that are unset and whose default differs from corosync's. `None` if there are none.
 pub(crate) fn defaults_note(document: &Document) -> Option<String> {
-    let listed =
-        other_defaults(document).map(|(key, theirs, ours)| format!("{key} {ours} ({theirs})"));
-    let listed: Vec<String> = listed.collect();
+    let describe = |OtherDefault { key, theirs, ours }| format!("{key} {ours} ({theirs})");
+    let listed: Vec<String> = other_defaults(document).into_iter().map(describe).collect();
     (!listed.is_empty()).then(|| {
         format!(
             "the file omits keys whose defaults differ from corosync's (in parentheses): {}",

@@ -111,7 +111,9 @@ impl fmt::Display for Diagnostics {
             let end_of_line = if index == 0 { "" } else { "\n" };
             write!(f, "{end_of_line}{diagnostic}")?;
         }
-        if let (Some(last), 1..) = (self.list.last(), self.left_out) {
+        if self.left_out > 0
+            && let Some(last) = self.list.last()
+        {
             write!(
                 f,
                 "\n{}: and {} more problems",
@@ -204,12 +206,15 @@ impl Report {
     fn push(&mut self, location: &Location, severity: Severity, message: String) {
         if self.is_full() {
             self.left_out += 1;
-            // When the list is full, an error replaces a warning or note.
+            if severity != Severity::Error {
+                return;
+            }
+            // Otherwise a file with many unknown keys would be refused without a visible reason.
             let lesser = self
                 .list
                 .iter()
                 .rposition(|diagnostic| diagnostic.severity != Severity::Error);
-            let Some(index) = lesser.filter(|_| severity == Severity::Error) else {
+            let Some(index) = lesser else {
                 return;
             };
             self.list.remove(index);

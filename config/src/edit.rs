@@ -26,7 +26,7 @@ use crate::{
     Config,
     convert::{toml_name, toml_text, toml_value},
     diagnostic::{Diagnostics, Report, quoted},
-    host_lookup::{Impatient, LOOKUPS_MAX, ThisHost},
+    host_lookup::{LOOKUPS_MAX, ThisHost, TimeLimited},
     keyfile,
     keys::{self, Section, Shape, full_name, section},
     parser::{
@@ -65,7 +65,7 @@ pub struct ListedNode {
 /// # Errors
 /// See [`EditError`].
 pub fn check_key(key: &str) -> Result<(), EditError> {
-    home(key).map(drop)
+    look_up(key).map(drop)
 }
 
 /// Checks the name for a new or renamed node. Pacemaker and the shell need it as one word; a file may have any name.
@@ -112,14 +112,22 @@ pub enum EditError {
     Layout(String),
     /// These local settings of a text from another machine cannot be replaced.
     #[error(
-        "the file differs from this machine's in {0}, which only root on each machine can change, and its layout does not \
-         allow replacing that: write each key on a line of its own, below the header of its section"
+        "the file differs from this machine's in {0}, which only root on each machine can change, \
+         and its layout does not allow replacing that: write each key on a line of its own, below \
+         the header of its section"
     )]
     Local(String),
 }
 
-/// A key with its value: the full name, the index of its section among those of the same name, and the value as text.
-type Statement = (String, usize, String);
+/// A key with its value.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+struct Statement {
+    /// The full name of the key.
+    name: String,
+    /// The index of its section among those of the same name.
+    index: usize,
+    value: String,
+}
 
 const NODE: &str = "nodelist.node";
 const VERSION: &str = "totem.config_version";
@@ -162,8 +170,8 @@ impl ConfigText {
         // In corosync.conf, the last one wins.
         let found = statements
             .into_iter()
-            .rfind(|(name, index, _)| name == key && *index == 0);
-        found.map(|(.., value)| value)
+            .rfind(|it| it.name == key && it.index == 0);
+        found.map(|statement| statement.value)
     }
 
     /// Sets a key. The value is written as in either syntax, without quotation marks.
@@ -171,7 +179,7 @@ impl ConfigText {
     /// # Errors
     /// See [`EditError`]. Rules that involve several keys are not checked.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), EditError> {
-        let (section, name) = home(key)?;
+        let KeyName { section, name } = look_up(key)?;
         let written = self.written(section, name, value)?;
         self.put(section.path, 0, name, Some(&written))
     }
@@ -185,16 +193,14 @@ impl ConfigText {
             let text = outline::without(&self.text, &self.parts(), &[key.to_owned()].into());
             let inside = format!("{key}.");
             let mut edited = self.clone();
-            edited.accept(text, key, |statements| {
-                statements.retain(|(name, ..)| !name.starts_with(&inside))
-            })?;
+            edited.accept(text, key, |it| it.name.starts_with(&inside))?;
             if edited.parts().iter().any(|part| part.path == key) {
                 return Err(EditError::Layout(key.to_owned()));
             }
             *self = edited;
             return Ok(());
         }
-        let (section, name) = home(key)?;
+        let KeyName { section, name } = look_up(key)?;
         self.put(section.path, 0, name, None)
     }
 
@@ -250,7 +256,7 @@ impl ConfigText {
     /// # Errors
     /// As for [`parse`](crate::parse).
     pub fn check_as(&mut self, nodeid: u32, directory: &Path) -> Result<Config, Diagnostics> {
-        let host = Impatient {
+        let host = TimeLimited {
             host: &ThisHost,
             until: Instant::now() + LOOKUPS_MAX,
         };
@@ -283,7 +289,8 @@ impl ConfigText {
         directory: &Path,
         key: Option<&ClusterKey>,
     ) -> io::Result<Result<Config, Diagnostics>> {
-        let (mut trial, scratch) = (self.clone(), directory.join(SCRATCH_FILE));
+        let mut trial = self.clone();
+        let scratch = directory.join(SCRATCH_FILE);
         if let Some(key) = key {
             trial
                 .set("totem.keyfile", SCRATCH_FILE)
@@ -313,7 +320,7 @@ impl ConfigText {
     /// The node list, in the order of the file.
     pub fn nodes(&self) -> Vec<ListedNode> {
         let mut nodes = Vec::new();
-        for (name, index, value) in self.statements(&self.text).unwrap_or_default() {
+        for Statement { name, index, value } in self.statements(&self.text).unwrap_or_default() {
             let Some(key) = name
                 .strip_prefix(NODE)
                 .and_then(|rest| rest.strip_prefix('.'))
@@ -370,22 +377,22 @@ impl ConfigText {
     /// # Errors
     /// See [`EditError`].
     pub fn add_node(&mut self, node: &ListedNode) -> Result<(), EditError> {
-        let mut keys: Vec<(String, String)> = Vec::new();
-        keys.extend(
-            node.nodeid
-                .map(|nodeid| ("nodeid".to_owned(), nodeid.to_string())),
-        );
-        keys.extend(node.name.clone().map(|name| ("name".to_owned(), name)));
-        keys.extend(
-            node.addresses
-                .iter()
-                .map(|(link, address)| (address_key(*link), address.clone())),
-        );
-        keys.extend((node.votes != 1).then(|| ("quorum_votes".to_owned(), node.votes.to_string())));
-        let section = section(NODE);
+        let line = |name: &str, value: &str| {
+            self.written(section(NODE), name, value)
+                .map(|written| self.line(name, &written))
+        };
         let mut lines = Vec::new();
-        for (name, value) in &keys {
-            lines.push(self.line(name, &self.written(section, name, value)?));
+        if let Some(nodeid) = node.nodeid {
+            lines.push(line("nodeid", &nodeid.to_string())?);
+        }
+        if let Some(name) = &node.name {
+            lines.push(line("name", name)?);
+        }
+        for (link, address) in &node.addresses {
+            lines.push(line(&address_key(*link), address)?);
+        }
+        if node.votes != 1 {
+            lines.push(line("quorum_votes", &node.votes.to_string())?);
         }
         let parts = self.parts();
         let last = parts
@@ -396,15 +403,12 @@ impl ConfigText {
             return Err(EditError::Layout("the node list".to_owned()));
         };
         let block = last.like(self.dialect, "node", &lines);
-        let (at, index) = (
-            last.lines.end,
-            parts.iter().filter(|part| part.path == NODE).count(),
-        );
+        let at = last.lines.end;
+        let index = parts.iter().filter(|part| part.path == NODE).count();
         let mut text = self.text.clone();
         text.insert_str(at, &block);
-        self.accept(text, "the node list", |statements| {
-            let of_node = |name: &String| name.starts_with(NODE);
-            statements.retain(|(name, at, _)| !(of_node(name) && *at == index));
+        self.accept(text, "the node list", |it| {
+            it.name.starts_with(NODE) && it.index == index
         })?;
         self.change_expected(i64::from(node.votes))
     }
@@ -437,12 +441,11 @@ impl ConfigText {
         }
         let mut text = self.text.clone();
         text.replace_range(start..end, "");
-        let (old, mut expected) = (self.statements(&self.text).unwrap_or_default(), Vec::new());
-        for (name, at, value) in old {
-            match at {
-                at if !name.starts_with(NODE) || at < index => expected.push((name, at, value)),
-                at if at > index => expected.push((name, at - 1, value)),
-                _ => {}
+        let mut expected = self.statements(&self.text).unwrap_or_default();
+        expected.retain(|it| !(it.name.starts_with(NODE) && it.index == index));
+        for statement in &mut expected {
+            if statement.name.starts_with(NODE) && statement.index > index {
+                statement.index -= 1;
             }
         }
         if self.statements(&text).map_err(EditError::Syntax)? != expected {
@@ -567,31 +570,29 @@ impl ConfigText {
                 }
             }
         }
-        let is_meant = |(other, at, _): &Statement| *other == full_name && *at == index;
+        let is_meant = |it: &Statement| it.name == full_name && it.index == index;
         let is_there = self
             .statements(&text)
             .is_ok_and(|statements| statements.iter().any(is_meant));
         if is_there != written.is_some() {
             return Err(unclear());
         }
-        self.accept(text, &full_name, |statements| {
-            statements.retain(|statement| !is_meant(statement))
-        })
+        self.accept(text, &full_name, is_meant)
     }
 
-    /// Accepts a new text, if it differs from the old one only in what `without` removes.
+    /// Accepts a new text, if it differs from the old one only in the statements that were meant.
     fn accept(
         &mut self,
         text: String,
         what: &str,
-        without: impl Fn(&mut Vec<Statement>),
+        is_meant: impl Fn(&Statement) -> bool,
     ) -> Result<(), EditError> {
         let mut old = self.statements(&self.text).map_err(EditError::Syntax)?;
         let Ok(mut new) = self.statements(&text) else {
             return Err(EditError::Layout(what.to_owned()));
         };
         for statements in [&mut old, &mut new] {
-            without(statements);
+            statements.retain(|statement| !is_meant(statement));
             // A new section can change the order.
             statements.sort();
         }
@@ -606,7 +607,7 @@ impl ConfigText {
     fn statements(&self, text: &str) -> Result<Vec<Statement>, Diagnostics> {
         let mut statements = Vec::new();
         self.with_tree(text, |tree| {
-            flatten(tree, ("", 0), &mut BTreeMap::new(), &mut statements)
+            flatten(tree, "", 0, &mut BTreeMap::new(), &mut statements);
         })?;
         Ok(statements)
     }
@@ -616,7 +617,7 @@ impl ConfigText {
         let mut report = Report::default();
         match self.dialect {
             Dialect::Toml => {
-                read(&toml_syntax::Parsed::new(text, &self.file_name, &mut report).tree())
+                read(&toml_syntax::Parsed::new(text, &self.file_name, &mut report).tree());
             }
             Dialect::Conf => read(&conf_syntax::parse(text, &self.file_name, &mut report).tree),
         }
@@ -673,8 +674,14 @@ impl ConfigText {
     }
 }
 
-/// The section and the name of a key that the table of keys has, or that other programs read.
-fn home(key: &str) -> Result<(&'static Section, &str), EditError> {
+/// A full name, split into the section and the name within it.
+struct KeyName<'k> {
+    section: &'static Section,
+    name: &'k str,
+}
+
+/// Looks up a key that the table of keys has, or that other programs read.
+fn look_up(key: &str) -> Result<KeyName<'_>, EditError> {
     if is_section(key) {
         return Err(EditError::Value(format!(
             "{} is a section: name one of its keys",
@@ -708,7 +715,7 @@ fn home(key: &str) -> Result<(&'static Section, &str), EditError> {
     if is_repeated(path) {
         return Err(EditError::Repeated(section.header()));
     }
-    Ok((section, name))
+    Ok(KeyName { section, name })
 }
 
 fn is_section(path: &str) -> bool {
@@ -735,22 +742,25 @@ fn link_of(key: &str) -> Option<u8> {
 /// `counts`: how many sections that can occur more than once were found so far.
 fn flatten(
     table: &Table<'_>,
-    (path, index): (&str, usize),
+    path: &str,
+    index: usize,
     counts: &mut BTreeMap<String, usize>,
     statements: &mut Vec<Statement>,
 ) {
     for item in &table.items {
-        let (name, sections) = (full_name(path, &item.name), item.content.sections());
+        let name = full_name(path, &item.name);
+        let sections = item.content.sections();
         for inner in &sections {
             let count = counts.entry(name.clone()).or_default();
             let index = if is_repeated(&name) { *count } else { 0 };
             *count += 1;
-            flatten(inner, (&name, index), counts, statements);
+            flatten(inner, &name, index, counts, statements);
         }
         match &item.content {
             _ if !sections.is_empty() => {}
             Content::Scalar(scalar, _) | Content::List(scalar, ..) => {
-                statements.push((name, index, said(*scalar)));
+                let value = said(*scalar);
+                statements.push(Statement { name, index, value });
             }
             Content::Table(_) | Content::Broken => {}
         }

@@ -64,7 +64,7 @@ impl Host for ThisHost {
 
 /// A machine that resolves names for a limited time. A text from another machine may have thousands of names, whose name
 /// server answers as slowly as the sender likes.
-pub(crate) struct Impatient<'a> {
+pub(crate) struct TimeLimited<'a> {
     pub(crate) host: &'a dyn Host,
     pub(crate) until: Instant,
 }
@@ -72,7 +72,7 @@ pub(crate) struct Impatient<'a> {
 /// How long the check of a changed text may start new lookups.
 pub(crate) const LOOKUPS_MAX: Duration = Duration::from_secs(20);
 
-impl Host for Impatient<'_> {
+impl Host for TimeLimited<'_> {
     fn resolve(&self, name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         if Instant::now() >= self.until {
             let seconds = LOOKUPS_MAX.as_secs();
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn no_name_is_looked_up_after_the_time_for_a_text_has_passed() {
         let text = "[[nodelist.node]]\nnodeid = 1\nring0_addr = \"localhost\"\n";
-        let host = Impatient {
+        let host = TimeLimited {
             host: &ThisHost,
             until: Instant::now(),
         };

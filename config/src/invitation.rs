@@ -39,7 +39,8 @@ impl std::fmt::Debug for InvitationLine {
 pub enum InvitationError {
     /// It is incomplete or mistyped.
     #[error(
-        "this invitation is incomplete or has a mistake: copy the whole line that `corosyncctl node add` has printed"
+        "this invitation is incomplete or has a mistake: copy the whole line that `corosyncctl \
+         node add` has printed"
     )]
     Damaged,
     /// It was created by a later version.
@@ -80,7 +81,8 @@ impl InvitationLine {
         if text.len() > Self::TEXT_BYTES_MAX {
             return Err(damaged);
         }
-        let (base32, text) = (base32(), text.trim().as_bytes());
+        let base32 = base32();
+        let text = text.trim().as_bytes();
         let mut bytes =
             Zeroizing::new(vec![0; base32.decode_len(text.len()).map_err(|_| damaged)?]);
         base32.decode_mut(text, &mut bytes).map_err(|_| damaged)?;

@@ -85,15 +85,18 @@ pub fn next_file(path: &Path, choice: FileChoice) -> Option<PathBuf> {
 /// A [`next_file`] would undo the change. And a program that has changed a `corosync.conf` after the `corosync.toml` in use
 /// would believe that the cluster has its change; a new `corosync.toml` would hide that.
 pub fn conflicting_file(path: &Path, choice: FileChoice) -> Option<Diagnostics> {
+    if choice == FileChoice::Named {
+        return None;
+    }
     let mut report = Report::default();
     if let Some(next) = next_file(path, choice) {
         report.error(
             &Location::start_of(&next),
-            "the daemon still uses corosync.conf, and switches to this file at its next restart: nothing changes until \
-             then; restart the nodes one at a time, or remove this file",
+            "the daemon still uses corosync.conf, and switches to this file at its next restart: \
+             nothing changes until then; restart the nodes one at a time, or remove this file",
         );
     } else {
-        let other = newer_conf(path).filter(|_| choice == FileChoice::Found)?;
+        let other = newer_conf(path)?;
         report.error(
             &Location::start_of(&other),
             format!("{OTHER_FILE}: nothing is reloaded; {WHAT_TO_DO}"),
@@ -104,8 +107,8 @@ pub fn conflicting_file(path: &Path, choice: FileChoice) -> Option<Diagnostics> 
 
 const OTHER_FILE: &str =
     "this file was changed after corosync.toml, but only corosync.toml is read";
-const WHAT_TO_DO: &str = "make the change in corosync.toml, which `corosyncctl convert` can regenerate, or remove one \
-                          of the two files";
+const WHAT_TO_DO: &str = "make the change in corosync.toml, which `corosyncctl convert` can \
+                          regenerate, or remove one of the two files";
 
 /// The `corosync.conf` beside this `corosync.toml`, if it was changed later. A file that has only comments is ignored:
 /// `corosyncctl convert` leaves one that names the file in use.
@@ -131,7 +134,8 @@ pub(crate) const CONF: &str = "corosync.conf";
 /// The configuration file of a directory: `corosync.toml`, or `corosync.conf` if the former does not exist. If
 /// neither exists, `corosync.toml`, which [`load`] then reports as missing.
 pub fn find(directory: &Path) -> PathBuf {
-    let (native, conf) = (directory.join(NATIVE), directory.join(CONF));
+    let native = directory.join(NATIVE);
+    let conf = directory.join(CONF);
     // A file that exists but cannot be read is not skipped, so that the error is reported.
     let missing = |path: &Path| {
         path.symlink_metadata()
@@ -190,12 +194,12 @@ pub fn parse_on(
     {
         report.note(&document.start, note);
     }
-    let Some(config) = config.filter(|_| !report.has_errors()) else {
-        return Err(Diagnostics::from(report));
-    };
-    Ok(Config {
-        warnings: report.warnings(),
-        text: text.into(),
-        ..config
-    })
+    match config {
+        Some(config) if !report.has_errors() => Ok(Config {
+            warnings: report.warnings(),
+            text: text.into(),
+            ..config
+        }),
+        _ => Err(Diagnostics::from(report)),
+    }
 }

@@ -67,8 +67,9 @@ impl Sbd {
             return None;
         }
         Some(format!(
-            "diskless sbd resets a node whose quorum.device.sync_timeout ({} ms) exceeds SBD_WATCHDOG_TIMEOUT ({} s): lower \
-             sync_timeout, raise sbd's timeout and restart the cluster, or use an arbiter",
+            "diskless sbd resets a node whose quorum.device.sync_timeout ({} ms) exceeds \
+             SBD_WATCHDOG_TIMEOUT ({} s): lower sync_timeout, raise sbd's timeout and restart the \
+             cluster, or use an arbiter",
             device.sync_timeout.as_millis(),
             self.watchdog.as_secs()
         ))

@@ -59,7 +59,8 @@ impl Config {
 
     /// One sentence on how long a silent node stays a member.
     pub fn failure_detection(&self) -> String {
-        let (ring, links) = (self.executive.ring_in_use(), &self.executive.links);
+        let ring = self.executive.ring_in_use();
+        let links = &self.executive.links;
         let least = links.peer_timeout.min(ring.token_timeout + ring.consensus);
         let most = least.max(ring.token_timeout) + ring.token_hold;
         let other = match links.detection {
@@ -69,8 +70,9 @@ impl Config {
             }
         };
         format!(
-            "a silent or paused node stays a member for {:.1} s, and failover starts within {:.1} s; after a crash or stop of \
-             its daemon, at once (totem.failure_detection is \"{}\": {other})",
+            "a silent or paused node stays a member for {:.1} s, and failover starts within {:.1} \
+             s; after a crash or stop of its daemon, at once (totem.failure_detection is \"{}\": \
+             {other})",
             least.as_secs_f64(),
             most.as_secs_f64(),
             links.detection.name()

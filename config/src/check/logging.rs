@@ -12,10 +12,8 @@ use crate::{
 /// Checks the section and its subsections. Relative file names are resolved against `directory`.
 pub(crate) fn check(document: &Document, directory: &Path, report: &mut Report) -> LoggingSettings {
     let section = document.once("logging");
-    let (to_stderr, to_syslog) = (
-        section.boolean("to_stderr").value,
-        section.boolean("to_syslog"),
-    );
+    let to_stderr = section.boolean("to_stderr").value;
+    let to_syslog = section.boolean("to_syslog");
     LoggingSettings {
         to_stderr,
         // As in corosync, logging stays enabled if the file only turns off standard error.
@@ -37,7 +35,8 @@ pub(crate) fn check(document: &Document, directory: &Path, report: &mut Report) 
 
 /// The level set by `level` or `debug`, if one of them is set.
 fn level(section: &Found, report: &mut Report) -> Option<LogLevel> {
-    let (debug, level) = (section.boolean("debug"), section.text("level"));
+    let debug = section.boolean("debug");
+    let level = section.text("level");
     if let Some(debug_location) = debug.location()
         && debug.value != (level.value == "debug" || level.value == "trace")
     {
@@ -104,7 +103,8 @@ fn facility(name: &str) -> u8 {
 }
 
 fn subsystems(document: &Document, report: &mut Report) -> BTreeMap<Subsystem, LogLevel> {
-    let (mut levels, mut lines) = (BTreeMap::new(), BTreeMap::new());
+    let mut levels = BTreeMap::new();
+    let mut lines = BTreeMap::new();
     for section in document.repeated("logging.logger_subsys") {
         let name = section.text("subsys");
         let Some(location) = name.location() else {
@@ -124,7 +124,8 @@ fn subsystems(document: &Document, report: &mut Report) -> BTreeMap<Subsystem, L
             }
             (None, Some(_)) => {
                 let message = format!(
-                    "the daemon has no subsystem {}; other programs can read this section with cmap",
+                    "the daemon has no subsystem {}; other programs can read this section with \
+                     cmap",
                     quoted(&name.value)
                 );
                 report.note(location, message);

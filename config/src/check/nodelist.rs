@@ -121,8 +121,9 @@ fn no_nodes(dialect: Dialect) -> &'static str {
     match dialect {
         Dialect::Toml => "there are no nodes: add a [[nodelist.node]] section for each node",
         Dialect::Conf => {
-            "there are no nodes, and they are not found by multicast: write `nodelist {`, and in it for each node \
-             `node {` with `nodeid: NUMBER` and `ring0_addr: ADDRESS`, the same on all nodes"
+            "there are no nodes, and they are not found by multicast: write `nodelist {`, and in \
+             it for each node `node {` with `nodeid: NUMBER` and `ring0_addr: ADDRESS`, the same \
+             on all nodes"
         }
     }
 }
@@ -144,7 +145,8 @@ fn gaps(sections: &[Found], interfaces: &Interfaces, report: &mut Report) {
             }
         } else if let Some(node) = first {
             let message = format!(
-                "only {have} of {} nodes have a `{address}`: the others are unreachable on link {link}",
+                "only {have} of {} nodes have a `{address}`: the others are unreachable on link \
+                 {link}",
                 sections.len()
             );
             report.warning(&node.location, message);
@@ -176,9 +178,9 @@ struct List {
     nodes: Vec<Node>,
     ids: BTreeMap<u64, Owner>,
     names: BTreeMap<String, Owner>,
-    addresses: BTreeMap<(IpAddr, u16), Owner>,
+    addresses: BTreeMap<SocketAddr, Owner>,
     /// The key with which an address was first used.
-    keys: BTreeMap<IpAddr, (&'static str, Owner)>,
+    keys: BTreeMap<IpAddr, FirstUse>,
 }
 
 /// The node that already uses an id, name or address.
@@ -188,15 +190,22 @@ struct Owner {
     line: usize,
 }
 
+/// The first use of an IP address, on any link.
+struct FirstUse {
+    key: &'static str,
+    owner: Owner,
+}
+
 impl List {
     fn add(&mut self, section: &Found, resolver: &Resolver<'_>, report: &mut Report) {
-        let (id, name) = (section.integer("nodeid"), section.text("name"));
+        let id = section.integer("nodeid");
+        let name = section.text("name");
         let label = match (&name, &id) {
             (name, _) if name.is_given() => format!("node {}", quoted(&name.value)),
             (_, id) if id.is_given() => format!("node {}", id.value),
             _ => format!("the node on line {}", section.location.line),
         };
-        if let (true, Some(location)) = (id.is_given(), id.location()) {
+        if let Some(location) = id.location() {
             let what = format!("nodeid {}", id.value);
             claim(&mut self.ids, id.value, &what, &label, location, report);
         }
@@ -217,15 +226,15 @@ impl List {
         let Some(first) = homes.first() else { return };
 
         let node = if id.is_given() || id.is_invalid() {
-            u32::try_from(id.value).ok().and_then(NodeId::new)
+            NodeId::new(id.narrow())
         } else {
             self.number(first, resolver, &label, report)
         };
         let votes = section.integer("quorum_votes");
-        let invalid = id.is_invalid() || name.is_invalid() || votes.is_invalid();
-        let (Some(node), Ok(votes), false) = (node, u32::try_from(votes.value), invalid) else {
+        let Some(node) = node else { return };
+        if id.is_invalid() || name.is_invalid() || votes.is_invalid() {
             return;
-        };
+        }
         let settings = NodeSettings {
             node,
             is_named: name.is_given(),
@@ -236,7 +245,7 @@ impl List {
             },
             addresses: homes.iter().map(|home| (home.link, home.address)).collect(),
             bound: homes.iter().map(|home| (home.link, home.bound)).collect(),
-            votes,
+            votes: votes.narrow(),
         };
         self.nodes.push(Node {
             settings,
@@ -305,7 +314,7 @@ impl List {
         };
         if claim(
             &mut self.addresses,
-            (ip, address.port()),
+            SocketAddr::new(ip, address.port()),
             &what,
             label,
             &location,
@@ -354,8 +363,10 @@ impl List {
             label: label.to_owned(),
             line: location.line,
         };
-        let (other, Owner { label: first, line }) = self.keys.entry(ip).or_insert((key, owner));
-        if *other != key {
+        let used = self.keys.entry(ip).or_insert(FirstUse { key, owner });
+        let other = used.key;
+        if other != key {
+            let Owner { label: first, line } = &used.owner;
             let why = if first == label {
                 "the two links fail together"
             } else {
@@ -548,8 +559,8 @@ fn local<'n>(
             report.passing_error(
                 start,
                 format!(
-                    "cannot identify this node in the node list: no node has an address of this machine or its host \
-                     name {name}; set local_nodeid in [system]"
+                    "cannot identify this node in the node list: no node has an address of this \
+                     machine or its host name {name}; set local_nodeid in [system]"
                 ),
             );
         } else {
@@ -560,8 +571,9 @@ fn local<'n>(
             report.error(
                 start,
                 format!(
-                    "cannot identify this node in the node list: nodes {} all have an address of this machine, and \
-                     its host name {name} does not decide between them; set local_nodeid in [system]",
+                    "cannot identify this node in the node list: nodes {} all have an address of \
+                     this machine, and its host name {name} does not decide between them; set \
+                     local_nodeid in [system]",
                     ids.join(", ")
                 ),
             );
@@ -583,7 +595,8 @@ fn named<'n>(nodes: &[&'n Node], host_name: &str) -> Option<&'n Node> {
             .iter()
             .copied()
             .filter(|node| same(&node.settings.name));
-        matches.next().filter(|_| matches.next().is_none())
+        let first = matches.next()?;
+        matches.next().is_none().then_some(first)
     };
     if host_name.is_empty() {
         return None;
@@ -622,7 +635,8 @@ fn one_family(nodes: &[Node], report: &mut Report) {
         let (other, theirs) = first.entry(home.link).or_insert((label, home));
         if kind(home) != kind(theirs) {
             let message = format!(
-                "the address {} is an {} address, but that of {other} on link {} is an {} address (line {})",
+                "the address {} is an {} address, but that of {other} on link {} is an {} address \
+                 (line {})",
                 quoted(&home.text),
                 kind(home),
                 home.link,
@@ -642,8 +656,8 @@ fn loopback(nodes: &[Node], report: &mut Report) {
     for home in homes().filter(|home| is_loopback(home)) {
         if homes().any(|other| other.link == home.link && !is_loopback(other)) {
             let message = format!(
-                "{} is the loopback address {}, which the other nodes cannot reach: fix /etc/hosts, or use the node's \
-                 network address",
+                "{} is the loopback address {}, which the other nodes cannot reach: fix \
+                 /etc/hosts, or use the node's network address",
                 quoted(&home.text),
                 home.address.ip()
             );
@@ -659,8 +673,8 @@ fn all_linked(nodes: &[Node], report: &mut Report) {
         let is_apart = |other: &&Node| !other.homes.iter().any(|home| has(home.link));
         if let Some(other) = nodes[..index].iter().find(is_apart) {
             let message = format!(
-                "{} and {} (line {}) have no link in common: both need an address with the same key, such as \
-                 `ring0_addr`",
+                "{} and {} (line {}) have no link in common: both need an address with the same \
+                 key, such as `ring0_addr`",
                 node.label, other.label, other.location.line
             );
             report.error(&node.location, message);

@@ -12,7 +12,7 @@ use votes::{Caution, Contradiction, DeviceOptions, Options, TieBreaker, Voter};
 
 use crate::{
     arbiters::{self, ListedArbiter},
-    diagnostic::{Location, Report},
+    diagnostic::{Location, Report, Severity},
     parser::{document::Document, setting::Found},
     settings::ClusterSettings,
 };
@@ -37,8 +37,8 @@ pub(crate) fn check(
     if !section.has("provider") {
         if let Some((key, location, _)) = section.given().next() {
             let message = format!(
-                "{} has no effect: without a provider every partition counts as quorate; set provider to \
-                 \"corosync_votequorum\"",
+                "{} has no effect: without a provider every partition counts as quorate; set \
+                 provider to \"corosync_votequorum\"",
                 key.name
             );
             report.warning(location, message);
@@ -53,14 +53,14 @@ pub(crate) fn check(
     }
     let net = document.repeated("quorum.device.net").first();
     let arbiters = listed_arbiters(&section, device, report)?;
-    let detection = super::detection(document);
+
     Checker {
         cluster,
         section: &section,
         device,
         net,
         arbiters,
-        detection,
+        detection: document.detection(),
         report,
     }
     .check()
@@ -87,14 +87,20 @@ fn listed_arbiters(
     };
     let error = match arbiters::parse(&listed.value) {
         Ok(_) if device.is_some() => {
-            "arbiters cannot be combined with a quorum device: remove one of the two; see `corosyncctl arbiter remove`".into()
+            "arbiters cannot be combined with a quorum device: remove one of the two; see \
+             `corosyncctl arbiter remove`"
+                .into()
         }
         Ok(listed) => {
             if listed.len() % 2 == 0 {
-                let (count, needed) = (listed.len(), listed.len() / 2 + 1);
+                let count = listed.len();
+                let needed = listed.len() / 2 + 1;
                 report.warning(
                     at,
-                    format!("the vote needs {needed} of these {count} arbiters: use an odd number of them"),
+                    format!(
+                        "the vote needs {needed} of these {count} arbiters: use an odd number of \
+                         them"
+                    ),
                 );
             }
             return Some(listed);
@@ -276,7 +282,8 @@ impl Checker<'_> {
             return Some(expected);
         };
         let message = format!(
-            "expected_votes is {expected}, but the sum of all votes, {total}, is used instead: {why}"
+            "expected_votes is {expected}, but the sum of all votes, {total}, is used instead: \
+             {why}"
         );
         setting.warn(self.report, message);
         Some(total)
@@ -319,7 +326,8 @@ impl Checker<'_> {
                 .any(|node| node.node == *number && node.votes > 0)
         };
         if !list.iter().any(has_votes) {
-            let message = "auto_tie_breaker has no effect: auto_tie_breaker_node names no node that has votes";
+            let message = "auto_tie_breaker has no effect: auto_tie_breaker_node names no node \
+                           that has votes";
             self.report.warning(location, message);
             return None;
         }
@@ -355,10 +363,13 @@ impl Checker<'_> {
                 "the quorum device has no vote as long as only one node has one",
             );
         } else if votes == 0 {
-            let message = "the quorum device has 0 votes and no effect; remove [quorum.device] or set its votes";
+            let message = "the quorum device has 0 votes and no effect; remove [quorum.device] or \
+                           set its votes";
             self.report.warning(&device.location, message);
         }
-        if let Some(location) = model.location().filter(|_| model.value == "net") {
+        if let Some(location) = model.location()
+            && model.value == "net"
+        {
             let votes = device.integer("votes").given().unwrap_or(votes);
             self.check_net(location, votes);
         }
@@ -367,14 +378,15 @@ impl Checker<'_> {
     /// Warns about settings that corosync-qdevice rejects. `location` is the position of `model`.
     fn check_net(&mut self, location: &Location, votes: u32) {
         let Some(net) = self.net.filter(|net| net.has("host")) else {
-            let message = "model \"net\" has no `host` in [quorum.device.net]; corosync-qdevice does not start \
-                           without it";
+            let message = "model \"net\" has no `host` in [quorum.device.net]; corosync-qdevice \
+                           does not start without it";
             return self.report.warning(location, message);
         };
         let algorithm = net.text("algorithm");
         if algorithm.value == "ffsplit" && votes != 1 {
             let message = format!(
-                "algorithm ffsplit needs a device with 1 vote, but it has {votes}; corosync-qdevice does not start"
+                "algorithm ffsplit needs a device with 1 vote, but it has {votes}; \
+                 corosync-qdevice does not start"
             );
             algorithm.warn(self.report, message);
         }
@@ -384,15 +396,18 @@ impl Checker<'_> {
     fn reachable(&mut self, settings: &votes::Settings, options: &Options) {
         let expected = settings.voter_set.expected();
         let total = settings.voter_set.total() + settings.device.map_or(0, |device| device.votes);
+        if expected <= total {
+            return;
+        }
         let majority = expected / 2 + 1;
         let remedy = format!("remove expected_votes, or set it to {total}");
-        let Some(location) = self.location("expected_votes").filter(|_| expected > total) else {
+        let Some(location) = self.location("expected_votes") else {
             return;
         };
         if majority > total {
             let message = format!(
-                "expected_votes is {expected} and quorum is {majority}, but there are only {total} votes: the \
-                 cluster could never be quorate; {remedy}"
+                "expected_votes is {expected} and quorum is {majority}, but there are only \
+                 {total} votes: the cluster could never be quorate; {remedy}"
             );
             self.report.error(&location, message);
         } else if settings.wait_for_all {
@@ -403,8 +418,9 @@ impl Checker<'_> {
             };
             let line = self.location(key).map_or(0, |location| location.line);
             let message = format!(
-                "expected_votes is {expected}, but there are only {total} votes, and wait_for_all (line {line}) \
-                 waits for all of them: the cluster could never be quorate; {remedy}"
+                "expected_votes is {expected}, but there are only {total} votes, and wait_for_all \
+                 (line {line}) waits for all of them: the cluster could never be quorate; \
+                 {remedy}"
             );
             self.report.error(&location, message);
         }
@@ -416,7 +432,8 @@ impl Checker<'_> {
             ("last_man_standing_window", "last_man_standing"),
             ("auto_tie_breaker_node", "auto_tie_breaker"),
         ] {
-            if let (Some(location), false) = (self.location(key), self.section.boolean(needs).value)
+            if let Some(location) = self.location(key)
+                && !self.section.boolean(needs).value
             {
                 self.report
                     .note(&location, format!("{key} has no effect without {needs}"));
@@ -430,21 +447,21 @@ impl Checker<'_> {
     }
 
     fn caution(&mut self, caution: Caution) {
-        let (key, is_note) = match caution {
-            Caution::TwoNodeIgnored(_) | Caution::TwoNode => ("two_node", true),
-            Caution::TwoNodeWithoutWaiting => ("wait_for_all", false),
-            Caution::TieBreakerOdd(_) => ("auto_tie_breaker", true),
-            Caution::LastManStanding => ("last_man_standing", false),
-            Caution::DownscaleIgnored => ("allow_downscale", true),
-            Caution::Downscale => ("allow_downscale", false),
-            Caution::NoLease => ("lease", false),
-            Caution::MasterBesideMajority { .. } => ("master_wins", false),
-            Caution::NoVotes => ("provider", true),
+        let (key, severity) = match caution {
+            Caution::TwoNodeIgnored(_) | Caution::TwoNode => ("two_node", Severity::Note),
+            Caution::TwoNodeWithoutWaiting => ("wait_for_all", Severity::Warning),
+            Caution::TieBreakerOdd(_) => ("auto_tie_breaker", Severity::Note),
+            Caution::LastManStanding => ("last_man_standing", Severity::Warning),
+            Caution::DownscaleIgnored => ("allow_downscale", Severity::Note),
+            Caution::Downscale => ("allow_downscale", Severity::Warning),
+            Caution::NoLease => ("lease", Severity::Warning),
+            Caution::MasterBesideMajority { .. } => ("master_wins", Severity::Warning),
+            Caution::NoVotes => ("provider", Severity::Note),
         };
         let location = self
             .location(key)
             .unwrap_or_else(|| self.section.location.clone());
-        if is_note {
+        if severity == Severity::Note {
             self.report.note(&location, caution.to_string());
         } else {
             self.report.warning(&location, caution.to_string());
@@ -455,7 +472,7 @@ impl Checker<'_> {
         let device = || self.device.map(|device| device.location.clone());
         let location = match contradiction {
             Contradiction::ExpectedTooFew { .. } => self.location("expected_votes"),
-            Contradiction::TwoNodeAnd(key) | Contradiction::DeviceAnd(key) => self.on(key),
+            Contradiction::TwoNodeAnd(key) | Contradiction::DeviceAnd(key) => self.location(key),
             Contradiction::DeviceVotesMissing(_) => device(),
             Contradiction::DeviceVotesTooMany { .. } => {
                 self.location("expected_votes").or_else(device)
@@ -473,11 +490,5 @@ impl Checker<'_> {
     fn location(&self, name: &str) -> Option<Location> {
         let location = self.section.location_of(name);
         location.or_else(|| self.device?.location_of(name)).cloned()
-    }
-
-    /// The position of a boolean key, if the section has it and it is true.
-    fn on(&self, name: &'static str) -> Option<Location> {
-        self.location(name)
-            .filter(|_| self.section.boolean(name).value)
     }
 }

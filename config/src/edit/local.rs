@@ -26,10 +26,8 @@ pub(super) fn keep(
     own: Option<&ConfigText>,
 ) -> Result<Vec<String>, EditError> {
     check_lines(text)?;
-    let (theirs, own) = (
-        Settings::of(text),
-        own.map(Settings::of).unwrap_or_default(),
-    );
+    let theirs = Settings::of(text);
+    let own = own.map(Settings::of).unwrap_or_default();
     let names = theirs.differences(&own);
     if names.is_empty() {
         return Ok(Vec::new());
@@ -89,8 +87,8 @@ fn check_lines(file: &ConfigText) -> Result<(), EditError> {
         }
         if file.dialect == Dialect::Conf && !is_plain(line.trim_matches([' ', '\t'])) {
             return Err(EditError::Value(format!(
-                "pcs or crmsh could read line {number} differently: use one key with a value, or one brace, on each line, and no \
-                 white space but blanks in a value"
+                "pcs or crmsh could read line {number} differently: use one key with a value, or \
+                 one brace, on each line, and no white space but blanks in a value"
             )));
         }
     }
@@ -117,15 +115,16 @@ fn is_plain(line: &str) -> bool {
 
 /// Adds a local setting. `index`: which of the sections of its name gets it, if there can be several.
 fn insert(file: &mut ConfigText, local: &Local, index: Option<usize>) {
-    let (parts, (path, _)) = (file.parts(), &local.place);
+    let parts = file.parts();
+    let path = local.place.path;
     let part = parts
         .iter()
-        .filter(|part| part.path == *path)
+        .filter(|part| part.path == path)
         .nth(index.unwrap_or(0));
     let has_header = file.dialect == Dialect::Toml && local.text.starts_with('[');
     match part {
         Some(part) if has_header && index.is_some() => {
-            file.text.insert_str(part.lines.end, &local.text)
+            file.text.insert_str(part.lines.end, &local.text);
         }
         _ if has_header => file.text += &format!("\n{}", local.text),
         Some(part) => part.append(&mut file.text, file.dialect, &local.text),
@@ -139,8 +138,13 @@ fn insert(file: &mut ConfigText, local: &Local, index: Option<usize>) {
     }
 }
 
-/// The path of a section, and what tells it from other sections of that name.
-type Place = (&'static str, String);
+/// One occurrence of a section, in a form that finds it in another text, too.
+#[derive(Clone, Eq, Ord, PartialEq, PartialOrd)]
+struct Place {
+    path: &'static str,
+    /// What tells it from other sections of that name. `None` if there can be only one.
+    identity: Option<String>,
+}
 
 /// The settings of a text.
 #[derive(Default)]
@@ -172,11 +176,16 @@ impl Settings {
     }
 
     fn add(&mut self, table: &Table<'_>, section: &'static Section, dialect: Dialect) {
-        let (mut place, mut index) = ((section.path, String::new()), 0);
+        let mut place = Place {
+            path: section.path,
+            identity: None,
+        };
+        let mut index = 0;
         self.has_device |= section.path == DEVICE;
         if section.shape == Shape::Repeated {
             let count = self.counts.entry(section.path).or_default();
-            (place.1, index) = (identity(table, section), *count);
+            place.identity = Some(identity(table, section));
+            index = *count;
             *count += 1;
             self.repeated.entry(place.clone()).or_insert(index);
         }
@@ -215,9 +224,9 @@ impl Settings {
     /// The local settings of this name that have a place in `other`: those of a node or of the quorum device leave the file
     /// with it.
     fn local_in(&self, name: &str, other: &Self) -> Vec<&Local> {
-        let has_place = |local: &&Local| match &local.place {
-            (DEVICE, _) => other.has_device,
-            place => place.1.is_empty() || other.repeated.contains_key(place),
+        let has_place = |local: &&Local| match local.place.path {
+            DEVICE => other.has_device,
+            _ => local.place.identity.is_none() || other.repeated.contains_key(&local.place),
         };
         let mut found: Vec<&Local> = self
             .local
@@ -239,7 +248,7 @@ impl Settings {
     }
 }
 
-/// What identifies a node, a link or a subsystem. Never empty.
+/// What identifies a node, a link or a subsystem.
 fn identity(table: &Table<'_>, section: &Section) -> String {
     let value = |name: &str| match &table.items.iter().rfind(|item| item.name == name)?.content {
         Content::Scalar(scalar, _) => Some(said(*scalar)),
@@ -248,14 +257,14 @@ fn identity(table: &Table<'_>, section: &Section) -> String {
     let mut names = ["nodeid", "name", "ring0_addr", "linknumber", "subsys"].into_iter();
     let found = names.find_map(|name| section.key(name).and_then(|_| value(name)));
     // A link without a number is link 0. It is cut short because each key of the section gets a copy.
-    format!("={:.64}", found.as_deref().unwrap_or("0"))
+    format!("{:.64}", found.as_deref().unwrap_or("0"))
 }
 
 /// A key or a whole section as lines. `path`: the section that contains it.
 fn lines(item: &Item<'_>, path: &str, dialect: Dialect) -> String {
     let name = &item.name;
-    if let (Content::Scalar(scalar, _) | Content::List(scalar, ..), false) =
-        (&item.content, item.content.is_section())
+    if let Content::Scalar(scalar, _) | Content::List(scalar, ..) = &item.content
+        && !item.content.is_section()
     {
         return match dialect {
             Dialect::Toml => format!("{} = {}\n", toml_name(name), written(*scalar)),

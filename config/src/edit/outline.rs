@@ -194,7 +194,8 @@ pub(super) fn of_conf(text: &str) -> Vec<Part> {
         let Some(at) = trimmed.find([':', '{']) else {
             continue;
         };
-        let (name, rest) = (trimmed[..at].trim_end(), trimmed[at + 1..].trim());
+        let name = trimmed[..at].trim_end();
+        let rest = trimmed[at + 1..].trim();
         if trimmed[at..].starts_with('{') || rest == "{" {
             let mut inner = Part::new(&full_name(&section.path, name), lines, text);
             inner.indent.push_str("  ");
@@ -235,7 +236,8 @@ pub(super) fn without(text: &str, parts: &[Part], names: &BTreeSet<String>) -> S
         );
     }
     ranges.sort_by_key(|range| range.start);
-    let (mut rest, mut at) = (String::new(), 0);
+    let mut rest = String::new();
+    let mut at = 0;
     for range in ranges {
         rest += &text[at..range.start.max(at)];
         at = range.end.max(at);

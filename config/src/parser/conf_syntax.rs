@@ -93,8 +93,7 @@ pub(crate) fn parse<'t>(text: &'t str, file: &str, report: &mut Report) -> Parse
             text: line,
         });
     }
-    let (tree, complete) = reader.end();
-    Parsed { tree, complete }
+    reader.end()
 }
 
 /// Whether a line has this syntax and not that of TOML: `totem {`, `}` or `key: value`.
@@ -187,24 +186,23 @@ impl<'t> Reader<'_, 't> {
         if text == "}" {
             return self.close(line, text);
         }
-        match text
-            .find([':', '{'])
-            .map(|at| (text.as_bytes()[at], text.split_at(at)))
-        {
-            Some((b'{', (name, rest))) => self.begin(line, name.trim_end(), rest),
+        let Some(at) = text.find([':', '{']) else {
+            let message = if text.starts_with('[') || text.contains('=') {
+                "this is the syntax of corosync.toml; corosync.conf uses `section {` and `key: \
+                 value`"
+            } else {
+                "expected `section {`, `key: value` or `}`"
+            };
+            return self.broken(&line.location(text), message.to_owned());
+        };
+        let (name, rest) = text.split_at(at);
+        if rest.starts_with('{') {
+            self.begin(line, name.trim_end(), rest);
+        } else if rest[1..].trim() == "{" {
             // corosync accepts `totem: {` for `totem {`.
-            Some((_, (name, rest))) if rest.get(1..).map(str::trim) == Some("{") => {
-                self.begin(line, name.trim_end(), "{");
-            }
-            Some((_, (name, rest))) => self.key(line, name.trim_end(), rest),
-            None => {
-                let message = if text.starts_with('[') || text.contains('=') {
-                    "this is the syntax of corosync.toml; corosync.conf uses `section {` and `key: value`"
-                } else {
-                    "expected `section {`, `key: value` or `}`"
-                };
-                self.broken(&line.location(text), message.to_owned());
-            }
+            self.begin(line, name.trim_end(), "{");
+        } else {
+            self.key(line, name.trim_end(), rest);
         }
     }
 
@@ -255,13 +253,11 @@ impl<'t> Reader<'_, 't> {
     fn pop(&mut self) {
         let Some(inner) = self.open.pop() else { return };
         if let Some(outer) = self.open.last_mut() {
-            let location = inner.table.location.clone();
-            let (name, content) = (Cow::Borrowed(inner.name), Content::Table(inner.table));
             outer.table.items.push(Item {
-                name,
+                name: Cow::Borrowed(inner.name),
                 alias: None,
-                location,
-                content,
+                location: inner.table.location.clone(),
+                content: Content::Table(inner.table),
             });
         }
     }
@@ -296,10 +292,11 @@ impl<'t> Reader<'_, 't> {
     }
 
     /// Closes all sections that are still open at the end of the file, and reports an error for each.
-    fn end(mut self) -> (Table<'t>, bool) {
+    fn end(mut self) -> Parsed<'t> {
         while self.open.len() > 1 {
             if let Some(open) = self.open.last() {
-                let (location, name) = (open.table.location.clone(), open.name);
+                let location = open.table.location.clone();
+                let name = open.name;
                 self.broken(
                     &location,
                     format!("section `{name}` is not closed: missing `}}`"),
@@ -312,6 +309,9 @@ impl<'t> Reader<'_, 't> {
             .pop()
             .map(|open| open.table)
             .expect("the file itself is never closed");
-        (tree, self.complete)
+        Parsed {
+            tree,
+            complete: self.complete,
+        }
     }
 }

@@ -5,6 +5,8 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use protocol::links::FailureDetection;
+
 use super::{
     conf_syntax,
     scalar::{Meaning, convert, free_text},
@@ -35,8 +37,8 @@ pub(crate) fn dialect_of(path: &Path, text: &str) -> Dialect {
 fn other_syntax(dialect: Dialect, text: &str) -> Option<&'static str> {
     match dialect {
         Dialect::Toml if conf_syntax::is_text_of_it(text) => Some(
-            "this file has the syntax of corosync.conf: rename it to end in .conf, or convert it with `corosyncctl \
-             convert`",
+            "this file has the syntax of corosync.conf: rename it to end in .conf, or convert it \
+             with `corosyncctl convert`",
         ),
         Dialect::Conf if toml_syntax::is_text_of_it(text) => {
             Some("this file has the syntax of corosync.toml: rename it to end in .toml")
@@ -124,6 +126,21 @@ impl Document {
         self.sections.get(path).map_or(&[], Vec::as_slice)
     }
 
+    /// `totem.failure_detection`. A `corosync.conf` means what it means to corosync, unless it says otherwise.
+    pub(crate) fn detection(&self) -> FailureDetection {
+        let given = self.once("totem").text("failure_detection");
+        let is_compatible = if given.is_given() {
+            given.value == FailureDetection::Compatible.name()
+        } else {
+            self.dialect == Dialect::Conf
+        };
+        if is_compatible {
+            FailureDetection::Compatible
+        } else {
+            FailureDetection::Fast
+        }
+    }
+
     /// Removes sections that have no effect because a key is missing, and reports them.
     fn remove_idle(&mut self, report: &mut Report) {
         if !self.complete {
@@ -207,7 +224,8 @@ impl Reader<'_> {
             }
             Entry::Valid { .. } => {
                 let message = format!(
-                    "`{name}` is already defined above, with a different value: this one takes precedence"
+                    "`{name}` is already defined above, with a different value: this one takes \
+                     precedence"
                 );
                 self.report.warning(&item.location, message);
             }
@@ -308,7 +326,8 @@ impl Reader<'_> {
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-/:.".contains(&byte);
         if !name.bytes().all(allowed) || name.len() > OTHER_NAME_BYTES_MAX {
             let message = format!(
-                "{} is not a valid cmap key: use at most {OTHER_NAME_BYTES_MAX} letters, digits and any of _-/:.",
+                "{} is not a valid cmap key: use at most {OTHER_NAME_BYTES_MAX} letters, digits \
+                 and any of _-/:.",
                 quoted(name)
             );
             return self.report.error(&item.location, message);

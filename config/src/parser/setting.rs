@@ -210,12 +210,13 @@ impl Found {
 
     /// The same, with corosync's default.
     pub(crate) fn integer_as_in_corosync(&self, name: &'static str) -> Setting<u64> {
-        let setting = self.integer(name);
-        let theirs = self.key(name).elsewhere.and_then(|text| text.parse().ok());
-        Setting {
-            value: theirs.filter(|_| !self.has(name)).unwrap_or(setting.value),
-            ..setting
+        let mut setting = self.integer(name);
+        if !self.has(name)
+            && let Some(theirs) = self.key(name).elsewhere
+        {
+            setting.value = theirs.parse().expect("the default of an integer key");
         }
+        setting
     }
 
     /// The value of a boolean key.

@@ -33,8 +33,8 @@ impl<'t> Parsed<'t> {
     /// Parses `text` and reports syntax errors.
     pub(crate) fn new(text: &'t str, file: &str, report: &mut Report) -> Self {
         let lines = Lines::new(text, file);
-        if let Some((at, message)) = first_excess(text) {
-            report.error(&lines.location(at), message);
+        if let Some(message) = first_excess(text) {
+            report.error(&lines.location(message.span().start), message.into_inner());
             return Self {
                 lines,
                 table: Spanned::new(0..0, DeTable::default()),
@@ -86,28 +86,38 @@ impl<'t> Parsed<'t> {
     }
 }
 
+/// The size of the full name of a key or a section.
+#[derive(Clone, Copy, Default)]
+struct NameSize {
+    depth: usize,
+    bytes: usize,
+}
+
 /// Where the tree of this text would exceed its limits, and which. `toml` limits brackets and dotted keys, but not their
 /// product.
-fn first_excess(text: &str) -> Option<(usize, String)> {
+fn first_excess(text: &str) -> Option<Spanned<String>> {
     let mut events: Vec<Event> = Vec::new();
     let mut guard = RecursionGuard::new(&mut events, DEPTH_MAX as u32 + 1);
     parse_document(&Source::new(text).lex().into_vec(), &mut guard, &mut ());
-    // Depth and bytes of the name: of the last header, of each open bracket, and of the present key.
-    let (mut header, mut open, mut here) = ((0, 0), Vec::new(), (0, 0));
+    // The names of the last header, of each open bracket, and of the present key.
+    let mut header = NameSize::default();
+    let mut open = Vec::new();
+    let mut here = header;
     let mut is_header = false;
     for event in events {
         match event.kind() {
             EventKind::StdTableOpen | EventKind::ArrayTableOpen => {
-                (here, is_header) = ((1, 0), true)
+                here = NameSize { depth: 1, bytes: 0 };
+                is_header = true;
             }
-            EventKind::SimpleKey => here.1 += event.span().len(),
-            EventKind::KeySep => here.0 += 1,
+            EventKind::SimpleKey => here.bytes += event.span().len(),
+            EventKind::KeySep => here.depth += 1,
             EventKind::InlineTableOpen | EventKind::ArrayOpen => {
-                here.0 += 1;
+                here.depth += 1;
                 open.push(here);
             }
             EventKind::InlineTableClose | EventKind::ArrayClose => {
-                here = open.pop().unwrap_or(header)
+                here = open.pop().unwrap_or(header);
             }
             EventKind::ValueSep => here = open.last().copied().unwrap_or(header),
             // A header counts even if its bracket is not closed.
@@ -115,8 +125,9 @@ fn first_excess(text: &str) -> Option<(usize, String)> {
             EventKind::Newline if open.is_empty() => here = header,
             _ => {}
         }
-        if let Some(message) = excess(here.0, here.1) {
-            return Some((event.span().start(), message));
+        if let Some(message) = excess(here.depth, here.bytes) {
+            let span = event.span();
+            return Some(Spanned::new(span.start()..span.end(), message));
         }
     }
     None
@@ -142,7 +153,9 @@ fn report_syntax(lines: &Lines<'_>, problems: &[toml::de::Error], report: &mut R
     let is_header = |number: usize| lines.line(number).trim_start().starts_with('[');
     // `header` is the last section header before the current problem; `repeated` is the last header that was reported
     // as a duplicate.
-    let (mut looked, mut header, mut repeated) = (0, 0, None);
+    let mut looked = 0;
+    let mut header = 0;
+    let mut repeated = None;
     for problem in problems {
         let span = problem.span().unwrap_or(0..0);
         let start = lines.location(span.start);
@@ -159,14 +172,21 @@ fn report_syntax(lines: &Lines<'_>, problems: &[toml::de::Error], report: &mut R
         }
         report.syntax_error(&start, || {
             let line = lines.line(start.line).trim();
-            let excerpt = lines.text.get(span.clone()).map(str::trim).filter(|text| !text.is_empty());
+            let excerpt = lines
+                .text
+                .get(span.clone())
+                .map(str::trim)
+                .filter(|text| !text.is_empty());
             match (excerpt, problem.message()) {
                 _ if conf_syntax::looks_like_it(line) => {
-                    "this is the syntax of corosync.conf; corosync.toml uses `[section]` and `key = value`".to_owned()
+                    "this is the syntax of corosync.conf; corosync.toml uses `[section]` and `key \
+                     = value`"
+                        .to_owned()
                 }
                 (Some(_), "duplicate key") if is_one_of_several(line) => {
                     format!(
-                        "this section can occur more than once: write each header as `[{line}]`, with two brackets"
+                        "this section can occur more than once: write each header as `[{line}]`, \
+                         with two brackets"
                     )
                 }
                 (Some(key), "duplicate key") => format!("`{key}` is already defined above"),
