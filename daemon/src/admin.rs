@@ -19,9 +19,9 @@ use std::{
     time::Duration,
 };
 
+use api::{Command, Disk, Error, ErrorKind, Files, NodeState};
 use bytes::Bytes;
 use config::Config;
-use ipc::admin::{Command, Disk, Error, ErrorKind, Files, NodeState};
 use services::executive::{Access, Answers, Asked, ClientProcess, CommandId, Question, Right};
 use tokio::{
     runtime::{Handle, Runtime},

@@ -15,12 +15,9 @@ use std::{
     time::Duration,
 };
 
+use api::{Cause, Event, NodeState};
 use config::Config;
-use ipc::{
-    admin::{Cause, Event, NodeState},
-    message::ProcessName,
-    server::Credentials,
-};
+use ipc::{message::ProcessName, server::Credentials};
 use protocol::{BootId, Instant};
 use services::event::{EventFacts, EventKind, EventPosition, NodeEvent, StoredFiles};
 use throttle::Throttle;

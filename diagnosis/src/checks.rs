@@ -5,7 +5,7 @@ mod host;
 mod ring;
 mod timeouts;
 
-use ipc::admin::NodeState;
+use api::NodeState;
 
 pub(crate) use self::timeouts::{INTERRUPTION_MAX_MS, set_timeout};
 use crate::{

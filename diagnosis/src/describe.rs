@@ -1,6 +1,6 @@
 //! The text and the remedy for a group of symptoms.
 
-use ipc::admin::Cause as Detail;
+use api::Cause as Detail;
 
 use crate::{
     Action::{

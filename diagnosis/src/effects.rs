@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ipc::admin::EventKind as Kind;
+use api::EventKind as Kind;
 
 use crate::{
     Action, Cause, Effect, EffectKind, Incident, Nodes, Problem, duration,

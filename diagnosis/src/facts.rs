@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ipc::admin::Members;
+use api::Members;
 
 /// What is known about a cluster on one node. Any part may be missing: the diagnosis then says less, but nothing false.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ipc::admin::EventKind;
+use api::EventKind;
 
 use crate::{
     Cause, Finding, Incident, Measure, Nodes, Severity,

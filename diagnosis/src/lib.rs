@@ -23,7 +23,7 @@ mod words;
 
 use std::cmp::Reverse;
 
-use ipc::admin::Event;
+use api::Event;
 use serde::Serialize;
 
 use crate::timeline::Timeline;

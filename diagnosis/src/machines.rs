@@ -1,6 +1,6 @@
 //! The symptoms of single nodes: when a daemon did not run, and what it has reported about its own machine.
 
-use ipc::admin::{self, EventKind as Kind, NodeState};
+use api::{EventKind as Kind, NodeState};
 
 use crate::{
     Cause, Measure,
@@ -17,8 +17,7 @@ pub(crate) fn symptoms<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<
             let node = [row.node; 2];
             symptoms.extend(match (row.kind, row.cause) {
                 (Kind::Stopped, detail) => {
-                    let is_asked =
-                        matches!(detail, Some(admin::Cause::Asked | admin::Cause::Restart));
+                    let is_asked = matches!(detail, Some(api::Cause::Asked | api::Cause::Restart));
                     let next = log[index..]
                         .iter()
                         .find(|next| next.run != row.run)
@@ -34,7 +33,7 @@ pub(crate) fn symptoms<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<
                     })
                 }
                 (Kind::Started, Some(detail)) => {
-                    let cause = if detail == admin::Cause::MachineRestart {
+                    let cause = if detail == api::Cause::MachineRestart {
                         Cause::Rebooted
                     } else {
                         Cause::Crashed
@@ -64,9 +63,9 @@ pub(crate) fn symptoms<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<
                 continue;
             };
             let cause = match (kind, detail) {
-                (Kind::Network, admin::Cause::Filtered) => Cause::PacketFilter,
+                (Kind::Network, api::Cause::Filtered) => Cause::PacketFilter,
                 (Kind::Network, _) => Cause::Interface,
-                (Kind::DeviceLost, admin::Cause::NoVote) => Cause::DeviceNoVote,
+                (Kind::DeviceLost, api::Cause::NoVote) => Cause::DeviceNoVote,
                 (Kind::DeviceLost, _) => Cause::DeviceClient,
                 _ => Cause::StateDir,
             };
@@ -78,7 +77,7 @@ pub(crate) fn symptoms<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<
         }
     }
     symptoms.extend(lost_arbiters(timeline));
-    let is_bound = |link, event: &admin::Event| event.kind == Kind::LinkUp && event.link == link;
+    let is_bound = |link, event: &api::Event| event.kind == Kind::LinkUp && event.link == link;
     for span in timeline.spans(Kind::NoSocket, |span, event| is_bound(span.row.link, event)) {
         let sockets = timeline
             .state(span.about)
@@ -127,7 +126,7 @@ fn lost_arbiters<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
     spans.iter().map(symptom).collect()
 }
 
-pub(crate) fn arbiters(state: &NodeState) -> impl Iterator<Item = &admin::Arbiter> {
+pub(crate) fn arbiters(state: &NodeState) -> impl Iterator<Item = &api::Arbiter> {
     state
         .quorum
         .iter()
@@ -204,7 +203,7 @@ fn pauses<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
         Symptom {
             start,
             measure: Some(Measure::Milliseconds(lasted)),
-            detail: (is_in_time == Some(false)).then_some(admin::Cause::TimeOver),
+            detail: (is_in_time == Some(false)).then_some(api::Cause::TimeOver),
             ..Symptom::of(
                 if is_in_time == Some(true) {
                     Cause::Awaited
@@ -236,7 +235,7 @@ fn add_witnessed<'a>(
 ) {
     let left = timeline
         .rows(Kind::Ring)
-        .filter(|row| row.cause == Some(admin::Cause::Left));
+        .filter(|row| row.cause == Some(api::Cause::Left));
     let left = left.filter_map(|row| {
         Some((
             Cause::Stopped,
@@ -250,8 +249,8 @@ fn add_witnessed<'a>(
         losses.filter_map(move |loss| Some((cause, loss.peer, loss.seen, loss.event?)))
     };
     let all = left
-        .chain(ended(admin::Cause::Crashed, Cause::Crashed))
-        .chain(ended(admin::Cause::Restarted, Cause::Restarted));
+        .chain(ended(api::Cause::Crashed, Cause::Crashed))
+        .chain(ended(api::Cause::Restarted, Cause::Restarted));
     // When packets of a node have arrived. Those of a new run may be rejected before the end of the old one is recorded.
     let sign = |row: &Row<'_>| match row.kind {
         Kind::PeerUp => Some(row.at),
@@ -318,7 +317,7 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
         };
         for own in &state.host.network {
             let Some(fault) = &own.fault else { continue };
-            let cause = if fault.cause() == admin::Cause::Filtered {
+            let cause = if fault.cause() == api::Cause::Filtered {
                 Cause::PacketFilter
             } else {
                 Cause::Interface
@@ -359,8 +358,8 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
         }));
         for arbiter in arbiters(state) {
             let detail = match arbiter.status {
-                admin::ArbiterStatus::Silent => admin::Cause::Silent,
-                admin::ArbiterStatus::Duplicate => admin::Cause::Duplicate,
+                api::ArbiterStatus::Silent => api::Cause::Silent,
+                api::ArbiterStatus::Duplicate => api::Cause::Duplicate,
                 _ => continue,
             };
             let arbiter = arbiter.addresses.first().copied();
@@ -386,15 +385,15 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
                 Some(device) if device.name.is_none() => Some(new(
                     Cause::DeviceClient,
                     state.node,
-                    Some(admin::Cause::Stopped),
+                    Some(api::Cause::Stopped),
                 )),
                 Some(device) if !device.is_alive => Some(new(
                     Cause::DeviceClient,
                     state.node,
-                    Some(admin::Cause::Silent),
+                    Some(api::Cause::Silent),
                 )),
                 Some(device) if !device.casts_vote && !device.master_wins && is_settled => Some(
-                    new(Cause::DeviceNoVote, state.node, Some(admin::Cause::NoVote)),
+                    new(Cause::DeviceNoVote, state.node, Some(api::Cause::NoVote)),
                 ),
                 _ => None,
             },

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ipc::admin::{self, Event, EventKind as Kind, NodeState, Quality};
+use api::{Event, EventKind as Kind, NodeState, Quality};
 
 use crate::{
     Cause, Measure,
@@ -23,7 +23,7 @@ pub(crate) struct Loss<'a> {
     pub(crate) seen: i64,
     pub(crate) end: i64,
     /// `None`: there was no connection before.
-    pub(crate) cause: Option<admin::Cause>,
+    pub(crate) cause: Option<api::Cause>,
     pub(crate) event: Option<&'a Event>,
 }
 
@@ -133,7 +133,7 @@ pub(crate) fn losses<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
             .state(loss.node)
             .is_none_or(|state| state.nodes.contains_key(&loss.peer))
     };
-    losses.retain(|loss| loss.cause != Some(admin::Cause::Reconfigured) || loss.end == OPEN);
+    losses.retain(|loss| loss.cause != Some(api::Cause::Reconfigured) || loss.end == OPEN);
     losses.retain(|loss| loss.end != OPEN || is_listed(loss));
     losses
 }
@@ -202,8 +202,8 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
         let symptom = Symptom::of(Cause::Rejected, [span.about, span.row.node], span.row, end);
         // The node with a former key sees just another one.
         let detail = span.row.cause.map(|it| {
-            if it == admin::Cause::FormerKey {
-                admin::Cause::OtherKey
+            if it == api::Cause::FormerKey {
+                api::Cause::OtherKey
             } else {
                 it
             }
@@ -326,7 +326,7 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
 }
 
 /// Whether a link loses no packets, and has not since the last search for its MTU, which would have ended too low.
-fn is_clean(timeline: &Timeline<'_>, [node, peer]: [u32; 2], link: &admin::Link) -> bool {
+fn is_clean(timeline: &Timeline<'_>, [node, peer]: [u32; 2], link: &api::Link) -> bool {
     let mut recent = timeline.logs[&node]
         .iter()
         .rev()
@@ -448,7 +448,7 @@ fn obstacles(
     let is_then = |symptom: &&Symptom<'_>| {
         // A session that a pause has broken, or that a new run replaces, ends a little later.
         let is_late = matches!(symptom.cause, Cause::Paused | Cause::Awaited)
-            || loss.cause == Some(admin::Cause::Restarted);
+            || loss.cause == Some(api::Cause::Restarted);
         // Packets that were rejected while the peer was reachable came from another machine.
         (symptom.cause != Cause::Rejected || symptom.start >= loss.start - SLACK_MS)
             && symptom.start - SLACK_MS <= loss.end
@@ -515,7 +515,7 @@ fn unexplained<'a>(loss: &Loss<'a>, obstacles: &[(i64, i64, Cause)]) -> Vec<Loss
                 if partial(Some(cause)).is_some() {
                     cause
                 } else {
-                    admin::Cause::Silent
+                    api::Cause::Silent
                 }
             }),
             event: None,
@@ -527,10 +527,10 @@ fn unexplained<'a>(loss: &Loss<'a>, obstacles: &[(i64, i64, Cause)]) -> Vec<Loss
 }
 
 /// The fault of a path on which some packets still arrive.
-pub(crate) const fn partial(cause: Option<admin::Cause>) -> Option<Cause> {
+pub(crate) const fn partial(cause: Option<api::Cause>) -> Option<Cause> {
     match cause {
-        Some(admin::Cause::OneWay) => Some(Cause::OneWay),
-        Some(admin::Cause::BaseSizeLost) => Some(Cause::PathMtu),
+        Some(api::Cause::OneWay) => Some(Cause::OneWay),
+        Some(api::Cause::BaseSizeLost) => Some(Cause::PathMtu),
         _ => None,
     }
 }
@@ -560,7 +560,7 @@ fn classify<'a>(
         (!is_brief(&loss)).then(|| symptom(Cause::Disconnected, inward, &loss))
     } else {
         let state = timeline.state(loss.node).filter(|_| loss.end == OPEN);
-        let was_closed = loss.cause == Some(admin::Cause::Unreachable);
+        let was_closed = loss.cause == Some(api::Cause::Unreachable);
         let is_closed = state.map_or(was_closed, |state| is_refused(state, loss.peer));
         let cause = if is_closed {
             Cause::PortClosed
@@ -659,7 +659,7 @@ pub(crate) fn explains(
     let overlaps = other.start < symptom.end && symptom.start < other.end;
     match (symptom.cause, other.cause) {
         (Rejected, Duplicate) => {
-            other.from == symptom.from && symptom.detail == Some(admin::Cause::OtherAddress)
+            other.from == symptom.from && symptom.detail == Some(api::Cause::OtherAddress)
         }
         (OneWay, PathMtu) | (Disconnected | Silent, OneWay | PathMtu) => {
             is_on_path && other.separates() && overlaps && (other.is_open() || !symptom.is_open())

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use ipc::admin::{self, Event};
+use api::Event;
 
 use crate::{
     Cause, Measure,
@@ -14,7 +14,7 @@ use crate::{
 pub(crate) struct Symptom<'a> {
     pub(crate) cause: Cause,
     /// The daemon's word for it, where that changes the text.
-    pub(crate) detail: Option<admin::Cause>,
+    pub(crate) detail: Option<api::Cause>,
     pub(crate) from: u32,
     pub(crate) to: u32,
     pub(crate) link: Option<u8>,
@@ -69,7 +69,7 @@ impl<'a> Symptom<'a> {
         &self,
     ) -> (
         Cause,
-        Option<admin::Cause>,
+        Option<api::Cause>,
         Option<u8>,
         Option<SocketAddr>,
         bool,

@@ -3,7 +3,7 @@
 mod history;
 mod present;
 
-use ipc::admin::{self, Event, EventKind as Kind, Link, Members, Node, NodeState, Quorum, RingId};
+use api::{Event, EventKind as Kind, Link, Members, Node, NodeState, Quorum, RingId};
 
 use crate::{Cause, Diagnosis, Facts, Problem, Severity, diagnose};
 
@@ -26,7 +26,7 @@ impl Cluster {
         let link = Link {
             is_up: true,
             is_in_use: true,
-            quality: admin::Quality::Good,
+            quality: api::Quality::Good,
             changed_ms_ago: ms(NOW),
             mtu_bytes: Some(1_500),
             ..Link::default()
@@ -70,9 +70,9 @@ impl Cluster {
             ) = (1_000, 1_000, Some(Quorum::default()));
             (state.host.time_ms, state.host.is_real_time) = (EPOCH_MS + ms(NOW), Some(true));
             state.host.config.key = Some("00ff".to_owned());
-            state.host.files = Some(admin::Files {
+            state.host.files = Some(api::Files {
                 digest: Some([0; 3]),
-                ..admin::Files::default()
+                ..api::Files::default()
             });
             state
         };
@@ -96,7 +96,7 @@ impl Cluster {
         at: f64,
         kind: Kind,
         nodes: &[u32],
-        cause: Option<admin::Cause>,
+        cause: Option<api::Cause>,
     ) -> &mut Event {
         let state = self.on(node);
         let (time_ms, ring) = (
@@ -134,13 +134,13 @@ impl Cluster {
     }
 
     /// These nodes lose those, and form a ring.
-    fn lose(&mut self, at: f64, nodes: &[u32], lost: &[u32], cause: admin::Cause) {
+    fn lose(&mut self, at: f64, nodes: &[u32], lost: &[u32], cause: api::Cause) {
         for (&node, &peer) in nodes
             .iter()
             .flat_map(|node| lost.iter().map(move |peer| (node, peer)))
         {
             self.add(node, at, Kind::PeerDown, &[peer], Some(cause))
-                .lasted_ms = (cause == admin::Cause::Silent).then_some(1_000);
+                .lasted_ms = (cause == api::Cause::Silent).then_some(1_000);
             (
                 self.peer(node, peer).run,
                 self.peer(node, peer).links[0].is_up,
@@ -153,8 +153,8 @@ impl Cluster {
 
     /// Both sides lose each other.
     fn cut(&mut self, at: f64, one: &[u32], other: &[u32]) {
-        self.lose(at, one, other, admin::Cause::Silent);
-        self.lose(at, other, one, admin::Cause::Silent);
+        self.lose(at, one, other, api::Cause::Silent);
+        self.lose(at, other, one, api::Cause::Silent);
     }
 
     /// All nodes connect and form a ring.
@@ -174,7 +174,7 @@ impl Cluster {
     }
 
     /// A daemon starts again.
-    fn start(&mut self, node: u32, at: f64, previous: Option<admin::Cause>) -> &mut Event {
+    fn start(&mut self, node: u32, at: f64, previous: Option<api::Cause>) -> &mut Event {
         self.on(node).run += 1;
         self.on(node)
             .nodes

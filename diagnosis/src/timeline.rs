@@ -4,7 +4,7 @@ mod clocks;
 
 use std::{collections::BTreeMap, ops::Deref};
 
-use ipc::admin::{Cause, Event, EventKind, Node, NodeState};
+use api::{Cause, Event, EventKind, Node, NodeState};
 
 use self::clocks::Freeze;
 use crate::{Facts, Names, Nodes, duration, symptom::SLACK_MS};

@@ -1,7 +1,7 @@
 //! libqb's client protocol, compatible byte for byte: message layouts, connection set-up, and the shared-memory and
 //! socket transports. Also the daemon's server and a Rust client.
 //!
-//! [`message`] and [`admin`] do no I/O. The services crate uses only those modules.
+//! [`message`] does no I/O. The services crate uses only that module.
 
 #![cfg_attr(
     test,
@@ -26,7 +26,6 @@ compile_error!(
      because they share memory with libqb in the layout of those platforms"
 );
 
-pub mod admin;
 pub mod client;
 #[cfg(fuzzing)]
 pub mod fuzzing;

@@ -16,6 +16,7 @@ pub mod quorum;
 mod server_stats;
 pub mod votequorum;
 
+pub use api::RingId;
 use bytes::Bytes;
 
 pub use error::CsError;
@@ -480,32 +481,5 @@ impl From<quorum::Event> for Event {
 impl From<votequorum::Event> for Event {
     fn from(event: votequorum::Event) -> Self {
         Self::Votequorum(event)
-    }
-}
-
-/// A ring id, as clients receive it.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    serde::Deserialize,
-    Eq,
-    Ord,
-    PartialEq,
-    PartialOrd,
-    serde::Serialize,
-)]
-pub struct RingId {
-    /// The node id of the representative.
-    pub nodeid: u32,
-    /// The ring sequence.
-    pub seq: u64,
-}
-
-impl std::fmt::Display for RingId {
-    /// The format of corosync's tools: the sequence is hexadecimal.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}.{:x}", self.nodeid, self.seq)
     }
 }

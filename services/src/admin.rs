@@ -19,11 +19,9 @@ mod tests;
 
 use std::{collections::BTreeMap, time::Duration};
 
+use api::{Command, Error, ErrorKind, Invitation, PAUSE_SECONDS_MAX};
 use bytes::Bytes;
-use ipc::{
-    admin::{Command, Error, ErrorKind, Invitation, PAUSE_SECONDS_MAX},
-    message::{ClientId, CsError, Reply, cfg},
-};
+use ipc::message::{ClientId, CsError, Reply, cfg};
 use protocol::{
     Instant, Member, NodeId, RingId,
     links::{Addresses, LinkSettings},

@@ -5,14 +5,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ipc::{
-    admin::{Command, Error, ErrorKind, NodeState, View, Wait},
-    message::{
-        ClientId, CsError, Reply, Request, ServerStats, Service,
-        cfg::Request as CfgRequest,
-        cmap::{Key, Value},
-        cpg::{GroupName, GroupStatus},
-    },
+use api::{Command, Error, ErrorKind, NodeState, View, Wait};
+use ipc::message::{
+    ClientId, CsError, Reply, Request, ServerStats, Service,
+    cfg::Request as CfgRequest,
+    cmap::{Key, Value},
+    cpg::{GroupName, GroupStatus},
 };
 use protocol::{
     Instant, Member, NodeId, RingId,

@@ -82,8 +82,8 @@ impl DlmUse {
     }
 }
 
-impl From<&ipc::admin::NodeState> for DlmUse {
-    fn from(state: &ipc::admin::NodeState) -> Self {
+impl From<&api::NodeState> for DlmUse {
+    fn from(state: &api::NodeState) -> Self {
         let nodes: BTreeSet<u32> = state.dlm.nodes.iter().copied().collect();
         Self {
             runs_here: nodes.contains(&state.node),
@@ -93,7 +93,7 @@ impl From<&ipc::admin::NodeState> for DlmUse {
     }
 }
 
-impl From<DlmUse> for ipc::admin::Dlm {
+impl From<DlmUse> for api::Dlm {
     fn from(dlm: DlmUse) -> Self {
         Self {
             nodes: Vec::from_iter(dlm.nodes),

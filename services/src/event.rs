@@ -17,11 +17,9 @@ use std::{
     time::Duration,
 };
 
-pub use ipc::admin::EventKind;
-use ipc::{
-    admin::{Cause, Event, LocalLink},
-    message::ProcessName,
-};
+pub use api::EventKind;
+use api::{Cause, Event, LocalLink};
+use ipc::message::ProcessName;
 use protocol::{
     Instant, NodeId, RingId,
     crypto::Fingerprint,
@@ -230,7 +228,7 @@ pub enum NodeEvent {
         /// Its first address.
         address: std::net::SocketAddr,
         /// What it says now.
-        status: ipc::admin::ArbiterStatus,
+        status: api::ArbiterStatus,
     },
     /// A client was disconnected because it broke a rule.
     ClientCutOff {
@@ -688,8 +686,8 @@ impl NodeEvent {
             Self::Arbiter { address, status } => {
                 let lost = |cause, text: String| EventFacts::new(Kind::ArbiterLost, text).because(cause).warns();
                 let facts = match status {
-                    ipc::admin::ArbiterStatus::Silent => lost(Cause::Silent, format!("the arbiter at {address} does not answer")),
-                    ipc::admin::ArbiterStatus::Duplicate => lost(
+                    api::ArbiterStatus::Silent => lost(Cause::Silent, format!("the arbiter at {address} does not answer")),
+                    api::ArbiterStatus::Duplicate => lost(
                         Cause::Duplicate,
                         format!("two machines answer as the arbiter at {address}, so its vote does not count"),
                     ),

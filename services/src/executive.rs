@@ -20,13 +20,11 @@ mod user_window;
 
 use std::time::Duration;
 
+use api::{Command, Error, ErrorKind};
 pub use ipc::message::ClientId;
-use ipc::{
-    admin::{Command, Error, ErrorKind},
-    message::{
-        CsError, Reply, Request, ServerStats,
-        cmap::{Key, Value},
-    },
+use ipc::message::{
+    CsError, Reply, Request, ServerStats,
+    cmap::{Key, Value},
 };
 use protocol::{
     Instant, Member, NodeId, RingId, RingSeq,
@@ -461,7 +459,7 @@ impl Executive {
     }
 
     /// What this node knows now. The daemon adds `host`, `events`, and what only the configuration file says, such as names.
-    pub fn state(&self, now: Instant) -> ipc::admin::NodeState {
+    pub fn state(&self, now: Instant) -> api::NodeState {
         let mut state = state::of(now, self, &self.reporter, self.status.waiting());
         self.services.describe(now, &mut state);
         state

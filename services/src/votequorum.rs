@@ -1103,7 +1103,7 @@ impl Votequorum {
     }
 
     /// Adds the votes to the state of this node.
-    pub(crate) fn describe(&self, now: Instant, state: &mut ipc::admin::NodeState) {
+    pub(crate) fn describe(&self, now: Instant, state: &mut api::NodeState) {
         self.published().describe(now, state);
     }
 

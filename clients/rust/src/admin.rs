@@ -20,10 +20,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub use api::*;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, client::conn::http1, header, rt::ReadBufCursor};
-pub use ipc::admin::*;
 use ipc::client::{ConnectionError, Impostor};
 use serde::de::DeserializeOwned;
 

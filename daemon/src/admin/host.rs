@@ -2,11 +2,9 @@
 
 use std::{collections::BTreeMap, path::Path, time::Instant};
 
+use api::{Disk, Files, LocalClient, NodeState, Socket};
 use config::{Config, TypedValue};
-use ipc::{
-    admin::{self, Disk, Files, LocalClient, NodeState, Socket},
-    message::ServerStats,
-};
+use ipc::message::ServerStats;
 use protocol::crypto::Fingerprint;
 use rustix::time::{ClockId, clock_gettime};
 use services::{
@@ -71,7 +69,7 @@ impl Host {
             is_held: client.is_held,
         });
         let key = running.executive.links.cluster_key();
-        state.host = admin::Host {
+        state.host = api::Host {
             time_ms: unix_ms(),
             started_ms: self.started_ms,
             cpu_ms: milliseconds(
@@ -85,14 +83,14 @@ impl Host {
             clients: clients.collect(),
             clients_closed: server.closed,
             state_dir: self.state_dir.path().display().to_string(),
-            config: admin::Config {
+            config: api::Config {
                 file: running.file.display().to_string(),
                 version: running.version(),
                 digest: running.executive.common_digest(),
                 key: (key != Fingerprint(0)).then(|| key.to_string()),
                 restart_needed: running.restart_needed().map(str::to_owned).collect(),
             },
-            ..admin::Host::default()
+            ..api::Host::default()
         };
         for link in state.nodes.values_mut().flat_map(|node| &mut node.links) {
             let unsent = sockets

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use api::{Check, Disk, Error, Files, Members, NodeState};
 use bytes::Bytes;
-use ipc::admin::{Check, Disk, Error, Files, Members, NodeState};
 use protocol::NodeId;
 use services::executive::{ANSWER_BYTES_MAX, Asked, Question, Right};
 use tokio::{

@@ -8,8 +8,8 @@ use std::{
     fmt,
 };
 
+use api::{Link, Members, NodeState};
 use diagnosis::{Facts, Finding, diagnose};
-use ipc::admin::{Link, Members, NodeState};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, NoLabelSet, prometheus_text, text},
@@ -190,7 +190,7 @@ impl Metrics {
                 &[("quorum_device_votes", help, device.casts_vote.into())],
             );
             let answers = device.arbiters.iter().filter_map(|arbiter| {
-                use ipc::admin::ArbiterStatus::{Duplicate, Silent, Unknown};
+                use api::ArbiterStatus::{Duplicate, Silent, Unknown};
                 let is_up = !matches!(arbiter.status, Duplicate | Silent | Unknown);
                 Some((
                     vec![("address", arbiter.addresses.first()?.to_string())],

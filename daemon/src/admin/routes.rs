@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use api::{Command, Error, ErrorKind, Health, NodeState, Wait};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{
@@ -9,7 +10,6 @@ use hyper::{
     header::{ACCEPT, CONTENT_TYPE, HeaderValue},
     http::request::Parts,
 };
-use ipc::admin::{Command, Error, ErrorKind, Health, NodeState, Wait};
 use serde::Serialize;
 use services::executive::Right;
 use tokio::{

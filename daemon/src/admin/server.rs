@@ -21,13 +21,11 @@ use std::{
     time::Duration,
 };
 
+use api::{Error, ErrorKind, socket_name};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use ipc::{
-    admin::{Error, ErrorKind, socket_name},
-    server::{close_untrusted, read_untrusted},
-};
+use ipc::server::{close_untrusted, read_untrusted};
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use rustix::{
     net::{SendFlags, Shutdown, send, shutdown},

@@ -95,7 +95,7 @@ impl Daemon {
             false,
         );
         host.describe(&mut state, &self.config, &sockets, ServerStats::default());
-        state.host.clients.push(ipc::admin::LocalClient::default());
+        state.host.clients.push(api::LocalClient::default());
         self.observer.describe(&mut state);
         (state, self.observer.counts())
     }
@@ -123,8 +123,8 @@ impl Daemon {
     /// The whole response to a request with this first line, and perhaps headers.
     fn http(&mut self, request: &str) -> String {
         self.serve(|instance| {
-            let address = SocketAddr::from_abstract_name(ipc::admin::socket_name(instance))
-                .expect("a short name");
+            let address =
+                SocketAddr::from_abstract_name(api::socket_name(instance)).expect("a short name");
             let (mut stream, mut response) = (
                 UnixStream::connect_addr(&address).expect("it listens"),
                 String::new(),

@@ -5,8 +5,8 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+use api::NodeState;
 use config::{LogLevel, LoggingSettings};
-use ipc::admin::NodeState;
 use protocol::Instant;
 use services::{
     Executive,

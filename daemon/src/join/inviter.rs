@@ -17,8 +17,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use api::{Error, ErrorKind, Invitation};
 use config::Config;
-use ipc::admin::{Error, ErrorKind, Invitation};
 use services::{event::NodeEvent, executive::CommandId};
 use throttle::Throttle;
 use tokio::{

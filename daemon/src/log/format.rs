@@ -208,7 +208,7 @@ pub(super) mod tests {
         );
         let prefix = Prefix::Journal { facility: 3 };
         let entry = logged(prefix, || tracing::warn!(event = "quorum_lost", "any text"));
-        let id = crate::log::message_id(ipc::admin::EventKind::QuorumLost);
+        let id = crate::log::message_id(api::EventKind::QuorumLost);
         assert!(
             entry.ends_with(&format!("\nEVENT=quorum_lost\nMESSAGE_ID={id}\n")),
             "{entry}"

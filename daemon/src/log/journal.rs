@@ -5,7 +5,7 @@
 
 use std::fmt::{self, Debug};
 
-use ipc::admin::EventKind;
+use api::EventKind;
 use tracing::{
     Event,
     field::{Field, Visit},

@@ -14,8 +14,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use api::{LocalLink, NetworkFault};
 use config::{ClusterSettings, Config};
-use ipc::admin::{LocalLink, NetworkFault};
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
 use protocol::links::LinkId;
 use rustix::{

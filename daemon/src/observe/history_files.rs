@@ -19,7 +19,7 @@ use std::{
     path::PathBuf,
 };
 
-use ipc::admin::{Event, NodeState};
+use api::{Event, NodeState};
 
 /// The directory with the segments.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ipc::admin::Event;
+use api::Event;
 use services::event::{EventKind, EventPosition, NodeEvent, PreviousRun, milliseconds};
 use tokio::sync::{mpsc, oneshot};
 
@@ -396,7 +396,7 @@ mod tests {
         history.append(&line(&last)).1.expect("written");
         history.mark_alive(7, u64::MAX).expect("written");
         let started: Event = serde_json::from_str(&rows(&start(&directory))[1]).expect("a row");
-        assert_eq!(started.cause, Some(ipc::admin::Cause::MachineRestart));
+        assert_eq!(started.cause, Some(api::Cause::MachineRestart));
         assert!(
             started
                 .last_seen_ms

@@ -89,11 +89,11 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
             cause: SocketObstacle::NoAddress,
             has_other_links: false,
         },
-        NodeEvent::Network(ipc::admin::LocalLink {
+        NodeEvent::Network(api::LocalLink {
             link: 0,
             address: address.ip(),
             interface: Some("eth0".to_owned()),
-            fault: Some(ipc::admin::NetworkFault::NoCarrier),
+            fault: Some(api::NetworkFault::NoCarrier),
         }),
         NodeEvent::Losses {
             node,
@@ -135,11 +135,11 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::DeviceVotes,
         NodeEvent::Arbiter {
             address,
-            status: ipc::admin::ArbiterStatus::Silent,
+            status: api::ArbiterStatus::Silent,
         },
         NodeEvent::Arbiter {
             address,
-            status: ipc::admin::ArbiterStatus::Votes,
+            status: api::ArbiterStatus::Votes,
         },
         // A client chooses its name, and must not be able to choose the id.
         NodeEvent::ClientCutOff {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ipc::admin::{Files, NodeState};
+use api::{Files, NodeState};
 
 use crate::{
     Action::{Configure, RestartDaemon},

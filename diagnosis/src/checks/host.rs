@@ -1,6 +1,6 @@
 //! Checks each host: disk, scheduling, memory and clock.
 
-use ipc::admin::{Check, NodeState};
+use api::{Check, NodeState};
 
 use super::config::RESTART;
 use crate::{

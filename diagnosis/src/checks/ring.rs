@@ -1,6 +1,6 @@
 //! Checks membership, quorum, and pacemaker's view of the nodes.
 
-use ipc::admin::{NodeState, Wait};
+use api::{NodeState, Wait};
 
 use crate::{
     Action::{self, Admit, Configure, Investigate},
@@ -189,7 +189,7 @@ pub(super) fn quorum(
                 quorum
                     .reason
                     .clone()
-                    .filter(|_| quorum.cause != Some(ipc::admin::Cause::Majority))
+                    .filter(|_| quorum.cause != Some(api::Cause::Majority))
             })
             .unwrap_or_else(|| "the members have not confirmed it yet".to_owned());
         // Forcing quorum while other nodes run causes split brain.
@@ -206,8 +206,8 @@ pub(super) fn quorum(
             )
         };
         let is_reachable = absent.iter().any(|node| local.nodes[node].run.is_some());
-        let is_taken = crate::machines::arbiters(local)
-            .any(|it| it.status == ipc::admin::ArbiterStatus::Taken);
+        let is_taken =
+            crate::machines::arbiters(local).any(|it| it.status == api::ArbiterStatus::Taken);
         let reason = if is_taken {
             format!("{reason}; an arbiter votes for another partition")
         } else {

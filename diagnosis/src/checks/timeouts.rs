@@ -1,6 +1,6 @@
 //! Compares the failure timeout with the delays that were measured.
 
-use ipc::admin::NodeState;
+use api::NodeState;
 
 use crate::{
     Action::Configure,

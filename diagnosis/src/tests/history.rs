@@ -1,6 +1,6 @@
 //! Incidents, their effects, and the clocks.
 
-use admin::Cause::{Asked, Crash, Crashed, MachineRestart, OneWay, Silent, Unreachable};
+use api::Cause::{Asked, Crash, Crashed, MachineRestart, OneWay, Silent, Unreachable};
 
 use super::*;
 use crate::NoDaemon;
@@ -69,7 +69,7 @@ fn an_effect_belongs_to_what_came_before_it() {
     cluster.start(2, 12.5, None);
     cluster.heal(12.6);
     cluster.add(1, 12.6, Kind::QuorumGained, &[], None);
-    cluster.add(1, 14.0, Kind::Stopped, &[], Some(admin::Cause::Restart));
+    cluster.add(1, 14.0, Kind::Stopped, &[], Some(api::Cause::Restart));
     cluster.start(1, 14.2, None);
     cluster.heal(14.3);
     let incidents = cluster.diagnose().incidents;
@@ -145,13 +145,7 @@ fn a_node_that_was_fenced_after_a_cut_has_two_incidents_and_the_cut_has_the_effe
 #[test]
 fn packets_of_another_machine_do_not_explain_the_loss_of_a_node() {
     let mut cluster = Cluster::new(2);
-    cluster.add(
-        1,
-        8.0,
-        Kind::Rejected,
-        &[2],
-        Some(admin::Cause::OtherAddress),
-    );
+    cluster.add(1, 8.0, Kind::Rejected, &[2], Some(api::Cause::OtherAddress));
     cluster.cut(10.0, &[1], &[2]);
     cluster.heal(20.0);
     assert_eq!(cluster.incidents()[0].0, Cause::Disconnected);
@@ -329,20 +323,20 @@ fn other_reports_are_named_once_with_their_node() {
         (Kind::Slow, None, &[], Cause::SlowMachine),
         (
             Kind::DiskFailed,
-            Some(admin::Cause::Disk),
+            Some(api::Cause::Disk),
             &[],
             Cause::StateDir,
         ),
         (Kind::NoSocket, None, &[], Cause::NoSocket),
         (
             Kind::DeviceLost,
-            Some(admin::Cause::NoVote),
+            Some(api::Cause::NoVote),
             &[],
             Cause::DeviceNoVote,
         ),
         (
             Kind::Stopped,
-            Some(admin::Cause::PortTaken),
+            Some(api::Cause::PortTaken),
             &[],
             Cause::Exited,
         ),
@@ -359,7 +353,7 @@ fn other_reports_are_named_once_with_their_node() {
         10.0,
         Kind::Rejected,
         &[3],
-        Some(admin::Cause::OtherAddress),
+        Some(api::Cause::OtherAddress),
     );
     (1..=2).for_each(|node| {
         twins
@@ -415,7 +409,7 @@ fn events_that_make_no_sense_cause_no_panic() {
         for _ in 0..60 {
             let (kind, cause) = (
                 Kind::ALL[draw(Kind::ALL.len())],
-                admin::Cause::ALL.get(draw(40)).copied(),
+                api::Cause::ALL.get(draw(40)).copied(),
             );
             let [node, about, other] = [(); 3].map(|()| [1, 2, 3][draw(3)]);
             let [time, lasted, run] = [(); 3].map(|()| [0, 1, 5_000, 900_000, u64::MAX][draw(5)]);

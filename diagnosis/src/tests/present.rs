@@ -1,8 +1,6 @@
 //! Findings about the present state.
 
-use admin::{
-    Check, Damping, Device, Disk, Files, LocalLink, NetworkFault, Rejection, Socket, Wait,
-};
+use api::{Check, Damping, Device, Disk, Files, LocalLink, NetworkFault, Rejection, Socket, Wait};
 
 use super::*;
 use crate::{
@@ -289,10 +287,10 @@ fn a_node_begins_with_its_own_network_and_blames_no_other() {
 #[test]
 fn only_a_daemon_that_is_known_to_be_down_is_to_be_started() {
     for (seen, is_refused, cause, is_started) in [
-        (admin::Cause::Silent, false, Cause::Silent, false),
-        (admin::Cause::Unreachable, true, Cause::PortClosed, false),
-        (admin::Cause::Crashed, false, Cause::Crashed, false),
-        (admin::Cause::Crashed, true, Cause::Crashed, true),
+        (api::Cause::Silent, false, Cause::Silent, false),
+        (api::Cause::Unreachable, true, Cause::PortClosed, false),
+        (api::Cause::Crashed, false, Cause::Crashed, false),
+        (api::Cause::Crashed, true, Cause::Crashed, true),
     ] {
         let mut cluster = Cluster::new(3);
         cluster.lose(10.0, &[1, 2], &[3], seen);
@@ -315,7 +313,7 @@ fn only_a_daemon_that_is_known_to_be_down_is_to_be_started() {
 
 #[test]
 fn each_reason_for_rejected_packets_has_its_remedy() {
-    use admin::Cause::{
+    use api::Cause::{
         FormerKey, NotListed, OtherAddress, OtherCipher, OtherCluster, OtherKey, OtherVersion,
     };
     for (cause, word) in [
@@ -328,7 +326,7 @@ fn each_reason_for_rejected_packets_has_its_remedy() {
         (NotListed, "node add"),
     ] {
         let mut cluster = Cluster::new(3);
-        cluster.lose(10.0, &[1, 2], &[3], admin::Cause::Silent);
+        cluster.lose(10.0, &[1, 2], &[3], api::Cause::Silent);
         (1..=2).for_each(|node| {
             cluster.peer(node, 3).rejected = Some(Rejection {
                 cause,
@@ -395,7 +393,7 @@ fn each_bad_state_of_the_quorum_device_is_a_warning_and_none_asks_for_another_de
     }
     let mut looping = Cluster::new(2);
     for at in [NOW - 30.0, NOW - 20.0, NOW - 10.0] {
-        looping.add(2, at, Kind::DeviceLost, &[], Some(admin::Cause::Stopped));
+        looping.add(2, at, Kind::DeviceLost, &[], Some(api::Cause::Stopped));
         looping.add(2, at + 5.0, Kind::DeviceVotes, &[], None);
     }
     assert_eq!(

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ipc::admin::{Event, EventKind, NodeState, RingId};
+use api::{Event, EventKind, NodeState, RingId};
 
 use super::ms;
 

@@ -11,7 +11,7 @@
 //! [`protocol::ring::Ring::expect_pause`]. The members wait only if nobody else can have quorum meanwhile
 //! ([`votes::VoteState::stands_without`]). Only the last announcement applies.
 
-use ipc::admin::{Error, ErrorKind, PAUSE_SECONDS_MAX};
+use api::{Error, ErrorKind, PAUSE_SECONDS_MAX};
 use protocol::{Instant, Member, NodeId};
 use tracing::warn;
 

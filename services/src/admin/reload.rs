@@ -34,7 +34,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ipc::admin::{Error, ErrorKind};
+use api::{Error, ErrorKind};
 use protocol::{Instant, NodeId, RingId, mutant};
 
 use super::{

@@ -16,7 +16,7 @@
 
 use std::time::Duration;
 
-use ipc::admin::{Error, ErrorKind};
+use api::{Error, ErrorKind};
 use protocol::{Instant, Member, NodeId};
 
 use super::message::{AdminMessage, RestartAnswer};

@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ipc::admin::{Error, ErrorKind};
+use api::{Error, ErrorKind};
 use protocol::{Instant, NodeId, RingId, crypto::Fingerprint, mutant};
 use tracing::warn;
 

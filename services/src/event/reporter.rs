@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ipc::admin::Cause;
+use api::Cause;
 use protocol::{
     Instant, Member, NodeId, RingId,
     links::{DatagramError, DownCause, LinkEvent, LinkId, Links, Quality},

@@ -1,6 +1,6 @@
 //! Descriptions of causes: a stable word for filters, and a clause for the log and the history.
 
-use ipc::admin::Cause;
+use api::Cause;
 use protocol::{
     NodeId,
     links::{DatagramError, DownCause},

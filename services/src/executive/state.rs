@@ -2,9 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ipc::admin::{
-    self, Cause, Counters, Damping, Link, Node, NodeState, Pause, Rejection, Traffic, Wait,
-};
+use api::{Cause, Counters, Damping, Link, Node, NodeState, Pause, Rejection, Traffic, Wait};
 use protocol::{
     Instant, NodeId,
     links::{self, LinkStatus, PeerStatus, Quality},
@@ -73,7 +71,7 @@ pub(super) fn of(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         run: position.run,
         monotonic_ms: milliseconds(now.since(Instant::ZERO)),
-        ring: admin::Ring {
+        ring: api::Ring {
             id: position.ring.as_ref().map(client_ring),
             members,
             is_operational: ring.is_operational(),
@@ -88,7 +86,7 @@ pub(super) fn of(
             queued_frames,
             free_frames,
             held_bytes: node.waiting_bytes(),
-            ..admin::Ring::default()
+            ..api::Ring::default()
         },
         nodes,
         counters: counters(now, node),
@@ -146,10 +144,10 @@ fn link(now: Instant, status: &LinkStatus) -> Link {
         is_lossy: status.is_lossy,
         refused_ms_ago: status.refused.map(ago),
         quality: match status.quality {
-            Quality::Good => admin::Quality::Good,
-            Quality::Doubtful => admin::Quality::Doubtful,
-            Quality::Suspect => admin::Quality::Suspect,
-            Quality::Poor => admin::Quality::Poor,
+            Quality::Good => api::Quality::Good,
+            Quality::Doubtful => api::Quality::Doubtful,
+            Quality::Suspect => api::Quality::Suspect,
+            Quality::Poor => api::Quality::Poor,
         },
         lost_from_percent: status.lost_from_percent,
         lost_to_percent: status.lost_to_percent,

@@ -1,10 +1,8 @@
 //! The interface to the daemon: the effects that a node emits, and the inputs that it takes.
 
+use api::Invitation;
 use bytes::Bytes;
-use ipc::{
-    admin::{self, Invitation},
-    message::{ClientId, Event, Reply, Service},
-};
+use ipc::message::{ClientId, Event, Reply, Service};
 use protocol::{NodeId, RingSeq, links::LinkAddress};
 
 pub use crate::node::rights::{Access, Accounts, ClientProcess, Denial, Right};
@@ -204,7 +202,7 @@ pub enum Effect {
         reply: Reply,
     },
     /// Report the outcome of a command. Its client may be gone.
-    Outcome(CommandId, Result<(), admin::Error>),
+    Outcome(CommandId, Result<(), api::Error>),
     /// Send a client an event.
     Notify {
         /// The client.

@@ -5,11 +5,9 @@ use std::{
     time::Duration,
 };
 
+use api::{Error, ErrorKind};
 use bytes::Bytes;
-use ipc::{
-    admin::{Error, ErrorKind},
-    message::{ClientId, CsError, Reply, cfg},
-};
+use ipc::message::{ClientId, CsError, Reply, cfg};
 use protocol::{
     Member, NodeId, RingId,
     links::Addresses,

@@ -5,10 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use ipc::{
-    admin::{Command, Error, ErrorKind},
-    message::{ClientId, Request, cfg, cmap, cpg, evs, quorum, votequorum},
-};
+use api::{Command, Error, ErrorKind};
+use ipc::message::{ClientId, Request, cfg, cmap, cpg, evs, quorum, votequorum};
 use protocol::Instant;
 use throttle::Throttle;
 

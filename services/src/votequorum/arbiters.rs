@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use ipc::admin::{self, ArbiterStatus};
+use api::ArbiterStatus;
 use protocol::{
     Instant, Member, NodeId,
     arbiter::{Answer, ArbiterSettings, Claimant, Grant, LEASE, Ruling, Side},
@@ -264,8 +264,8 @@ impl Arbiters {
             .map_or(self.send_at, |at| at.min(self.send_at))
     }
 
-    pub(super) fn describe(&self, now: Instant) -> Vec<admin::Arbiter> {
-        let describe = |contact: &Contact| admin::Arbiter {
+    pub(super) fn describe(&self, now: Instant) -> Vec<api::Arbiter> {
+        let describe = |contact: &Contact| api::Arbiter {
             addresses: contact.settings.addresses.clone(),
             status: contact.status(now),
             round_trip_ms: answers(contact.status(now)).then(|| milliseconds(contact.round_trip)),

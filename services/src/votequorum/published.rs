@@ -1,9 +1,7 @@
 //! What votequorum publishes in cmap and in the admin API.
 
-use ipc::{
-    admin::{Device, NodeState, Quorum, QuorumOption, Wait},
-    message::cmap::Key,
-};
+use api::{Device, NodeState, Quorum, QuorumOption, Wait};
+use ipc::message::cmap::Key;
 use protocol::{Instant, NodeId};
 use votes::{NodeVotes, Verdict, VoteState};
 

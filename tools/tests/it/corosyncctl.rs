@@ -2,7 +2,7 @@
 
 use std::{fs, process::Output};
 
-use ipc::admin::{self, Command, Error, ErrorKind, Files, InvitationSecret};
+use api::{Command, Error, ErrorKind, Files, InvitationSecret};
 use serde_json::json;
 
 use crate::{
@@ -34,27 +34,27 @@ fn a_status_names_ring_votes_and_links() {
         node.links[0].rtt_us,
         node.links[0].changed_ms_ago,
     ) = (true, Some(240), 8_000_000);
-    (node.links[1].lost_from_percent, node.links[1].quality) = (12, admin::Quality::Poor);
-    let rejected = admin::Rejection {
-        cause: admin::Cause::OtherKey,
+    (node.links[1].lost_from_percent, node.links[1].quality) = (12, api::Quality::Poor);
+    let rejected = api::Rejection {
+        cause: api::Cause::OtherKey,
         text: "the node has another cluster key".into(),
     };
     state.nodes.get_mut(&3).expect("it is listed").rejected = Some(rejected);
-    let device = admin::Device {
+    let device = api::Device {
         model: Some("net".into()),
         votes: 1,
-        ..admin::Device::default()
+        ..api::Device::default()
     };
     state.quorum.as_mut().expect("there is a provider").device = Some(device);
     state.host.config.file = "/etc/corosync/corosync.toml".into();
-    for (link, fault) in [(0, None), (1, Some(admin::NetworkFault::NoCarrier))] {
+    for (link, fault) in [(0, None), (1, Some(api::NetworkFault::NoCarrier))] {
         let address = std::net::IpAddr::from([10, 77 + link, 0, 1]);
-        state.host.sockets.push(admin::Socket {
+        state.host.sockets.push(api::Socket {
             link,
             address: Some((address, 5405).into()),
             is_open: true,
         });
-        state.host.network.push(admin::LocalLink {
+        state.host.network.push(api::LocalLink {
             link,
             address,
             interface: Some(format!("eth{link}")),
@@ -139,9 +139,9 @@ fn a_diagnosis_names_the_nodes_and_what_to_run() {
     let mut daemon = Daemon::new("ctl_doctor");
     let host = &mut daemon.admin.others[0].host;
     host.state_dir = "/state".into();
-    host.disk = Some(admin::Disk {
+    host.disk = Some(api::Disk {
         error: Some("No space left on device".into()),
-        ..admin::Disk::default()
+        ..api::Disk::default()
     });
     let (code, text, said) = outcome(&run(&mut daemon, &["doctor"]));
     assert_eq!((code, said.as_str()), (11, ""), "{text}");
@@ -168,12 +168,12 @@ fn a_diagnosis_names_the_nodes_and_what_to_run() {
 fn one_table_shows_the_members_and_the_programs() {
     let mut daemon = Daemon::new("ctl_top");
     let (name, service) = ("attrd".into(), "cpg".into());
-    let client = admin::LocalClient {
+    let client = api::LocalClient {
         name,
         pid: 4711,
         service,
         unread_events: 3,
-        ..admin::LocalClient::default()
+        ..api::LocalClient::default()
     };
     daemon.admin.local.host.clients.push(client);
     let (code, text, said) = outcome(&run(&mut daemon, &["top", "--once", "--interval", "0.1"]));

@@ -12,8 +12,8 @@ use std::{
     thread,
 };
 
+use api::{Members, NodeState};
 use ipc::{
-    admin::{self, Members, NodeState},
     message::{
         ClientId, CsError, Event, Reply, Request, RingId, Service,
         cfg::{self, Interface, LinkStatus, NodeStatus},
@@ -33,7 +33,7 @@ pub(crate) struct Daemon {
     /// What the admin API answers, except for `quorate`.
     pub(crate) admin: Members,
     /// The outcome of all its commands.
-    pub(crate) outcome: Result<(), admin::Error>,
+    pub(crate) outcome: Result<(), api::Error>,
     served: Arc<Mutex<Served>>,
     pub(crate) quorate: bool,
     pub(crate) device: Option<votequorum::DeviceName>,
@@ -96,7 +96,7 @@ impl Daemon {
     }
 
     /// The commands that the admin API has received.
-    pub(crate) fn received(&self) -> Vec<admin::Command> {
+    pub(crate) fn received(&self) -> Vec<api::Command> {
         self.served.lock().expect("no panic").commands.clone()
     }
 
@@ -287,14 +287,14 @@ impl Daemon {
 #[derive(Default)]
 struct Served {
     members: Members,
-    outcome: Option<admin::Error>,
+    outcome: Option<api::Error>,
     map: BTreeMap<String, Value>,
-    commands: Vec<admin::Command>,
+    commands: Vec<api::Command>,
 }
 
 fn serve_admin(instance: &str) -> Arc<Mutex<Served>> {
     let address =
-        SocketAddr::from_abstract_name(admin::socket_name(Some(instance))).expect("a short name");
+        SocketAddr::from_abstract_name(api::socket_name(Some(instance))).expect("a short name");
     let (listener, served) = (
         UnixListener::bind_addr(&address).expect("the name is ours"),
         Arc::default(),
@@ -343,25 +343,25 @@ fn serve_admin(instance: &str) -> Arc<Mutex<Served>> {
 /// The state of a member.
 fn state(own: u32) -> NodeState {
     let node = |(id, name): (u32, &str)| {
-        let link = |link: u8| admin::Link {
+        let link = |link: u8| api::Link {
             link,
             address: Some(([10, 77 + link, 0, id as u8], 5405).into()),
             is_up: id != 3,
-            quality: admin::Quality::Good,
-            ..admin::Link::default()
+            quality: api::Quality::Good,
+            ..api::Link::default()
         };
         let links = (0..2).filter(|_| id != own).map(link).collect();
         let run = (id != 3).then_some(id.into());
         let addresses = vec![[10, 77, 0, id as u8].into()];
         (
             id,
-            admin::Node {
+            api::Node {
                 name: Some(name.to_owned()),
                 addresses,
                 votes: 1,
                 run,
                 links,
-                ..admin::Node::default()
+                ..api::Node::default()
             },
         )
     };
@@ -369,25 +369,25 @@ fn state(own: u32) -> NodeState {
         node: own,
         run: own.into(),
         version: "1.0.0".to_owned(),
-        view: admin::View {
+        view: api::View {
             is_quorate: true,
             ring: Some(RING),
             members: vec![1, 2],
         },
-        ring: admin::Ring {
+        ring: api::Ring {
             id: Some(RING),
             members: vec![1, 2],
             is_operational: true,
-            ..admin::Ring::default()
+            ..api::Ring::default()
         },
-        quorum: Some(admin::Quorum {
+        quorum: Some(api::Quorum {
             total: 2,
             expected: 3,
             needed: 2,
-            cause: Some(admin::Cause::Majority),
+            cause: Some(api::Cause::Majority),
             reason: Some("a majority of the votes is present".to_owned()),
             decisive: vec![1, 2],
-            ..admin::Quorum::default()
+            ..api::Quorum::default()
         }),
         nodes: (1..).zip(["alpha", "beta", "gamma"]).map(node).collect(),
         ..NodeState::default()

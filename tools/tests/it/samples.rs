@@ -8,10 +8,8 @@ use std::{
     time::SystemTime,
 };
 
+use api::{Command, Error, ErrorKind, Event, EventKind, Health, Members, NetworkFault, Wait};
 use config::{edit::ConfigText, invitation::InvitationLine};
-use ipc::admin::{
-    self, Command, Error, ErrorKind, Event, EventKind, Health, Members, NetworkFault, Wait,
-};
 use protocol::arbiter::ArbiterKey;
 use samples::{check_bytes, check_equal, check_words};
 use serde::{Serialize, de::DeserializeOwned};
@@ -219,14 +217,14 @@ fn answers_of_earlier_releases_are_read() {
     check_type::<Vec<Wait>>("waits", waits.map(example).into());
     check_type::<Vec<NetworkFault>>("faults", faults.map(example).into());
     let statuses = json!(["votes", "idle", "taken", "starting", "duplicate", "silent"]);
-    check_type::<Vec<admin::ArbiterStatus>>("arbiter-statuses", statuses);
+    check_type::<Vec<api::ArbiterStatus>>("arbiter-statuses", statuses);
 
     check_words("api/event-kinds", EventKind::ALL);
-    check_words("api/causes", admin::Cause::ALL);
+    check_words("api/causes", api::Cause::ALL);
     check_words("api/error-kinds", ErrorKind::ALL);
-    check_words("api/quorum-options", admin::QuorumOption::ALL);
-    check_words("api/qualities", admin::Quality::ALL);
-    check_words("api/checks", admin::Check::ALL);
+    check_words("api/quorum-options", api::QuorumOption::ALL);
+    check_words("api/qualities", api::Quality::ALL);
+    check_words("api/checks", api::Check::ALL);
     check_words(
         "json/diagnosis-causes",
         diagnosis::Cause::ALL.iter().map(|cause| cause.code()),
@@ -255,7 +253,7 @@ fn a_state_with_the_words_and_fields_of_a_later_release_is_read() {
     }
     let mut state = full_state();
     make_later(&mut state);
-    let state: admin::NodeState = from_value(state).expect("it is read");
+    let state: api::NodeState = from_value(state).expect("it is read");
     assert_eq!(
         (&state.host.network[0].fault, state.name(2)),
         (&Some(NetworkFault::Unknown), Some("beta"))
@@ -319,32 +317,32 @@ fn add_troubles(daemon: &mut Daemon) {
         };
         let formed = Event {
             members: vec![1, 2],
-            ..event(9_900, EventKind::Ring, admin::Cause::Unreachable)
+            ..event(9_900, EventKind::Ring, api::Cause::Unreachable)
         };
         state.events = vec![
-            event(10_000, EventKind::PeerDown, admin::Cause::Silent),
+            event(10_000, EventKind::PeerDown, api::Cause::Silent),
             formed,
         ];
         (state.host.time_ms, state.monotonic_ms) = (time_ms, 100_000);
         state.host.state_error = Some("No space left on device".into());
-        state.host.disk = Some(admin::Disk {
+        state.host.disk = Some(api::Disk {
             error: state.host.state_error.clone(),
-            ..admin::Disk::default()
+            ..api::Disk::default()
         });
-        state.host.files = Some(admin::Files {
+        state.host.files = Some(api::Files {
             key_age_s: Some(1),
-            ..admin::Files::default()
+            ..api::Files::default()
         });
         state.host.config.key = Some("0123456789abcdef".into());
-        state.host.clients.push(admin::LocalClient::default());
-        let arbiter = admin::Arbiter {
+        state.host.clients.push(api::LocalClient::default());
+        let arbiter = api::Arbiter {
             round_trip_ms: Some(1),
             addresses: vec![([192, 0, 2, 9], 5403).into()],
-            ..admin::Arbiter::default()
+            ..api::Arbiter::default()
         };
-        let device = admin::Device {
+        let device = api::Device {
             arbiters: vec![arbiter],
-            ..admin::Device::default()
+            ..api::Device::default()
         };
         state.quorum.as_mut().expect("there is a provider").device = Some(device);
     }

@@ -2,7 +2,7 @@
 
 use std::sync::mpsc as blocking;
 
-use ipc::admin::InvitationSecret;
+use api::InvitationSecret;
 use protocol::crypto::ClusterKey;
 use tokio::net::TcpSocket;
 

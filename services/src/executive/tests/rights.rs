@@ -159,10 +159,7 @@ fn every_command_needs_its_right() {
             },
             Right::Own,
         ),
-        (
-            Command::Invite(ipc::admin::Invitation::default()),
-            Right::Own,
-        ),
+        (Command::Invite(api::Invitation::default()), Right::Own),
         (
             Command::Revoke {
                 name: String::new(),

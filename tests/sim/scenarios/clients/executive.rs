@@ -9,7 +9,7 @@ mod removal;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
-use ipc::admin::{Command, ErrorKind};
+use api::{Command, ErrorKind};
 use ipc::message::{
     ClientId, CsError, Event, Reply, Request, Service, cfg,
     cmap::{Key, Value},

@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use ipc::{
-    admin::Command,
-    message::{Request, cfg},
-};
+use api::Command;
+use ipc::message::{Request, cfg};
 use protocol::{
     crypto::{ClusterKey, Fingerprint, Protection},
     ring::Guarantee,

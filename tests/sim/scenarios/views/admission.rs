@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ipc::admin::Command;
+use api::Command;
 use sim::{
     admission, effort, seed,
     world::{Options, Seed, World},

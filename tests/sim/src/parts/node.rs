@@ -108,7 +108,7 @@ pub enum ClientInput {
     /// An operator's client connects to votequorum, sends one request and disconnects.
     Operator(Request),
     /// A command of the admin API.
-    Command(services::executive::CommandId, ipc::admin::Command),
+    Command(services::executive::CommandId, api::Command),
     /// [`LISTENER`] connects and subscribes to quorum changes.
     Listener,
 }

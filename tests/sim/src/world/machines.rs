@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ipc::admin::{self, Command};
+use api::Command;
 use protocol::{Instant, crypto::Fingerprint};
 use services::executive::{
     Checked, CommandId, Done, Effect, Executive, ExecutiveSettings, KeyProposal,
@@ -27,7 +27,7 @@ pub struct Machines {
     /// The machines, in the order of the nodes.
     pub all: Vec<Machine>,
     /// The outcomes of [commands](World::command).
-    pub outcomes: BTreeMap<CommandId, Result<(), admin::Error>>,
+    pub outcomes: BTreeMap<CommandId, Result<(), api::Error>>,
     /// For each command that has drawn a key: the key in use at that time, and the new one.
     pub drawn: BTreeMap<CommandId, (Fingerprint, Fingerprint)>,
     /// The serials of all files that a daemon has used or written to its configuration file.

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use ipc::{
-    admin::Command,
-    message::{ClientId, Request, votequorum},
-};
+use api::Command;
+use ipc::message::{ClientId, Request, votequorum};
 use protocol::{Instant, ring::Guarantee};
 
 use super::{Options, Release, Seed, World};

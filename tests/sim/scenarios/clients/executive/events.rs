@@ -1,6 +1,6 @@
 //! What nodes report of faults.
 
-use ipc::admin::Wait;
+use api::Wait;
 use protocol::links::DownCause;
 
 use super::*;

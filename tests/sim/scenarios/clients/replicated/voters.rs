@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use api::Command;
 use corosync_client::replicated::Wait;
-use ipc::admin::Command;
 use sim::{
     administration::Plan,
     files::{self, ConfigFile, Files},

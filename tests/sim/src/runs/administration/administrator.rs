@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ipc::admin::{self, ErrorKind};
+use api::ErrorKind;
 use protocol::{Instant, RingId};
 use services::executive::CommandId;
 
@@ -221,12 +221,12 @@ impl Administrator {
     /// Runs a command. `None` if it makes no sense on this machine.
     pub(super) fn run(&mut self, on: usize, command: Command) -> Option<()> {
         match command {
-            Command::Reload => self.issue("reload", on, admin::Command::Reload, None),
+            Command::Reload => self.issue("reload", on, api::Command::Reload, None),
             Command::RotateKey => {
                 self.issue(
                     "key rotate",
                     on,
-                    admin::Command::RotateKey { force: false },
+                    api::Command::RotateKey { force: false },
                     None,
                 );
             }
@@ -285,7 +285,7 @@ impl Administrator {
         self.issue(
             name,
             on,
-            admin::Command::ReplaceConfig { text, force },
+            api::Command::ReplaceConfig { text, force },
             Some((file, joiner)),
         );
         Some(())
@@ -295,7 +295,7 @@ impl Administrator {
         &mut self,
         name: &'static str,
         on: usize,
-        request: admin::Command,
+        request: api::Command,
         file: Option<(ConfigFile, Option<usize>)>,
     ) {
         let (life, cuts) = (
@@ -315,8 +315,8 @@ impl Administrator {
             .filter(|_| lacks_nodes);
         let needs_quorum = matches!(
             request,
-            admin::Command::ReplaceConfig { force: false, .. }
-                | admin::Command::RotateKey { force: false }
+            api::Command::ReplaceConfig { force: false, .. }
+                | api::Command::RotateKey { force: false }
         );
         let inquorate = self
             .world
@@ -572,7 +572,7 @@ impl Administrator {
             self.wait_for(FORCE_MAX * 2, |this| !is_removal || report(this).is_some());
             let has_votes = members.iter().all(|member| self.has_votes(*member));
             if !is_removal || report(self) != Some(Report::Applied) {
-                self.world.command(on, admin::Command::ForceQuorum);
+                self.world.command(on, api::Command::ForceQuorum);
             }
             if self.wait_for(FORCE_MAX, |this| this.world.quorate_in(on).is_some()) {
                 self.wait(Duration::from_millis(200));

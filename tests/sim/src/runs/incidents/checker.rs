@@ -1,7 +1,7 @@
 //! Holds every typed statement of a diagnosis against the injected faults, and against the true states of the nodes.
 
+use api::NetworkFault;
 use diagnosis::{Action, Cause, Diagnosis, Effect, EffectKind, Facts, Incident, Measure, Problem};
-use ipc::admin::NetworkFault;
 
 use super::{
     plan::{Fault, FaultKind as Kind, TICK},

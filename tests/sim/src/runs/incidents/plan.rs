@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use api::NetworkFault;
 use diagnosis::Nodes;
-use ipc::admin::NetworkFault;
 
 use crate::rng::Rng;
 

@@ -4,8 +4,8 @@
 //! it must say which nodes are silent, or reject packets. With two faults, either counts. Once a single fault is over, the
 //! history must have it as one incident, with exactly its nodes or paths.
 
+use api::NetworkFault;
 use diagnosis::{Cause, Diagnosis, Facts, Nodes, Problem, Severity};
-use ipc::admin::NetworkFault;
 
 use super::{
     checker::paths,

@@ -3,11 +3,9 @@
 
 use std::{fmt::Write as _, time::Duration};
 
+use api::{Event, EventKind, LocalLink, Members, NodeState};
 use diagnosis::{Diagnosis, Facts, Nodes};
-use ipc::{
-    admin::{Event, EventKind, LocalLink, Members, NodeState},
-    message::{Request, RingId, votequorum},
-};
+use ipc::message::{Request, RingId, votequorum};
 use protocol::{
     Instant,
     crypto::{ClusterKey, Protection},

@@ -6,6 +6,8 @@
 //!
 //! Names end with their unit. `_ms_ago` counts back from the moment at which a state was taken.
 
+#![forbid(unsafe_code)]
+
 /// Defines an enum without fields whose variants are words in JSON.
 macro_rules! words {
     ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident $word:literal)* }) => {
@@ -44,14 +46,14 @@ mod command;
 mod event;
 mod host;
 mod network;
+mod ring_id;
 mod state;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::{command::*, event::*, host::*, network::*, state::*};
-pub use crate::message::RingId;
+pub use self::{command::*, event::*, host::*, network::*, ring_id::*, state::*};
 
 /// The name of the API's abstract Unix socket. `instance` is `system.ipc_instance`.
 pub fn socket_name(instance: Option<&str>) -> String {
