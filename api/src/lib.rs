@@ -43,9 +43,11 @@ macro_rules! words {
 }
 
 mod command;
+mod dlm;
 mod event;
 mod host;
 mod network;
+mod rights;
 mod ring_id;
 mod state;
 
@@ -53,7 +55,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::{command::*, event::*, host::*, network::*, ring_id::*, state::*};
+pub use self::{
+    command::*, dlm::*, event::*, host::*, network::*, rights::*, ring_id::*, state::*,
+};
 
 /// The name of the API's abstract Unix socket. `instance` is `system.ipc_instance`.
 pub fn socket_name(instance: Option<&str>) -> String {

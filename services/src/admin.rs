@@ -529,10 +529,11 @@ impl Admin {
     ) {
         let objection = match &checked {
             Checked::Unlisted => self.dependents.objection_to_stop(),
-            Checked::Good(settings) => self
-                .dependents
-                .dlm
-                .objection_to_move(&self.addresses, &settings.addresses),
+            Checked::Good(settings) => crate::dlm::objection_to_move(
+                &self.dependents.dlm,
+                &self.addresses,
+                &settings.addresses,
+            ),
             Checked::Bad(_) => None,
         };
         let checked = objection.map_or(checked, |line| Checked::Bad(vec![line]));

@@ -11,7 +11,7 @@
 //! | connects the links, the ring and the services | [`executive`] |
 //! | routes deliveries and requests to the services | `dispatch` |
 //! | the services | `admin`, `cfg`, `cmap`, `cpg`, `evs`, `quorum`, `votequorum`, `overrun` |
-//! | what all services share | `node`, [`dlm`], [`event`], [`text`] |
+//! | what all services share | `node`, `dlm`, [`event`], [`text`] |
 
 #![forbid(unsafe_code)]
 
@@ -22,7 +22,7 @@ mod cfg;
 mod cmap;
 mod cpg;
 mod dispatch;
-pub mod dlm;
+mod dlm;
 pub mod event;
 mod evs;
 pub mod executive;

@@ -2,9 +2,9 @@
 
 use std::{fmt::Display, io, sync::mpsc, thread, time::Duration};
 
+use api::DlmUse;
 use clap::Args;
 use corosync_client::{CsError, Error, admin, cfg, cmap, cpg, quorum, votequorum};
-use services::dlm::DlmUse;
 
 use crate::{Failure, node_list::text};
 

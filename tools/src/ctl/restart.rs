@@ -11,11 +11,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use api::DlmUse;
 use clap::Args;
 use corosync_client::admin::{ClientError, Command, Error, ErrorKind, Files, Members, NodeState};
 use diagnosis::printable;
 use serde::Serialize;
-use services::dlm::DlmUse;
 
 use super::{Exit, command, print, what_if};
 use crate::{Failure, local_daemon::Daemon, pacemaker::HOW_TO_END};
