@@ -4,7 +4,6 @@
 //! to other nodes. A second map holds statistics ([`stats`]).
 
 mod access;
-pub(crate) mod action;
 mod connection;
 pub(crate) mod map;
 mod members;
@@ -12,6 +11,7 @@ mod stats;
 #[cfg(test)]
 mod tests;
 mod traffic;
+pub(crate) mod trigger;
 pub(crate) mod well_known;
 
 use std::{
@@ -38,8 +38,8 @@ pub(crate) use stats::NodeStats;
 pub use stats::SocketStats;
 
 use self::{
-    action::Action, connection::Connection, map::JournalEntry, members::Members, stats::Stats,
-    traffic::Traffic,
+    connection::Connection, map::JournalEntry, members::Members, stats::Stats, traffic::Traffic,
+    trigger::Trigger,
 };
 use crate::node::{
     effect::{ClientChange, DisconnectCause},
@@ -61,7 +61,7 @@ pub(crate) struct Cmap {
     /// thousand clients.
     counts_are_tracked: bool,
     /// Triggered actions that the node has not executed yet.
-    actions: Vec<Action>,
+    triggers: Vec<Trigger>,
     /// Changes that clients were not notified of yet, in order.
     changes: VecDeque<(MapId, JournalEntry)>,
     refusals: Throttle<Instant>,
@@ -288,17 +288,17 @@ impl Cmap {
     }
 
     /// The next triggered action.
-    pub(crate) fn next_action(&mut self) -> Option<Action> {
-        if self.actions.is_empty() {
+    pub(crate) fn next_trigger(&mut self) -> Option<Trigger> {
+        if self.triggers.is_empty() {
             None
         } else {
-            Some(self.actions.remove(0))
+            Some(self.triggers.remove(0))
         }
     }
 
     /// Users and groups that may connect, in addition to root, with their rights.
     pub(crate) fn access(&self) -> Access {
-        action::access(&self.map)
+        trigger::access(&self.map)
     }
 
     /// Adds a client that has connected. `user`: its user, unless that user manages the cluster.
@@ -326,15 +326,15 @@ impl Cmap {
 
     /// The action that a client's request asks for. Check whether it is possible before
     /// [`handle_request`](Self::handle_request).
-    pub(crate) fn requested(&self, request: &Request) -> Option<Action> {
+    pub(crate) fn requested(&self, request: &Request) -> Option<Trigger> {
         match request {
             Request::Set {
                 key,
                 value: Ok(value),
-            } => action::requested(key.as_str()?, value),
+            } => trigger::requested(key.as_str()?, value),
             Request::AdjustInt { key, step } => {
                 let key = key.as_str()?;
-                action::requested(key, &self.map.get(key)?.adjusted(*step)?)
+                trigger::requested(key, &self.map.get(key)?.adjusted(*step)?)
             }
             _ => None,
         }
@@ -371,7 +371,7 @@ impl Cmap {
             reply,
             Reply::Set(CsError::Ok) | Reply::AdjustInt(CsError::Ok)
         ) {
-            self.actions.extend(requested);
+            self.triggers.extend(requested);
         }
         // The notification of a change may come before the reply to the change, as in corosync.
         self.publish(out);
@@ -386,10 +386,10 @@ impl Cmap {
             (MapId::Stats, &mut self.stats.map),
         ] {
             for record in map.take_journal() {
-                if let Some(action) =
-                    action::of(&record).filter(|action| !self.actions.contains(action))
+                if let Some(trigger) =
+                    trigger::of(&record).filter(|trigger| !self.triggers.contains(trigger))
                 {
-                    self.actions.push(action);
+                    self.triggers.push(trigger);
                 }
                 self.changes.push_back((id, record));
             }
@@ -513,7 +513,7 @@ impl Cmap {
 pub(crate) fn ring_need(request: &Request) -> RingNeed {
     match request {
         Request::Set { key, .. } | Request::AdjustInt { key, .. }
-            if action::is_ordered(key.as_bytes()) =>
+            if trigger::is_ordered(key.as_bytes()) =>
         {
             RingNeed::Configuration
         }
@@ -530,7 +530,7 @@ fn set(map: &mut Map, name: &Name, value: Result<Value, ValueError>) -> Result<(
     let key = name.key().map_err(|_| CsError::NameTooLong)?;
     let value = value
         .ok()
-        .filter(|value| action::accepts(key.as_str(), value))
+        .filter(|value| trigger::accepts(key.as_str(), value))
         .ok_or(CsError::InvalidParam)?;
     map.set_by_client(key, value).map_err(|_| CsError::NoSpace)
 }

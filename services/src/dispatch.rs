@@ -24,7 +24,7 @@ use votes::Change;
 use crate::{
     admin::{Admin, Dependents, Supervisor, VoteFacts, query::Queries},
     cfg::{self, Cfg},
-    cmap::{self, Cmap, ConfigureReason, NodeStats, action::Action, well_known},
+    cmap::{self, Cmap, ConfigureReason, NodeStats, trigger::Trigger, well_known},
     cpg::{self, Cpg},
     evs::{self, Evs},
     node::{
@@ -595,10 +595,10 @@ impl Services {
     /// Why an action that a client requests through cmap is impossible.
     fn objection(&self, request: &ipc::message::cmap::Request) -> Option<CsError> {
         match (self.cmap.requested(request)?, &self.votequorum) {
-            (Action::ExpectedVotes(votes), Some(votequorum)) => {
+            (Trigger::ExpectedVotes(votes), Some(votequorum)) => {
                 votequorum.check(&Change::Expected(votes)).err()
             }
-            (Action::ExpectedVotes(_) | Action::CancelWaitForAll, None) => {
+            (Trigger::ExpectedVotes(_) | Trigger::CancelWaitForAll, None) => {
                 Some(CsError::NotSupported)
             }
             _ => None,
@@ -621,22 +621,22 @@ impl Services {
     /// completely, so that clients see all its changes together.
     pub(crate) fn publish(&mut self, out: &mut Outbox) {
         self.cmap.publish(out);
-        while let Some(action) = self.cmap.next_action() {
-            match action {
-                Action::Authorise => self.authorise(out),
-                Action::Gather => {
+        while let Some(trigger) = self.cmap.next_trigger() {
+            match trigger {
+                Trigger::Authorise => self.authorise(out),
+                Trigger::Gather => {
                     self.wants_gather = true;
                     self.cmap.map().set(well_known::FORCE_GATHER, "no");
                 }
-                Action::LogLevel(verbosity) => out.effects.push_back(Effect::LogLevel(verbosity)),
-                Action::ShutdownTimeout(timeout) => self.cfg.set_shutdown_timeout(timeout),
-                Action::CancelWaitForAll => {
+                Trigger::LogLevel(verbosity) => out.effects.push_back(Effect::LogLevel(verbosity)),
+                Trigger::ShutdownTimeout(timeout) => self.cfg.set_shutdown_timeout(timeout),
+                Trigger::CancelWaitForAll => {
                     if let Some(votequorum) = &mut self.votequorum {
                         votequorum.cancel_wait_for_all(out);
                     }
                     self.cmap.map().set(well_known::CANCEL_WAIT_FOR_ALL, 0_u8);
                 }
-                Action::ExpectedVotes(votes) => {
+                Trigger::ExpectedVotes(votes) => {
                     if let Some(votequorum) = &mut self.votequorum {
                         votequorum.set_expected(votes, out);
                     }

@@ -15,7 +15,7 @@ use crate::node::{
 
 /// An action that a change of cmap has triggered.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Action {
+pub(crate) enum Trigger {
     /// Update the users and groups that may connect; see [`access`].
     Authorise,
     /// Form the ring again.
@@ -32,18 +32,20 @@ pub(crate) enum Action {
 
 /// The action that a client requests by this value. It is carried out even if the key has this value already: expected
 /// votes, for example, may have changed in another way meanwhile.
-pub(super) fn requested(key: &str, value: &Value) -> Option<Action> {
+pub(super) fn requested(key: &str, value: &Value) -> Option<Trigger> {
     let is = |known: &Key| key == known.as_str();
     match value {
-        Value::U8(1) if is(&well_known::CANCEL_WAIT_FOR_ALL) => Some(Action::CancelWaitForAll),
-        Value::U32(votes) if is(&well_known::EXPECTED_VOTES) => Some(Action::ExpectedVotes(*votes)),
+        Value::U8(1) if is(&well_known::CANCEL_WAIT_FOR_ALL) => Some(Trigger::CancelWaitForAll),
+        Value::U32(votes) if is(&well_known::EXPECTED_VOTES) => {
+            Some(Trigger::ExpectedVotes(*votes))
+        }
         value if is(&well_known::FORCE_GATHER) => {
-            (value.as_str() == Some("yes")).then_some(Action::Gather)
+            (value.as_str() == Some("yes")).then_some(Trigger::Gather)
         }
         value if is(&well_known::LOGGING_DEBUG) => match value.as_str()? {
-            "off" => Some(Action::LogLevel(Verbosity::Normal)),
-            "on" => Some(Action::LogLevel(Verbosity::Debug)),
-            "trace" => Some(Action::LogLevel(Verbosity::Trace)),
+            "off" => Some(Trigger::LogLevel(Verbosity::Normal)),
+            "on" => Some(Trigger::LogLevel(Verbosity::Debug)),
+            "trace" => Some(Trigger::LogLevel(Verbosity::Trace)),
             _ => None,
         },
         _ => None,
@@ -51,13 +53,13 @@ pub(super) fn requested(key: &str, value: &Value) -> Option<Action> {
 }
 
 /// The action that a change triggers, including a change from the configuration file.
-pub(super) fn of(record: &JournalEntry) -> Option<Action> {
+pub(super) fn of(record: &JournalEntry) -> Option<Trigger> {
     let key = record.key.as_str();
     if key.starts_with("uidgid.") && record.author != Author::Node {
-        return Some(Action::Authorise);
+        return Some(Trigger::Authorise);
     }
     (key == well_known::SHUTDOWN_TIMEOUT.as_str()).then(|| {
-        Action::ShutdownTimeout(match record.change.new_value() {
+        Trigger::ShutdownTimeout(match record.change.new_value() {
             Some(Value::U32(timeout_ms)) => Some(Duration::from_millis(u64::from(*timeout_ms))),
             _ => None,
         })
