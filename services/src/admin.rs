@@ -44,7 +44,7 @@ use crate::{
     node::{
         effect::{CheckId, Checked, CommandId, Effect, FileProposal, KeyProposal, Proposal},
         installed_file::InstalledFile,
-        outbox::{ExpectedPause, Outbox, Requester, RingNeed, cs_error},
+        outbox::{Action, ExpectedPause, Outbox, Requester, RingNeed, cs_error},
         settings::{Digest, ExecutiveSettings},
         sync::{Completion, Effectiveness},
     },
@@ -190,10 +190,10 @@ impl Admin {
         let ring = (ring, members.as_slice());
         if let Some(agreement) = self.settlement.agreement(ring, votes) {
             self.settlement.own.file.agreement = Some(agreement);
-            out.agreed = Some(InstalledFile {
+            out.push(Action::Agree(InstalledFile {
                 text: self.text.clone(),
                 ..self.settlement.own.file.clone()
-            });
+            }));
         }
         self.settlement.own.stored_votes = votes.stored;
         self.settlement.report(out);
@@ -203,8 +203,9 @@ impl Admin {
             && self.dependents.objection_to_stop().is_none()
         {
             warn!("this node is removed from the cluster: leaving");
-            out.effects.push_back(Effect::Retire);
-            (self.is_retired, out.leave) = (true, true);
+            out.effect(Effect::Retire);
+            self.is_retired = true;
+            out.push(Action::Leave);
         }
         self.reload.apply_postponed(now, &members, votes, (me, out));
         let objection = |by, proposal: &Proposal| self.settlement.objection(by, proposal);
@@ -315,12 +316,11 @@ impl Admin {
             }
             Command::RotateKey { force } => {
                 info!("key rotation requested by a client");
-                out.effects
-                    .push_back(Effect::DrawKey { command: id, force });
+                out.effect(Effect::DrawKey { command: id, force });
             }
-            Command::Invite(invitation) => out.effects.push_back(Effect::Invite(id, invitation)),
+            Command::Invite(invitation) => out.effect(Effect::Invite(id, invitation)),
             Command::Revoke { name } => {
-                out.effects.push_back(Effect::Invite(
+                out.effect(Effect::Invite(
                     id,
                     Invitation {
                         name,
@@ -349,7 +349,7 @@ impl Admin {
                     )
                 };
                 let node = *listed.ok_or_else(unknown)?;
-                out.messages.push_back(AdminMessage::Admit(node).send());
+                out.send(AdminMessage::Admit(node).send());
                 out.conclude(id, Ok(()));
             }
             Command::ForceQuorum => unreachable!("the quorum provider handles it"),
@@ -392,8 +392,7 @@ impl Admin {
     pub(crate) fn kill(&self, client: ClientId, nodeid: u32, reason: String, out: &mut Outbox) {
         let code = self.member(nodeid).map_or(CsError::NotExist, |target| {
             info!(node = nodeid, reason, "node kill requested by a client");
-            out.messages
-                .push_back(AdminMessage::Kill { target, reason }.send());
+            out.send(AdminMessage::Kill { target, reason }.send());
             CsError::Ok
         });
         out.reply(
@@ -457,8 +456,8 @@ impl Admin {
                 None
             }
             AdminMessage::Admit(node) => {
-                out.admitted = Some(node);
-                out.events.push(NodeEvent::Admitted { node, by: sender });
+                out.push(Action::Admit(node));
+                out.event(NodeEvent::Admitted { node, by: sender });
                 None
             }
             AdminMessage::Reload { number, proposal } => {
@@ -546,7 +545,7 @@ impl Admin {
         }
         warn!(node = %target.node, %by, reason, "node is killed");
         if target.node == self.node {
-            out.effects.push_back(Effect::Killed { by, reason });
+            out.effect(Effect::Killed { by, reason });
         }
         true
     }
@@ -574,22 +573,21 @@ impl Admin {
         let error = cs_error(&result);
         match outcome {
             ReloadOutcome::Applied(settings) => {
-                out.events.push(NodeEvent::ReloadApplied { by });
+                out.event(NodeEvent::ReloadApplied { by });
                 let key = settings.links.cluster_key();
-                out.events
-                    .extend(
-                        (key != self.settlement.own.key).then_some(NodeEvent::KeyChanged {
-                            fingerprint: key,
-                            is_adopted: false,
-                        }),
-                    );
+                out.events(
+                    (key != self.settlement.own.key).then_some(NodeEvent::KeyChanged {
+                        fingerprint: key,
+                        is_adopted: false,
+                    }),
+                );
                 self.adopt(&settings);
                 self.settlement
                     .members
                     .values_mut()
                     .for_each(|state| state.key = key);
                 published::forget(map);
-                out.reconfigure = Some(settings);
+                out.push(Action::Reconfigure(settings));
             }
             ReloadOutcome::Postponed(leaving) => {
                 let nodes = leaving
@@ -672,7 +670,7 @@ fn refuse(
         .next()
         .cloned()
         .unwrap_or_default();
-    out.events.push(NodeEvent::ReloadRefused {
+    out.event(NodeEvent::ReloadRefused {
         by,
         nodes: reasons.keys().copied().collect(),
         reason,

@@ -29,7 +29,7 @@ use crate::{
     cmap::Cmap,
     dispatch::Services,
     node::{
-        effect::{ClientChange, ClientProcess, Effect},
+        effect::{Access, ClientChange, ClientProcess, Effect, Right},
         outbox::{OrderedMessage, Outbox},
         settings::Digest,
     },
@@ -230,6 +230,12 @@ impl Bus {
         service: Service,
         process: ClientProcess,
     ) -> Client {
+        let access = Access {
+            uids: [(process.uid, Right::Use)].into(),
+            ..Access::default()
+        };
+        let services = &mut self.nodes.get_mut(&node).expect("it runs").services;
+        services.admission.set_access(access);
         self.clients += 1;
         let id = ClientId(self.clients);
         self.change(Client { node, id }, ClientChange::Joined(service, process));
@@ -455,13 +461,13 @@ impl Node {
     }
 
     fn collect(&mut self) {
-        for message in self.out.messages.drain(..) {
+        for message in self.out.take_messages() {
             match message.class {
                 Class::Sync => self.sync.push_back(message),
                 Class::Control | Class::Client => self.client.push_back(message),
             }
         }
-        for effect in self.out.effects.drain(..) {
+        for effect in self.out.take_effects() {
             match effect {
                 Effect::Reply { client, reply } => {
                     self.programs

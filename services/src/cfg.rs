@@ -28,7 +28,7 @@ use crate::{
     dlm::DlmUse,
     node::{
         effect::{DisconnectCause, Effect},
-        outbox::{Outbox, RingNeed},
+        outbox::{Action, Outbox, RingNeed},
         settings::ExecutiveSettings,
     },
 };
@@ -173,7 +173,7 @@ impl Cfg {
                 unreachable!("the admin service handles {request:?}")
             }
             Request::ReopenLogFiles => {
-                out.effects.push_back(Effect::ReopenLogs);
+                out.effect(Effect::ReopenLogs);
                 Reply::Command(Command::ReopenLogFiles, CsError::Ok)
             }
             Request::TrackStart { .. } => {
@@ -200,7 +200,7 @@ impl Cfg {
         if kind == Shutdown::Immediate {
             info!("immediate shutdown requested by a client");
             out.reply(client, answer(CsError::Ok));
-            out.leave = true;
+            out.push(Action::Leave);
             return;
         }
         if self.shutdown.is_some() {
@@ -262,6 +262,8 @@ impl Cfg {
             asker,
             AnyReply::Cfg(Reply::Command(Command::TryShutdown, error)),
         );
-        out.leave |= stops;
+        if stops {
+            out.push(Action::Leave);
+        }
     }
 }

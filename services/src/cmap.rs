@@ -394,7 +394,7 @@ impl Cmap {
                 self.changes.push_back((id, record));
             }
         }
-        while out.effects.len() < EFFECTS_MAX
+        while out.len() < EFFECTS_MAX
             && let Some((id, record)) = self.changes.pop_front()
         {
             for (&client, connection) in self.connections.iter().filter(|(_, open)| open.map == id)

@@ -682,7 +682,7 @@ impl Cpg {
             .heads
             .encode(membership.pid, &membership.group, content);
         let process = Some(membership.pid);
-        out.messages.push_back(OrderedMessage {
+        out.send(OrderedMessage {
             class,
             guarantee,
             origin,

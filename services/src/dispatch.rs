@@ -34,7 +34,7 @@ use crate::{
             KeyProposal, RecordId,
         },
         installed_file::InstalledFile,
-        outbox::{Outbox, RingNeed, Topic},
+        outbox::{Action, Outbox, RingNeed, Topic},
         rights::{Admission, Caller, Permission, Priority},
         settings::ExecutiveSettings,
         sync::{Barrier, Effectiveness, SyncOutput},
@@ -48,7 +48,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Services {
     admin: Admin,
-    admission: Admission,
+    pub(crate) admission: Admission,
     barrier: Barrier,
     cfg: Cfg,
     cmap: Cmap,
@@ -60,8 +60,6 @@ pub(crate) struct Services {
     /// The quorum provider, if one is configured.
     votequorum: Option<Votequorum>,
     dropped: DroppedMessages,
-    /// A client has requested that the ring is formed again.
-    wants_gather: bool,
 }
 
 impl Services {
@@ -86,7 +84,6 @@ impl Services {
             quorum: Quorum::new(votequorum.is_some()),
             votequorum,
             dropped: DroppedMessages::default(),
-            wants_gather: false,
         }
     }
 
@@ -193,7 +190,7 @@ impl Services {
                     .map(|part| (Service::Cpg, part));
                 let cfg = (Service::Cfg, self.admin.begin_sync());
                 let parts = votes.into_iter().chain([cfg]).chain(cmap).chain(cpg);
-                self.barrier.begin(ring, members, parts, &mut out.messages);
+                self.barrier.begin(ring, members, parts, out);
                 self.barrier.start_deadline(now);
             }
         }
@@ -247,13 +244,7 @@ impl Services {
                 );
                 self.dropped.unfit += u64::from(!fits);
                 self.settle_pause(out);
-                if let (Some(listed), Some(votequorum)) =
-                    (out.postponed.take(), &mut self.votequorum)
-                {
-                    votequorum.wish(now, &listed, out);
-                    votequorum.write_keys(self.cmap.map());
-                }
-                self.advance_admin(now, out);
+                out.push(Action::AdvanceChange);
             }
             Some(Topic::Admin) => {
                 self.dropped.unsynchronised += 1;
@@ -291,7 +282,7 @@ impl Services {
         };
         let can_wait = self.stands_without(pause.member.node);
         if self.admin.settle_pause(&pause, can_wait, out) {
-            out.pause = Some(pause);
+            out.push(Action::ExpectPause(pause));
         }
     }
 
@@ -318,7 +309,10 @@ impl Services {
     ) {
         match change {
             ClientChange::Joined(service, process) => {
-                let caller = self.admission.connect(client, process);
+                let Some(caller) = self.admission.connect(client, process) else {
+                    out.push(Action::Evict(client));
+                    return;
+                };
                 match service {
                     Service::Cfg => self.cfg.connect(client),
                     Service::Cmap => self.cmap.connect(
@@ -370,7 +364,9 @@ impl Services {
         match self.admission.check(now, client, request) {
             Permission::Granted => true,
             Permission::Denied(denial) => {
-                out.effects.extend(denial.map(Effect::Denied));
+                if let Some(denial) = denial {
+                    out.effect(Effect::Denied(denial));
+                }
                 if has_reply(request) {
                     out.reply(client, Reply::Refused(CsError::Access));
                 }
@@ -384,11 +380,6 @@ impl Services {
                 false
             }
         }
-    }
-
-    /// Removes clients that this node has disconnected: the server reports nothing more of them.
-    pub(crate) fn forget(&mut self, disconnected: impl Iterator<Item = ClientId>) {
-        disconnected.for_each(|client| self.admission.disconnect(client));
     }
 
     /// All connected clients.
@@ -410,25 +401,14 @@ impl Services {
         })
     }
 
-    /// Clients that must be disconnected, because their rights were reduced.
-    pub(crate) fn take_reduced(&mut self) -> Vec<ClientId> {
-        self.admission.take_reduced()
-    }
-
     /// Applies the rights in cmap.
     fn authorise(&mut self, out: &mut Outbox) {
-        let Some(access) = self.admission.set_access(self.cmap.access()) else {
-            return;
-        };
-        // A client that has granted a right relies on it as soon as it has the reply, so the rules go before the reply.
-        let earlier = out
-            .effects
-            .iter()
-            .rposition(|effect| matches!(effect, Effect::Authorise(_)));
-        out.effects.insert(
-            earlier.map_or(0, |index| index + 1),
-            Effect::Authorise(access),
-        );
+        if let Some(change) = self.admission.set_access(self.cmap.access()) {
+            out.effect(Effect::Authorise(change.access));
+            for client in change.reduced {
+                out.push(Action::Evict(client));
+            }
+        }
     }
 
     /// Handles a client's request. [`Self::permits`] has permitted it.
@@ -536,7 +516,9 @@ impl Services {
         self.admission
             .check_command(now, process, command)
             .map_err(|(error, denial)| {
-                out.effects.extend(denial.map(Effect::Denied));
+                if let Some(denial) = denial {
+                    out.effect(Effect::Denied(denial));
+                }
                 error
             })
     }
@@ -625,10 +607,10 @@ impl Services {
             match trigger {
                 Trigger::Authorise => self.authorise(out),
                 Trigger::Gather => {
-                    self.wants_gather = true;
+                    out.push(Action::Gather);
                     self.cmap.map().set(well_known::FORCE_GATHER, "no");
                 }
-                Trigger::LogLevel(verbosity) => out.effects.push_back(Effect::LogLevel(verbosity)),
+                Trigger::LogLevel(verbosity) => out.effect(Effect::LogLevel(verbosity)),
                 Trigger::ShutdownTimeout(timeout) => self.cfg.set_shutdown_timeout(timeout),
                 Trigger::CancelWaitForAll => {
                     if let Some(votequorum) = &mut self.votequorum {
@@ -684,9 +666,12 @@ impl Services {
         self.cmap.on_miss(now, delay);
     }
 
-    /// Whether a client has requested since the last call that the ring is formed again.
-    pub(crate) fn take_gather(&mut self) -> bool {
-        std::mem::take(&mut self.wants_gather)
+    /// This node's file has these votes now, although the rest of it applies later.
+    pub(crate) fn wish(&mut self, now: Instant, settings: &votes::Settings, out: &mut Outbox) {
+        if let Some(votequorum) = &mut self.votequorum {
+            votequorum.wish(now, settings, out);
+            votequorum.write_keys(self.cmap.map());
+        }
     }
 
     /// Counts a message that goes to the ring. `head`: its header.
@@ -708,7 +693,7 @@ impl Services {
         }
         // This follows a sync that is in progress: this node's part of that sync may have an older version.
         if reason == ConfigureReason::Reload {
-            out.messages.push_back(self.cmap.version_message());
+            out.send(self.cmap.version_message());
         }
         self.publish(out);
         // Pacemaker's group may be new, and at the start the server has no rules at all.
@@ -743,9 +728,9 @@ impl Services {
         self.advance_admin(now, out);
     }
 
-    /// Lets the admin service take the steps that depend on the votes. New settings must be applied first.
-    fn advance_admin(&mut self, now: Instant, out: &mut Outbox) {
-        if !self.barrier.is_complete() || out.reconfigure.is_some() {
+    /// Lets the admin service take the steps that depend on the votes.
+    pub(crate) fn advance_admin(&mut self, now: Instant, out: &mut Outbox) {
+        if !self.barrier.is_complete() {
             return;
         }
         let votes = self.votequorum.as_ref();
@@ -842,7 +827,6 @@ impl Services {
             votequorum.reconfigure(now, (quorum.clone(), settings.cluster_id()), patience, out);
             votequorum.write_keys(self.cmap.map());
         }
-        self.advance_admin(now, out);
     }
 
     /// Handles the timers that have expired.
@@ -859,8 +843,7 @@ impl Services {
             .as_ref()
             .map(Votequorum::awaited_devices)
             .unwrap_or_default();
-        self.barrier
-            .handle_timeout(now, &devices, &mut out.messages);
+        self.barrier.handle_timeout(now, &devices, out);
         if let Some(votequorum) = &mut self.votequorum
             && votequorum.handle_timeout(now, out)
         {
@@ -1004,7 +987,7 @@ impl Services {
             self.admin.activate(now, completion, self.cmap.map(), out);
             self.cpg.activate(completion, out);
         }
-        self.advance_admin(now, out);
+        out.push(Action::AdvanceChange);
     }
 
     fn announce_quorum(&mut self, now: Instant, out: &mut Outbox) {
@@ -1077,7 +1060,7 @@ impl Services {
                 let reason =
                     "this node did not finish synchronisation; please report this as a bug"
                         .to_owned();
-                out.effects.push_back(Effect::Killed {
+                out.effect(Effect::Killed {
                     by: delivery.sender,
                     reason,
                 });

@@ -255,7 +255,7 @@ fn multicast(
     if !groups.is_empty() {
         let head = message::encode_head(&groups);
         let (class, origin) = (Class::Client, Some(client));
-        out.messages.push_back(OrderedMessage {
+        out.send(OrderedMessage {
             class,
             guarantee,
             origin,

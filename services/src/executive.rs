@@ -18,7 +18,7 @@ mod state;
 mod status_line;
 mod user_window;
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
 use api::{Command, Error, ErrorKind};
 pub use ipc::message::ClientId;
@@ -55,7 +55,10 @@ use crate::{
     cmap::{Cmap, NodeStats},
     dispatch::{Services, has_reply, ring_need},
     event::{EventPosition, NodeEvent, Reporter},
-    node::{outbox::Outbox, settings::Digest},
+    node::{
+        outbox::{Action, Outbox},
+        settings::Digest,
+    },
     votequorum::{RingWatch, Votequorum, inquiry},
 };
 pub use crate::{
@@ -105,8 +108,11 @@ pub struct Executive {
     ring: Ring,
     services: Services,
     send_queue: SendQueue,
-    /// Messages and effects of the services. The executive queues its own effects here, too.
+    /// The actions of the services and of the executive itself. Empty between two inputs.
     out: Outbox,
+    /// What the daemon has not polled yet.
+    effects: VecDeque<Effect>,
+    frames: Vec<(NodeId, bytes::Bytes)>,
     /// An [`Effect::Transmit`] is among the queued effects.
     transmit_announced: bool,
     /// The first sync has completed.
@@ -166,6 +172,8 @@ impl Executive {
             services: Services::new(node, boot.seed, (admin, cfg), cmap, votequorum)
                 .with_accounts(settings.accounts),
             out: Outbox::default(),
+            effects: VecDeque::new(),
+            frames: Vec::new(),
             transmit_announced: false,
             ready: false,
             pause_detector: PauseDetector::new(now, token_timeout),
@@ -218,8 +226,9 @@ impl Executive {
 
     /// Submits the votes that earlier incarnations of this node have stored. If a quorum provider is configured, call
     /// this before the node starts membership.
-    pub fn restore_votes(&mut self, history: votes::VoteHistory) {
+    pub fn restore_votes(&mut self, now: Instant, history: votes::VoteHistory) {
         self.services.restore_votes(history, &mut self.out);
+        self.run_actions(now);
     }
 
     /// This configuration file and the cluster key in use are on stable storage. Call this at the start, and when all that
@@ -277,7 +286,7 @@ impl Executive {
                         addresses,
                         reporter,
                     ) {
-                        self.report(now, event);
+                        self.out.event(event);
                     }
                 }
             }
@@ -397,6 +406,7 @@ impl Executive {
         self.notice_pause(now);
         if matches!(change, ClientChange::Joined(..)) && self.departure.has_started() {
             self.out.disconnect(client, DisconnectCause::Leaving);
+            self.run_actions(now);
             return;
         }
         if change == ClientChange::Gone {
@@ -476,8 +486,9 @@ impl Executive {
         self.addresses.handle_timeout(now, &mut self.links);
         self.config_sync.handle_timeout(now);
         self.links.handle_timeout(now);
-        self.reporter
-            .on_timeout(now, &self.links, &mut self.out.events);
+        let mut events = Vec::new();
+        self.reporter.on_timeout(now, &self.links, &mut events);
+        self.out.events(events);
         self.ring.handle_timeout(now);
         if self.services.handle_timeout(now, &mut self.out) {
             self.refresh_stats(now);
@@ -503,7 +514,7 @@ impl Executive {
         self.notice_pause(now);
         info!(node = %self.node, "leaving");
         self.departure = Departure::start(now);
-        self.out.effects.push_back(Effect::Leaving);
+        self.out.effect(Effect::Leaving);
         self.services.shut_down(&mut self.out);
         self.settle(now);
     }
@@ -520,7 +531,8 @@ impl Executive {
 
     /// Returns the next effect to carry out.
     pub fn poll_effect(&mut self) -> Option<Effect> {
-        let effect = self.out.effects.pop_front()?;
+        debug_assert_eq!(self.out.len(), 0, "each input carries out its actions");
+        let effect = self.effects.pop_front()?;
         if matches!(effect, Effect::Transmit) {
             self.transmit_announced = false;
         }
@@ -537,6 +549,7 @@ impl Executive {
     pub fn handle_host_stats(&mut self, now: Instant, unix_time: Duration, server: ServerStats) {
         self.services
             .handle_host_stats(now, unix_time, server, &mut self.out);
+        self.run_actions(now);
     }
 
     /// Submits statistics of the daemon's sockets. Call this before [`handle_host_stats`](Self::handle_host_stats).
@@ -654,16 +667,9 @@ impl Executive {
 impl Executive {
     fn settle(&mut self, now: Instant) {
         self.announce_transmits();
-        self.publish(now);
-        if self.services.take_gather() {
-            self.ring.gather(now);
-        }
+        self.services.publish(&mut self.out);
         loop {
             self.carry_out(now);
-            if let Some(needed) = self.out.needed_peers.take() {
-                self.addresses.set_needed(now, needed, &mut self.links);
-                continue;
-            }
             if self
                 .send_queue
                 .submit(now, &mut self.ring, &mut self.services, &mut self.out)
@@ -671,19 +677,15 @@ impl Executive {
                 continue;
             }
             // The arbiters' vote may have changed, which the members must learn.
-            let queued = self.out.messages.len();
             self.watch(now);
-            if self.out.messages.len() == queued {
+            self.run_actions(now);
+            if !self.send_queue.has_incoming() {
                 break;
             }
         }
-        if let Some(file) = self.out.agreed.take() {
-            self.config_sync.keep(now, file.clone());
-            self.out.effects.push_back(Effect::RecordAgreement(file));
-        }
         self.ring
             .set_stake(now, self.services.stake(self.nodes_configured));
-        self.publish(now);
+        self.services.publish(&mut self.out);
         let state = self.send_state();
         self.send_queue.update_flow_control(
             now,
@@ -692,7 +694,7 @@ impl Executive {
             state,
             &mut self.out,
         );
-        if std::mem::take(&mut self.out.leave) {
+        if self.departure == Departure::Requested {
             self.leave(now);
         }
         let is_announcing = || {
@@ -704,15 +706,17 @@ impl Executive {
             self.ring.leave(now);
             self.carry_out(now);
         }
+        let mut events = Vec::new();
         let damped = self.ring.damped(now);
         self.reporter.on_damped(
             now,
             self.node,
             self.ring.token_timeout(),
             &damped,
-            &mut self.out.events,
+            &mut events,
         );
-        self.report_services(now);
+        self.out.events(events);
+        self.run_actions(now);
     }
 
     fn send_state(&self) -> SendState {
@@ -737,7 +741,7 @@ impl Executive {
             .poll_timeout()
             .map_or(Duration::ZERO, |(at, _)| now.since(at.max(before)));
         if let Some(event) = self.reporter.on_late(now, late) {
-            self.report(now, event);
+            self.out.event(event);
         }
         let kind = self
             .pause_detector
@@ -745,7 +749,7 @@ impl Executive {
         if kind == DelayKind::Jitter {
             return;
         }
-        self.report(now, NodeEvent::Paused { late });
+        self.out.event(NodeEvent::Paused { late });
         self.services.on_miss(now, late);
         self.links.handle_pause(now);
         if kind == DelayKind::LongPause {
@@ -755,32 +759,65 @@ impl Executive {
         self.settle(now);
     }
 
-    /// Emits an event.
-    fn report(&mut self, now: Instant, event: NodeEvent) {
-        self.out
-            .effects
-            .push_back(Effect::Event(self.reporter.position(now), Box::new(event)));
-    }
-
-    /// Emits the events of the services. Call this before the position in the total order changes.
-    fn report_services(&mut self, now: Instant) {
-        for event in std::mem::take(&mut self.out.events) {
-            self.report(now, Reporter::complete(event, &self.links));
+    fn run_actions(&mut self, now: Instant) {
+        while let Some(action) = self.out.pop() {
+            self.on_action(now, action);
         }
     }
 
-    /// Notifies clients of changes in cmap, carries out what a key requests, and disconnects clients whose rights
-    /// were reduced.
-    fn publish(&mut self, now: Instant) {
-        self.services.publish(&mut self.out);
-        for client in self.services.take_reduced() {
-            let cause = DisconnectCause::RightsReduced;
-            warn!(client = client.0, %cause, "client disconnected");
-            self.services
-                .handle_client(now, client, ClientChange::Gone, &mut self.out);
-            self.out.disconnect(client, cause);
+    fn on_action(&mut self, now: Instant, action: Action) {
+        match action {
+            Action::Effect(effect) => self.on_effect(effect),
+            Action::Multicast(message) => self.send_queue.push(message),
+            Action::Send { to, frame } => self.frames.push((to, frame)),
+            Action::Report(event) => {
+                let event = Box::new(Reporter::complete(*event, &self.links));
+                self.on_effect(Effect::Event(self.reporter.position(now), event));
+            }
+            Action::Evict(client) => {
+                let cause = DisconnectCause::RightsReduced;
+                warn!(client = client.0, %cause, "client disconnected");
+                self.services
+                    .handle_client(now, client, ClientChange::Gone, &mut self.out);
+                self.out.disconnect(client, cause);
+            }
+            Action::Reconfigure(settings) => self.reconfigure(now, &settings),
+            Action::Wish(settings) => self.services.wish(now, &settings, &mut self.out),
+            Action::Agree(file) => {
+                self.config_sync.keep(now, file.clone());
+                self.out.effect(Effect::RecordAgreement(file));
+            }
+            Action::AdvanceChange => self.services.advance_admin(now, &mut self.out),
+            Action::KeepPeers(peers) => self.addresses.set_needed(now, peers, &mut self.links),
+            Action::ExpectPause(pause) => self.pause_wait.on_announcement(
+                now,
+                pause,
+                &mut self.ring,
+                &mut self.services,
+                &mut self.out,
+            ),
+            Action::Admit(node) => self.ring.admit(now, node),
+            Action::Gather => self.ring.gather(now),
+            Action::Leave if self.departure.has_started() => {}
+            Action::Leave => self.departure = Departure::Requested,
         }
-        self.services.forget(self.out.disconnected.drain(..));
+    }
+
+    fn on_effect(&mut self, effect: Effect) {
+        match effect {
+            // A client that has granted a right, by cmap or by a reload, relies on it as soon as it has
+            // the reply. So new rules replace older ones, and overtake the replies.
+            Effect::Authorise(_) => {
+                self.effects
+                    .retain(|older| !matches!(older, Effect::Authorise(_)));
+                self.effects.push_front(effect);
+                return;
+            }
+            // The server reports nothing more of a client that the node has disconnected.
+            Effect::Disconnect { client, .. } => self.services.admission.disconnect(client),
+            _ => {}
+        }
+        self.effects.push_back(effect);
     }
 
     fn watch(&mut self, now: Instant) {
@@ -803,13 +840,14 @@ impl Executive {
     /// Handles the ring's outputs and the links' events, each one before the next one is polled.
     fn carry_out(&mut self, now: Instant) {
         loop {
+            self.run_actions(now);
             if let Some(output) = self.ring.poll_output() {
                 self.on_output(now, output);
             } else if let Some(event) = self.links.poll_event() {
                 self.on_link_event(now, event);
             } else if let Some(output) = self.config_sync.poll_output() {
                 self.on_config_sync(now, output);
-            } else if let Some((node, frame)) = self.out.frames.pop() {
+            } else if let Some((node, frame)) = self.frames.pop() {
                 self.links
                     .send(now, Destination::Node(node), Routing::Redundant, &frame);
                 self.announce_transmits();
@@ -821,7 +859,7 @@ impl Executive {
 
     fn on_output(&mut self, now: Instant, output: Output) {
         match output {
-            Output::StoreRingSeq(seq) => self.out.effects.push_back(Effect::StoreRingSeq(seq)),
+            Output::StoreRingSeq(seq) => self.out.effect(Effect::StoreRingSeq(seq)),
             Output::Send { to, routing, frame } => {
                 self.links.send(now, to, routing, &frame);
                 self.announce_transmits();
@@ -830,44 +868,36 @@ impl Executive {
                 self.links.compare(now, node);
                 self.announce_transmits();
             }
-            Output::Remedied(remedy) => self.report(now, NodeEvent::Remedied(remedy)),
+            Output::Remedied(remedy) => self.out.event(NodeEvent::Remedied(remedy)),
             Output::Stalled {
                 seq,
                 lacking,
                 holders,
             } => {
-                self.report(
-                    now,
-                    NodeEvent::Stalled {
-                        seq,
-                        lacking,
-                        holders,
-                    },
-                );
+                self.out.event(NodeEvent::Stalled {
+                    seq,
+                    lacking,
+                    holders,
+                });
             }
             Output::Deliver(delivery) => self.on_delivery(now, delivery),
             Output::Configure(configuration) => self.on_configuration(now, configuration),
-            Output::Left => self.out.effects.push_back(Effect::Left),
+            Output::Left => self.out.effect(Effect::Left),
         }
     }
 
     fn on_delivery(&mut self, now: Instant, delivery: Delivery) {
         let before = self.services.synchronised();
-        self.report_services(now);
+
         self.reporter.count_message();
         self.services.handle_delivery(now, delivery, &mut self.out);
-        if let Some(settings) = self.out.reconfigure.take() {
-            self.reconfigure(now, &settings);
-        }
-        if let Some(node) = self.out.admitted.take() {
-            self.ring.admit(now, node);
-        }
+        self.run_actions(now);
         self.pause_wait
             .on_delivery(now, &mut self.ring, &mut self.services, &mut self.out);
         if self.services.synchronised() != before {
             self.update_status();
             if !std::mem::replace(&mut self.ready, true) {
-                self.out.effects.push_back(Effect::Ready);
+                self.out.effect(Effect::Ready);
             }
         }
     }
@@ -892,11 +922,10 @@ impl Executive {
             self.services.set_patience(patience(&self.ring));
         }
         if let Configuration::Regular { ring, members } = &configuration {
-            self.report_services(now);
             let event = self
                 .reporter
                 .on_ring(*ring, members, self.ring.stats().given_up);
-            self.report(now, event);
+            self.out.event(event);
         }
         self.away &= !regular;
         self.services
@@ -908,7 +937,7 @@ impl Executive {
 
     fn on_link_event(&mut self, now: Instant, event: LinkEvent) {
         if let Some(event) = self.reporter.on_link(now, &event, &self.links) {
-            self.report(now, event);
+            self.out.event(event);
         }
         if let LinkEvent::PeerDown {
             member,
@@ -946,9 +975,9 @@ impl Executive {
             | LinkEvent::Unanswered { .. }
             | LinkEvent::Losses { .. }
             | LinkEvent::PathMtu { .. } => {}
-            LinkEvent::KeyAdopted => self.out.effects.push_back(Effect::KeyAdopted),
-            LinkEvent::Cloned => self.out.effects.push_back(Effect::Cloned),
-            LinkEvent::Refused { .. } => self.out.effects.push_back(Effect::Refused),
+            LinkEvent::KeyAdopted => self.out.effect(Effect::KeyAdopted),
+            LinkEvent::Cloned => self.out.effect(Effect::Cloned),
+            LinkEvent::Refused { .. } => self.out.effect(Effect::Refused),
         }
     }
 
@@ -960,9 +989,7 @@ impl Executive {
                 self.announce_transmits();
             }
             config_sync::Output::Take(text, agreement) => {
-                self.out
-                    .effects
-                    .push_back(Effect::TakeFile(text, agreement));
+                self.out.effect(Effect::TakeFile(text, agreement));
             }
         }
     }
@@ -979,7 +1006,7 @@ impl Executive {
     fn announce_transmits(&mut self) {
         if !self.transmit_announced && !self.links.transmits().is_empty() {
             self.transmit_announced = true;
-            self.out.effects.push_back(Effect::Transmit);
+            self.out.effect(Effect::Transmit);
         }
     }
 

@@ -131,7 +131,7 @@ impl Overruns {
                 continue;
             }
             progress.reported_at = Some(now);
-            out.messages.push_back(message(priority, audience));
+            out.send(message(priority, audience));
             if let Some(suppressed) = self.log.admit(now, ()) {
                 info!(
                     process = %stats.name, pid = stats.pid, service = %stats.service, unread_bytes = stats.queued_bytes,
@@ -382,7 +382,7 @@ mod tests {
                 &mut out,
             );
             (
-                out.messages.len(),
+                out.messages().len(),
                 overruns.wants_stats(now + HOLD / RENEWALS),
             )
         };

@@ -70,7 +70,7 @@ use crate::{
     event::NodeEvent,
     node::{
         effect::RecordId,
-        outbox::{OrderedMessage, Outbox, RingNeed},
+        outbox::{Action, OrderedMessage, Outbox, RingNeed},
         settings::ArbiterList,
         sync::{Completion, Effectiveness},
     },
@@ -251,10 +251,10 @@ impl Votequorum {
         let confirmed = is_overdue.then(|| self.confirmed(now, answers)).flatten();
         let notification = self.lease.watch(now, ring, confirmed);
         self.notify(notification, out);
-        out.events.extend(self.device.news());
+        out.events(self.device.news());
         let (visits, (limit, _)) = (ring.visits.filter(|_| ring.operational), self.patience);
         if let Some(rotation) = self.rotations.watch(visits, limit) {
-            out.events.push(NodeEvent::SlowToken {
+            out.event(NodeEvent::SlowToken {
                 rotation,
                 limit,
                 slowest: None,
@@ -393,8 +393,8 @@ impl Votequorum {
         // A node that is in both rings may have renewed the lease since the answer.
         let is_apart = |state: &VoteState| members.iter().all(|node| state.member(*node).is_none());
         if members.is_empty() && self.quorate == Some(false) {
-            out.frames
-                .push((from, inquiry::answer(question, &self.configuration.members)));
+            let frame = inquiry::answer(question, &self.configuration.members);
+            out.push(Action::Send { to: from, frame });
         } else if !members.is_empty() && is_own && self.node.vote_state().is_some_and(is_apart) {
             self.holders.release(|node| node == from);
             if self.holders.expire_at(now).is_none() {
@@ -673,8 +673,7 @@ impl Votequorum {
                     .is_some_and(|state| state.member(seat.node).is_none())
             });
             let absent = absent.filter_map(|seat| NodeId::new(seat.node)).collect();
-            out.events
-                .push(NodeEvent::QuorumForced { by: sender, absent });
+            out.event(NodeEvent::QuorumForced { by: sender, absent });
         }
         if *change == Change::Leaving {
             self.holders.depart(sender);
@@ -705,8 +704,7 @@ impl Votequorum {
     pub(crate) fn wish(&mut self, now: Instant, settings: &Settings, out: &mut Outbox) {
         let change = self.node.wish(settings);
         self.multicast(&VoteMessage::Change(change), out);
-        out.events
-            .extend(self.wait.update(now, self.node.waiting()));
+        out.events(self.wait.update(now, self.node.waiting()));
     }
 
     /// The configuration file has changed on this node.
@@ -855,7 +853,7 @@ impl Votequorum {
         }
         self.wait
             .handle_timeout(now)
-            .map(|event| out.events.push(event))
+            .map(|event| out.event(event))
             .is_some()
     }
 
@@ -947,8 +945,7 @@ impl Votequorum {
             self.check_leases(now, out);
         }
         if !pending {
-            out.events
-                .extend(self.wait.update(now, self.node.waiting()));
+            out.events(self.wait.update(now, self.node.waiting()));
         }
         match self.node.settings().last_man_standing {
             Some(window) if self.node.vote_state().is_some_and(VoteState::can_shrink) => {
@@ -1001,7 +998,7 @@ impl Votequorum {
             .filter(|reason| reason.is_quorate() == quorate);
         let before = self.reported.replace((quorate, reason));
         let was_quorate = before.is_some_and(|(quorate, _)| quorate);
-        out.events.extend(match (was_quorate, quorate, reason) {
+        out.events(match (was_quorate, quorate, reason) {
             (true, false, reason) => Some(NodeEvent::QuorumLost { reason }),
             (false, true, Some(reason)) => Some(NodeEvent::QuorumGained(reason)),
             (false, false, Some(reason)) if before != Some((false, Some(reason))) => {
@@ -1199,7 +1196,7 @@ impl Votequorum {
         };
         // While the end of the sync waits, the changes of administrators are held back.
         let is_awaited = self.holds_view() && guarantee == Guarantee::Agreed;
-        out.messages.push_back(OrderedMessage {
+        out.send(OrderedMessage {
             class: if is_awaited {
                 Class::Sync
             } else {

@@ -89,7 +89,7 @@ impl Startup {
             if self.has_votes {
                 executor
                     .node
-                    .restore_votes(history(&self.state, found.votes));
+                    .restore_votes(now, history(&self.state, found.votes));
             }
             self.step = Step::Socket {
                 stored: found.ring_seq.ring_seq,

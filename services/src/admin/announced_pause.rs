@@ -77,8 +77,7 @@ impl PauseAnnouncements {
             target,
             until: now + ANSWER_MAX,
         });
-        out.messages
-            .push_back(AdminMessage::ExpectPause { target, seconds }.send());
+        out.send(AdminMessage::ExpectPause { target, seconds }.send());
         Ok(())
     }
 
@@ -111,7 +110,7 @@ impl PauseAnnouncements {
         } else if !lasts.is_zero() {
             // An announcement can be renewed repeatedly. That is one event.
             if self.awaited.replace(pause.member) != Some(pause.member) {
-                out.events.push(NodeEvent::PauseExpected { node, lasts });
+                out.event(NodeEvent::PauseExpected { node, lasts });
             }
         }
         if pause.by == me {

@@ -115,7 +115,7 @@ impl Queries {
         let mut waiting = BTreeMap::new();
         if self.members.len() > 1 {
             waiting.extend(self.members.iter().map(|node| (*node, Vec::new())));
-            out.messages.push_back(
+            out.send(
                 QueryMessage::Question {
                     number: self.number,
                     question,
@@ -219,7 +219,7 @@ impl Queries {
             .or_default()
             .is_none()
         {
-            out.effects.push_back(Effect::Asked(asked));
+            out.effect(Effect::Asked(asked));
         }
     }
 
@@ -262,8 +262,9 @@ impl Queries {
             waiting.retain(|node, _| !is_missing(*node));
         }
         let ended = self.query.take_if(|query| query.waiting.is_empty());
-        out.effects
-            .extend(ended.map(|query| Effect::Answers(query.result)));
+        if let Some(query) = ended {
+            out.effect(Effect::Answers(query.result));
+        }
     }
 
     /// Sends the next part, unless one is in transit. The askers take turns, so that none waits for a long answer to another.
@@ -278,7 +279,7 @@ impl Queries {
         let is_last = rest.is_empty();
         self.uploads.extend((!is_last).then_some((asked, rest)));
         self.is_sending = true;
-        out.messages.push_back(
+        out.send(
             QueryMessage::Part {
                 to: asked.by,
                 number: asked.number,
@@ -456,11 +457,11 @@ mod tests {
             let mut out = Outbox::default();
             act(&mut self.queries[at], &mut out);
             self.queue.extend(
-                out.messages
+                out.messages()
                     .iter()
                     .map(|message| (self.queries[at].this, bytes(message))),
             );
-            self.effects[at].extend(out.effects);
+            self.effects[at].extend(out.effects());
         }
 
         /// Delivers all messages. Each node answers with so many bytes, or not at all.

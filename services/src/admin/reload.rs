@@ -44,7 +44,7 @@ use super::{
 use crate::node::{
     effect::{CheckId, Checked, Effect, Proposal},
     installed_file::Agreement,
-    outbox::{Outbox, Requester},
+    outbox::{Action, Outbox, Requester},
     settings::{CommonSettings, ExecutiveSettings},
     time_limits::ANSWER_MAX,
 };
@@ -245,7 +245,7 @@ impl Reload {
                 until: now + ANSWER_MAX,
             },
         );
-        out.messages.push_back(
+        out.send(
             AdminMessage::Reload {
                 number,
                 proposal: asked.proposal.clone(),
@@ -389,7 +389,7 @@ impl Reload {
         if let Some(verdict) = refusal {
             return self.speak(verdict, out);
         }
-        out.effects.push_back(match proposal {
+        out.effect(match proposal {
             Some(Proposal::Key(key)) => Effect::CheckKey(check, key),
             Some(Proposal::File(file)) => Effect::CheckFile(check, file, agreement),
             Some(Proposal::Unknown(_)) | None => Effect::Check(check),
@@ -447,7 +447,7 @@ impl Reload {
             .filter(|index| index.is_none())? = Some(verdict);
         let outcome = round.outcome().filter(|_| !round.is_interrupted)?;
         let round = self.round.take()?;
-        out.effects.push_back(match &outcome {
+        out.effect(match &outcome {
             ReloadOutcome::Applied(_) => Effect::Apply(round.check),
             ReloadOutcome::Postponed(leaving) if !leaving.contains(&me) => {
                 Effect::KeepFile(round.check)
@@ -461,7 +461,11 @@ impl Reload {
                     .settings
                     .as_ref()
                     .and_then(|settings| settings.quorum.as_ref());
-                out.postponed = quorum.filter(|_| !leaving.contains(&me)).cloned();
+                if let Some(quorum) = quorum
+                    && !leaving.contains(&me)
+                {
+                    out.push(Action::Wish(Box::new(quorum.clone())));
+                }
                 self.staying = round
                     .verdicts
                     .keys()
@@ -490,7 +494,7 @@ impl Reload {
     pub(super) fn interrupt(&mut self, out: &mut Outbox) {
         if let Some(round) = self.round.as_mut().filter(|round| !round.is_interrupted) {
             (round.is_interrupted, round.until) = (true, None);
-            out.effects.push_back(Effect::DropCheck(round.check));
+            out.effect(Effect::DropCheck(round.check));
         }
         self.queued.clear();
         // A request that was not delivered yet is still in transit.
@@ -606,7 +610,7 @@ impl Reload {
     fn speak(&mut self, verdict: CheckVerdict, out: &mut Outbox) {
         let Some(round) = &mut self.round else { return };
         round.until = None;
-        out.messages.push_back(
+        out.send(
             AdminMessage::CheckVerdict {
                 round: round.id,
                 verdict,

@@ -24,7 +24,7 @@ use crate::{
     dlm::DlmUse,
     node::{
         effect::{CommandId, Effect},
-        outbox::Outbox,
+        outbox::{Action, Outbox},
         time_limits::ANSWER_MAX,
     },
 };
@@ -104,7 +104,7 @@ impl Restarts {
             target,
             until: now + ANSWER_MAX,
         });
-        out.messages.push_back(AdminMessage::Restart(target).send());
+        out.send(AdminMessage::Restart(target).send());
         Ok(())
     }
 
@@ -145,8 +145,7 @@ impl Restarts {
             }
             (answer, _) => answer,
         };
-        out.messages
-            .push_back(AdminMessage::RestartAnswer(answer).send());
+        out.send(AdminMessage::RestartAnswer(answer).send());
     }
 
     /// Handles a delivered answer. If this node has agreed, it restarts now.
@@ -173,10 +172,10 @@ impl Restarts {
         };
         self.reply(sender, result, out);
         if restarts && self.supervisor == Supervisor::Agent {
-            out.effects.push_back(Effect::RestartByAgent);
+            out.effect(Effect::RestartByAgent);
         } else if restarts {
-            out.effects.push_back(Effect::Restart);
-            out.leave = true;
+            out.effect(Effect::Restart);
+            out.push(Action::Leave);
         }
     }
 

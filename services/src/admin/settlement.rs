@@ -105,8 +105,7 @@ impl Settlement {
     pub(super) fn report(&mut self, out: &mut Outbox) {
         if self.reported != self.own {
             self.reported = self.own.clone();
-            out.messages
-                .push_back(AdminMessage::State(self.own.clone()).send());
+            out.send(AdminMessage::State(self.own.clone()).send());
         }
     }
 

@@ -37,7 +37,7 @@ fn outcomes(out: &Outbox) -> Vec<Result<(), ErrorKind>> {
         Effect::Outcome(COMMAND, outcome) => Some(outcome.clone().map_err(|error| error.kind)),
         _ => None,
     };
-    out.effects.iter().filter_map(outcome).collect()
+    out.effects().iter().filter_map(outcome).collect()
 }
 
 fn kill(admin: &Admin, nodeid: u32) -> Outbox {
@@ -87,7 +87,7 @@ fn a_node_that_is_no_member_cannot_be_killed() {
     for nodeid in [0, 3, 99] {
         let out = kill(&admin, nodeid);
         assert_eq!(errors(&out), [(7, CsError::NotExist)]);
-        assert!(out.messages.is_empty());
+        assert!(out.messages().is_empty());
     }
     assert_eq!(errors(&kill(&admin, 1)), [(7, CsError::Ok)]);
 }
@@ -96,8 +96,8 @@ fn a_node_that_is_no_member_cannot_be_killed() {
 fn only_the_life_that_was_meant_is_killed() {
     let mut admin = service();
     activate(&mut admin, &completion(&[1, 2]));
-    let mut kill = kill(&admin, 2);
-    let message = kill.messages.pop_front().expect("it is ordered").head;
+    let kill = kill(&admin, 2);
+    let message = kill.messages().pop_front().expect("it is ordered").head;
 
     let mut out = Outbox::default();
     assert!(admin.handle_message(
@@ -107,8 +107,8 @@ fn only_the_life_that_was_meant_is_killed() {
         Effectiveness::Certain,
         (&mut Map::default(), &mut out)
     ));
-    let [Effect::Killed { by, reason }] = out.effects.make_contiguous() else {
-        panic!("{:?}", out.effects)
+    let [Effect::Killed { by, reason }] = &Vec::from(out.effects())[..] else {
+        panic!("{:?}", out.effects())
     };
     assert_eq!((by.get(), reason.as_str()), (1, "why"));
 
@@ -124,15 +124,15 @@ fn only_the_life_that_was_meant_is_killed() {
         Effectiveness::Certain,
         (&mut Map::default(), &mut out)
     ));
-    assert!(out.effects.is_empty());
+    assert!(out.effects().is_empty());
 }
 
 #[test]
 fn another_nodes_end_is_none_of_this_ones() {
     let mut admin = service();
     activate(&mut admin, &completion(&[1, 2]));
-    let mut kill = kill(&admin, 1);
-    let message = kill.messages.pop_front().expect("it is ordered").head;
+    let kill = kill(&admin, 1);
+    let message = kill.messages().pop_front().expect("it is ordered").head;
     let mut out = Outbox::default();
     assert!(admin.handle_message(
         at(0),
@@ -141,7 +141,7 @@ fn another_nodes_end_is_none_of_this_ones() {
         Effectiveness::Certain,
         (&mut Map::default(), &mut out)
     ));
-    assert!(out.effects.is_empty());
+    assert!(out.effects().is_empty());
 }
 
 #[test]
@@ -155,10 +155,10 @@ fn a_file_that_fits_into_no_message_is_refused() {
             },
         )
     };
-    assert!(replace(TEXT_BYTES_MAX).messages[0].len() <= crate::MESSAGE_BYTES_MAX);
+    assert!(replace(TEXT_BYTES_MAX).messages()[0].len() <= crate::MESSAGE_BYTES_MAX);
     let out = replace(TEXT_BYTES_MAX + 1);
     assert_eq!(
-        (outcomes(&out), out.messages.len()),
+        (outcomes(&out), out.messages().len()),
         (vec![Err(ErrorKind::BadRequest)], 0)
     );
 }

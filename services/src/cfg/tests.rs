@@ -56,7 +56,7 @@ fn ask(cfg: &mut Cfg, client: ClientId, request: Request) -> Outbox {
 }
 
 fn answer(cfg: &mut Cfg, request: Request) -> Reply {
-    match ask(cfg, CLIENT, request).effects.make_contiguous() {
+    match ask(cfg, CLIENT, request).effects().make_contiguous() {
         [
             Effect::Reply {
                 client: CLIENT,
@@ -76,7 +76,7 @@ pub(crate) fn errors(out: &Outbox) -> Vec<(u64, CsError)> {
         } => Some((client.0, *error)),
         _ => None,
     };
-    out.effects.iter().filter_map(error).collect()
+    out.effects().iter().filter_map(error).collect()
 }
 
 fn status(cfg: &mut Cfg, nodeid: u32) -> Result<NodeStatus, CsError> {
@@ -259,7 +259,7 @@ fn rings_are_not_reenabled_and_logs_are_reopened() {
     let reply = Reply::Command(Command::RingReenable, CsError::NotSupported);
     assert_eq!(answer(&mut cfg, Request::RingReenable), reply);
     let out = ask(&mut cfg, CLIENT, Request::ReopenLogFiles);
-    assert!(matches!(out.effects[0], Effect::ReopenLogs));
+    assert!(matches!(out.effects()[0], Effect::ReopenLogs));
     assert_eq!(errors(&out), [(7, CsError::Ok)]);
 }
 
@@ -267,7 +267,11 @@ fn rings_are_not_reenabled_and_logs_are_reopened() {
 fn a_client_that_is_gone_is_not_answered() {
     let mut cfg = service();
     cfg.disconnect(at(0), CLIENT, &mut Outbox::default());
-    assert!(ask(&mut cfg, CLIENT, Request::LocalGet).effects.is_empty());
+    assert!(
+        ask(&mut cfg, CLIENT, Request::LocalGet)
+            .effects()
+            .is_empty()
+    );
 }
 
 #[test]
@@ -277,7 +281,11 @@ fn a_node_that_stops_cuts_its_clients_off() {
     cfg.shut_down(&mut out);
     let cause = DisconnectCause::Leaving;
     assert!(
-        matches!(out.effects.make_contiguous(), [Effect::Disconnect { client: CLIENT, cause: told }] if *told == cause)
+        matches!(out.effects().make_contiguous(), [Effect::Disconnect { client: CLIENT, cause: told }] if *told == cause)
     );
-    assert!(ask(&mut cfg, CLIENT, Request::LocalGet).effects.is_empty());
+    assert!(
+        ask(&mut cfg, CLIENT, Request::LocalGet)
+            .effects()
+            .is_empty()
+    );
 }

@@ -26,7 +26,7 @@ impl Desk {
     fn ask(&mut self, client: ClientId, request: Request) -> Reply {
         self.cmap
             .handle_request(Instant::ZERO, client, request, &mut self.out);
-        match self.out.effects.pop_back() {
+        match self.out.pop_last_effect() {
             Some(Effect::Reply {
                 client: to,
                 reply: AnyReply::Cmap(reply),
@@ -145,7 +145,7 @@ impl Desk {
             }
             other => panic!("{other:?}"),
         };
-        self.out.effects.drain(..).map(line).collect()
+        self.out.take_effects().into_iter().map(line).collect()
     }
 }
 
@@ -332,11 +332,11 @@ fn a_change_is_told_before_it_is_answered() {
     desk.cmap
         .handle_request(Instant::ZERO, A, request, &mut desk.out);
     assert!(matches!(
-        desk.out.effects.pop_front(),
+        desk.out.pop_first_effect(),
         Some(Effect::Notify { .. })
     ));
     assert!(matches!(
-        desk.out.effects.pop_front(),
+        desk.out.pop_first_effect(),
         Some(Effect::Reply { .. })
     ));
 }
@@ -507,6 +507,6 @@ fn a_client_that_is_not_connected_is_not_answered() {
     };
     desk.cmap
         .handle_request(Instant::ZERO, A, request, &mut desk.out);
-    assert!(desk.out.effects.is_empty());
+    assert!(desk.out.effects().is_empty());
     assert_eq!(Change::Added(Value::U8(1)).bit(), track::ADD);
 }

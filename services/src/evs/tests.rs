@@ -477,7 +477,7 @@ fn a_client_that_is_not_connected_is_not_answered() {
     let mut evs = Evs::new(NodeId::new(1).expect("not zero"));
     let mut out = Outbox::default();
     evs.handle_request(ClientId(9), Request::MembershipGet, &mut out);
-    assert!(out.effects.is_empty());
+    assert!(out.effects().is_empty());
 }
 
 #[test]
@@ -486,9 +486,9 @@ fn before_the_first_configuration_there_is_nothing_to_tell() {
     let mut evs = Evs::new(node);
     let mut out = Outbox::default();
     evs.connect(ClientId(9), &mut out);
-    assert!(out.effects.is_empty());
+    assert!(out.effects().is_empty());
     evs.handle_request(ClientId(9), Request::MembershipGet, &mut out);
-    let Some(Effect::Reply { reply, .. }) = out.effects.pop_front() else {
+    let Some(Effect::Reply { reply, .. }) = out.pop_first_effect() else {
         panic!("it is answered")
     };
     assert_eq!(
@@ -514,7 +514,7 @@ fn before_the_first_configuration_there_is_nothing_to_tell() {
     let Some(Effect::Notify {
         event: AnyEvent::Evs(event),
         ..
-    }) = out.effects.pop_front()
+    }) = out.pop_first_effect()
     else {
         panic!("it is told")
     };

@@ -9,6 +9,8 @@ use protocol::{Instant, ring::Ring};
 pub(super) enum Departure {
     /// The node is not leaving.
     Staying,
+    /// A client or a command has asked for it. Clients still get what the ring has delivered so far.
+    Requested,
     /// The exits of its processes are being sent through the ring. The node waits for them until this deadline.
     AnnouncingUntil(Instant),
     /// They are announced. The node leaves at this time, together with others that are leaving.
@@ -24,13 +26,13 @@ impl Departure {
     }
 
     pub(super) fn has_started(self) -> bool {
-        self != Self::Staying
+        !matches!(self, Self::Staying | Self::Requested)
     }
 
     pub(super) fn poll_timeout(self) -> Option<Instant> {
         match self {
             Self::AnnouncingUntil(at) | Self::LeavingAt(at) => Some(at),
-            Self::Staying | Self::Left => None,
+            Self::Staying | Self::Requested | Self::Left => None,
         }
     }
 

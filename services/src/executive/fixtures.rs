@@ -115,6 +115,7 @@ pub fn gather_with_poor_link(executive: &mut Executive, now: Instant, peer: Node
 /// Applies settings without a reload.
 pub fn reconfigure(executive: &mut Executive, now: Instant, settings: &ExecutiveSettings) {
     executive.reconfigure(now, settings);
+    executive.run_actions(now);
 }
 
 /// The event as the node would report it now.

@@ -29,8 +29,27 @@ impl PauseWait {
         self.awaited.is_some()
     }
 
-    /// A message was delivered. It may have announced the pause of a member, or revoked that; or votes have changed, and
-    /// without that member the others have no majority any more.
+    /// The pause of a member was announced, or that was revoked.
+    pub(super) fn on_announcement(
+        &mut self,
+        now: Instant,
+        pause: ExpectedPause,
+        ring: &mut Ring,
+        services: &mut Services,
+        out: &mut Outbox,
+    ) {
+        ring.expect_pause(now, pause.ring, pause.member, pause.lasts);
+        if !pause.lasts.is_zero() {
+            self.awaited = Some((pause, now + pause.lasts));
+        } else if self
+            .awaited
+            .is_some_and(|(awaited, _)| awaited.member == pause.member)
+        {
+            self.end(WaitEnd::Revoked, services, out);
+        }
+    }
+
+    /// A message was delivered. If it has changed the votes, the others may need the paused member now.
     pub(super) fn on_delivery(
         &mut self,
         now: Instant,
@@ -38,17 +57,6 @@ impl PauseWait {
         services: &mut Services,
         out: &mut Outbox,
     ) {
-        if let Some(pause) = out.pause.take() {
-            ring.expect_pause(now, pause.ring, pause.member, pause.lasts);
-            if !pause.lasts.is_zero() {
-                self.awaited = Some((pause, now + pause.lasts));
-            } else if self
-                .awaited
-                .is_some_and(|(awaited, _)| awaited.member == pause.member)
-            {
-                self.end(WaitEnd::Revoked, services, out);
-            }
-        }
         if let Some((pause, _)) = self.awaited
             && !services.stands_without(pause.member.node)
         {
@@ -81,7 +89,7 @@ impl PauseWait {
     fn end(&mut self, cause: WaitEnd, services: &mut Services, out: &mut Outbox) {
         if let Some((pause, _)) = self.awaited.take() {
             services.end_pause();
-            out.events.push(NodeEvent::PauseOver {
+            out.event(NodeEvent::PauseOver {
                 node: pause.member.node,
                 cause,
             });

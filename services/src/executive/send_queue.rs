@@ -1,6 +1,6 @@
 //! Admission to the ring's send queue, and the flow control that follows from it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use ipc::message::ClientId;
 use protocol::{
@@ -25,6 +25,8 @@ use crate::{
 /// The only path from the services to the ring's send queue.
 #[derive(Debug)]
 pub(super) struct SendQueue {
+    /// Messages that wait until the ring has no output left. It takes no input before that.
+    incoming: VecDeque<OrderedMessage>,
     backpressure: Backpressure,
     control: ControlLimit,
     windows: UserWindows,
@@ -37,12 +39,23 @@ pub(super) struct SendQueue {
 impl SendQueue {
     pub(super) fn new(settings: &RingSettings) -> Self {
         Self {
+            incoming: VecDeque::new(),
             backpressure: Backpressure::new(settings),
             control: ControlLimit::default(),
             windows: UserWindows::default(),
             held: BTreeSet::new(),
             clients_released: false,
         }
+    }
+
+    /// Takes a message of the services.
+    pub(super) fn push(&mut self, message: OrderedMessage) {
+        self.incoming.push_back(message);
+    }
+
+    /// Whether there are messages that were not offered to the ring yet.
+    pub(super) fn has_incoming(&self) -> bool {
+        !self.incoming.is_empty()
     }
 
     /// Bytes of client messages that wait for room in the ring's queue.
@@ -97,7 +110,7 @@ impl SendQueue {
     ) -> bool {
         let mut queue = RingQueue { ring, now };
         let mut moved = self.backpressure.flush(&mut queue);
-        while let Some(message) = out.messages.pop_front() {
+        while let Some(message) = self.incoming.pop_front() {
             moved = true;
             services.count_sent(&message.head);
             let caller = message
@@ -140,7 +153,7 @@ impl SendQueue {
     ) {
         let queue = RingQueue { ring, now };
         if let Some(flow) = self.backpressure.assess(&queue, node.is_synchronised) {
-            out.effects.push_back(Effect::FlowControl(flow));
+            out.effect(Effect::FlowControl(flow));
         }
         while self.backpressure.assess_client(&queue).is_some() {}
         self.windows.assess(&queue);
@@ -168,8 +181,7 @@ impl SendQueue {
             } else {
                 FlowControl::Open
             };
-            out.effects
-                .push_back(Effect::ClientFlowControl { client, flow });
+            out.effect(Effect::ClientFlowControl { client, flow });
         }
         self.held = held;
     }

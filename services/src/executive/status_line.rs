@@ -38,7 +38,7 @@ impl StatusLine {
         };
         if self.emitted != status {
             self.emitted.clone_from(&status);
-            out.effects.push_back(Effect::Status(status));
+            out.effect(Effect::Status(status));
         }
     }
 }

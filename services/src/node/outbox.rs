@@ -1,4 +1,4 @@
-//! The output of the services: ordered messages for the ring, and effects for the daemon.
+//! The output of the services: one ordered stream of [`Action`]s.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -148,45 +148,91 @@ pub(crate) fn cs_error(outcome: &Result<(), Error>) -> CsError {
     }
 }
 
-/// Output of the services that is not handled yet.
+/// What the services ask of the executive. It carries these out in order, before it takes the next
+/// delivery from the ring.
+#[derive(Clone, Debug)]
+#[must_use]
+pub(crate) enum Action {
+    /// Pass this on to the daemon.
+    Effect(Effect),
+    /// Queue a message for the ring.
+    Multicast(OrderedMessage),
+    /// Send a frame to one node, outside the ring.
+    Send { to: NodeId, frame: Bytes },
+    /// Report an event, with the present position in the total order.
+    Report(Box<NodeEvent>),
+    /// Remove this client from all services and disconnect it: its user has lost rights.
+    Evict(ClientId),
+    /// These settings are in force from now on.
+    Reconfigure(Box<ExecutiveSettings>),
+    /// This node's file has these votes now. The rest of it applies when some nodes have stopped.
+    Wish(Box<votes::Settings>),
+    /// A quorate ring has agreed on this node's file.
+    Agree(InstalledFile),
+    /// Let a change of the file or key take its next step. This is an action so that the step sees
+    /// the settings and votes of the actions before it.
+    AdvanceChange,
+    /// These voters and members stay peers, even if the configuration lacks them.
+    KeepPeers(BTreeMap<NodeId, Addresses>),
+    /// Start or end the wait for a paused member.
+    ExpectPause(ExpectedPause),
+    /// End the flap damping of this node.
+    Admit(NodeId),
+    /// Form the ring again.
+    Gather,
+    /// Stop this node in an orderly way.
+    Leave,
+}
+
+/// The actions that are not carried out yet.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    /// For the daemon, in order.
-    pub(crate) effects: VecDeque<Effect>,
-    /// For the ring, in order.
-    pub(crate) messages: VecDeque<OrderedMessage>,
-    /// Frames for single nodes, outside the ring.
-    pub(crate) frames: Vec<(NodeId, Bytes)>,
-    /// What has happened to the node, in order.
-    pub(crate) events: Vec<NodeEvent>,
-    /// The node is to leave after the effects and messages above.
-    pub(crate) leave: bool,
-    /// Settings that are in force from now on.
-    pub(crate) reconfigure: Option<Box<ExecutiveSettings>>,
-    /// The voter set of a configuration file that is applied when some nodes have stopped.
-    pub(crate) postponed: Option<votes::Settings>,
-    /// This node's file, which a quorate ring has agreed on just now.
-    pub(crate) agreed: Option<InstalledFile>,
-    /// The voters and members, after a change. They stay peers even if the configuration lacks them.
-    pub(crate) needed_peers: Option<BTreeMap<NodeId, Addresses>>,
-    /// The wait for a paused member starts or ends.
-    pub(crate) pause: Option<ExpectedPause>,
-    /// The node whose flap damping an administrator has ended just now.
-    pub(crate) admitted: Option<NodeId>,
-    /// Clients that were disconnected. The server reports nothing more of them, so the node must forget them itself.
-    pub(crate) disconnected: Vec<ClientId>,
+    actions: VecDeque<Action>,
 }
 
 impl Outbox {
+    pub(crate) fn push(&mut self, action: Action) {
+        self.actions.push_back(action);
+    }
+
+    /// Removes the oldest action.
+    pub(crate) fn pop(&mut self) -> Option<Action> {
+        self.actions.pop_front()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.actions.len()
+    }
+
+    /// Asks the daemon to do something.
+    pub(crate) fn effect(&mut self, effect: Effect) {
+        self.push(Action::Effect(effect));
+    }
+
+    /// Sends a message to all members, in the total order.
+    pub(crate) fn send(&mut self, message: OrderedMessage) {
+        self.push(Action::Multicast(message));
+    }
+
+    /// Reports an event to administrators.
+    pub(crate) fn event(&mut self, event: NodeEvent) {
+        self.push(Action::Report(Box::new(event)));
+    }
+
+    /// Reports any number of events.
+    pub(crate) fn events(&mut self, events: impl IntoIterator<Item = NodeEvent>) {
+        events.into_iter().for_each(|event| self.event(event));
+    }
+
     /// Answers a request.
     pub(crate) fn reply(&mut self, client: ClientId, reply: Reply) {
-        self.effects.push_back(Effect::Reply { client, reply });
+        self.effect(Effect::Reply { client, reply });
     }
 
     /// Reports the outcome of a command.
     pub(crate) fn conclude(&mut self, requester: impl Into<Requester>, outcome: Result<(), Error>) {
         match requester.into() {
-            Requester::Admin(command) => self.effects.push_back(Effect::Outcome(command, outcome)),
+            Requester::Admin(command) => self.effect(Effect::Outcome(command, outcome)),
             Requester::Cfg(client) => {
                 self.reply(
                     client,
@@ -201,7 +247,7 @@ impl Outbox {
 
     /// Sends a client an event.
     pub(crate) fn notify(&mut self, client: ClientId, event: impl Into<ipc::message::Event>) {
-        self.effects.push_back(Effect::Notify {
+        self.effect(Effect::Notify {
             client,
             event: event.into(),
         });
@@ -209,7 +255,90 @@ impl Outbox {
 
     /// Disconnects a client.
     pub(crate) fn disconnect(&mut self, client: ClientId, cause: DisconnectCause) {
-        self.effects.push_back(Effect::Disconnect { client, cause });
-        self.disconnected.push(client);
+        self.effect(Effect::Disconnect { client, cause });
+    }
+}
+
+/// The actions by kind.
+#[cfg(test)]
+impl Outbox {
+    /// Removes the actions that `select` returns something for.
+    pub(crate) fn take<T>(&mut self, select: impl Fn(Action) -> Option<T>) -> VecDeque<T> {
+        let taken = self.peek(&select);
+        self.actions
+            .retain(|action| select(action.clone()).is_none());
+        taken
+    }
+
+    pub(crate) fn peek<T>(&self, select: impl Fn(Action) -> Option<T>) -> VecDeque<T> {
+        self.actions.iter().cloned().filter_map(select).collect()
+    }
+
+    pub(crate) fn effects(&self) -> VecDeque<Effect> {
+        self.peek(Action::into_effect)
+    }
+
+    pub(crate) fn take_effects(&mut self) -> VecDeque<Effect> {
+        self.take(Action::into_effect)
+    }
+
+    pub(crate) fn pop_first_effect(&mut self) -> Option<Effect> {
+        let index = self.actions.iter().position(Action::is_effect)?;
+        self.actions.remove(index)?.into_effect()
+    }
+
+    pub(crate) fn pop_last_effect(&mut self) -> Option<Effect> {
+        let index = self.actions.iter().rposition(Action::is_effect)?;
+        self.actions.remove(index)?.into_effect()
+    }
+
+    pub(crate) fn messages(&self) -> VecDeque<OrderedMessage> {
+        self.peek(Action::into_message)
+    }
+
+    pub(crate) fn take_messages(&mut self) -> VecDeque<OrderedMessage> {
+        self.take(Action::into_message)
+    }
+
+    pub(crate) fn take_frames(&mut self) -> VecDeque<Bytes> {
+        self.take(|action| match action {
+            Action::Send { frame, .. } => Some(frame),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn reported(&self) -> Vec<NodeEvent> {
+        let events = self.peek(|action| match action {
+            Action::Report(event) => Some(*event),
+            _ => None,
+        });
+        events.into()
+    }
+
+    pub(crate) fn leaves(&self) -> bool {
+        self.actions
+            .iter()
+            .any(|action| matches!(action, Action::Leave))
+    }
+}
+
+#[cfg(test)]
+impl Action {
+    fn is_effect(&self) -> bool {
+        matches!(self, Self::Effect(_))
+    }
+
+    fn into_effect(self) -> Option<Effect> {
+        match self {
+            Self::Effect(effect) => Some(effect),
+            _ => None,
+        }
+    }
+
+    fn into_message(self) -> Option<OrderedMessage> {
+        match self {
+            Self::Multicast(message) => Some(message),
+            _ => None,
+        }
     }
 }

@@ -56,9 +56,18 @@ pub(crate) struct Admission {
     /// With the entry of pacemaker's group. `None`: the server has no rules yet.
     access: Option<Access>,
     callers: BTreeMap<ClientId, Caller>,
-    /// Clients whose rights were reduced: they must be disconnected.
-    reduced: Vec<ClientId>,
+
     denials: Throttle<Instant, &'static str>,
+}
+
+/// What follows from new rights.
+#[derive(Debug)]
+pub(crate) struct AccessChange {
+    /// The rules for the server.
+    pub(crate) access: Access,
+    /// The clients that have lost rights. They must be disconnected: they may be in groups that they
+    /// could not join now, and a multicast has no reply that could refuse it.
+    pub(crate) reduced: Vec<ClientId>,
 }
 
 /// Whether a client may send a request.
@@ -90,9 +99,8 @@ impl Admission {
         };
     }
 
-    /// Applies new rights to all clients, also to connected ones. Returns the rules for the server if they have
-    /// changed.
-    pub(crate) fn set_access(&mut self, mut access: Access) -> Option<Access> {
+    /// Applies new rights to all clients, also to connected ones. `None`: nothing has changed.
+    pub(crate) fn set_access(&mut self, mut access: Access) -> Option<AccessChange> {
         if let Some(gid) = self.accounts.pacemaker_gid {
             raise(&mut access.gids, gid, Right::Use);
         }
@@ -100,29 +108,25 @@ impl Admission {
             return None;
         }
         self.access = Some(access.clone());
+        let mut reduced = Vec::new();
         let mut callers = std::mem::take(&mut self.callers);
         for (&client, caller) in &mut callers {
             match self.right_of(caller.process) {
                 Some(right) if right >= caller.right => {
-                    *caller = self.caller(caller.process, right)
+                    *caller = self.caller(caller.process, right);
                 }
-                _ => self.reduced.push(client),
+                _ => reduced.push(client),
             }
         }
         self.callers = callers;
-        Some(access)
+        Some(AccessChange { access, reduced })
     }
 
-    /// Adds a client that has connected.
-    pub(crate) fn connect(&mut self, client: ClientId, process: ClientProcess) -> Caller {
-        let right = self.right_of(process).unwrap_or_else(|| {
-            // The rules have changed since the server has admitted it.
-            self.reduced.push(client);
-            Right::Read
-        });
-        let caller = self.caller(process, right);
+    /// Adds a client that has connected. `None`: it has lost its right since the server admitted it.
+    pub(crate) fn connect(&mut self, client: ClientId, process: ClientProcess) -> Option<Caller> {
+        let caller = self.caller(process, self.right_of(process)?);
         self.callers.insert(client, caller);
-        caller
+        Some(caller)
     }
 
     /// Removes a client whose connection is gone.
@@ -133,14 +137,6 @@ impl Admission {
     /// All connected clients.
     pub(crate) fn callers(&self) -> &BTreeMap<ClientId, Caller> {
         &self.callers
-    }
-
-    /// The clients whose rights were reduced since the last call. They must be disconnected: they may be in groups that
-    /// they could not join now, and a multicast has no reply that could refuse it.
-    pub(crate) fn take_reduced(&mut self) -> Vec<ClientId> {
-        let mut reduced = std::mem::take(&mut self.reduced);
-        reduced.retain(|client| self.callers.contains_key(client));
-        reduced
     }
 
     /// Decides whether a client may send a request.

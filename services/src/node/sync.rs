@@ -30,8 +30,6 @@
 
 mod deadline;
 
-use std::collections::VecDeque;
-
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::Service;
 use protocol::{
@@ -41,7 +39,7 @@ use protocol::{
 use tracing::{debug, error, trace, warn};
 
 use self::deadline::Deadline;
-use crate::node::outbox::{OrderedMessage, Topic};
+use crate::node::outbox::{OrderedMessage, Outbox, Topic};
 
 /// One node's side of the barrier.
 #[derive(Debug)]
@@ -199,15 +197,15 @@ impl Barrier {
         ring: RingId,
         members: Vec<Member>,
         parts: impl IntoIterator<Item = (Service, Bytes)>,
-        out: &mut VecDeque<OrderedMessage>,
+        out: &mut Outbox,
     ) {
         let (mut count, mut services) = (0u32, Vec::new());
         for (service, data) in parts {
             services.push(service);
-            out.push_back(ordered(encode(&ring, count, Some(service)), data));
+            out.send(ordered(encode(&ring, count, Some(service)), data));
             count += 1;
         }
-        out.push_back(ordered(encode(&ring, count, None), Bytes::new()));
+        out.send(ordered(encode(&ring, count, None), Bytes::new()));
 
         services.dedup();
         self.configuration = Some((ring, members.len()));
@@ -232,12 +230,7 @@ impl Barrier {
 
     /// Logs who holds up the sync, and sends a reminder, if that is due. `devices`: the members that have not reported
     /// the vote of their quorum device.
-    pub(crate) fn handle_timeout(
-        &mut self,
-        now: Instant,
-        devices: &[NodeId],
-        out: &mut VecDeque<OrderedMessage>,
-    ) {
+    pub(crate) fn handle_timeout(&mut self, now: Instant, devices: &[NodeId], out: &mut Outbox) {
         let (ring, kind, awaited): (_, _, Vec<_>) = match &self.phase {
             SyncPhase::Running(round) => {
                 (round.ring, KIND_PARTS_REMINDER, round.awaited().collect())
@@ -258,7 +251,7 @@ impl Barrier {
         for (node, service) in awaited {
             warn!(%node, %service, "client messages are on hold: the node has not finished synchronisation; see its log");
         }
-        out.push_back(ordered(
+        out.send(ordered(
             encode_head(&ring, kind, number).freeze(),
             Bytes::new(),
         ));

@@ -64,7 +64,7 @@ fn ask(quorum: &mut Quorum, request: Request) -> (Vec<Event>, Reply) {
     let Some(Effect::Reply {
         reply: AnyReply::Quorum(reply),
         ..
-    }) = out.effects.pop_back()
+    }) = out.pop_last_effect()
     else {
         panic!("no answer");
     };
@@ -79,7 +79,7 @@ fn events(out: Outbox) -> Vec<Event> {
         } => event,
         other => panic!("{other:?}"),
     };
-    out.effects.into_iter().map(event).collect()
+    out.effects().into_iter().map(event).collect()
 }
 
 fn ids(events: &[Event]) -> Vec<u32> {
@@ -169,7 +169,7 @@ fn listening_twice_is_told_and_stopping_always_works() {
     }
     let mut out = Outbox::default();
     quorum.announce(&announcement(true), &mut out);
-    assert!(out.effects.is_empty());
+    assert!(out.effects().is_empty());
 }
 
 #[test]

@@ -164,7 +164,7 @@ impl Arbiters {
         if self.send_at <= now {
             self.send(now, out);
         }
-        out.events.extend(
+        out.events(
             self.contacts
                 .iter_mut()
                 .filter_map(|contact| contact.news(now)),
@@ -281,11 +281,10 @@ impl Arbiters {
 impl Contact {
     fn send(&mut self, now: Instant, side: &Side, out: &mut Outbox) {
         let datagram = self.claimant.claim(now, side).seal(&self.settings.key);
-        let claims = self.settings.addresses.iter().map(|&to| Effect::Claim {
-            to,
-            datagram: datagram.clone(),
-        });
-        out.effects.extend(claims);
+        for &to in &self.settings.addresses {
+            let datagram = datagram.clone();
+            out.effect(Effect::Claim { to, datagram });
+        }
     }
 
     fn grant(&self, now: Instant) -> Option<&Grant> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use protocol::{Instant, RingId};
 
 use super::{holders::LeaseHolders, inquiry, message::SyncPart};
-use crate::node::outbox::Outbox;
+use crate::node::outbox::{Action, Outbox};
 
 /// The wait for the leases of lost nodes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -52,8 +52,10 @@ impl LeaseWait {
         *self = match holders.and_then(|holders| Some((holders, holders.expire_at(now)?))) {
             _ if !is_delayed => Self::Open(None),
             Some((holders, until)) => {
-                out.frames
-                    .extend(holders.nodes().map(|node| (node, inquiry::question(ring))));
+                for to in holders.nodes() {
+                    let frame = inquiry::question(ring);
+                    out.push(Action::Send { to, frame });
+                }
                 Self::Open(Some(until.min(now + INQUIRY_INTERVAL)))
             }
             None => Self::Told,

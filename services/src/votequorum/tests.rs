@@ -441,13 +441,13 @@ impl Host {
     }
 
     fn collect(&mut self) {
-        for message in self.out.messages.drain(..) {
+        for message in self.out.take_messages() {
             match message.class {
                 Class::Sync => self.sync.push_back(message),
                 Class::Control | Class::Client => self.client.push_back(message),
             }
         }
-        for effect in self.out.effects.drain(..) {
+        for effect in self.out.take_effects() {
             match effect {
                 Effect::Reply { client, reply } => {
                     self.programs

@@ -27,7 +27,7 @@ use votes::{ClusterId, KnownSets, NodeVotes, StoredVotes, Version, VoteHistory, 
 
 use crate::node::{
     effect::{Effect, RecordId},
-    outbox::Outbox,
+    outbox::{Action, Outbox},
 };
 
 /// Addresses by node and link.
@@ -208,11 +208,13 @@ impl VoteStore {
                     .vote_state()
                     .is_none_or(|state| state.member(*other).is_some())
         });
-        out.needed_peers = Some(needed).filter(|_| !mutant!(UnlistedVotersDropped));
+        if !mutant!(UnlistedVotersDropped) {
+            out.push(Action::KeepPeers(needed));
+        }
         if !self.spares_record && self.latest.as_ref() != Some(&votes) {
             self.latest = Some(votes.clone());
             self.number += 1;
-            out.effects.push_back(Effect::StoreVotes {
+            out.effect(Effect::StoreVotes {
                 record: RecordId(self.number),
                 votes: Box::new(votes),
             });

@@ -41,7 +41,7 @@ impl Member2 {
         let reply = outcomes(&out).pop();
         (
             reply,
-            out.messages
+            out.messages()
                 .into_iter()
                 .map(|message| message.head)
                 .collect(),
@@ -62,7 +62,7 @@ impl Member2 {
         let takes_effect = self.admin.settle_pause(&pause, can_wait, &mut out);
         Outcome {
             replies: outcomes(&out),
-            events: out.events,
+            events: out.reported(),
             takes_effect,
         }
     }

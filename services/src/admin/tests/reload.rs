@@ -217,7 +217,9 @@ impl Cluster {
             .nodes
             .iter_mut()
             .flat_map(|(&number, (_, out))| {
-                out.messages.drain(..).map(move |message| (number, message))
+                out.take_messages()
+                    .into_iter()
+                    .map(move |message| (number, message))
             })
             .collect();
         for (sender, message) in said {
@@ -245,8 +247,8 @@ impl Cluster {
     fn take(&mut self, number: u32) -> Vec<String> {
         let (_, out) = self.nodes.get_mut(&number).expect("it is there");
         let mut done: Vec<String> = out
-            .effects
-            .drain(..)
+            .take_effects()
+            .into_iter()
             .map(|effect| match effect {
                 Effect::Check(CheckId(id)) => format!("check {id}"),
                 Effect::CheckKey(CheckId(id), key) => {
@@ -277,10 +279,19 @@ impl Cluster {
                 other => panic!("{other:?}"),
             })
             .collect();
-        if std::mem::take(&mut out.leave) {
+        if !out
+            .take(|action| matches!(action, Action::Leave).then_some(()))
+            .is_empty()
+        {
             done.push("leave".to_owned());
         }
-        if let Some(settings) = out.reconfigure.take() {
+        if let Some(settings) = out
+            .take(|action| match action {
+                Action::Reconfigure(settings) => Some(settings),
+                _ => None,
+            })
+            .pop_back()
+        {
             done.push(format!("token {}", settings.ring.token_timeout.as_millis()));
         }
         done
@@ -341,7 +352,8 @@ fn a_command_gets_the_reasons_of_each_node() {
         });
     }
     cluster.order();
-    let Some(Effect::Outcome(COMMAND, Err(error))) = cluster.nodes[&1].1.effects.back() else {
+    let Some(Effect::Outcome(COMMAND, Err(error))) = cluster.nodes[&1].1.effects().pop_back()
+    else {
         panic!("no outcome")
     };
     assert_eq!(error.kind, ErrorKind::Rejected);
@@ -472,7 +484,7 @@ fn requests_that_come_during_a_round_share_the_next_one() {
         cluster
             .nodes
             .values()
-            .all(|(admin, out)| admin.poll_timeout().is_none() && out.messages.is_empty())
+            .all(|(admin, out)| admin.poll_timeout().is_none() && out.messages().is_empty())
     );
 }
 
@@ -565,7 +577,7 @@ fn a_node_that_cannot_check_in_time_says_so() {
     cluster.with(2, |admin, out| {
         admin.handle_checked(CheckId(1), good(2), None, out)
     });
-    assert_eq!(cluster.nodes[&2].1.messages.len(), 1);
+    assert_eq!(cluster.nodes[&2].1.messages().len(), 1);
     cluster.order();
     assert_eq!(
         cluster.take(1),
@@ -653,7 +665,7 @@ fn a_new_cluster_key_has_a_round_of_its_own() {
         cluster
             .nodes
             .values()
-            .all(|(admin, out)| admin.poll_timeout().is_none() && out.messages.is_empty())
+            .all(|(admin, out)| admin.poll_timeout().is_none() && out.messages().is_empty())
     );
 }
 
@@ -742,9 +754,9 @@ fn a_new_file_comes_with_the_settings_that_it_is_to_change() {
     cluster.order();
     let base = settings(1, 3, 1_000).common_digest();
     for (_, out) in cluster.nodes.values() {
-        let effect = out.effects.back();
+        let effect = out.effects().pop_back();
         assert!(
-            matches!(effect, Some(Effect::CheckFile(_, file, _)) if file.base == base),
+            matches!(&effect, Some(Effect::CheckFile(_, file, _)) if file.base == base),
             "{effect:?}"
         );
     }

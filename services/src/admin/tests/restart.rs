@@ -42,18 +42,18 @@ impl Ring {
         let mut take = |number: u32, out: Outbox, queue: &mut VecDeque<_>| {
             replies.extend(outcomes(&out).into_iter().map(|outcome| (number, outcome)));
             let restarts = out
-                .effects
+                .effects()
                 .iter()
                 .any(|effect| matches!(effect, Effect::Restart));
-            assert_eq!(restarts, out.leave);
+            assert_eq!(restarts, out.leaves());
             leaving.extend(restarts.then_some(number));
             let delegates = out
-                .effects
+                .effects()
                 .iter()
                 .any(|effect| matches!(effect, Effect::RestartByAgent));
             delegated.extend(delegates.then_some(number));
             queue.extend(
-                out.messages
+                out.messages()
                     .into_iter()
                     .map(|message| (number, message.head)),
             );
@@ -224,7 +224,7 @@ fn a_client_is_answered_although_the_member_does_not_answer() {
         let mut admin = service();
         activate(&mut admin, &completion(&[1, 2, 3]));
         let out = run(&mut admin, Command::Restart { node: 3 });
-        assert_eq!(out.messages.len(), 1);
+        assert_eq!(out.messages().len(), 1);
         let (mut map, mut out) = (Map::default(), Outbox::default());
         if leaves {
             admin.activate(at(1), &completion(&[1, 2]), &mut map, &mut out);

@@ -34,7 +34,7 @@ fn asked(out: &Outbox) -> Vec<(u64, u32)> {
         } => Some((client.0, *flags)),
         _ => None,
     };
-    out.effects.iter().filter_map(asked).collect()
+    out.effects().iter().filter_map(asked).collect()
 }
 
 fn reply(cfg: &mut Cfg, client: ClientId, agrees: bool) -> Outbox {
@@ -46,14 +46,14 @@ fn without_clients_that_track_the_node_stops_at_once() {
     let mut cfg = service();
     let out = ask(&mut cfg, CLIENT, shut(Shutdown::Request));
     assert_eq!(errors(&out), [(7, CsError::Ok)]);
-    assert!(out.leave);
+    assert!(out.leaves());
 }
 
 #[test]
 fn the_client_that_asks_is_not_asked_even_if_it_tracks() {
     let mut cfg = service();
     ask(&mut cfg, CLIENT, Request::TrackStart { flags: 0 });
-    assert!(ask(&mut cfg, CLIENT, shut(Shutdown::Request)).leave);
+    assert!(ask(&mut cfg, CLIENT, shut(Shutdown::Request)).leaves());
 }
 
 #[test]
@@ -61,13 +61,13 @@ fn all_clients_that_track_are_asked_and_the_last_yes_stops_the_node() {
     let mut cfg = tracked();
     let out = ask(&mut cfg, ASKER, shut(Shutdown::Request));
     assert_eq!(
-        (asked(&out), errors(&out), out.leave),
+        (asked(&out), errors(&out), out.leaves()),
         (vec![(2, 0), (3, 0)], vec![], false)
     );
-    assert!(!reply(&mut cfg, A, true).leave);
+    assert!(!reply(&mut cfg, A, true).leaves());
     let out = reply(&mut cfg, B, true);
     assert_eq!(errors(&out), [(3, CsError::Ok), (1, CsError::Ok)]);
-    assert!(out.leave);
+    assert!(out.leaves());
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn one_objection_keeps_the_node_unless_answers_do_not_matter() {
         reply(&mut cfg, A, false);
         let out = reply(&mut cfg, B, true);
         assert_eq!(errors(&out).last(), Some(&(1, error)), "{kind:?}");
-        assert_eq!(out.leave, error == CsError::Ok);
+        assert_eq!(out.leaves(), error == CsError::Ok);
         // The shutdown test is over, so a further answer is an error.
         assert_eq!(errors(&reply(&mut cfg, A, true)), [(2, CsError::Access)]);
     }
@@ -94,10 +94,10 @@ fn going_away_and_tracking_no_more_are_a_yes() {
     ask(&mut cfg, ASKER, shut(Shutdown::Request));
     let mut out = Outbox::default();
     cfg.disconnect(at(0), A, &mut out);
-    assert!(!out.leave);
+    assert!(!out.leaves());
     let out = ask(&mut cfg, B, Request::TrackStop);
     assert_eq!(errors(&out), [(3, CsError::Ok), (1, CsError::Ok)]);
-    assert!(out.leave);
+    assert!(out.leaves());
 }
 
 #[test]
@@ -108,9 +108,12 @@ fn silence_is_a_no_after_the_timeout() {
     assert_eq!(cfg.poll_timeout(), Some(at(5_000)));
     let mut out = Outbox::default();
     cfg.decide_shutdown(at(4_999), &mut out);
-    assert!(out.effects.is_empty());
+    assert!(out.effects().is_empty());
     cfg.decide_shutdown(at(5_000), &mut out);
-    assert_eq!((errors(&out), out.leave), (vec![(1, CsError::Busy)], false));
+    assert_eq!(
+        (errors(&out), out.leaves()),
+        (vec![(1, CsError::Busy)], false)
+    );
     assert_eq!(cfg.poll_timeout(), None);
 }
 
@@ -124,7 +127,7 @@ fn there_is_one_conversation_at_a_time_and_it_ends_with_the_asker() {
     );
     let mut out = Outbox::default();
     cfg.disconnect(at(0), ASKER, &mut out);
-    assert!(out.effects.is_empty() && !out.leave);
+    assert!(out.effects().is_empty() && !out.leaves());
     assert_eq!(errors(&reply(&mut cfg, A, true)), [(2, CsError::Access)]);
     let out = ask(&mut cfg, CLIENT, shut(Shutdown::Request));
     assert_eq!(asked(&out), [(2, 0), (3, 0)]);
@@ -139,7 +142,7 @@ fn an_immediate_shutdown_asks_no_client() {
         (asked(&out), errors(&out)),
         (vec![], vec![(7, CsError::Ok)])
     );
-    assert!(out.leave);
+    assert!(out.leaves());
 }
 
 #[test]
@@ -147,7 +150,7 @@ fn a_shutdown_of_no_kind_is_refused() {
     let mut cfg = service();
     let out = ask(&mut cfg, CLIENT, Request::TryShutdown { flags: 3 });
     assert_eq!(
-        (errors(&out), out.leave),
+        (errors(&out), out.leaves()),
         (vec![(7, CsError::InvalidParam)], false)
     );
 }

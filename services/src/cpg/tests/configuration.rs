@@ -291,9 +291,9 @@ fn a_node_that_stops_takes_its_clients_along_in_order() {
     let mut out = Outbox::default();
     let node = bus.nodes.get_mut(&2).expect("it runs");
     node.services.shut_down(&mut out);
-    node.client.extend(out.messages);
+    node.client.extend(out.messages());
     bus.settle();
-    assert_eq!(out.effects.len(), 1, "{b:?} is cut off");
+    assert_eq!(out.effects().len(), 1, "{b:?} is cut off");
     assert_eq!(bus.told(a), ["g 1.10 -2.20 procdown"]);
     assert_eq!(bus.nodes[&2].services.processes_local(), 0);
 }

@@ -25,16 +25,18 @@ fn begin(
     members: &[Member],
     parts: &[&'static [u8]],
 ) -> Vec<Bytes> {
-    let mut out = VecDeque::new();
+    let mut out = Outbox::default();
     let parts = parts
         .iter()
         .map(|part| (Service::Cpg, Bytes::from_static(part)));
     barrier.begin(ring(seq), members.to_vec(), parts, &mut out);
     assert!(
-        out.iter()
+        out.messages()
+            .iter()
             .all(|message| message.class == Class::Sync && message.origin.is_none())
     );
-    out.iter()
+    out.messages()
+        .iter()
         .map(|message| [&message.head[..], &message.body[..]].concat().into())
         .collect()
 }
@@ -274,7 +276,7 @@ fn a_member_that_does_not_finish_is_named_with_the_service_that_it_has_got_to() 
         ring(4),
         (1..=4).map(|node| member(node, 1)).collect(),
         parts,
-        &mut VecDeque::new(),
+        &mut Outbox::default(),
     );
     let _ = barrier.handle_message(id(1), &done(4, 0));
     for (node, count, service) in [

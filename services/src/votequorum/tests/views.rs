@@ -201,14 +201,19 @@ fn a_lost_node_is_believed_that_it_has_no_lease_only_from_a_ring_of_its_own() {
         cluster.now,
         [1, 3].map(|node| cluster.nodes[&node].member.node),
     );
-    let (_, question) = cluster.host(1).out.frames.pop().expect("node 3 is asked");
+    let question = cluster
+        .host(1)
+        .out
+        .take_frames()
+        .pop_back()
+        .expect("node 3 is asked");
     let tell = |cluster: &mut Cluster, node, from, frame: &[u8]| {
         let host = cluster.host(node);
         host.services
             .handle_inquiry(now, from, frame, &mut host.out);
         host.turn(now);
         cluster.settle();
-        cluster.host(node).out.frames.pop().map(|(_, frame)| frame)
+        cluster.host(node).out.take_frames().pop_back()
     };
     assert_eq!(
         tell(&mut cluster, 3, asker, &question),

@@ -67,7 +67,14 @@ impl Cluster {
     fn agreed(&mut self) -> Vec<Option<Agreement>> {
         self.nodes
             .values_mut()
-            .map(|(_, out)| out.agreed.take()?.agreement)
+            .map(|(_, out)| {
+                out.take(|action| match action {
+                    Action::Agree(file) => Some(file),
+                    _ => None,
+                })
+                .pop_back()?
+                .agreement
+            })
             .collect()
     }
 }
@@ -182,7 +189,7 @@ fn a_last_verdict_in_the_transitional_configuration_leaves_the_outcome_unknown()
     cluster.order_at(&[1], Effectiveness::Uncertain);
     cluster.form(&[1, 2], 2);
     assert!(
-        cluster.nodes[&1].1.messages.is_empty(),
+        cluster.nodes[&1].1.messages().is_empty(),
         "it is not repeated"
     );
     assert_eq!(cluster.take(1), ["forget 1"]);
@@ -216,7 +223,10 @@ fn a_request_that_is_delivered_during_the_sync_is_repeated() {
     let mut cluster = Cluster::new();
     cluster.ask(1);
     cluster.with(1, |admin, out| {
-        admin.handle_dropped(node(1), &out.messages.pop_front().expect("a request").head);
+        admin.handle_dropped(
+            node(1),
+            &out.take_messages().pop_front().expect("a request").head,
+        );
     });
     cluster.form(&[1, 2, 3], 2);
     cluster.order();
@@ -353,7 +363,7 @@ fn a_lost_node_stays_in_the_list_while_it_is_a_voter() {
     let mut cluster = removing_node_3();
     cluster.voters = vec![3];
     cluster.form(&[1, 2], 2);
-    assert!(cluster.nodes[&1].1.messages.is_empty());
+    assert!(cluster.nodes[&1].1.messages().is_empty());
     cluster.voters.clear();
     cluster.advance(1);
     cluster.order_at(&[1, 2], Effectiveness::Certain);
