@@ -930,6 +930,10 @@ impl Votequorum {
                     .begin_view(now, vote_state, &mut self.lease);
             }
             let notification = self.lease.decide(now, quorate, is_delayed);
+            if notification.is_none() && view.is_some() {
+                // The lease was for the view that clients have just left.
+                self.lease.revoke();
+            }
             self.notify(
                 notification.or(view.map(|_| Notification { quorate: false })),
                 out,

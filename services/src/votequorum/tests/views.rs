@@ -586,3 +586,19 @@ fn nodes_with_many_votes_do_not_seem_to_have_quorum_alone() {
         );
     }
 }
+
+#[test]
+fn both_libraries_agree_after_a_sync_that_completes_when_its_ring_has_ended() {
+    let mut cluster = Cluster::of(options(3));
+    cluster.form(&[1, 2, 3]);
+    // Node 1 gets the last messages of the sync while it recovers into the next ring.
+    cluster.lose(&[1]);
+    cluster.settle();
+    let reader = cluster.connect(1, Service::Votequorum);
+    let flags = cluster.info(reader, 0).expect("it knows itself").flags;
+    assert!(
+        !cluster.quorate(1),
+        "no token can renew a lease in that view"
+    );
+    assert_eq!(flags, InfoFlags::default());
+}
