@@ -6,7 +6,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    net::{Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
@@ -18,21 +17,17 @@ use ipc::message::{
 };
 use protocol::{
     BootId, Instant, Member, NodeId, RingId, RingSeq,
-    crypto::Protection,
-    links::{Addresses, LinkSettings},
-    ring::{Class, Configuration, Delivery, Guarantee},
+    ring::{Class, Delivery, Guarantee},
 };
 
 use crate::{
-    admin::Admin,
-    cfg::Cfg,
-    cmap::Cmap,
     dispatch::Services,
+    executive::fixtures,
     node::{
         effect::{Access, ClientChange, ClientProcess, Effect, Right},
         outbox::{OrderedMessage, Outbox},
-        settings::Digest,
     },
+    votequorum::InstalledRing,
 };
 
 /// Nodes and the order of their messages.
@@ -98,23 +93,20 @@ impl Bus {
     pub(crate) fn start(&mut self, node: u32) {
         self.boots += 1;
         let id = NodeId::new(node).expect("nodes have numbers above zero");
+        let member = Member {
+            node: id,
+            boot: BootId(self.boots),
+        };
         self.nodes.insert(
             node,
             Node {
                 services: Services::new(
-                    id,
+                    &fixtures::settings(node, 0),
+                    member,
                     self.boots,
-                    (
-                        Admin::new(&local_host(), &alone(id), Digest::default()),
-                        Cfg::new(&local_host(), &alone(id)),
-                    ),
-                    Cmap::default(),
-                    None,
+                    Duration::ZERO,
                 ),
-                member: Member {
-                    node: id,
-                    boot: BootId(self.boots),
-                },
+                member,
                 ring: None,
                 members: Vec::new(),
                 sync: VecDeque::new(),
@@ -148,33 +140,22 @@ impl Bus {
             let from = old[&number];
             let node = self.nodes.get_mut(&number).expect("it was started");
             if let Some(old_ring) = from {
-                let along = members
+                let along: Vec<_> = members
                     .iter()
                     .filter(|m| old[&m.node.get()] == from)
                     .copied()
                     .collect();
-                let transitional = Configuration::Transitional {
-                    old: old_ring,
-                    new: ring,
-                    members: along,
-                };
-                node.services.handle_configuration(
-                    Instant::ZERO,
-                    transitional,
-                    &Default::default(),
-                    &mut node.out,
-                );
+                node.services
+                    .handle_transitional(Instant::ZERO, old_ring, &along, &mut node.out);
             }
-            let regular = Configuration::Regular {
-                ring,
-                members: members.clone(),
+            let installed = InstalledRing {
+                id: ring,
+                members: &members,
+                promised: &BTreeMap::new(),
+                absence_max: Duration::ZERO,
             };
-            node.services.handle_configuration(
-                Instant::ZERO,
-                regular,
-                &Default::default(),
-                &mut node.out,
-            );
+            node.services
+                .handle_regular(Instant::ZERO, &installed, &mut node.out);
             node.ring = Some(ring);
             node.members.clone_from(&nodes);
             node.collect();
@@ -453,7 +434,7 @@ impl Node {
         if let Some(message) = self.sync.pop_front() {
             return Some(message);
         }
-        if self.services.synchronised() {
+        if self.services.barrier.is_complete() {
             self.client.pop_front()
         } else {
             None
@@ -560,16 +541,6 @@ impl Inbox {
 
 fn index(address: &Address) -> (u32, u32) {
     (address.nodeid, address.pid)
-}
-
-/// The addresses of a node that has only a loopback address.
-pub(crate) fn local_host() -> Addresses {
-    SocketAddr::from((Ipv4Addr::LOCALHOST, 5405)).into()
-}
-
-/// Link settings of a node without peers.
-pub(crate) fn alone(node: NodeId) -> LinkSettings {
-    LinkSettings::new(node, Protection::Cleartext, String::new(), Vec::new())
 }
 
 pub(crate) fn group(name: &str) -> Option<GroupName> {

@@ -40,7 +40,6 @@ pub(crate) struct Cfg {
     clients: BTreeMap<ClientId, ShutdownTracking>,
     shutdown: Option<ShutdownPoll>,
     shutdown_timeout: Duration,
-    dlm: DlmUse,
 }
 
 /// Whether a client is asked before the node stops.
@@ -66,13 +65,7 @@ impl Cfg {
             clients: BTreeMap::new(),
             shutdown: None,
             shutdown_timeout: shutdown::TIMEOUT,
-            dlm: DlmUse::default(),
         }
-    }
-
-    /// Sets what the DLM needs of this node. Call it before a request.
-    pub(crate) fn set_dlm_use(&mut self, dlm: DlmUse) {
-        self.dlm = dlm;
     }
 
     /// The number of clients that want to be asked before the node stops.
@@ -139,6 +132,7 @@ impl Cfg {
         now: Instant,
         client: ClientId,
         request: Request,
+        dlm: &DlmUse,
         out: &mut Outbox,
     ) {
         if !self.clients.contains_key(&client) {
@@ -159,7 +153,9 @@ impl Cfg {
             }
             // Current versions of corosync do not support it either.
             Request::RingReenable => Reply::Command(Command::RingReenable, CsError::NotSupported),
-            Request::TryShutdown { flags } => return self.try_shutdown(now, client, flags, out),
+            Request::TryShutdown { flags } => {
+                return self.try_shutdown(now, client, flags, dlm, out);
+            }
             Request::ReplyToShutdown { agrees } => {
                 let asked = self.shutdown.is_some();
                 let error = if asked { CsError::Ok } else { CsError::Access };
@@ -192,7 +188,14 @@ impl Cfg {
         out.reply(client, AnyReply::Cfg(reply));
     }
 
-    fn try_shutdown(&mut self, now: Instant, client: ClientId, flags: u32, out: &mut Outbox) {
+    fn try_shutdown(
+        &mut self,
+        now: Instant,
+        client: ClientId,
+        flags: u32,
+        dlm: &DlmUse,
+        out: &mut Outbox,
+    ) {
         let answer = |error| AnyReply::Cfg(Reply::Command(Command::TryShutdown, error));
         let Some(kind) = Shutdown::from_number(flags) else {
             return out.reply(client, answer(CsError::InvalidParam));
@@ -206,10 +209,8 @@ impl Cfg {
         if self.shutdown.is_some() {
             return out.reply(client, answer(CsError::Exist));
         }
-        if let Some(reason) = self
-            .dlm
-            .objection_to_stop()
-            .filter(|_| kind == Shutdown::Request)
+        if kind == Shutdown::Request
+            && let Some(reason) = dlm.objection_to_stop()
         {
             info!(reason, "shutdown refused");
             return out.reply(client, answer(CsError::Busy));

@@ -107,8 +107,7 @@ impl Cmap {
         cmap
     }
 
-    /// The map of configuration and state, for other parts of the node. Call [`Self::publish`] after writing, to notify
-    /// clients.
+    /// The map of configuration and state, for other parts of the node. It keeps a journal of its changes.
     pub(crate) fn map(&mut self) -> &mut Map {
         &mut self.map
     }
@@ -262,7 +261,7 @@ impl Cmap {
         self.counts_are_tracked.then(due)
     }
 
-    /// Call this when a tracking has started or ended.
+    /// A tracking has started or ended.
     fn note_trackings(&mut self) {
         let tracks =
             |open: &Connection| open.map == MapId::Icmap && open.tracks("runtime.services.");
@@ -324,8 +323,7 @@ impl Cmap {
         self.note_trackings();
     }
 
-    /// The action that a client's request asks for. Check whether it is possible before
-    /// [`handle_request`](Self::handle_request).
+    /// The action that a client's request asks for.
     pub(crate) fn requested(&self, request: &Request) -> Option<Trigger> {
         match request {
             Request::Set {

@@ -267,7 +267,12 @@ impl Cpg {
     }
 
     /// Handles a cpg message that the ring has delivered. `false`: the message was dropped.
-    pub(crate) fn handle_message(&mut self, delivery: Delivery, out: &mut Outbox) -> bool {
+    pub(crate) fn handle_message(
+        &mut self,
+        now: Instant,
+        delivery: Delivery,
+        out: &mut Outbox,
+    ) -> bool {
         let Delivery {
             sender,
             message,
@@ -285,7 +290,7 @@ impl Cpg {
         };
         let process = ProcessId { node: sender, pid };
         self.progress
-            .count(group, matches!(content, CpgContent::Down(_)));
+            .count(now, group, matches!(content, CpgContent::Down(_)));
         match content {
             CpgContent::Message(payload) => {
                 self.on_message(process, group, &Payload::new(payload, rest), out)

@@ -3,7 +3,7 @@
 //!
 //! The ring and its queue belong to [`crate::executive`], so the services can be tested with any source of a total order.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use api::{Command, Error, ErrorKind, NodeState, View, Wait};
 use ipc::message::{
@@ -12,187 +12,133 @@ use ipc::message::{
     cmap::{Key, Value},
     cpg::{GroupName, GroupStatus},
 };
-use protocol::{
-    Instant, Member, NodeId, RingId,
-    links::LinkId,
-    ring::{Configuration, Delivery},
-    wire::Stake,
-};
+use protocol::{Instant, Member, NodeId, RingId, ring::Delivery};
 use tracing::{debug, trace, warn};
-use votes::Change;
+use votes::{Change, lease::RingWatch};
 
 use crate::{
-    admin::{Admin, Dependents, Supervisor, VoteFacts, query::Queries},
+    admin::{Admin, Dependents, VoteFacts, query::Queries},
     cfg::{self, Cfg},
-    cmap::{self, Cmap, ConfigureReason, NodeStats, trigger::Trigger, well_known},
+    cmap::{self, Cmap, ConfigureReason, trigger::Trigger, well_known},
     cpg::{self, Cpg},
     evs::{self, Evs},
     node::{
         counters::DroppedMessages,
-        effect::{
-            Accounts, CheckId, Checked, ClientChange, ClientProcess, CommandId, Effect,
-            KeyProposal, RecordId,
-        },
+        effect::{CheckId, Checked, ClientChange, ClientProcess, CommandId, Effect},
         installed_file::InstalledFile,
         outbox::{Action, Outbox, RingNeed, Topic},
-        rights::{Admission, Caller, Permission, Priority},
-        settings::ExecutiveSettings,
-        sync::{Barrier, Effectiveness, SyncOutput},
+        rights::{Admission, Permission, Priority},
+        settings::{Digest, ExecutiveSettings},
+        sync::{Barrier, Completion, Effectiveness, SyncOutput},
+        time_limits::earlier,
+        view::QuorumView,
     },
     overrun::{Audience, Overruns},
     quorum::Quorum,
-    votequorum::{self, RingWatch, Votequorum},
+    votequorum::{self, InstalledRing, VoteExchange, VoteOutcome, Votequorum},
 };
 
-/// Barrier and services of one node.
+/// Barrier and services of one node. The methods are for inputs that concern several services. An input
+/// for one service goes to that service directly.
 #[derive(Debug)]
 pub(crate) struct Services {
-    admin: Admin,
+    pub(crate) admin: Admin,
     pub(crate) admission: Admission,
-    barrier: Barrier,
-    cfg: Cfg,
-    cmap: Cmap,
-    cpg: Cpg,
+    pub(crate) barrier: Barrier,
+    pub(crate) cfg: Cfg,
+    pub(crate) cmap: Cmap,
+    pub(crate) cpg: Cpg,
     evs: Evs,
     pub(crate) queries: Queries,
     overruns: Overruns,
     quorum: Quorum,
     /// The quorum provider, if one is configured.
-    votequorum: Option<Votequorum>,
-    dropped: DroppedMessages,
+    pub(crate) votequorum: Option<Votequorum>,
+    pub(crate) dropped: DroppedMessages,
 }
 
 impl Services {
     /// Services of a node that is in no configuration yet. `seed` makes iteration handles hard to guess.
+    /// `absence_max`: how long its ring waits for the token after a visit.
     pub(crate) fn new(
-        node: NodeId,
+        settings: &ExecutiveSettings,
+        this: Member,
         seed: u64,
-        (admin, cfg): (Admin, Cfg),
-        cmap: Cmap,
-        votequorum: Option<Votequorum>,
+        absence_max: Duration,
     ) -> Self {
         Self {
-            admin,
-            admission: Admission::default(),
-            barrier: Barrier::new(node),
-            cfg,
-            cmap,
-            cpg: Cpg::new(node, seed),
-            evs: Evs::new(node),
-            queries: Queries::new(node),
+            admin: Admin::new(&settings.addresses, &settings.links, Digest::of(settings)),
+            admission: Admission::new(settings.accounts),
+            barrier: Barrier::new(this.node),
+            cfg: Cfg::new(&settings.addresses, &settings.links),
+            cmap: Cmap::new(settings.addresses_by_node()),
+            cpg: Cpg::new(this.node, seed),
+            evs: Evs::new(this.node),
+            queries: Queries::new(this.node),
             overruns: Overruns::default(),
-            quorum: Quorum::new(votequorum.is_some()),
-            votequorum,
+            quorum: Quorum::new(settings.quorum.is_some()),
+            votequorum: Votequorum::new(settings, this, absence_max),
             dropped: DroppedMessages::default(),
         }
     }
 
-    /// Sets the local users and groups that need no `uidgid` section.
-    pub(crate) fn with_accounts(self, accounts: Accounts) -> Self {
-        Self {
-            admission: Admission::new(accounts),
-            ..self
+    /// The view that clients get if they ask now.
+    pub(crate) fn view(&self, now: Instant) -> QuorumView {
+        match &self.votequorum {
+            Some(votequorum) => votequorum.view(now),
+            None => self.quorum.free(),
         }
     }
 
-    /// Declares what starts this daemon again.
-    pub(crate) fn set_supervisor(&mut self, supervisor: Supervisor) {
-        self.admin.set_supervisor(supervisor);
+    /// The votes, if a quorum provider is configured.
+    pub(crate) fn votes(&self) -> Option<&VoteExchange> {
+        self.votequorum.as_ref().map(Votequorum::votes)
     }
 
-    /// Submits the votes that earlier incarnations of this node have stored.
-    pub(crate) fn restore_votes(&mut self, history: votes::VoteHistory, out: &mut Outbox) {
-        if let Some(votequorum) = &mut self.votequorum {
-            votequorum.restore_votes(history, out);
-        }
-    }
-
-    /// Publishes what the node waits for before it starts membership. `None`: it has started.
-    pub(crate) fn tell_waiting(&mut self, what: Option<&str>) {
-        match what {
-            Some(what) => self
-                .cmap
-                .map()
-                .set(well_known::QUORUM_PENDING, format!("waiting for {what}")),
-            None => {
-                self.cmap.map().delete(well_known::QUORUM_PENDING.as_str());
-            }
-        }
-    }
-
-    /// A record of votes is on stable storage.
-    pub(crate) fn handle_votes_stored(&mut self, now: Instant, record: RecordId, out: &mut Outbox) {
-        if let Some(votequorum) = &mut self.votequorum {
-            votequorum.handle_stored(record, out);
-        }
-        self.advance_admin(now, out);
-    }
-
-    /// Whether the sync of the current configuration is complete, and no other configuration is coming. Otherwise
-    /// client messages must not be sequenced.
-    pub(crate) fn synchronised(&self) -> bool {
-        self.barrier.is_complete()
-    }
-
-    /// The ring of the last regular configuration, synchronised or not, and its number of members.
-    pub(crate) fn configuration(&self) -> Option<(RingId, usize)> {
-        self.barrier.configuration()
-    }
-
-    /// Number of local processes that are in a group, or wait for the delivery of a join or leave.
-    pub(crate) fn processes_local(&self) -> usize {
-        self.cpg.processes_local()
-    }
-
-    /// Counters of dropped messages.
-    pub(crate) fn dropped(&self) -> DroppedMessages {
-        self.dropped
-    }
-
-    /// Handles a configuration at its position among the deliveries. `promised`: see
-    /// [`Ring::promised`](protocol::ring::Ring::promised).
-    pub(crate) fn handle_configuration(
+    /// A transitional configuration: the ring `old` ends, and these members go on together.
+    pub(crate) fn handle_transitional(
         &mut self,
         now: Instant,
-        configuration: Configuration,
-        promised: &BTreeMap<NodeId, Instant>,
+        old: RingId,
+        members: &[Member],
         out: &mut Outbox,
     ) {
-        match configuration {
-            Configuration::Transitional { old, members, .. } => {
-                self.evs.handle_transitional(old, &members, out);
-                self.barrier.interrupt(&members);
-                self.admin.interrupt(out);
-                self.cpg.abort_sync();
-                if let Some(votequorum) = &mut self.votequorum {
-                    votequorum.abort_sync(now);
-                }
-            }
-            Configuration::Regular { ring, members } => {
-                self.evs.handle_regular(ring, &members, out);
-                // This also ends a sync that no transitional configuration has ended.
-                self.admin.interrupt(out);
-                self.cpg.abort_sync();
-                self.cmap.handle_ring(&members);
-                self.queries.enter(&members, out);
-                let votes = self.votequorum.as_mut().map(|votequorum| {
-                    votequorum.abort_sync(now);
-                    (
-                        Service::Votequorum,
-                        votequorum.begin_sync(now, &ring, (&members, promised), out),
-                    )
-                });
-                let cmap = self.cmap.begin_sync().map(|part| (Service::Cmap, part));
-                let cpg = self
-                    .cpg
-                    .begin_sync()
-                    .into_iter()
-                    .map(|part| (Service::Cpg, part));
-                let cfg = (Service::Cfg, self.admin.begin_sync());
-                let parts = votes.into_iter().chain([cfg]).chain(cmap).chain(cpg);
-                self.barrier.begin(ring, members, parts, out);
-                self.barrier.start_deadline(now);
-            }
+        self.evs.handle_transitional(old, members, out);
+        self.barrier.interrupt(members);
+        self.interrupt(now, out);
+    }
+
+    /// A regular configuration: starts its sync.
+    pub(crate) fn handle_regular(
+        &mut self,
+        now: Instant,
+        ring: &InstalledRing<'_>,
+        out: &mut Outbox,
+    ) {
+        self.evs.handle_regular(ring.id, ring.members, out);
+        // This also ends a sync that no transitional configuration has ended.
+        self.interrupt(now, out);
+        self.cmap.handle_ring(ring.members);
+        self.queries.enter(ring.members, out);
+        let mut parts = Vec::new();
+        if let Some(votequorum) = &mut self.votequorum {
+            parts.push((Service::Votequorum, votequorum.begin_sync(now, ring, out)));
+        }
+        parts.push((Service::Cfg, self.admin.begin_sync()));
+        parts.extend(self.cmap.begin_sync().map(|part| (Service::Cmap, part)));
+        for part in self.cpg.begin_sync() {
+            parts.push((Service::Cpg, part));
+        }
+        self.barrier
+            .begin(ring.id, ring.members.to_vec(), parts, out);
+        self.barrier.start_deadline(now);
+    }
+
+    fn interrupt(&mut self, now: Instant, out: &mut Outbox) {
+        self.admin.interrupt(out);
+        self.cpg.abort_sync();
+        if let Some(votequorum) = &mut self.votequorum {
+            votequorum.interrupt(now);
         }
     }
 
@@ -211,8 +157,7 @@ impl Services {
         };
         match topic {
             Some(Topic::Cpg) if self.barrier.admits_clients() => {
-                let fits = self.cpg.handle_message(delivery, out);
-                self.cpg.progress.date(now);
+                let fits = self.cpg.handle_message(now, delivery, out);
                 self.dropped.unfit += u64::from(!fits);
             }
             Some(Topic::Cpg) => {
@@ -228,7 +173,7 @@ impl Services {
                 self.dropped.unfit += u64::from(!fits);
             }
             Some(Topic::Admin) if self.barrier.admits_clients() => {
-                let votes = self.votequorum.as_ref();
+                let votes = self.votequorum.as_ref().map(Votequorum::votes);
                 self.admin.set_needed_for_quorum(|me| {
                     votes.is_some_and(|votes| !votes.keeps_quorum_without(me))
                 });
@@ -289,14 +234,7 @@ impl Services {
     /// Whether the other members can wait for this one, and nobody else can have quorum meanwhile. Without a quorum
     /// provider, every partition counts as quorate anyway.
     pub(crate) fn stands_without(&self, node: NodeId) -> bool {
-        self.votequorum
-            .as_ref()
-            .is_none_or(|votequorum| votequorum.stands_without(node))
-    }
-
-    /// Ends the wait for a paused member.
-    pub(crate) fn end_pause(&mut self) {
-        self.admin.end_pause();
+        self.votes().is_none_or(|votes| votes.stands_without(node))
     }
 
     /// A client has connected or disconnected.
@@ -345,12 +283,6 @@ impl Services {
         self.cmap.on_connection(client, change);
     }
 
-    /// The state of a link to another node has changed. `frame_bytes`: the largest frame that it carries, in bytes;
-    /// `None` if it is not connected.
-    pub(crate) fn handle_link(&mut self, node: NodeId, link: LinkId, frame_bytes: Option<usize>) {
-        self.cfg.handle_link(node, link, frame_bytes);
-    }
-
     /// Whether the client's user has the right to this request. If not, the request is refused. A refused multicast is
     /// dropped, because it has no reply: only a member of a group can send one, and a client without the right is in
     /// none.
@@ -382,17 +314,12 @@ impl Services {
         }
     }
 
-    /// All connected clients.
-    pub(crate) fn callers(&self) -> &BTreeMap<ClientId, Caller> {
-        self.admission.callers()
-    }
-
     /// The clients that must hold their multicasts, because a reader of higher priority is behind.
     pub(crate) fn held_for_readers(&self) -> impl Iterator<Item = ClientId> {
         let callers = self
             .overruns
             .has_holds()
-            .then(|| self.callers().keys())
+            .then(|| self.admission.callers().keys())
             .into_iter()
             .flatten();
         callers.copied().filter(|&client| {
@@ -411,7 +338,7 @@ impl Services {
         }
     }
 
-    /// Handles a client's request. [`Self::permits`] has permitted it.
+    /// Handles a request to which the client has the right.
     pub(crate) fn handle_request(
         &mut self,
         now: Instant,
@@ -425,8 +352,8 @@ impl Services {
             }
             Request::Cfg(CfgRequest::ReloadConfig) => self.admin.reload(now, Some(client), out),
             Request::Cfg(request) => {
-                self.cfg.set_dlm_use(self.cpg.dlm_use());
-                self.cfg.handle_request(now, client, request, out);
+                let dlm = self.cpg.dlm_use();
+                self.cfg.handle_request(now, client, request, &dlm, out);
             }
             Request::Cmap(request) => match self.objection(&request) {
                 Some(code) => out.reply(client, Reply::Refused(code)),
@@ -435,7 +362,7 @@ impl Services {
             // A join is an event for the members, too.
             Request::Cpg(ipc::message::cpg::Request::Join {
                 group: Some(group), ..
-            }) if self.callers().get(&client).is_some_and(|caller| {
+            }) if self.admission.callers().get(&client).is_some_and(|caller| {
                 self.overruns
                     .holds(caller.priority, Audience::Group(&group))
             }) =>
@@ -457,11 +384,8 @@ impl Services {
             Request::Cpg(request) => self.cpg.handle_request(now, client, request, out),
             Request::Evs(request) => self.evs.handle_request(client, request, out),
             Request::Quorum(request) => {
-                let votes = self.votequorum.as_ref();
-                let announcement =
-                    votes.map_or_else(|| self.quorum.free(), |votes| votes.current(now));
-                self.quorum
-                    .handle_request(client, request, &announcement, out);
+                let view = self.view(now);
+                self.quorum.handle_request(client, request, &view, out);
             }
             Request::Votequorum(request) => match &mut self.votequorum {
                 Some(votequorum) => votequorum.handle_request(now, client, request, out),
@@ -475,7 +399,8 @@ impl Services {
     /// the times at which it has read two connections, quorum and cpg. After a pause it finds events on both, and may read
     /// them in the wrong order, whenever they were sent. This daemon knows which side had quorum.
     fn kill(&self, client: ClientId, nodeid: u32, reason: String, out: &mut Outbox) {
-        if self.is_incumbent(nodeid) && self.cpg.dlm_use().is_kill_after_merge(nodeid, &reason) {
+        let is_incumbent = self.votes().is_some_and(|votes| votes.is_incumbent(nodeid));
+        if is_incumbent && self.cpg.dlm_use().is_kill_after_merge(nodeid, &reason) {
             warn!(
                 node = nodeid,
                 "node kill by dlm_controld refused: that node had quorum while this one was away"
@@ -486,20 +411,14 @@ impl Services {
         self.admin.kill(client, nodeid, reason, out);
     }
 
-    /// See [`Votequorum::is_incumbent`].
-    pub(crate) fn is_incumbent(&self, node: u32) -> bool {
-        self.votequorum
-            .as_ref()
-            .is_some_and(|votes| votes.is_incumbent(node))
-    }
-
     fn group_status(&self, now: Instant, group: &GroupName) -> GroupStatus {
-        let votes = self.votequorum.as_ref();
-        let is_quorate = votes.is_some_and(|votes| votes.quorate_in(now).is_some());
-        let tally = votes.and_then(Votequorum::tally).filter(|_| is_quorate);
+        let votes = match self.votes() {
+            Some(votes) if self.view(now).is_quorate => Some(votes.node()),
+            _ => None,
+        };
         self.cpg
             .progress
-            .status(now, group, tally, self.barrier.is_complete())
+            .status(now, group, votes, self.barrier.is_complete())
     }
 
     /// Whether a process has the right to a command.
@@ -523,7 +442,7 @@ impl Services {
             })
     }
 
-    /// Starts a command that [`Self::permits_command`] has permitted.
+    /// Starts a command to which the client has the right.
     ///
     /// # Errors
     /// It is refused at once. Otherwise [`Effect::Outcome`] follows.
@@ -562,7 +481,7 @@ impl Services {
                     "quorum cannot be forced: `journalctl -u corosync` shows why",
                 ),
             })?;
-        votequorum.force(out);
+        votequorum.propose(Change::Force, out);
         out.conclude(id, Ok(()));
         Ok(())
     }
@@ -599,8 +518,7 @@ impl Services {
         }
     }
 
-    /// Notifies clients of changes in cmap, and carries out what a key requests. Call this after an event is handled
-    /// completely, so that clients see all its changes together.
+    /// Notifies clients of changes in cmap, and carries out what a key requests.
     pub(crate) fn publish(&mut self, out: &mut Outbox) {
         self.cmap.publish(out);
         while let Some(trigger) = self.cmap.next_trigger() {
@@ -614,23 +532,18 @@ impl Services {
                 Trigger::ShutdownTimeout(timeout) => self.cfg.set_shutdown_timeout(timeout),
                 Trigger::CancelWaitForAll => {
                     if let Some(votequorum) = &mut self.votequorum {
-                        votequorum.cancel_wait_for_all(out);
+                        votequorum.propose(Change::CancelWaitForAll, out);
                     }
                     self.cmap.map().set(well_known::CANCEL_WAIT_FOR_ALL, 0_u8);
                 }
                 Trigger::ExpectedVotes(votes) => {
                     if let Some(votequorum) = &mut self.votequorum {
-                        votequorum.set_expected(votes, out);
+                        votequorum.request_change(Change::Expected(votes), out);
                     }
                 }
             }
             self.cmap.publish(out);
         }
-    }
-
-    /// Whether this request needs statistics that are out of date.
-    pub(crate) fn wants_stats(&self, now: Instant, client: ClientId, request: &Request) -> bool {
-        matches!(request, Request::Cmap(request) if self.cmap.wants_stats(now, client, request))
     }
 
     /// Whether a client needs statistics that only the daemon has, or the node must know its clients' read progress.
@@ -654,43 +567,25 @@ impl Services {
         self.publish(out);
     }
 
-    /// Updates the statistics of the ring and the links in cmap. Clients are notified immediately: a client that starts to
-    /// track with its next request must not be notified of keys that existed before.
-    pub(crate) fn refresh_stats(&mut self, now: Instant, node: &NodeStats<'_>, out: &mut Outbox) {
-        self.cmap.refresh(now, node);
-        self.publish(out);
-    }
-
-    /// Records that the node was not scheduled for `delay`, up to now.
-    pub(crate) fn on_miss(&mut self, now: Instant, delay: Duration) {
-        self.cmap.on_miss(now, delay);
-    }
-
     /// This node's file has these votes now, although the rest of it applies later.
     pub(crate) fn wish(&mut self, now: Instant, settings: &votes::Settings, out: &mut Outbox) {
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.wish(now, settings, out);
-            votequorum.write_keys(self.cmap.map());
         }
-    }
-
-    /// Counts a message that goes to the ring. `head`: its header.
-    pub(crate) fn count_sent(&mut self, head: &[u8]) {
-        self.cmap.traffic().sent(head);
+        self.publish_quorum(now, None, out);
     }
 
     /// Replaces the keys that come from the configuration file.
     pub(crate) fn configure(
         &mut self,
+        now: Instant,
         reason: ConfigureReason,
         entries: Vec<(Key, Value)>,
         out: &mut Outbox,
     ) {
         self.cmap.configure(reason, entries);
         // Tools read these keys before there is a ring.
-        if let Some(votequorum) = &self.votequorum {
-            votequorum.write_keys(self.cmap.map());
-        }
+        self.publish_quorum(now, None, out);
         // This follows a sync that is in progress: this node's part of that sync may have an older version.
         if reason == ConfigureReason::Reload {
             out.send(self.cmap.version_message());
@@ -700,21 +595,13 @@ impl Services {
         self.authorise(out);
     }
 
-    /// These settings may soon apply, and the ring would wait this long after a visit of its token. Call this before
-    /// [`Self::handle_checked`].
-    pub(crate) fn expect_settings(&mut self, settings: &ExecutiveSettings, absence_max: Duration) {
-        if let (Some(votequorum), Some(quorum)) = (&mut self.votequorum, &settings.quorum) {
-            votequorum.expect(absence_max, quorum);
-        }
-    }
-
     /// This node's configuration was checked.
     pub(crate) fn handle_checked(&mut self, check: CheckId, checked: Checked, out: &mut Outbox) {
         let obstacle = match (&checked, &self.votequorum) {
             (Checked::Good(settings), Some(votequorum)) => settings
                 .quorum
                 .as_ref()
-                .and_then(|quorum| votequorum.obstacle(quorum))
+                .and_then(|quorum| votequorum.votes().obstacle(quorum))
                 .map(|obstacle| obstacle.to_string()),
             _ => None,
         };
@@ -733,64 +620,35 @@ impl Services {
         if !self.barrier.is_complete() {
             return;
         }
-        let votes = self.votequorum.as_ref();
-        let (decided, stored) = votes.map_or((0, 0), Votequorum::decisions);
+        let votes = self.votes();
         let facts = VoteFacts {
-            decided,
-            stored,
-            quorate: votes.map(Votequorum::is_quorate),
-            forced: votes.map_or(0, Votequorum::forced),
-            needs_force: votes.is_some_and(Votequorum::needs_force),
-            voters: &votes.map(Votequorum::voters).unwrap_or_default(),
+            decided: votes.map_or(0, |votes| votes.node().own().known.decided_number()),
+            stored: votes.map_or(0, VoteExchange::stored_number),
+            quorate: votes.map(|votes| votes.outcome() == VoteOutcome::Enough),
+            forced: votes.map_or(0, |votes| votes.node().voter_set().version.forced),
+            needs_force: votes.is_some_and(VoteExchange::needs_force),
+            voters: &votes.map(VoteExchange::voters).unwrap_or_default(),
         };
         self.update_dependents();
         if self.admin.advance(now, &facts, out)
             && let Some(votequorum) = &mut self.votequorum
         {
-            votequorum.force(out);
+            votequorum.propose(Change::Force, out);
         }
-    }
-
-    /// The daemon has generated a new cluster key for a command. `None`: the cluster has none.
-    pub(crate) fn handle_key(
-        &mut self,
-        now: Instant,
-        command: CommandId,
-        key: Option<KeyProposal>,
-        out: &mut Outbox,
-    ) {
-        self.admin.handle_key(now, command, key, out);
-    }
-
-    /// This node has changed to a cluster key without a reload.
-    pub(crate) fn adopt_key(&mut self, settings: &ExecutiveSettings) {
-        self.admin.adopt(settings);
-    }
-
-    /// The configured value of a key, or else the one in effect. They can differ: `totem.token` grows with the cluster.
-    pub(crate) fn setting(&mut self, key: &str) -> Option<String> {
-        let map = self.cmap.map();
-        map.get(key)
-            .or_else(|| map.get(&format!("runtime.config.{key}")))
-            .map(Value::to_string)
     }
 
     /// Adds the services' part to the state of this node.
     pub(crate) fn describe(&self, now: Instant, state: &mut NodeState) {
-        let told = self
-            .votequorum
-            .as_ref()
-            .map_or_else(|| self.quorum.free(), |votes| votes.current(now));
-        let ring = Some(told.ring).filter(|_| !told.members.is_empty());
+        let QuorumView { view, is_quorate } = self.view(now);
         state.view = View {
-            is_quorate: told.quorate,
-            ring,
-            members: told.members.to_vec(),
+            is_quorate,
+            ring: view.ring.map(|_| view.client_ring()),
+            members: view.members.to_vec(),
         };
         if let Some(votequorum) = &self.votequorum {
-            votequorum.describe(now, state);
+            votequorum.published().describe(now, state);
         }
-        if !self.synchronised() {
+        if !self.barrier.is_complete() {
             state.ring.waits_for.get_or_insert(Wait::Sync);
         }
         state.dlm = self.cpg.dlm_use().into();
@@ -798,35 +656,22 @@ impl Services {
         state.removal_waits_for = self.cmap.removal_waits_for();
     }
 
-    /// The verdict on the votes of the current members. `None`: without a quorum provider, or before the first ring.
-    pub(crate) fn verdict(&self) -> Option<votes::Verdict> {
-        self.votequorum.as_ref().and_then(Votequorum::verdict)
-    }
-
-    /// An administrator has requested a reload by a signal.
-    pub(crate) fn reload(&mut self, now: Instant, out: &mut Outbox) {
-        self.admin.reload(now, None, out);
-    }
-
-    /// Applies new settings, at the position of the reload in the total order. `patience`: see
-    /// [`Self::set_patience`].
+    /// Applies new settings, at the position of the reload in the total order.
     pub(crate) fn reconfigure(
         &mut self,
         now: Instant,
         settings: &ExecutiveSettings,
-        patience: (Duration, Duration),
+        absence_max: Duration,
         out: &mut Outbox,
     ) {
         self.admission.reconfigure(settings.accounts);
         self.admin.reconfigure(settings);
         self.cfg.reconfigure(settings);
         self.cmap.reconfigure(settings.addresses_by_node());
-        // The quorum provider cannot be added or removed while the node runs.
-        if let (Some(votequorum), Some(quorum)) = (&mut self.votequorum, &settings.quorum) {
-            votequorum.set_addresses(&settings.addresses_by_node(), &settings.arbiters);
-            votequorum.reconfigure(now, (quorum.clone(), settings.cluster_id()), patience, out);
-            votequorum.write_keys(self.cmap.map());
+        if let Some(votequorum) = &mut self.votequorum {
+            votequorum.reconfigure(now, settings, absence_max, out);
         }
+        self.publish_quorum(now, None, out);
     }
 
     /// Handles the timers that have expired.
@@ -839,22 +684,20 @@ impl Services {
         self.queries.handle_timeout(now, out);
         self.overruns.handle_timeout(now);
         let devices = self
-            .votequorum
-            .as_ref()
-            .map(Votequorum::awaited_devices)
+            .votes()
+            .map(VoteExchange::awaited_devices)
             .unwrap_or_default();
         self.barrier.handle_timeout(now, &devices, out);
         if let Some(votequorum) = &mut self.votequorum
-            && votequorum.handle_timeout(now, out)
+            && votequorum.poll_timeout().is_some_and(|at| at <= now)
         {
-            votequorum.write_keys(self.cmap.map());
+            let announced = votequorum.handle_timeout(now, out);
+            self.publish_quorum(now, announced, out);
         }
-        self.announce_quorum(now, out);
         self.cmap.handle_timeout(now)
     }
 
-    /// Renews the quorum lease from the token's visits. Call this in every loop iteration, and before a client is answered:
-    /// the answer is only as recent as the last check of the ring.
+    /// Renews the quorum lease from the state of the ring, or lets it expire.
     pub(crate) fn watch(
         &mut self,
         now: Instant,
@@ -862,88 +705,38 @@ impl Services {
         answers: impl Iterator<Item = (NodeId, Instant)> + Clone,
         out: &mut Outbox,
     ) {
-        if let Some(votequorum) = &mut self.votequorum {
-            votequorum.watch(now, ring, answers, out);
-        }
-        self.announce_quorum(now, out);
-    }
-
-    /// The configuration for which clients have quorum. A later ring may be installed already.
-    pub(crate) fn quorate_in(&self, now: Instant) -> Option<RingId> {
-        self.votequorum
-            .as_ref()
-            .and_then(|votequorum| votequorum.quorate_in(now))
-    }
-
-    /// Sets how long the ring waits for its token: the token timeout, and the time after a visit.
-    pub(crate) fn set_patience(&mut self, patience: (Duration, Duration)) {
-        if let Some(votequorum) = &mut self.votequorum {
-            votequorum.set_patience(patience);
+        if let Some(votequorum) = &mut self.votequorum
+            && let Some(view) = votequorum.watch(now, ring, answers, out)
+        {
+            self.publish_quorum(now, Some(view), out);
         }
     }
 
-    /// The number of the latest voter set that this node knows.
-    pub(crate) fn generation(&self) -> u64 {
-        self.votequorum.as_ref().map_or(0, Votequorum::generation)
-    }
-
-    /// The daemon of this incarnation has ended.
-    pub(crate) fn handle_ended(&mut self, now: Instant, member: Member, out: &mut Outbox) {
-        if let Some(votequorum) = &mut self.votequorum {
-            votequorum.handle_ended(now, member, out);
+    /// Checks what must hold between two inputs.
+    pub(crate) fn check_invariants(&self, now: Instant) {
+        if let Some(votequorum) = &self.votequorum {
+            votequorum.check_invariants(now);
+            let is_deciding = self.barrier.admits_votes() && !self.barrier.admits_clients();
+            assert_eq!(
+                is_deciding,
+                votequorum.holds_view(),
+                "all services change their view together"
+            );
         }
     }
 
-    /// Handles a datagram that may be the answer of an arbiter.
-    pub(crate) fn handle_arbiter_datagram(
-        &mut self,
-        now: Instant,
-        datagram: &[u8],
-        out: &mut Outbox,
-    ) {
-        if let Some(votequorum) = &mut self.votequorum {
-            votequorum.handle_arbiter_datagram(now, datagram, out);
-        }
-    }
-
-    /// Handles a frame of the lease inquiry.
-    pub(crate) fn handle_inquiry(
-        &mut self,
-        now: Instant,
-        from: NodeId,
-        frame: &[u8],
-        out: &mut Outbox,
-    ) {
-        if let Some(votequorum) = &mut self.votequorum {
-            votequorum.handle_inquiry(now, from, frame, out);
-        }
-    }
-
-    /// The votes that this node contributes to a ring. Without a quorum provider, each of `nodes` nodes has one vote.
-    pub(crate) fn stake(&self, nodes: usize) -> Stake {
-        self.votequorum
-            .as_ref()
-            .map_or_else(|| Stake::equal(nodes), Votequorum::stake)
-    }
-
-    /// When to call [`Self::handle_timeout`] next.
+    /// When the next timer expires.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let votes = self.votequorum.as_ref().and_then(Votequorum::poll_timeout);
-        let others = [
+        let timers = [
             self.admin.poll_timeout(),
             self.cfg.poll_timeout(),
             self.cmap.poll_timeout(),
             self.queries.poll_timeout(),
+            self.votequorum.as_ref().and_then(Votequorum::poll_timeout),
+            self.barrier.poll_timeout(),
+            self.overruns.poll_timeout(),
         ];
-        others
-            .into_iter()
-            .chain([
-                votes,
-                self.barrier.poll_timeout(),
-                self.overruns.poll_timeout(),
-            ])
-            .flatten()
-            .min()
+        timers.into_iter().fold(None, earlier)
     }
 
     /// A message that is delivered while the configuration is ending may not have reached all its members.
@@ -956,7 +749,6 @@ impl Services {
     }
 
     fn on_votes(&mut self, now: Instant, delivery: &Delivery, out: &mut Outbox) {
-        let effectiveness = self.effectiveness();
         let Some(votequorum) = &mut self.votequorum else {
             return;
         };
@@ -964,115 +756,93 @@ impl Services {
             self.dropped.unsynchronised += 1;
             return;
         }
-        let fits =
-            votequorum.handle_message(now, delivery.sender, &delivery.message, effectiveness, out);
-        votequorum.write_keys(self.cmap.map());
-        self.dropped.unfit += u64::from(!fits);
-        self.follow_votes(now, out);
+        match votequorum.handle_message(now, delivery.sender, &delivery.message, out) {
+            Ok(announced) => self.follow_votes(now, announced, out),
+            Err(error) => {
+                warn!(node = %delivery.sender, %error, "vote change dropped");
+                self.dropped.unfit += 1;
+            }
+        }
     }
 
-    /// The votes may have changed. Ends the sync, unless a device has to vote or leases have to expire. Meanwhile clients have the old
-    /// configuration: otherwise pacemaker would fence the nodes of the other half, on either side. All members reach this
-    /// point at the same position in the total order.
-    fn follow_votes(&mut self, now: Instant, out: &mut Outbox) {
-        let is_open = self.votequorum.as_ref().is_some_and(Votequorum::holds_view);
-        let completion = if is_open { None } else { self.barrier.finish() };
-        // Clients learn the members first, and then whether they have quorum.
-        if let Some(completion) = &completion {
-            self.quorum.activate(completion, out);
-        }
-        self.announce_quorum(now, out);
-        if let Some(completion) = &completion {
-            self.cmap.activate(completion);
-            self.admin.activate(now, completion, self.cmap.map(), out);
-            self.cpg.activate(completion, out);
+    /// The votes may have changed. Ends the sync, unless votequorum holds the new view back. All members
+    /// reach this point at the same position in the total order.
+    fn follow_votes(&mut self, now: Instant, announced: Option<QuorumView>, out: &mut Outbox) {
+        let is_held = self.votequorum.as_ref().is_some_and(Votequorum::holds_view);
+        if !is_held && let Some(completion) = self.barrier.finish() {
+            // Clients learn the members first, and then whether they have quorum.
+            self.quorum.activate(&completion, out);
+            self.publish_quorum(now, announced, out);
+            self.cmap.activate(&completion);
+            self.admin.activate(now, &completion, self.cmap.map(), out);
+            self.cpg.activate(&completion, out);
+        } else {
+            self.publish_quorum(now, announced, out);
         }
         out.push(Action::AdvanceChange);
     }
 
-    fn announce_quorum(&mut self, now: Instant, out: &mut Outbox) {
-        if let Some(announcement) = self
-            .votequorum
-            .as_mut()
-            .and_then(Votequorum::take_announcement)
-        {
-            self.quorum.announce(&announcement, out);
-            let tally = self.votequorum.as_ref().and_then(Votequorum::tally);
-            let is_decisive = tally.is_some_and(|(_, tally)| tally.is_decisive());
-            self.cpg.progress.handle_quorum(
-                now,
-                announcement.quorate.then_some(announcement.ring),
-                is_decisive,
-            );
-            if let Some(votequorum) = &self.votequorum {
-                votequorum.write_keys(self.cmap.map());
+    /// Shows the state of votequorum in cmap, and passes a view that it has announced to the others.
+    fn publish_quorum(&mut self, now: Instant, announced: Option<QuorumView>, out: &mut Outbox) {
+        let Some(votequorum) = &self.votequorum else {
+            return;
+        };
+        if let Some(view) = announced {
+            self.quorum.announce(&view, out);
+            self.cpg
+                .progress
+                .handle_quorum(now, &view, votequorum.votes().node());
+            self.cmap
+                .map()
+                .set(well_known::QUORATE, u8::from(view.is_quorate));
+        }
+        votequorum.published().write(self.cmap.map());
+    }
+
+    fn on_sync_message(&mut self, now: Instant, delivery: &Delivery, out: &mut Outbox) {
+        let sender = delivery.sender;
+        match self.barrier.handle_message(sender, &delivery.message) {
+            SyncOutput::Nothing => {}
+            SyncOutput::Part { service, data } => match (service, &mut self.votequorum) {
+                (Service::Cfg, _) => self.admin.stage(sender, &data),
+                (Service::Cmap, _) => self.cmap.stage(sender, &data),
+                (Service::Cpg, _) => self.cpg.stage(sender, &data),
+                (Service::Votequorum, Some(votequorum)) => votequorum.stage(now, sender, &data),
+                // The other services have no state to exchange.
+                _ => {}
+            },
+            SyncOutput::Completed(completion) => self.on_sync_completed(now, &completion, out),
+            SyncOutput::Dropped => out.effect(Effect::Killed {
+                by: sender,
+                reason: "this node did not finish synchronisation; please report this as a bug"
+                    .to_owned(),
+            }),
+            SyncOutput::VotesOverdue => {
+                if let Some(votequorum) = &mut self.votequorum {
+                    let announced = votequorum.give_up_devices(now, out);
+                    self.follow_votes(now, announced, out);
+                }
             }
         }
     }
 
-    fn on_sync_message(&mut self, now: Instant, delivery: &Delivery, out: &mut Outbox) {
-        match self
-            .barrier
-            .handle_message(delivery.sender, &delivery.message)
-        {
-            SyncOutput::Part {
-                service: Service::Cfg,
-                data,
-            } => self.admin.stage(delivery.sender, &data),
-            SyncOutput::Part {
-                service: Service::Cmap,
-                data,
-            } => self.cmap.stage(delivery.sender, &data),
-            SyncOutput::Part {
-                service: Service::Votequorum,
-                data,
-            } => {
-                if let Some(votequorum) = &mut self.votequorum {
-                    votequorum.stage(now, delivery.sender, &data);
-                }
-            }
-            SyncOutput::Part {
-                service: Service::Cpg,
-                data,
-            } => self.cpg.stage(delivery.sender, &data),
-            // The other services have no state to exchange.
-            SyncOutput::Nothing | SyncOutput::Part { .. } => {}
-            SyncOutput::Completed(completion) => {
-                debug!(
-                    ring.rep = %completion.ring.rep,
-                    ring.seq = %completion.ring.seq,
-                    members = completion.members.len(),
-                    "synchronised"
-                );
-                if let Some(votequorum) = &mut self.votequorum {
-                    self.barrier.start_deadline(now + votequorum.sync_timeout());
-                    votequorum.activate(now, &completion, out);
-                }
-                // A node that was cut off says so before it names the new members.
-                self.announce_quorum(now, out);
-                if let Some(votequorum) = &mut self.votequorum {
-                    votequorum.settle(now, out);
-                    votequorum.write_keys(self.cmap.map());
-                }
-                self.follow_votes(now, out);
-            }
-            SyncOutput::Dropped => {
-                let reason =
-                    "this node did not finish synchronisation; please report this as a bug"
-                        .to_owned();
-                out.effect(Effect::Killed {
-                    by: delivery.sender,
-                    reason,
-                });
-            }
-            SyncOutput::VotesOverdue => {
-                if let Some(votequorum) = &mut self.votequorum {
-                    votequorum.give_up_devices(now, out);
-                    votequorum.write_keys(self.cmap.map());
-                }
-                self.follow_votes(now, out);
-            }
+    fn on_sync_completed(&mut self, now: Instant, completion: &Completion, out: &mut Outbox) {
+        debug!(
+            ring.rep = %completion.ring.rep,
+            ring.seq = %completion.ring.seq,
+            members = completion.members.len(),
+            "synchronised"
+        );
+        let Some(votequorum) = &mut self.votequorum else {
+            return self.follow_votes(now, None, out);
+        };
+        let announcements = votequorum.complete_sync(now, completion, out);
+        self.barrier.start_deadline(announcements.devices_due);
+        // A node that was cut off says so before it names the new members.
+        if announcements.withdrawn.is_some() {
+            self.publish_quorum(now, announcements.withdrawn, out);
         }
+        self.follow_votes(now, announcements.decided, out);
     }
 }
 

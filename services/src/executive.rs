@@ -13,6 +13,7 @@ mod drop_log;
 pub mod fixtures;
 mod pause_detector;
 mod pause_wait;
+mod rotation_monitor;
 mod send_queue;
 mod state;
 mod status_line;
@@ -34,8 +35,10 @@ use protocol::{
     },
     mutant,
     ring::{Boot, Configuration, Delivery, Output, PeerChange, Ring, Trace as RingTrace},
+    wire::Stake,
 };
 use tracing::{info, warn};
+use votes::{VoteHistory, lease::RingWatch};
 
 use self::{
     address_book::AddressBook,
@@ -43,23 +46,20 @@ use self::{
     drop_log::DropLog,
     pause_detector::{DelayKind, PauseDetector},
     pause_wait::PauseWait,
+    rotation_monitor::RotationMonitor,
     send_queue::{SendQueue, SendState},
     status_line::StatusLine,
 };
 use crate::{
     admin::{
-        self, Admin,
+        self,
         config_sync::{self, ConfigSync},
     },
-    cfg::Cfg,
-    cmap::{Cmap, NodeStats},
+    cmap::{NodeStats, well_known::QUORUM_PENDING},
     dispatch::{Services, has_reply, ring_need},
     event::{EventPosition, NodeEvent, Reporter},
-    node::{
-        outbox::{Action, Outbox},
-        settings::Digest,
-    },
-    votequorum::{RingWatch, Votequorum, inquiry},
+    node::outbox::{Action, Outbox},
+    votequorum::{InstalledRing, inquiry},
 };
 pub use crate::{
     admin::{
@@ -92,6 +92,12 @@ pub enum Wake {
     Leave,
 }
 
+/// Proof that a node has its stored state. Without that, it could vote against what it has witnessed.
+#[derive(Clone, Copy, Debug)]
+pub struct Restored {
+    ring_seq: RingSeq,
+}
+
 /// The state machine of a whole node. It does no I/O.
 ///
 /// After each `handle_*` and [`leave`](Self::leave), and after [`new`](Self::new), call
@@ -121,6 +127,7 @@ pub struct Executive {
     away: bool,
     pause_detector: PauseDetector,
     pause_wait: PauseWait,
+    rotations: RotationMonitor,
     departure: Departure,
     status: StatusLine,
     drops: DropLog,
@@ -141,36 +148,22 @@ impl Executive {
 
     fn with(settings: ExecutiveSettings, ring: Ring, boot: Boot, now: Instant) -> Self {
         let node = settings.ring.node;
-        let addresses = settings.addresses_by_node();
-        let cmap = Cmap::new(addresses.clone());
         let links = settings.usable_links();
-        let admin = Admin::new(&settings.addresses, &settings.links, Digest::of(&settings));
-        let cfg = Cfg::new(&settings.addresses, &settings.links);
         let token_timeout = ring.token_timeout();
-        let (this, cluster) = (
-            Member {
-                node,
-                boot: boot.id,
-            },
-            settings.cluster_id(),
-        );
-        let mut votequorum = settings
-            .quorum
-            .map(|quorum| Votequorum::new(quorum, this, cluster, patience(&ring)));
-        if let Some(votequorum) = &mut votequorum {
-            votequorum.set_addresses(&addresses, &settings.arbiters);
-        }
+        let this = Member {
+            node,
+            boot: boot.id,
+        };
         let mut executive = Self {
             node,
             nodes_configured: settings.links.peers.len() + 1,
             links: Links::new(links, boot.id, boot.seed, boot.entropy, now),
-            addresses: AddressBook::new(node, addresses),
+            addresses: AddressBook::new(node, settings.addresses_by_node()),
             config_sync: ConfigSync::default(),
             send_queue: SendQueue::new(&settings.ring),
             away: false,
+            services: Services::new(&settings, this, boot.seed, ring.absence_max(None)),
             ring,
-            services: Services::new(node, boot.seed, (admin, cfg), cmap, votequorum)
-                .with_accounts(settings.accounts),
             out: Outbox::default(),
             effects: VecDeque::new(),
             frames: Vec::new(),
@@ -178,6 +171,7 @@ impl Executive {
             ready: false,
             pause_detector: PauseDetector::new(now, token_timeout),
             pause_wait: PauseWait::default(),
+            rotations: RotationMonitor::default(),
             departure: Departure::Staying,
             status: StatusLine::default(),
             drops: DropLog::default(),
@@ -199,36 +193,38 @@ impl Executive {
     /// Reports what a node [`outside`](Self::outside) waits for: in the status line, and to clients.
     pub fn wait_for(&mut self, now: Instant, what: &str) {
         self.status.set_waiting(Some(what));
-        self.services.tell_waiting(Some(what));
+        let map = self.services.cmap.map();
+        map.set(QUORUM_PENDING, format!("waiting for {what}"));
         self.update_status();
         self.settle(now);
     }
 
-    /// Lets a node [`outside`](Self::outside) start membership. `stored`: the highest ring sequence number on stable
-    /// storage. It replaces that of [`Boot`].
-    pub fn enter(&mut self, now: Instant, stored: RingSeq) {
+    /// Lets a node [`outside`](Self::outside) start membership.
+    pub fn enter(&mut self, now: Instant, restored: Restored) {
         self.notice_pause(now);
         if !self.departure.has_started() {
             self.status.set_waiting(None);
-            self.services.tell_waiting(None);
+            self.services.cmap.map().delete(QUORUM_PENDING.as_str());
             self.update_status();
             // The peers have not been sent a hello yet. As after a pause, the next one is due now.
             self.links.handle_pause(now);
-            self.ring.start(now, stored);
+            self.ring.start(now, restored.ring_seq);
         }
         self.settle(now);
     }
 
     /// Declares what starts the daemon again. Without that, clients cannot restart this node.
     pub fn set_supervisor(&mut self, supervisor: Supervisor) {
-        self.services.set_supervisor(supervisor);
+        self.services.admin.set_supervisor(supervisor);
     }
 
-    /// Submits the votes that earlier incarnations of this node have stored. If a quorum provider is configured, call
-    /// this before the node starts membership.
-    pub fn restore_votes(&mut self, now: Instant, history: votes::VoteHistory) {
-        self.services.restore_votes(history, &mut self.out);
+    /// Submits what earlier incarnations of this node have stored. `ring_seq` replaces that of [`Boot`].
+    pub fn restore(&mut self, now: Instant, ring_seq: RingSeq, votes: VoteHistory) -> Restored {
+        if let Some(votequorum) = &mut self.services.votequorum {
+            votequorum.restore(votes, &mut self.out);
+        }
         self.run_actions(now);
+        Restored { ring_seq }
     }
 
     /// This configuration file and the cluster key in use are on stable storage. Call this at the start, and when all that
@@ -264,12 +260,10 @@ impl Executive {
                     }
                 }
                 Ok(Some(opened)) if opened.frame.first() == Some(&inquiry::KIND) => {
-                    self.services.handle_inquiry(
-                        now,
-                        opened.from.node,
-                        opened.frame,
-                        &mut self.out,
-                    );
+                    if let Some(votequorum) = &mut self.services.votequorum {
+                        let from = opened.from.node;
+                        votequorum.handle_inquiry(now, from, opened.frame, &mut self.out);
+                    }
                 }
                 Ok(Some(opened)) => {
                     if let Err(error) = self.ring.handle_frame(now, opened.from, opened.frame) {
@@ -278,16 +272,14 @@ impl Executive {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    let (addresses, reporter) = (&self.addresses, &mut self.reporter);
-                    if let Some(event) = self.drops.on_datagram_error(
+                    let event = self.drops.on_datagram_error(
                         now,
                         received.source,
                         error,
-                        addresses,
-                        reporter,
-                    ) {
-                        self.out.event(event);
-                    }
+                        &self.addresses,
+                        &mut self.reporter,
+                    );
+                    self.out.events(event);
                 }
             }
         }
@@ -298,8 +290,9 @@ impl Executive {
     /// Handles a datagram that has come back for an [`Effect::Claim`]. Anyone may have sent it.
     pub fn handle_arbiter_datagram(&mut self, now: Instant, datagram: &[u8]) {
         self.notice_pause(now);
-        self.services
-            .handle_arbiter_datagram(now, datagram, &mut self.out);
+        if let Some(votequorum) = &mut self.services.votequorum {
+            votequorum.handle_arbiter(now, datagram, &mut self.out);
+        }
         self.settle(now);
     }
 
@@ -332,16 +325,16 @@ impl Executive {
         self.settle(now);
     }
 
-    /// Replaces the keys that come from the configuration file. Call this before clients are served, and when a reload
-    /// is applied.
+    /// Replaces the keys that come from the configuration file, and the rights that they give.
     pub fn configure(&mut self, now: Instant, reason: ConfigureReason, entries: Vec<(Key, Value)>) {
-        self.services.configure(reason, entries, &mut self.out);
+        self.services.configure(now, reason, entries, &mut self.out);
         self.settle(now);
     }
 
     /// Handles a client's request.
     pub fn handle_request(&mut self, now: Instant, client: ClientId, request: Request) {
         self.notice_pause(now);
+        // An answer about quorum is only as recent as the last look at the ring.
         self.watch(now);
         let state = self.send_state();
         if !self.services.permits(now, client, &request, &mut self.out) {
@@ -353,7 +346,9 @@ impl Executive {
         {
             self.out.reply(client, Reply::Refused(CsError::TryAgain));
         } else {
-            if self.services.wants_stats(now, client, &request) {
+            if let Request::Cmap(request) = &request
+                && self.services.cmap.wants_stats(now, client, request)
+            {
                 self.refresh_stats(now);
             }
             // A multicast has no reply, so it cannot be refused. The client may have sent it before it could know that
@@ -423,23 +418,29 @@ impl Executive {
         match done {
             Done::RingSeqStored(seq) => self.ring.handle_stored(now, seq),
             Done::VotesStored(record) => {
-                self.services
-                    .handle_votes_stored(now, record, &mut self.out)
+                if let Some(votequorum) = &mut self.services.votequorum {
+                    votequorum.handle_stored(record, &mut self.out);
+                }
+                self.out.push(Action::AdvanceChange);
             }
             Done::Checked(check, checked) => {
                 if let Checked::Good(settings) = &checked {
                     // Other nodes may apply the reload, and use its key, before this one does. They do so only after
                     // this node's verdict, which follows now.
                     self.links.accept_key(now, &settings.links);
-                    self.services.expect_settings(
-                        settings,
-                        self.ring.absence_max(Some(&settings.ring_in_use())),
-                    );
+                    if let Some(votequorum) = &mut self.services.votequorum
+                        && let Some(quorum) = &settings.quorum
+                    {
+                        let absence_max = self.ring.absence_max(Some(&settings.ring_in_use()));
+                        votequorum.expect_settings(quorum, absence_max);
+                    }
                 }
                 self.services.handle_checked(check, checked, &mut self.out);
             }
             Done::KeyDrawn(command, key) => {
-                self.services.handle_key(now, command, key, &mut self.out)
+                self.services
+                    .admin
+                    .handle_key(now, command, key, &mut self.out)
             }
             Done::Answered(asked, answer) => {
                 self.services
@@ -458,7 +459,7 @@ impl Executive {
 
     /// These settings are in force after [`Effect::KeyAdopted`]. They differ from the former ones only in the cluster key.
     pub fn adopt_key(&mut self, settings: &ExecutiveSettings) {
-        self.services.adopt_key(settings);
+        self.services.admin.adopt(settings);
     }
 
     /// Asks all members a question. [`Effect::Answers`] follows within seconds. This ends an earlier query without answers.
@@ -500,7 +501,7 @@ impl Executive {
     pub fn reload(&mut self, now: Instant) {
         self.notice_pause(now);
         if !self.departure.has_started() {
-            self.services.reload(now, &mut self.out);
+            self.services.admin.reload(now, None, &mut self.out);
         }
         self.settle(now);
     }
@@ -539,22 +540,24 @@ impl Executive {
         Some(effect)
     }
 
-    /// Whether a client needs statistics that only the daemon has. If so, call
-    /// [`handle_host_stats`](Self::handle_host_stats) before anything else.
+    /// Whether a client needs statistics that only the daemon has: see
+    /// [`handle_host_stats`](Self::handle_host_stats).
     pub fn wants_host_stats(&self, now: Instant) -> bool {
         self.services.wants_host_stats(now)
     }
 
-    /// Submits the daemon's statistics: the time since 1970, and the counters of the server for local clients.
-    pub fn handle_host_stats(&mut self, now: Instant, unix_time: Duration, server: ServerStats) {
+    /// Submits the daemon's statistics: the time since 1970, and the counters of its server and sockets.
+    pub fn handle_host_stats(
+        &mut self,
+        now: Instant,
+        unix_time: Duration,
+        server: ServerStats,
+        sockets: SocketStats,
+    ) {
+        self.sockets = sockets;
         self.services
             .handle_host_stats(now, unix_time, server, &mut self.out);
         self.run_actions(now);
-    }
-
-    /// Submits statistics of the daemon's sockets. Call this before [`handle_host_stats`](Self::handle_host_stats).
-    pub fn handle_socket_stats(&mut self, sockets: SocketStats) {
-        self.sockets = sockets;
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout) next, and what for.
@@ -614,7 +617,11 @@ impl Executive {
 
     /// The value in use of a configuration key, also if it is a default.
     pub fn setting(&mut self, key: &str) -> Option<String> {
-        self.services.setting(key)
+        let map = self.services.cmap.map();
+        // The two can differ: `totem.token` grows with the cluster.
+        map.get(key)
+            .or_else(|| map.get(&format!("runtime.config.{key}")))
+            .map(Value::to_string)
     }
 
     /// The node's links, for their statistics.
@@ -634,7 +641,7 @@ impl Executive {
 
     /// The verdict on the votes of the current members. `None`: without a quorum provider, or before the first ring.
     pub fn verdict(&self) -> Option<votes::Verdict> {
-        self.services.verdict()
+        self.services.votes()?.node().verdict()
     }
 
     /// The trace of the ring's internal events, for tests.
@@ -645,7 +652,7 @@ impl Executive {
     /// Counters of dropped frames and messages, and of pauses.
     pub fn stats(&self) -> ExecutiveStats {
         ExecutiveStats {
-            messages: self.services.dropped(),
+            messages: self.services.dropped,
             frames_malformed: self.drops.frames_malformed(),
             ..self.pause_detector.stats()
         }
@@ -654,12 +661,12 @@ impl Executive {
     /// The configuration for which clients have quorum at this moment. `None` without quorum, and without a quorum
     /// provider.
     pub fn quorate_in(&self, now: Instant) -> Option<RingId> {
-        self.services.quorate_in(now)
+        self.services.votequorum.as_ref()?.view(now).quorate_ring()
     }
 
     /// Whether clients may be served: the installed configuration's sync has completed.
     pub fn is_synchronised(&self) -> bool {
-        self.services.synchronised()
+        self.services.barrier.is_complete()
     }
 }
 
@@ -683,8 +690,13 @@ impl Executive {
                 break;
             }
         }
-        self.ring
-            .set_stake(now, self.services.stake(self.nodes_configured));
+        let stake = match self.services.votes() {
+            Some(votes) => votes.stake(),
+            None => Stake::equal(self.nodes_configured),
+        };
+        self.ring.set_stake(now, stake);
+        // Only now, so that clients see all changes of this input together.
+
         self.services.publish(&mut self.out);
         let state = self.send_state();
         self.send_queue.update_flow_control(
@@ -700,7 +712,7 @@ impl Executive {
         let is_announcing = || {
             self.ring.queued_bytes() > 0
                 || !self.send_queue.is_empty()
-                || self.services.processes_local() > 0
+                || self.services.cpg.processes_local() > 0
         };
         if self.departure.advance(now, &self.ring, is_announcing) {
             self.ring.leave(now);
@@ -717,11 +729,14 @@ impl Executive {
         );
         self.out.events(events);
         self.run_actions(now);
+        if cfg!(debug_assertions) {
+            self.services.check_invariants(now);
+        }
     }
 
     fn send_state(&self) -> SendState {
         SendState {
-            is_synchronised: self.services.synchronised() && !self.away,
+            is_synchronised: self.services.barrier.is_complete() && !self.away,
             is_leaving: self.departure.has_started(),
         }
     }
@@ -750,11 +765,12 @@ impl Executive {
             return;
         }
         self.out.event(NodeEvent::Paused { late });
-        self.services.on_miss(now, late);
+        self.services.cmap.on_miss(now, late);
         self.links.handle_pause(now);
         if kind == DelayKind::LongPause {
             self.ring.handle_pause(now);
-            self.away = !self.ring.is_operational() && self.services.configuration().is_some();
+            self.away =
+                !self.ring.is_operational() && self.services.barrier.configuration().is_some();
         }
         self.settle(now);
     }
@@ -771,7 +787,6 @@ impl Executive {
             Action::Multicast(message) => self.send_queue.push(message),
             Action::Send { to, frame } => self.frames.push((to, frame)),
             Action::Report(event) => {
-                let event = Box::new(Reporter::complete(*event, &self.links));
                 self.on_effect(Effect::Event(self.reporter.position(now), event));
             }
             Action::Evict(client) => {
@@ -834,7 +849,19 @@ impl Executive {
         };
         self.services
             .watch(now, ring, self.ring.answers(), &mut self.out);
-        self.ring.set_generation(self.services.generation());
+        if let Some(votes) = self.services.votes() {
+            self.ring.set_generation(votes.generation());
+            let limit = self.ring.token_timeout();
+            let visits = if ring.operational { ring.visits } else { None };
+            if let Some(rotation) = self.rotations.watch(visits, limit) {
+                let event = NodeEvent::SlowToken {
+                    rotation,
+                    limit,
+                    slowest: None,
+                };
+                self.out.event(Reporter::complete(event, &self.links));
+            }
+        }
     }
 
     /// Handles the ring's outputs and the links' events, each one before the next one is polled.
@@ -887,14 +914,14 @@ impl Executive {
     }
 
     fn on_delivery(&mut self, now: Instant, delivery: Delivery) {
-        let before = self.services.synchronised();
+        let before = self.services.barrier.is_complete();
 
         self.reporter.count_message();
         self.services.handle_delivery(now, delivery, &mut self.out);
         self.run_actions(now);
         self.pause_wait
             .on_delivery(now, &mut self.ring, &mut self.services, &mut self.out);
-        if self.services.synchronised() != before {
+        if self.services.barrier.is_complete() != before {
             self.update_status();
             if !std::mem::replace(&mut self.ready, true) {
                 self.out.effect(Effect::Ready);
@@ -910,28 +937,30 @@ impl Executive {
         self.addresses.reconfigure(now, settings, &mut self.links);
         self.ring.reconfigure(&settings.ring_in_use());
         self.services
-            .reconfigure(now, settings, patience(&self.ring), &mut self.out);
+            .reconfigure(now, settings, self.ring.absence_max(None), &mut self.out);
         self.update_status();
     }
 
     fn on_configuration(&mut self, now: Instant, configuration: Configuration) {
         self.send_queue.on_configuration();
-        let regular = matches!(configuration, Configuration::Regular { .. });
-        if regular {
-            // The length of this node's quorum lease follows from it, and the sync sends that length to the others.
-            self.services.set_patience(patience(&self.ring));
-        }
-        if let Configuration::Regular { ring, members } = &configuration {
-            let event = self
-                .reporter
-                .on_ring(*ring, members, self.ring.stats().given_up);
-            self.out.event(event);
-        }
-        self.away &= !regular;
-        self.services
-            .handle_configuration(now, configuration, self.ring.promised(), &mut self.out);
-        if regular {
-            self.update_status();
+        match configuration {
+            Configuration::Transitional { old, members, .. } => {
+                self.services
+                    .handle_transitional(now, old, &members, &mut self.out);
+            }
+            Configuration::Regular { ring, members } => {
+                let cause = self.ring.stats().given_up;
+                self.out.event(self.reporter.on_ring(ring, &members, cause));
+                self.away = false;
+                let installed = InstalledRing {
+                    id: ring,
+                    members: &members,
+                    promised: self.ring.promised(),
+                    absence_max: self.ring.absence_max(None),
+                };
+                self.services.handle_regular(now, &installed, &mut self.out);
+                self.update_status();
+            }
         }
     }
 
@@ -943,8 +972,9 @@ impl Executive {
             member,
             cause: DownCause::Crashed | DownCause::Replaced,
         } = event
+            && let Some(votequorum) = &mut self.services.votequorum
         {
-            self.services.handle_ended(now, member, &mut self.out);
+            votequorum.handle_ended(now, member, &mut self.out);
         }
         match event {
             LinkEvent::Path {
@@ -958,7 +988,7 @@ impl Executive {
                 node,
                 link,
                 frame_bytes,
-            } => self.services.handle_link(node, link, frame_bytes),
+            } => self.services.cfg.handle_link(node, link, frame_bytes),
             LinkEvent::PeerUp(member) => self.on_peer(now, member, PeerChange::Up),
             LinkEvent::PeerDown {
                 member,
@@ -1019,18 +1049,15 @@ impl Executive {
             waiting_bytes: self.send_queue.waiting_bytes(),
             stats: self.stats(),
         };
-        self.services.refresh_stats(now, &stats, &mut self.out);
+        self.services.cmap.refresh(now, &stats);
+        // A client that starts to track with this request must not be notified of keys that existed before.
+        self.services.publish(&mut self.out);
     }
 
     fn update_status(&mut self) {
         self.status
             .update(self.nodes_configured, &self.services, &mut self.out);
     }
-}
-
-/// How long a ring waits for its token: the token timeout, and the time after a visit.
-fn patience(ring: &Ring) -> (Duration, Duration) {
-    (ring.token_timeout(), ring.absence_max(None))
 }
 
 #[cfg(test)]

@@ -8,3 +8,4 @@ pub(crate) mod rights;
 pub(crate) mod settings;
 pub(crate) mod sync;
 pub(crate) mod time_limits;
+pub(crate) mod view;

@@ -9,15 +9,17 @@ mod tests;
 use std::{collections::BTreeMap, sync::Arc};
 
 use ipc::message::{
-    ClientId, CsError, Reply as AnyReply, RingId,
-    quorum::{Event, QuorumType, Reply, Request, TrackFlags},
+    ClientId, CsError, Reply as AnyReply,
+    quorum::{Event, QuorumType, Reply, Request},
 };
-use protocol::Member;
+
 use tracing::trace;
 
-use crate::{
-    node::{effect::DisconnectCause, outbox::Outbox, sync::Completion},
-    votequorum::{Announcement, client_ring},
+use crate::node::{
+    effect::DisconnectCause,
+    outbox::Outbox,
+    sync::Completion,
+    view::{QuorumView, View},
 };
 
 /// The service of one node.
@@ -26,8 +28,7 @@ pub(crate) struct Quorum {
     kind: QuorumType,
     clients: BTreeMap<ClientId, Connection>,
     /// The last configuration that was synchronised.
-    members: Vec<Member>,
-    ring: RingId,
+    view: View,
 }
 
 /// A connected client.
@@ -56,8 +57,7 @@ impl Quorum {
         Self {
             kind,
             clients: BTreeMap::new(),
-            members: Vec::new(),
-            ring: RingId::default(),
+            view: View::default(),
         }
     }
 
@@ -81,32 +81,17 @@ impl Quorum {
     /// Notifies clients of the members of a new configuration. Whether it is quorate follows: without a provider from
     /// here, otherwise from the provider.
     pub(crate) fn activate(&mut self, completion: &Completion, out: &mut Outbox) {
-        let before = std::mem::replace(&mut self.members, completion.members.clone());
-        let gone = |member: &&Member| !completion.survivors.contains(member);
-        let members = numbers(&completion.members);
-        let joined = numbers(
-            &completion
-                .members
-                .iter()
-                .filter(gone)
-                .copied()
-                .collect::<Vec<_>>(),
-        );
-        let left = numbers(&before.iter().filter(gone).copied().collect::<Vec<_>>());
-        let ring = client_ring(&completion.ring);
-        self.ring = ring;
+        let before = std::mem::replace(&mut self.view, View::of(completion));
+        // A node that has restarted, or was in another ring meanwhile, has both left and joined.
+        let changed = |view: &View| {
+            let members = view.members.iter().copied();
+            members
+                .filter(|node| !completion.has_stayed(*node))
+                .collect()
+        };
+        let event = node_list(&self.view, changed(&self.view), changed(&before));
         for client in self.listeners(Model::V1) {
-            let (members, joined, left) =
-                (Arc::clone(&members), Arc::clone(&joined), Arc::clone(&left));
-            out.notify(
-                client,
-                Event::NodeListNotification {
-                    ring,
-                    members,
-                    joined,
-                    left,
-                },
-            );
+            out.notify(client, event.clone());
         }
         if self.kind == QuorumType::Free {
             self.announce(&self.free(), out);
@@ -114,24 +99,23 @@ impl Quorum {
     }
 
     /// Notifies clients of an announcement by the provider.
-    pub(crate) fn announce(&self, announcement: &Announcement, out: &mut Outbox) {
+    pub(crate) fn announce(&self, current: &QuorumView, out: &mut Outbox) {
         for model in [Model::V1, Model::V0] {
             for client in self.listeners(model) {
-                out.notify(client, event(model, announcement));
+                out.notify(client, event(model, current));
             }
         }
     }
 
-    /// Handles a client's request. `announcement`: the current state of quorum. A client that is not connected gets no
-    /// reply.
+    /// Handles a client's request. A client that is not connected gets no reply.
     pub(crate) fn handle_request(
         &mut self,
         client: ClientId,
         request: Request,
-        announcement: &Announcement,
+        current: &QuorumView,
         out: &mut Outbox,
     ) {
-        let (kind, latest) = (self.kind, (self.ring, numbers(&self.members)));
+        let kind = self.kind;
         let Some(connection) = self.clients.get_mut(&client) else {
             trace!(
                 client = client.0,
@@ -141,13 +125,17 @@ impl Quorum {
         };
         let reply = match request {
             Request::GetQuorate => Reply::GetQuorate {
-                quorate: announcement.quorate,
+                quorate: current.is_quorate,
             },
             Request::TrackStart { flags } => {
                 let known = connection.listens;
                 connection.listens |= flags.wants_changes();
-                let model = connection.model;
-                tell_current(client, model, flags, latest, announcement, out);
+                if flags.wants_current() {
+                    if connection.model == Model::V1 {
+                        out.notify(client, node_list(&current.view, [].into(), [].into()));
+                    }
+                    out.notify(client, event(connection.model, current));
+                }
                 Reply::TrackStart(if known { CsError::Exist } else { CsError::Ok })
             }
             Request::TrackStop => {
@@ -171,11 +159,10 @@ impl Quorum {
     }
 
     /// The state of quorum without a provider: quorate from the first configuration on.
-    pub(crate) fn free(&self) -> Announcement {
-        Announcement {
-            quorate: !self.members.is_empty(),
-            ring: self.ring,
-            members: numbers(&self.members),
+    pub(crate) fn free(&self) -> QuorumView {
+        QuorumView {
+            view: self.view.clone(),
+            is_quorate: self.view.ring.is_some(),
         }
     }
 
@@ -187,50 +174,28 @@ impl Quorum {
     }
 }
 
-fn numbers(members: &[Member]) -> Arc<[u32]> {
-    members.iter().map(|member| member.node.get()).collect()
+fn node_list(view: &View, joined: Arc<[u32]>, left: Arc<[u32]>) -> Event {
+    Event::NodeListNotification {
+        ring: view.client_ring(),
+        members: Arc::clone(&view.members),
+        joined,
+        left,
+    }
 }
 
-/// Sends a client the events that tracking clients have received last: the members of the latest configuration, and the
-/// view that has quorum.
-fn tell_current(
-    client: ClientId,
-    model: Model,
-    flags: TrackFlags,
-    (ring, members): (RingId, Arc<[u32]>),
-    announcement: &Announcement,
-    out: &mut Outbox,
-) {
-    if !flags.wants_current() {
-        return;
-    }
-    if model == Model::V1 {
-        let none: Arc<[u32]> = [].into();
-        let (joined, left) = (Arc::clone(&none), none);
-        out.notify(
-            client,
-            Event::NodeListNotification {
-                ring,
-                members,
-                joined,
-                left,
-            },
-        );
-    }
-    out.notify(client, event(model, announcement));
-}
-
-fn event(model: Model, announcement: &Announcement) -> Event {
-    let (quorate, members) = (announcement.quorate, Arc::clone(&announcement.members));
+fn event(model: Model, current: &QuorumView) -> Event {
+    let quorate = current.is_quorate;
+    let ring = current.view.client_ring();
+    let members = Arc::clone(&current.view.members);
     match model {
         Model::V0 => Event::Notification {
             quorate,
-            ring_seq: announcement.ring.seq,
+            ring_seq: ring.seq,
             members,
         },
         Model::V1 => Event::QuorumNotification {
             quorate,
-            ring: announcement.ring,
+            ring,
             members,
         },
     }

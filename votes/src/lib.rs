@@ -10,11 +10,13 @@
 //! are in `docs/decisions/0014-one-rule-for-changes.md`.
 //!
 //! [`VoteState`] is what the members of one configuration agree on, and the only writer of voter sets. [`NodeVotes`] is what
-//! one node keeps from one configuration to the next. This crate handles no rings, messages or clients. A client can build
+//! one node keeps from one configuration to the next. [`lease`] says how long a verdict is valid.
+//! This crate handles no rings, messages or clients. A client can build
 //! vote reports itself, and [`evaluate`] them to compute the result of a planned change.
 
 #![forbid(unsafe_code)]
 
+pub mod lease;
 mod node_votes;
 mod settings;
 #[cfg(test)]

@@ -6,7 +6,7 @@ use protocol::mutant;
 
 use crate::{
     Change, Device, DiskId, KnownSets, Obstacle, Refusal, Settings, Verdict, VoteReport, VoteState,
-    VoterSet, Wish,
+    VoterSet, Wish, evaluate,
 };
 
 /// One node's state of votes.
@@ -151,6 +151,24 @@ impl NodeVotes {
     /// The last assembled configuration, with all changes since.
     pub fn vote_state(&self) -> Option<&VoteState> {
         self.vote_state.as_ref()
+    }
+
+    /// The vote reports of that configuration; none before the first one.
+    pub fn members(&self) -> &[VoteReport] {
+        self.vote_state.as_ref().map_or(&[], VoteState::members)
+    }
+
+    /// The verdict on that configuration.
+    pub fn verdict(&self) -> Option<Verdict> {
+        self.vote_state.as_ref().map(VoteState::verdict)
+    }
+
+    /// The votes as tools show them. Before its first ring, a node counts none as present.
+    pub fn count(&self) -> Verdict {
+        self.verdict().unwrap_or_else(|| Verdict {
+            total: 0,
+            ..evaluate(std::slice::from_ref(&self.own))
+        })
     }
 
     /// The node's own vote report.

@@ -26,6 +26,11 @@ impl Verdict {
     pub const fn is_quorate(&self) -> bool {
         self.reason.is_quorate()
     }
+
+    /// Whether there is quorum, or would be with the vote of the quorum device.
+    pub const fn may_have_quorum(&self) -> bool {
+        self.is_quorate() || self.device_decides
+    }
 }
 
 /// Why there is quorum, or why there is none.

@@ -272,9 +272,12 @@ impl<'a> Executor<'a> {
     /// Passes the wall-clock time and the IPC statistics to the node, if a client has requested them.
     pub(super) fn submit_host_stats(&mut self, now: Instant) {
         if self.node.wants_host_stats(now) {
-            self.node.handle_socket_stats(self.io.network.figures());
-            self.node
-                .handle_host_stats(now, clock::unix_time(), self.io.clients.figures());
+            self.node.handle_host_stats(
+                now,
+                clock::unix_time(),
+                self.io.clients.figures(),
+                self.io.network.figures(),
+            );
         }
     }
 

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use config::Config;
-use protocol::{Instant, RingSeq};
+use protocol::Instant;
+use services::executive::Restored;
 use tracing::{error, info};
 use votes::VoteHistory;
 
@@ -29,7 +30,7 @@ enum Step {
     /// The state of its earlier incarnations. If the disk does not respond by `until`, that state counts as unusable.
     State { until: Instant },
     /// A socket on one of its links.
-    Socket { stored: RingSeq },
+    Socket { restored: Restored },
     /// Nothing.
     Nothing,
 }
@@ -86,14 +87,13 @@ impl Startup {
                 None => return,
             };
             log_loaded(&self.state, &found.ring_seq);
-            if self.has_votes {
-                executor
-                    .node
-                    .restore_votes(now, history(&self.state, found.votes));
-            }
-            self.step = Step::Socket {
-                stored: found.ring_seq.ring_seq,
+            let votes = if self.has_votes {
+                history(&self.state, found.votes)
+            } else {
+                VoteHistory::FirstStart
             };
+            let restored = executor.node.restore(now, found.ring_seq.ring_seq, votes);
+            self.step = Step::Socket { restored };
         }
         if executor
             .io
@@ -110,13 +110,13 @@ impl Startup {
     fn bind(&mut self, now: Instant, executor: &mut Executor<'_>) {
         executor.io.network.bind(now);
         let sockets = &mut executor.io.network.sockets;
-        if let Step::Socket { stored } = self.step {
+        if let Step::Socket { restored } = self.step {
             if let Some(failed) = sockets.failure() {
                 return executor.shutdown.exit_now(failed.exit(executor.io.launch));
             }
             if sockets.any_open() {
                 self.step = Step::Nothing;
-                executor.node.enter(now, stored);
+                executor.node.enter(now, restored);
             } else if sockets.is_undecided() {
                 return;
             } else {

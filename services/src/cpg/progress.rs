@@ -9,59 +9,76 @@ use ipc::message::{
     cpg::{GroupName, GroupStatus},
 };
 use protocol::Instant;
-use votes::{Tally, VoterSet};
+use votes::{NodeVotes, VoterSet};
 
-use crate::event::milliseconds;
+use crate::{event::milliseconds, node::view::QuorumView};
 
 /// How far this node's ring and its quorum have come.
 #[derive(Debug, Default)]
 pub(crate) struct GroupProgress {
     ring: RingId,
     position: u64,
-    /// The sequence number of the first ring of the unbroken quorum; the latest one, and when its quorum began.
-    quorum: Option<(u64, RingId, Instant)>,
-    /// A ring of the unbroken quorum has shared a node with every earlier ring that had quorum.
-    is_latest: bool,
+    unbroken: Option<UnbrokenQuorum>,
     /// When a process last ended without a leave. Groups share the slots, because an empty group has no state.
     ended: BTreeMap<u8, Instant>,
-    /// The slot of the last message, if that has reported such an end.
-    undated: Option<u8>,
+}
+
+/// The views that were announced since the last one without quorum.
+#[derive(Clone, Copy, Debug)]
+struct UnbrokenQuorum {
+    /// The sequence number of the first ring.
+    first_seq: u64,
+    /// The latest ring.
+    ring: RingId,
+    /// When that was announced.
+    since: Instant,
+    /// One of the rings has shared a node with every earlier ring that had quorum.
+    is_latest: bool,
 }
 
 impl GroupProgress {
     /// The sync of a ring is complete.
     pub(super) fn enter(&mut self, ring: RingId) {
-        (self.ring, self.position) = (ring, 0);
+        self.ring = ring;
+        self.position = 0;
     }
 
-    /// Counts a delivered message. Call [`Self::date`] afterwards.
-    pub(super) fn count(&mut self, group: &[u8], is_end: bool) {
+    /// Counts a delivered message. `is_end`: it reports a process that has ended without a leave.
+    pub(super) fn count(&mut self, now: Instant, group: &[u8], is_end: bool) {
         self.position += 1;
-        self.undated = is_end.then(|| slot(group));
+        if is_end {
+            self.ended.insert(slot(group), now);
+        }
     }
 
-    /// The last message was delivered at this time.
-    pub(crate) fn date(&mut self, now: Instant) {
-        self.ended
-            .extend(self.undated.take().map(|slot| (slot, now)));
-    }
-
-    /// Clients were told that there is quorum in this ring, or none. `is_decisive`: no other nodes can have it.
-    pub(crate) fn handle_quorum(&mut self, now: Instant, ring: Option<RingId>, is_decisive: bool) {
-        self.is_latest = ring.is_some() && (self.is_latest || is_decisive);
-        self.quorum = ring.map(|ring| match self.quorum {
-            Some(same @ (_, latest, _)) if latest == ring => same,
-            Some((first, ..)) => (first, ring, now),
-            None => (ring.seq, ring, now),
+    /// Clients were told this view.
+    pub(crate) fn handle_quorum(&mut self, now: Instant, told: &QuorumView, votes: &NodeVotes) {
+        if !told.is_quorate {
+            self.unbroken = None;
+            return;
+        }
+        let ring = told.view.client_ring();
+        let unbroken = self.unbroken.get_or_insert(UnbrokenQuorum {
+            first_seq: ring.seq,
+            ring,
+            since: now,
+            is_latest: false,
         });
+        if unbroken.ring != ring {
+            unbroken.ring = ring;
+            unbroken.since = now;
+        }
+        unbroken.is_latest |= votes
+            .vote_state()
+            .is_some_and(|votes| votes.tally().is_decisive());
     }
 
-    /// `tally`: this node's id and the votes, while its quorum lease is valid. `is_regular`: no other ring is coming.
+    /// `votes`: only while the quorum lease is valid. `is_regular`: no other ring is coming.
     pub(crate) fn status(
         &self,
         now: Instant,
         group: &GroupName,
-        tally: Option<(u32, Tally<'_>)>,
+        votes: Option<&NodeVotes>,
         is_regular: bool,
     ) -> GroupStatus {
         let quiet_ms = self
@@ -74,9 +91,13 @@ impl GroupProgress {
             quiet_ms,
             ..GroupStatus::default()
         };
-        let (Some((node, tally)), Some((first, ring, since))) = (tally, self.quorum) else {
+        let Some((votes, unbroken)) = votes.zip(self.unbroken) else {
             return status;
         };
+        let tally = votes
+            .vote_state()
+            .expect("a lease follows from a verdict")
+            .tally();
         let sets = tally.sets();
         let has_all = |set: &VoterSet| {
             set.seats()
@@ -96,20 +117,20 @@ impl GroupProgress {
             .first()
             .filter(|set| sets.len() == 1 && !set.rules().master_wins);
         GroupStatus {
-            quorate_since: Some(first),
-            stable_ms: if is_regular && ring == self.ring {
-                milliseconds(now.since(since)).max(1)
+            quorate_since: Some(unbroken.first_seq),
+            stable_ms: if is_regular && unbroken.ring == self.ring {
+                milliseconds(now.since(unbroken.since)).max(1)
             } else {
                 0
             },
             voter_set: set.map_or(0, |set| set.version.number),
             votes: set
-                .and_then(|set| set.seat(node))
+                .and_then(|set| set.seat(votes.own().node))
                 .map_or(0, |seat| seat.votes),
             blocking_votes: set.map_or(u32::MAX, |set| set.expected() / 2 + 1),
             // `last_man_standing` and `allow_downscale` take the votes of nodes that can return.
             is_complete: voters().all(|voter| voter.is_some_and(|voter| has_all(&voter.wish.file))),
-            may_be_behind: !self.is_latest && !tally.is_decisive(),
+            may_be_behind: !unbroken.is_latest && !tally.is_decisive(),
             ..status
         }
     }

@@ -455,7 +455,7 @@ fn messages_that_make_no_sense_are_dropped_and_counted() {
     let client = listener(&mut bus, 1, &["a"]);
     bus.deliver(1, Bytes::from_static(b"\x05"));
     bus.deliver(1, Bytes::from_static(b"\x05\x01\0\x01short"));
-    assert_eq!(bus.nodes[&1].services.dropped().unfit, 2);
+    assert_eq!(bus.nodes[&1].services.dropped.unfit, 2);
     assert_eq!(told(&mut bus, client), [""; 0]);
 }
 

@@ -130,5 +130,5 @@ pub fn refreshes_stats(
     client: ClientId,
     request: &Request,
 ) -> bool {
-    executive.services.wants_stats(now, client, request)
+    matches!(request, Request::Cmap(request) if executive.services.cmap.wants_stats(now, client, request))
 }

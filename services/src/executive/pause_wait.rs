@@ -88,7 +88,7 @@ impl PauseWait {
 
     fn end(&mut self, cause: WaitEnd, services: &mut Services, out: &mut Outbox) {
         if let Some((pause, _)) = self.awaited.take() {
-            services.end_pause();
+            services.admin.end_pause();
             out.event(NodeEvent::PauseOver {
                 node: pause.member.node,
                 cause,

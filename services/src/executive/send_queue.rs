@@ -112,10 +112,10 @@ impl SendQueue {
         let mut moved = self.backpressure.flush(&mut queue);
         while let Some(message) = self.incoming.pop_front() {
             moved = true;
-            services.count_sent(&message.head);
+            services.cmap.traffic().sent(&message.head);
             let caller = message
                 .origin
-                .and_then(|client| services.callers().get(&client));
+                .and_then(|client| services.admission.callers().get(&client));
             if let Some(caller) = caller.filter(|caller| caller.priority == Priority::Unprivileged)
             {
                 self.windows.add(caller.process.uid, &message);
@@ -134,7 +134,7 @@ impl SendQueue {
         }
         // All outputs of the ring are handled, so the services are in the ring's present configuration. Before that, a
         // sync could be complete although the next configuration was already waiting.
-        if services.synchronised() && !self.clients_released {
+        if services.barrier.is_complete() && !self.clients_released {
             self.clients_released = true;
             queue.ring.release_clients(now);
             moved = true;
@@ -158,7 +158,7 @@ impl SendQueue {
         while self.backpressure.assess_client(&queue).is_some() {}
         self.windows.assess(&queue);
         let of_user = |uid| {
-            let callers = services.callers().iter();
+            let callers = services.admission.callers().iter();
             callers
                 .filter(move |(_, caller)| {
                     caller.process.uid == uid && caller.priority == Priority::Unprivileged

@@ -24,11 +24,11 @@ impl StatusLine {
 
     /// `total`: the number of configured nodes.
     pub(super) fn update(&mut self, total: usize, services: &Services, out: &mut Outbox) {
-        let status = match (&self.waits_for, services.configuration()) {
+        let status = match (&self.waits_for, services.barrier.configuration()) {
             (Some(what), _) => format!("waiting for {what}"),
             (None, None) => format!("0 of {total} nodes, no ring yet"),
             (None, Some((ring, members))) => {
-                let state = if services.synchronised() {
+                let state = if services.barrier.is_complete() {
                     "synchronised"
                 } else {
                     "synchronising"

@@ -187,7 +187,7 @@ pub enum Effect {
     StoreRingSeq(RingSeq),
     /// Put these votes on stable storage off the event loop, replacing any earlier ones, then submit
     /// [`Done::VotesStored`]. The next incarnation gets them by
-    /// [`Executive::restore_votes`](crate::Executive::restore_votes). A later record may overtake this one.
+    /// [`Executive::restore`](crate::Executive::restore). A later record may overtake this one.
     StoreVotes {
         /// The record's number.
         record: RecordId,

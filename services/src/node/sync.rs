@@ -110,6 +110,15 @@ pub(crate) struct Completion {
     pub(crate) void: Vec<NodeId>,
 }
 
+impl Completion {
+    /// Whether this node is one of the survivors.
+    pub(crate) fn has_stayed(&self, node: u32) -> bool {
+        self.survivors
+            .iter()
+            .any(|member| member.node.get() == node)
+    }
+}
+
 #[derive(Debug)]
 struct SyncRound {
     ring: RingId,

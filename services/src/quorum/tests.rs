@@ -1,7 +1,7 @@
 //! The events that clients receive, by model and by tracking flags.
 
-use ipc::message::{Event as AnyEvent, RingId as ClientRingId};
-use protocol::{BootId, NodeId, RingId, RingSeq};
+use ipc::message::{Event as AnyEvent, RingId as ClientRingId, quorum::TrackFlags};
+use protocol::{BootId, Member, NodeId, RingId, RingSeq};
 
 use super::*;
 use crate::node::effect::Effect;
@@ -29,15 +29,9 @@ fn completion(members: &[Member], survivors: &[Member]) -> Completion {
     }
 }
 
-fn announcement(quorate: bool) -> Announcement {
-    Announcement {
-        quorate,
-        ring: ClientRingId {
-            nodeid: 1,
-            seq: 0xd,
-        },
-        members: [1, 2].into(),
-    }
+fn announcement(is_quorate: bool) -> QuorumView {
+    let view = View::of(&completion(&[member(1, 1), member(2, 1)], &[]));
+    QuorumView { view, is_quorate }
 }
 
 /// A service with one client that tracks in this model and with these flags. Also returns the events and the reply that
@@ -195,25 +189,20 @@ fn without_a_provider_every_partition_is_quorate_and_is_told_its_members() {
         Reply::GetType(QuorumType::Free)
     );
     assert!(
-        !quorum.free().quorate && quorum.free().members.is_empty(),
+        !quorum.free().is_quorate && quorum.free().view.members.is_empty(),
         "it is in no part yet"
     );
     let mut out = Outbox::default();
     quorum.activate(&completion(&[member(1, 1)], &[]), &mut out);
     assert_eq!(ids(&events(out)), [7, 6]);
-    let (ring, members) = (
+    let QuorumView { view, is_quorate } = quorum.free();
+    assert!(is_quorate);
+    assert_eq!(
+        view.client_ring(),
         ClientRingId {
             nodeid: 1,
-            seq: 0xd,
-        },
-        [1].into(),
-    );
-    assert_eq!(
-        quorum.free(),
-        Announcement {
-            quorate: true,
-            ring,
-            members
+            seq: 0xd
         }
     );
+    assert_eq!(*view.members, [1]);
 }

@@ -1,304 +1,356 @@
-//! The quorum device of this node: a local client that registers and must then poll regularly, or the arbiters.
+//! The quorum device: corosync-qdevice as a local client, or the arbiters.
+//!
+//! Its vote counts only when the ring has delivered it, so that all members reach the same verdict.
 
-use std::time::Duration;
+mod arbiters;
+mod arbitration;
+mod local;
 
-use ipc::message::{ClientId, CsError, votequorum::DeviceName};
-use protocol::Instant;
-use votes::{Device, DeviceSettings};
+use std::{collections::BTreeMap, time::Duration};
 
-use crate::event::{DeviceLoss, NodeEvent};
+use ipc::message::{
+    ClientId, CsError, Reply as AnyReply,
+    votequorum::{DeviceName, Reply, Request},
+};
+use protocol::{Instant, Member, NodeId};
+use tracing::info;
+use votes::{Change, Device, DeviceSettings, NodeVotes, Settings, VoteState, lease::QuorumLease};
 
-/// This node's record of its device. The vote reports contain what the other nodes know of it.
-#[derive(Debug, Default)]
-pub(super) struct LocalDevice {
-    name: Option<DeviceName>,
-    /// A registration that is not delivered yet, and the client that waits for the reply.
-    registering: Option<(DeviceName, Option<ClientId>)>,
-    state: Device,
-    /// `master_wins` in the settings. The device itself may have set another value since.
-    master_wins: bool,
-    /// The state that was sent to the others and is not delivered yet. There is only one at a time, so a device cannot
-    /// flood the ring.
-    announced: Option<Device>,
-    /// When the device counts as dead, unless it polls first.
-    deadline: Option<Instant>,
-    /// Whether the device was reported to vote for this node.
-    is_told_to_vote: bool,
+pub(super) use self::arbitration::Situation;
+use self::{arbiters::Arbiters, arbitration::Arbitration, local::LocalDevice};
+use super::{message::VoteMessage, route::Route};
+use crate::{
+    event::client_ring,
+    node::{outbox::Outbox, settings::ArbiterList, time_limits::earlier},
+};
+
+/// This node's quorum device, and the names of the members' devices.
+#[derive(Debug)]
+pub(super) struct QuorumDevice {
+    this: Member,
+    local: LocalDevice,
+    /// The arbiters of the configuration file.
+    listed: ArbiterList,
+    /// The arbiters of the voter set, which differ from those of the file while a change waits. `None`:
+    /// the device is a client, if there is one.
+    arbitration: Option<Arbitration>,
+    /// The devices that the members have registered.
+    names: BTreeMap<NodeId, DeviceName>,
 }
 
-impl LocalDevice {
-    pub(super) fn new(settings: Option<&DeviceSettings>) -> Self {
-        let mut device = Self::default();
-        device.configure(settings);
-        device
-    }
-
-    /// Applies `master_wins` if it has changed in the settings. Returns whether the device's state
-    /// has changed.
-    pub(super) fn configure(&mut self, settings: Option<&DeviceSettings>) -> bool {
-        let before = self.state;
-        let master_wins = settings.is_some_and(|settings| settings.master_wins);
-        if std::mem::replace(&mut self.master_wins, master_wins) != master_wins {
-            self.state.master_wins = master_wins;
+impl QuorumDevice {
+    pub(super) fn new(this: Member, settings: &Settings, listed: &ArbiterList) -> Self {
+        Self {
+            this,
+            local: LocalDevice::new(settings.device.as_ref()),
+            listed: listed.clone(),
+            arbitration: None,
+            names: BTreeMap::new(),
         }
-        self.state != before
     }
 
-    pub(super) fn name(&self) -> Option<&DeviceName> {
-        self.name.as_ref()
-    }
-
-    /// The state that the other nodes should have.
+    /// The state of this node's device. The members may not know it yet.
     pub(super) fn state(&self) -> Device {
-        self.state
+        self.local.state()
     }
 
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        self.deadline
+    /// The name of this node's device.
+    pub(super) fn name(&self) -> Option<&DeviceName> {
+        self.local.name()
     }
 
-    /// Starts a registration and returns the name to multicast. `Err` is the reply if there is nothing to send; it may
-    /// be [`CsError::Ok`].
-    pub(super) fn register(
+    /// The name of a member's device.
+    pub(super) fn name_at(&self, node: u32) -> Option<&DeviceName> {
+        if node == self.this.node.get() {
+            return self.name();
+        }
+        self.names.get(&NodeId::new(node)?)
+    }
+
+    pub(super) fn reconfigure(
         &mut self,
-        name: DeviceName,
-        client: ClientId,
-    ) -> Result<DeviceName, CsError> {
-        match (&self.name, &self.registering) {
-            (Some(known), _) if *known == name => Err(CsError::Ok),
-            (Some(_), _) => Err(CsError::Exist),
-            (None, Some(_)) => Err(CsError::TryAgain),
-            (None, None) => {
-                self.registering = Some((name.clone(), Some(client)));
-                Ok(name)
+        settings: &Settings,
+        listed: &ArbiterList,
+        route: Route,
+        out: &mut Outbox,
+    ) {
+        self.listed = listed.clone();
+        if self.local.configure(settings.device.as_ref()) {
+            self.announce(route, out);
+        }
+    }
+
+    /// A ring is installed. Returns the state for this node's report: the device has not voted for it.
+    pub(super) fn begin_sync(&mut self) -> Device {
+        self.local.ask_again();
+        self.state()
+    }
+
+    /// The members have reported these devices in the sync.
+    pub(super) fn set_names(&mut self, names: BTreeMap<NodeId, DeviceName>) {
+        self.names = names;
+    }
+
+    /// The sync is complete: sends what has happened during it, and waits for the device's vote.
+    pub(super) fn complete_sync(
+        &mut self,
+        now: Instant,
+        node: &NodeVotes,
+        route: Route,
+        out: &mut Outbox,
+    ) {
+        self.local.await_poll(now + sync_timeout(node.settings()));
+        if let Some(name) = self.local.registering() {
+            route.multicast(&VoteMessage::Register(name.clone()), out);
+        }
+        if node.own().device != self.state() {
+            self.announce(route, out);
+        }
+    }
+
+    /// A member's registration was delivered. All members must use the same name.
+    pub(super) fn handle_registration(
+        &mut self,
+        sender: NodeId,
+        name: &DeviceName,
+        route: Route,
+        out: &mut Outbox,
+    ) {
+        let is_taken = self
+            .names
+            .iter()
+            .any(|(node, known)| *node != sender && known != name);
+        if !is_taken {
+            self.names.insert(sender, name.clone());
+            info!(node = %sender, device = %name, "quorum device registered");
+        }
+        if sender == self.this.node {
+            if let Some(client) = self.local.registered(name, is_taken) {
+                let code = if is_taken {
+                    CsError::Exist
+                } else {
+                    CsError::Ok
+                };
+                out.reply(client, AnyReply::Votequorum(Reply::Status(code)));
             }
+            self.announce(route, out);
         }
     }
 
-    /// The name in a registration that is not delivered yet. A new configuration needs it again.
-    pub(super) fn registering(&self) -> Option<&DeviceName> {
-        self.registering.as_ref().map(|(name, _)| name)
-    }
-
-    /// The registration was delivered. `taken`: another node has registered another name. Returns the client that waits
-    /// for the reply.
-    pub(super) fn registered(&mut self, name: &DeviceName, taken: bool) -> Option<ClientId> {
-        if !taken {
-            self.name = Some(name.clone());
-            self.state.registered = true;
-        }
-        self.registering
-            .take_if(|(waiting, _)| waiting == name)
-            .and_then(|(_, client)| client)
-    }
-
-    /// A client has disconnected and needs no reply. Its registration stays.
-    pub(super) fn forget(&mut self, client: ClientId) {
-        if let Some((_, waiting)) = &mut self.registering {
-            waiting.take_if(|waiting| *waiting == client);
+    /// The state of a member's device was delivered.
+    pub(super) fn handle_state(&mut self, sender: NodeId, route: Route, out: &mut Outbox) {
+        if sender == self.this.node && self.local.announced() {
+            self.announce(route, out);
         }
     }
 
-    /// Checks that the device is registered under this name.
-    pub(super) fn check(&self, name: Option<&DeviceName>) -> Result<(), CsError> {
-        match &self.name {
-            None => Err(CsError::NotExist),
-            Some(known) if name != Some(known) => Err(CsError::InvalidParam),
-            Some(_) => Ok(()),
+    /// Sends the device's state to the members. If an earlier state is still in transit, this one follows
+    /// it. During a sync they would drop it, so it follows the sync then.
+    fn announce(&mut self, route: Route, out: &mut Outbox) {
+        if route.is_current()
+            && let Some(state) = self.local.announce()
+        {
+            route.change(Change::Device(state), out);
         }
     }
 
-    pub(super) fn unregister(&mut self) {
-        self.name = None;
-        self.deadline = None;
-        // The next device starts with the settings, as the first one did.
-        self.state = Device {
-            master_wins: self.master_wins,
-            ..Device::default()
+    /// Tells administrators if the device has begun or ceased to vote for this node.
+    pub(super) fn report_news(&mut self, out: &mut Outbox) {
+        out.events(self.local.news());
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant, route: Route, out: &mut Outbox) {
+        if self.local.handle_timeout(now) {
+            self.announce(route, out);
+        }
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        earlier(
+            self.local.deadline(),
+            self.arbiters().map(Arbiters::poll_timeout),
+        )
+    }
+
+    pub(super) fn check_invariants(&self) {
+        let state = self.state();
+        assert_eq!(
+            state.arbiters,
+            self.arbiters_id(),
+            "a vote names the arbiters that cast it"
+        );
+        assert_eq!(state.registered, self.name().is_some());
+        assert!(
+            !state.casts || state.registered && state.alive && state.polled,
+            "a vote is from a live device, for this ring: {state:?}"
+        );
+    }
+}
+
+/// Requests of corosync-qdevice.
+impl QuorumDevice {
+    /// Returns the status for the reply. `None`: the reply follows when a registration is delivered.
+    pub(super) fn handle_request(
+        &mut self,
+        now: Instant,
+        client: ClientId,
+        request: Request,
+        settings: &Settings,
+        route: Route,
+        out: &mut Outbox,
+    ) -> Option<CsError> {
+        // Each of these decides a tie in its own way, so it could choose another side than the device.
+        let rules = settings.voter_set.rules();
+        if rules.two_node
+            || rules.tie_breaker.is_some()
+            || settings.last_man_standing.is_some()
+            || settings.downscale_floor.is_some()
+            || self.arbitration.is_some()
+        {
+            return Some(CsError::Access);
+        }
+        let Request::QdeviceRegister { name: Some(name) } = request else {
+            let result = self.update(now, request, settings, route, out);
+            return Some(result.err().unwrap_or(CsError::Ok));
         };
+        match self.local.register(name, client) {
+            Ok(name) if route.is_current() => route.multicast(&VoteMessage::Register(name), out),
+            // The end of the sync sends it.
+            Ok(_) => {}
+            Err(status) => return Some(status),
+        }
+        None
     }
 
-    /// The device consists of these arbiters from now on, or of none with 0. Returns whether that is new.
-    pub(super) fn use_arbiters(&mut self, arbiters: u64) -> bool {
-        if self.state.arbiters == arbiters {
+    fn update(
+        &mut self,
+        now: Instant,
+        request: Request,
+        settings: &Settings,
+        route: Route,
+        out: &mut Outbox,
+    ) -> Result<(), CsError> {
+        let before = self.state();
+        match request {
+            Request::QdeviceUnregister { name } => {
+                self.local.check(name.as_ref())?;
+                self.local.unregister();
+                self.names.remove(&self.this.node);
+            }
+            Request::QdeviceUpdate { old, new } => {
+                self.local.check(old.as_ref())?;
+                let new = new.ok_or(CsError::InvalidParam)?;
+                self.local.rename(new.clone());
+                route.multicast(&VoteMessage::Register(new), out);
+            }
+            Request::QdevicePoll {
+                name,
+                cast_vote,
+                ring,
+            } => {
+                if self.name().is_none() {
+                    return Err(CsError::NotExist);
+                }
+                // A vote for an earlier ring says nothing about this one.
+                if route.ring().as_ref().map(client_ring) != Some(ring) {
+                    return Err(CsError::MessageError);
+                }
+                self.local.check(name.as_ref())?;
+                let timeout = settings
+                    .device
+                    .map_or(DeviceSettings::TIMEOUT, |device| device.timeout);
+                self.local.poll(now, cast_vote, timeout);
+            }
+            Request::QdeviceMasterWins { name, allow } => {
+                self.local.check(name.as_ref())?;
+                self.local.set_master_wins(allow);
+            }
+            _ => return Err(CsError::InvalidParam),
+        }
+        if self.state() != before {
+            self.announce(route, out);
+        }
+        Ok(())
+    }
+
+    /// A client has disconnected. A device that it has registered stays until it misses a poll.
+    pub(super) fn disconnect(&mut self, client: ClientId) {
+        self.local.forget(client);
+    }
+}
+
+/// The arbiters as the device.
+impl QuorumDevice {
+    pub(super) fn arbiters(&self) -> Option<&Arbiters> {
+        self.arbitration.as_ref().map(Arbitration::arbiters)
+    }
+
+    pub(super) fn arbitration_mut(&mut self) -> Option<&mut Arbitration> {
+        self.arbitration.as_mut()
+    }
+
+    /// See [`votes::Rules::arbiters`].
+    fn arbiters_id(&self) -> u64 {
+        self.arbiters().map_or(0, Arbiters::id)
+    }
+
+    /// The voter sets or the file may name other arbiters now. Returns whether others vote from now on.
+    pub(super) fn select_arbiters(
+        &mut self,
+        node: &NodeVotes,
+        route: Route,
+        out: &mut Outbox,
+    ) -> bool {
+        self.arbitration =
+            Arbitration::select(self.arbitration.take(), self.this, node, &self.listed);
+        if !self.local.use_arbiters(self.arbiters_id()) {
             return false;
         }
-        self.unregister();
-        self.is_told_to_vote = false;
-        if arbiters != 0 {
-            // pcs and crmsh recognise the device in the output of corosync-quorumtool by this name.
-            self.name = DeviceName::new(b"Qdevice");
-            self.state = Device {
-                registered: true,
-                arbiters,
-                ..Device::default()
-            };
+        self.names.remove(&self.this.node);
+        if route.is_current()
+            && let Some(name) = self.name()
+        {
+            route.multicast(&VoteMessage::Register(name.clone()), out);
         }
+        self.announce(route, out);
         true
     }
 
-    /// What the arbiters say in this configuration. `is_final`: the verdict need not wait for their vote. Returns whether the
-    /// state has changed.
-    pub(super) fn report_arbiters(&mut self, is_alive: bool, casts: bool, is_final: bool) -> bool {
-        self.deadline = None;
-        let polled = self.state.polled || casts || is_final;
-        let next = Device {
-            alive: is_alive || casts,
-            polled,
-            casts,
-            ..self.state
-        };
-        std::mem::replace(&mut self.state, next) != next
-    }
-
-    pub(super) fn rename(&mut self, name: DeviceName) {
-        self.name = Some(name);
-    }
-
-    /// The device has polled. Returns whether its state has changed.
-    pub(super) fn poll(&mut self, now: Instant, casts: bool, timeout: Duration) -> bool {
-        self.deadline = Some(now + timeout);
-        let next = Device {
-            alive: true,
-            polled: true,
-            casts,
-            ..self.state
-        };
-        std::mem::replace(&mut self.state, next) != next
-    }
-
-    pub(super) fn set_master_wins(&mut self, allow: bool) -> bool {
-        std::mem::replace(&mut self.state.master_wins, allow) != allow
-    }
-
-    /// The state to send to the others. `None` while an earlier one is in transit.
-    pub(super) fn announce(&mut self) -> Option<Device> {
-        if self.announced.is_some() {
-            return None;
-        }
-        self.announced = Some(self.state);
-        self.announced
-    }
-
-    /// The state that was sent is delivered. Returns whether the device's state has changed since.
-    pub(super) fn announced(&mut self) -> bool {
-        self.announced
-            .take()
-            .is_some_and(|announced| announced != self.state)
-    }
-
-    /// A new configuration starts. The device's last vote, and the state that was in transit, belong to the old one.
-    pub(super) fn ask_again(&mut self) {
-        self.announced = None;
-        self.state.polled = false;
-        self.state.casts = false;
-    }
-
-    /// The device must vote in the new configuration. `until`: when it counts as dead if it has not polled.
-    pub(super) fn await_poll(&mut self, until: Instant) {
-        if self.state.alive && !self.state.polled {
-            self.deadline = Some(until);
-        }
-    }
-
-    /// Whether the device votes for this node, if that has changed since the last call. In a new configuration, it has not
-    /// changed before the device has polled or is dead.
-    pub(super) fn news(&mut self) -> Option<NodeEvent> {
-        let Device {
-            registered,
-            alive,
-            polled,
-            casts,
-            ..
-        } = self.state;
-        let votes = alive && casts;
-        // Each arbiter has events of its own.
-        if self.state.arbiters != 0
-            || alive && !polled
-            || std::mem::replace(&mut self.is_told_to_vote, votes) == votes
+    /// Tells the members if the arbiters have begun or ceased to vote for their ring.
+    pub(super) fn report_arbiters(
+        &mut self,
+        now: Instant,
+        node: &NodeVotes,
+        lease: &QuorumLease,
+        route: Route,
+        out: &mut Outbox,
+    ) {
+        if route.is_current()
+            && let Some(arbiters) = self.arbiters()
+            && let Some(votes) = node.vote_state()
         {
-            return None;
+            let is_alive = arbiters.is_alive(now);
+            let casts = now < arbiters.vote_until(now, |node| votes.member(node).is_some());
+            // Waiting for the vote can only save a lease.
+            let is_final = !lease.is_valid(now);
+            if self.local.report_arbiters(is_alive, casts, is_final) {
+                self.announce(route, out);
+            }
         }
-        Some(match (registered, alive, casts) {
-            (false, ..) => NodeEvent::DeviceLost(DeviceLoss::Stopped),
-            (true, false, _) => NodeEvent::DeviceLost(DeviceLoss::Silent),
-            (true, true, false) => NodeEvent::DeviceLost(DeviceLoss::NoVote),
-            (true, true, true) => NodeEvent::DeviceVotes,
-        })
     }
 
-    /// Marks the device as dead if it has not polled in time. Returns whether it was alive before.
-    pub(super) fn handle_timeout(&mut self, now: Instant) -> bool {
-        if self.deadline.is_none_or(|deadline| now < deadline) {
-            return false;
+    /// The view of these members is announced. Returns until when arbiters protect its lease.
+    pub(super) fn begin_view(&mut self, now: Instant, votes: &VoteState) -> Instant {
+        match &mut self.arbitration {
+            Some(arbitration) => arbitration.begin_view(now, votes),
+            None => Instant::ZERO,
         }
-        self.deadline = None;
-        self.state.casts = false;
-        std::mem::replace(&mut self.state.alive, false)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_reload_switches_master_wins_on_and_off_and_otherwise_the_device_decides() {
-        let options = |master_wins| {
-            let (votes, timeout, sync_timeout) =
-                (1, DeviceSettings::TIMEOUT, DeviceSettings::SYNC_TIMEOUT);
-            DeviceSettings {
-                votes,
-                timeout,
-                sync_timeout,
-                master_wins,
-                arbiters: 0,
-            }
-        };
-        let mut device = LocalDevice::new(Some(&options(false)));
-        assert!(device.configure(Some(&options(true))) && device.state().master_wins);
-        assert!(!device.configure(Some(&options(true))), "the same settings");
-        device.unregister();
-        assert!(device.state().master_wins, "for the next device");
-        assert!(device.configure(Some(&options(false))) && !device.state().master_wins);
-        device.set_master_wins(true);
-        assert!(!device.configure(Some(&options(false))) && device.state().master_wins);
-    }
-
-    #[test]
-    fn a_device_that_does_not_vote_any_more_is_reported_with_the_reason() {
-        let (now, timeout) = (Instant::ZERO, Duration::from_secs(10));
-        let mut device = LocalDevice::default();
-        let name = DeviceName::new(b"Q").unwrap();
-        assert_eq!(device.news(), None);
-        device.registered(&name, false);
-        device.poll(now, false, timeout);
-        assert_eq!(device.news(), None, "it has not reached its server yet");
-        device.poll(now, true, timeout);
-        assert_eq!(device.news(), Some(NodeEvent::DeviceVotes));
-
-        device.ask_again();
-        assert_eq!(device.news(), None, "a new configuration");
-        device.poll(now, true, timeout);
-        assert_eq!(device.news(), None);
-        device.poll(now, false, timeout);
-        assert_eq!(
-            device.news(),
-            Some(NodeEvent::DeviceLost(DeviceLoss::NoVote))
-        );
-        device.poll(now, true, timeout);
-        assert_eq!(device.news(), Some(NodeEvent::DeviceVotes));
-        assert!(device.handle_timeout(now + timeout));
-        assert_eq!(
-            device.news(),
-            Some(NodeEvent::DeviceLost(DeviceLoss::Silent))
-        );
-        device.poll(now, true, timeout);
-        device.news();
-        device.unregister();
-        assert_eq!(
-            device.news(),
-            Some(NodeEvent::DeviceLost(DeviceLoss::Stopped))
-        );
-    }
+/// How long a quorum device may take to vote for a new configuration.
+pub(super) fn sync_timeout(settings: &Settings) -> Duration {
+    settings
+        .device
+        .map_or(DeviceSettings::SYNC_TIMEOUT, |device| device.sync_timeout)
 }

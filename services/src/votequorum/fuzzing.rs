@@ -11,7 +11,7 @@ use super::{
 pub(crate) fn part(bytes: &[u8]) -> Option<VoteState> {
     let part = SyncPart::decode(bytes).ok()?;
     assert_eq!(SyncPart::decode(&part.encode()).as_ref(), Ok(&part));
-    Some(VoteState::new(vec![part.vote_report]))
+    Some(VoteState::new(vec![part.report.votes]))
 }
 
 /// Decodes a change. If that succeeds, it survives encoding and decoding, and can be applied.

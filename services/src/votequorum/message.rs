@@ -28,6 +28,7 @@
 //! section 11.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, Ipv6Addr, SocketAddr},
     sync::Arc,
     time::Duration,
@@ -36,20 +37,20 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::votequorum::DeviceName;
 use protocol::{BootId, Member, NodeId, RingId, RingSeq, links::LinkId};
-use votes::{Change, Device, DiskId, KnownSets, VoteReport, VoterSet, VotesError, Wish};
+use votes::{
+    Change, Device, DiskId, KnownSets, VoteReport, VoterSet, VotesError, Wish,
+    lease::{LeaseHolder, MemberReport},
+};
 
-use super::vote_store::VoterAddresses;
 use crate::node::outbox::Topic;
+
+/// Addresses by node and link.
+pub(crate) type VoterAddresses = BTreeMap<(u32, u8), SocketAddr>;
 
 /// What a member sends in the sync of a new configuration.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct SyncPart {
-    pub(crate) vote_report: VoteReport,
-    /// The length of its quorum lease in the new configuration.
-    pub(crate) lease: Duration,
-    /// Lost members that may still hold a lease, and the remaining time of each lease. If the sender's own lease is valid,
-    /// the sender is listed, too.
-    pub(crate) lease_holders: Vec<(Member, Duration)>,
+    pub(crate) report: MemberReport,
     /// The name of its device.
     pub(crate) device: Option<DeviceName>,
 }
@@ -127,28 +128,21 @@ mod kind {
 impl SyncPart {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        put_vote_report(&mut out, &self.vote_report);
-        out.put_u32(milliseconds(self.lease));
+        put_vote_report(&mut out, &self.report.votes);
+        out.put_u32(milliseconds(self.report.lease));
         let lease_holders = self
-            .lease_holders
+            .report
+            .holders
             .get(..LEASE_HOLDERS_MAX)
-            .unwrap_or(&self.lease_holders);
+            .unwrap_or(&self.report.holders);
         out.put_u16(count(lease_holders.len()));
-        for (member, longer) in lease_holders {
+        for LeaseHolder { member, remaining } in lease_holders {
             out.put_u32(member.node.get());
             out.put_u64(member.boot.0);
-            out.put_u32(milliseconds(*longer));
+            out.put_u32(milliseconds(*remaining));
         }
         put_name(&mut out, self.device.as_ref());
         out.freeze()
-    }
-
-    /// Whether the sender lists itself as a lease holder: its own lease is valid. Then it knows all lease holders, and
-    /// a node that it does not list cannot hold a lease.
-    pub(crate) fn is_informed(&self) -> bool {
-        self.lease_holders
-            .iter()
-            .any(|(member, _)| member.node.get() == self.vote_report.node)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
@@ -161,9 +155,11 @@ impl SyncPart {
             .collect::<Result<_, _>>()?;
         let device = get_name(&mut rest)?;
         Ok(Self {
-            vote_report,
-            lease,
-            lease_holders,
+            report: MemberReport {
+                votes: vote_report,
+                lease,
+                holders: lease_holders,
+            },
             device,
         })
     }
@@ -458,12 +454,15 @@ fn get_node(rest: &mut &[u8]) -> Result<NodeId, MessageError> {
     })
 }
 
-fn get_lease_holder(rest: &mut &[u8]) -> Result<(Member, Duration), MessageError> {
+fn get_lease_holder(rest: &mut &[u8]) -> Result<LeaseHolder, MessageError> {
     let member = Member {
         node: get_node(rest)?,
         boot: BootId(rest.try_get_u64()?),
     };
-    Ok((member, Duration::from_millis(rest.try_get_u32()?.into())))
+    Ok(LeaseHolder {
+        member,
+        remaining: Duration::from_millis(rest.try_get_u32()?.into()),
+    })
 }
 
 #[cfg(test)]
@@ -494,30 +493,32 @@ mod tests {
 
     fn part() -> SyncPart {
         SyncPart {
-            vote_report: VoteReport {
-                node: 2,
-                disk: DiskId(3),
-                may_found: true,
-                is_joining: false,
-                known: KnownSets {
-                    decided: Some(voter_set(5)),
-                    pending: vec![voter_set(6)],
+            report: MemberReport {
+                votes: VoteReport {
+                    node: 2,
+                    disk: DiskId(3),
+                    may_found: true,
+                    is_joining: false,
+                    known: KnownSets {
+                        decided: Some(voter_set(5)),
+                        pending: vec![voter_set(6)],
+                    },
+                    wish: wish(),
+                    is_overridden: false,
+                    quorate: true,
+                    is_waiting: false,
+                    leaving: false,
+                    device: device(bit::REGISTERED | bit::CASTS),
                 },
-                wish: wish(),
-                is_overridden: false,
-                quorate: true,
-                is_waiting: false,
-                leaving: false,
-                device: device(bit::REGISTERED | bit::CASTS),
+                lease: Duration::from_millis(1_500),
+                holders: vec![LeaseHolder {
+                    member: Member {
+                        node: NodeId::new(3).expect("not zero"),
+                        boot: BootId(77),
+                    },
+                    remaining: Duration::from_millis(1_250),
+                }],
             },
-            lease: Duration::from_millis(1_500),
-            lease_holders: vec![(
-                Member {
-                    node: NodeId::new(3).expect("not zero"),
-                    boot: BootId(77),
-                },
-                Duration::from_millis(1_250),
-            )],
             device: DeviceName::new(b"Qdevice"),
         }
     }
@@ -657,7 +658,7 @@ mod tests {
         );
         let with_flag = |flag: u16| {
             let mut part = part();
-            let (report, is) = (&mut part.vote_report, |bit| flag == bit);
+            let (report, is) = (&mut part.report.votes, |bit| flag == bit);
             (report.node, report.device) = (flag.ilog2() + 1, device(flag));
             (report.quorate, report.is_waiting) = (is(bit::QUORATE), is(bit::WAITING));
             (report.may_found, report.leaving) = (is(bit::MAY_FOUND), is(bit::LEAVING));

@@ -3,40 +3,34 @@
 use api::{Device, NodeState, Quorum, QuorumOption, Wait};
 use ipc::message::cmap::Key;
 use protocol::{Instant, NodeId};
-use votes::{NodeVotes, Verdict, VoteState};
+use votes::VoteState;
 
-use super::{
-    arbiters::Arbiters, device::LocalDevice, holders::LeaseHolders, wait_report::WaitReport,
-};
+use super::{device::QuorumDevice, exchange::VoteExchange, gate::ViewGate};
 use crate::{
-    cmap::{Map, well_known::QUORUM_PENDING},
+    cmap::{
+        Map,
+        well_known::{QUORATE, QUORUM_PENDING},
+    },
     event::{self, milliseconds},
 };
 
-/// The state that the keys show.
-pub(super) struct QuorumKeys<'a> {
-    pub(super) this: NodeId,
-    pub(super) node: &'a NodeVotes,
-    pub(super) device: &'a LocalDevice,
-    pub(super) arbiters: Option<&'a Arbiters>,
-    /// Ascending.
-    pub(super) members: &'a [u32],
-    /// Clients were told that there is quorum.
-    pub(super) is_quorate: bool,
-    /// The current votes have a verdict.
-    pub(super) is_decided: bool,
-    pub(super) wait: &'a WaitReport,
-    /// The lost nodes whose leases delay the verdict, if it is delayed.
-    pub(super) delayed_by: Option<&'a LeaseHolders>,
+/// The parts of votequorum, to be read.
+pub(crate) struct Published<'a> {
+    pub(super) votes: &'a VoteExchange,
+    pub(super) gate: &'a ViewGate,
+    pub(super) device: &'a QuorumDevice,
 }
 
-impl QuorumKeys<'_> {
+impl Published<'_> {
     /// Why a verdict is not announced yet.
     fn pending(&self, now: Instant) -> Option<Wait> {
-        if !self.is_decided && self.node.vote_state().is_some() {
+        if self.votes.node().vote_state()?.is_pending() {
             return Some(Wait::Device);
         }
-        let holders = self.delayed_by?;
+        if !self.gate.lease().is_delayed() {
+            return None;
+        }
+        let holders = self.gate.holders();
         let wait_ms = holders
             .expire_at(now)
             .map_or(0, |until| milliseconds(until.since(now)));
@@ -46,46 +40,30 @@ impl QuorumKeys<'_> {
         })
     }
 
-    pub(super) fn describe(&self, now: Instant, state: &mut NodeState) {
-        let (settings, voter_set, vote_state) = (
-            self.node.settings(),
-            self.node.voter_set(),
-            self.node.vote_state(),
-        );
+    /// Adds the votes to the state of this node.
+    pub(crate) fn describe(&self, now: Instant, state: &mut NodeState) {
+        let node = self.votes.node();
+        let settings = node.settings();
+        let voter_set = node.voter_set();
         // The later one counts.
         for seat in settings.voter_set.seats().iter().chain(voter_set.seats()) {
             state.nodes.entry(seat.node).or_default().votes = seat.votes;
         }
-        for member in vote_state.map_or(&[][..], VoteState::members) {
+        for member in node.members() {
             state.nodes.entry(member.node).or_default().has_device_vote =
                 member.device.alive && member.device.casts;
         }
         state.ring.waits_for = state.ring.waits_for.take().or_else(|| self.pending(now));
 
-        let (tally, verdict) = (
-            vote_state.map(VoteState::tally),
-            vote_state.map(VoteState::verdict),
-        );
-        // Before its first ring, a node counts no vote as present.
-        let Verdict {
-            total,
-            expected,
-            quorum: needed,
-            ..
-        } = verdict.unwrap_or_else(|| Verdict {
-            total: 0,
-            ..votes::evaluate(std::slice::from_ref(self.node.own()))
-        });
-        let is_decisive = |node: &u32| {
-            let tally = tally
-                .as_ref()
-                .filter(|_| verdict.is_some_and(|verdict| verdict.is_quorate()));
-            tally.is_some_and(|tally| {
-                !tally
-                    .only(|member| member.node != *node)
-                    .verdict()
-                    .is_quorate()
-            })
+        let tally = node.vote_state().map(VoteState::tally);
+        let verdict = node.verdict();
+        let count = node.count();
+        let is_decisive = |node: &u32| match &tally {
+            Some(tally) if count.is_quorate() => {
+                let others = tally.only(|member| member.node != *node);
+                !others.verdict().is_quorate()
+            }
+            _ => false,
         };
         let options = [
             (QuorumOption::TwoNode, voter_set.rules().two_node),
@@ -109,9 +87,9 @@ impl QuorumKeys<'_> {
             .map(|device| device.votes)
             .filter(|votes| *votes > 0);
         state.quorum = Some(Quorum {
-            total,
-            expected,
-            needed,
+            total: count.total,
+            expected: count.expected,
+            needed: count.quorum,
             cause: verdict.map(|verdict| event::verdict(verdict.reason)),
             reason: verdict.map(|verdict| verdict.reason.to_string()),
             decisive: state
@@ -128,8 +106,8 @@ impl QuorumKeys<'_> {
                 .collect(),
             forced: voter_set.version.forced,
             without_vote: tally.iter().flat_map(votes::Tally::without_vote).collect(),
-            is_changing: self.wait.poll_timeout().is_some(),
-            obstacle: self.wait.reported().map(ToString::to_string),
+            is_changing: self.votes.wait().poll_timeout().is_some(),
+            obstacle: self.votes.wait().reported().map(ToString::to_string),
             options: options
                 .into_iter()
                 .filter_map(|(option, is_set)| is_set.then_some(option))
@@ -142,7 +120,8 @@ impl QuorumKeys<'_> {
                 casts_vote: device.alive && device.casts,
                 master_wins: device.master_wins,
                 arbiters: self
-                    .arbiters
+                    .device
+                    .arbiters()
                     .map_or_else(Vec::new, |arbiters| arbiters.describe(now)),
             }),
         });
@@ -150,7 +129,7 @@ impl QuorumKeys<'_> {
 
     /// Updates the keys in `runtime.votequorum`, which corosync has, too, and in `runtime.quorum`, which explain the
     /// verdict.
-    pub(super) fn write(&self, map: &mut Map) {
+    pub(crate) fn write(&self, map: &mut Map) {
         const THIS_NODE: Key = Key::constant("runtime.votequorum.this_node_id");
         const TWO_NODE: Key = Key::constant("runtime.votequorum.two_node");
         const FLOOR: Key = Key::constant("runtime.votequorum.ev_barrier");
@@ -160,18 +139,21 @@ impl QuorumKeys<'_> {
         const WAITING: Key = Key::constant("runtime.votequorum.wait_for_all_status");
         const DEVICE_ALLOWED: Key = Key::constant("runtime.votequorum.qdevice_can_operate");
         const DEVICE_MASTER: Key = Key::constant("runtime.votequorum.qdevice_master_wins");
-        const QUORATE: Key = Key::constant("runtime.quorum.quorate");
+
         const REASON: Key = Key::constant("runtime.quorum.reason");
         const MISSING: Key = Key::constant("runtime.quorum.missing_votes");
         const WITHOUT_VOTE: Key = Key::constant("runtime.quorum.without_vote");
         const OBSTACLE: Key = Key::constant("runtime.quorum.waiting");
         const CHANGING: Key = Key::constant("runtime.quorum.changing");
 
-        let settings = self.node.settings();
-        map.set(THIS_NODE, self.this.get());
-        map.set(TWO_NODE, u8::from(self.node.voter_set().rules().two_node));
+        let node = self.votes.node();
+        let settings = node.settings();
+        let announced = self.gate.announced();
+        let members = &announced.view.members;
+        map.set(THIS_NODE, settings.node);
+        map.set(TWO_NODE, u8::from(node.voter_set().rules().two_node));
         if settings.expected_votes_tracking {
-            map.set(TRACKED, self.node.expected_max());
+            map.set(TRACKED, node.expected_max());
         }
         map.set(
             FLOOR,
@@ -179,12 +161,12 @@ impl QuorumKeys<'_> {
                 .downscale_floor
                 .unwrap_or(settings.voter_set.expected()),
         );
-        if let (Some(lowest), Some(highest)) = (self.members.first(), self.members.last()) {
+        if let (Some(lowest), Some(highest)) = (members.first(), members.last()) {
             map.set(LOWEST, *lowest);
             map.set(HIGHEST, *highest);
         }
         if settings.wait_for_all {
-            map.set(WAITING, u8::from(self.node.own().is_waiting));
+            map.set(WAITING, u8::from(node.own().is_waiting));
         }
         // A configuration in which a device is not allowed is refused.
         if settings.device.is_some() {
@@ -193,8 +175,8 @@ impl QuorumKeys<'_> {
         if self.device.name().is_some() {
             map.set(DEVICE_MASTER, u8::from(self.device.state().master_wins));
         }
-        map.set(QUORATE, u8::from(self.is_quorate));
-        if let Some(vote_state) = self.node.vote_state() {
+        map.set(QUORATE, u8::from(announced.is_quorate));
+        if let Some(vote_state) = node.vote_state() {
             let verdict = vote_state.verdict();
             map.set(REASON, verdict.reason.to_string().as_str());
             map.set(MISSING, verdict.quorum.saturating_sub(verdict.total));
@@ -211,17 +193,20 @@ impl QuorumKeys<'_> {
         }
         map.set(
             OBSTACLE,
-            self.wait
+            self.votes
+                .wait()
                 .reported()
                 .map(ToString::to_string)
                 .unwrap_or_default(),
         );
-        map.set(CHANGING, u8::from(self.wait.poll_timeout().is_some()));
         map.set(
-            QUORUM_PENDING,
-            self.pending(Instant::ZERO)
-                .map(|wait| wait.to_string())
-                .unwrap_or_default(),
+            CHANGING,
+            u8::from(self.votes.wait().poll_timeout().is_some()),
         );
+        // Before the first ring, this key says what the start waits for.
+        if node.vote_state().is_some() {
+            let pending = self.pending(Instant::ZERO).map(|wait| wait.to_string());
+            map.set(QUORUM_PENDING, pending.unwrap_or_default());
+        }
     }
 }

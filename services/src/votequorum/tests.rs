@@ -10,34 +10,33 @@ mod views;
 use std::collections::VecDeque;
 
 use ipc::message::{
-    Event as AnyEvent, Request as AnyRequest, Service,
+    Event as AnyEvent, Request as AnyRequest, RingId as ClientRingId, Service,
     cmap::Key,
     quorum,
-    votequorum::{Info, InfoFlags, NodeState, Request, TrackFlags},
+    votequorum::{Event, Info, InfoFlags, NodeState, Request, TrackFlags},
 };
 use protocol::{
-    BootId, RingSeq,
-    ring::{Configuration as RingConfiguration, Delivery, Visits},
+    BootId, RingId, RingSeq,
+    ring::{Class, Delivery, Guarantee, Visits},
 };
-use votes::{DeviceOptions, Options, StoredVotes, TieBreaker, Voter};
+use votes::{DeviceOptions, DeviceSettings, Options, StoredVotes, TieBreaker, Voter};
 
 use super::*;
 use crate::{
-    admin::Admin,
-    cfg::Cfg,
-    cmap::Cmap,
     dispatch::Services,
+    event::client_ring,
+    executive::fixtures,
     node::{
         effect::{ClientChange, ClientProcess, Effect, RecordId},
-        settings::Digest,
+        outbox::OrderedMessage,
     },
 };
 
 const TOKEN: Duration = Duration::from_millis(1_000);
 
-/// The times of a ring whose leases last for twice this many seconds.
-fn patience(factor: u32) -> (Duration, Duration) {
-    (TOKEN * factor, lease::with_margin(TOKEN * 2 * factor))
+/// How long a ring waits for its token, if its leases last for twice this many seconds.
+fn absence_max(factor: u32) -> Duration {
+    lease::with_margin(TOKEN * 2 * factor)
 }
 
 struct Cluster {
@@ -61,6 +60,7 @@ struct Host {
     alone: bool,
     /// Time since the last visit of the token.
     token_age: Duration,
+    absence_max: Duration,
     out: Outbox,
     sync: VecDeque<OrderedMessage>,
     client: VecDeque<OrderedMessage>,
@@ -133,26 +133,18 @@ impl Cluster {
         }
         .check()
         .expect("options that fit");
-        let (host, links) = (crate::bus::local_host(), crate::bus::alone(id));
-        let cfg = (
-            Admin::new(&host, &links, Digest::default()),
-            Cfg::new(&host, &links),
-        );
-        let votes = Votequorum::new(
-            settings,
-            Member {
-                node: id,
-                boot: BootId(self.boots),
-            },
-            ClusterId::default(),
-            patience(1),
-        );
+        let settings = ExecutiveSettings {
+            quorum: Some(settings),
+            ..fixtures::settings(node, 0)
+        };
+        let member = Member {
+            node: id,
+            boot: BootId(self.boots),
+        };
         let host = Host {
-            services: Services::new(id, self.boots, cfg, Cmap::default(), Some(votes)),
-            member: Member {
-                node: id,
-                boot: BootId(self.boots),
-            },
+            services: Services::new(&settings, member, self.boots, absence_max(1)),
+            member,
+            absence_max: absence_max(1),
             ring: None,
             up: false,
             alone: false,
@@ -195,25 +187,21 @@ impl Cluster {
             let now = self.now;
             let host = self.host(*number);
             if let Some(old_ring) = old[number] {
-                let along = members
+                let along: Vec<_> = members
                     .iter()
                     .filter(|m| old[&m.node.get()] == old[number])
                     .copied()
                     .collect();
-                let end = RingConfiguration::Transitional {
-                    old: old_ring,
-                    new: ring,
-                    members: along,
-                };
                 host.services
-                    .handle_configuration(now, end, &BTreeMap::new(), &mut host.out);
+                    .handle_transitional(now, old_ring, &along, &mut host.out);
             }
-            let begin = RingConfiguration::Regular {
-                ring,
-                members: members.clone(),
+            let installed = InstalledRing {
+                id: ring,
+                members: &members,
+                promised: &BTreeMap::new(),
+                absence_max: host.absence_max,
             };
-            host.services
-                .handle_configuration(now, begin, &BTreeMap::new(), &mut host.out);
+            host.services.handle_regular(now, &installed, &mut host.out);
             host.ring = Some(ring);
             host.up = true;
             host.alone = members.len() == 1;
@@ -243,7 +231,10 @@ impl Cluster {
         host.disk.stored = Some(votes);
         host.disk.damaged = false;
         host.services
-            .handle_votes_stored(self.now, record, &mut host.out);
+            .votequorum
+            .as_mut()
+            .unwrap()
+            .handle_stored(record, &mut host.out);
         host.collect();
         true
     }
@@ -262,7 +253,11 @@ impl Cluster {
             Some(votes) => VoteHistory::Stored(votes),
             None => VoteHistory::FirstStart,
         };
-        host.services.restore_votes(history, &mut host.out);
+        host.services
+            .votequorum
+            .as_mut()
+            .unwrap()
+            .restore(history, &mut host.out);
         host.collect();
     }
 
@@ -409,7 +404,7 @@ impl Host {
         if let Some(message) = self.sync.pop_front() {
             return Some(message);
         }
-        if self.services.synchronised() {
+        if self.services.barrier.is_complete() {
             self.client.pop_front()
         } else {
             None
@@ -433,6 +428,7 @@ impl Host {
         let ring = self.watch(now);
         self.services
             .watch(now, ring, std::iter::empty(), &mut self.out);
+        self.services.check_invariants(now);
         self.collect();
     }
 

@@ -546,7 +546,7 @@ impl World {
         if !self.is_manual {
             executive.ring_trace().switch_on();
         }
-        executive.restore_votes(now, self.nodes[index].disk.votes());
+        executive.restore(now, boot.ring_seq, self.nodes[index].disk.votes());
         self.propose_key(index, &mut executive);
         self.nodes[index].executive = Some(Box::new(executive));
         self.nodes[index].addresses = self.nodes[index].identity.addresses.clone();

@@ -252,7 +252,7 @@ fn a_clients_message_that_is_ordered_within_a_sync_is_dropped() {
     bus.deliver(2, [message.head, message.body].concat().into());
     bus.settle();
     assert_eq!(bus.told(a), ["ring 1.8 [1, 2]"]);
-    assert_eq!(bus.nodes[&1].services.dropped().unsynchronised, 1);
+    assert_eq!(bus.nodes[&1].services.dropped.unsynchronised, 1);
 }
 
 #[test]
@@ -295,7 +295,7 @@ fn a_node_that_stops_takes_its_clients_along_in_order() {
     bus.settle();
     assert_eq!(out.effects().len(), 1, "{b:?} is cut off");
     assert_eq!(bus.told(a), ["g 1.10 -2.20 procdown"]);
-    assert_eq!(bus.nodes[&2].services.processes_local(), 0);
+    assert_eq!(bus.nodes[&2].services.cpg.processes_local(), 0);
 }
 
 #[test]

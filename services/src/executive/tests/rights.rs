@@ -322,7 +322,7 @@ fn a_right_that_is_taken_away_ends_the_connection_and_a_new_one_counts_at_once()
     single.connect_as(reader, Service::Cmap, 1001, 1000);
     single.connect_as(member, Service::Cpg, 1002, 1000);
     single.request(member, Request::Cpg(join()));
-    assert_eq!(single.executive.services.processes_local(), 1);
+    assert_eq!(single.executive.services.cpg.processes_local(), 1);
 
     let entries = entries(&[(Right::Manage, 1001), (Right::Read, 1002)]);
     single.with(|node, now| node.configure(now, ConfigureReason::Reload, entries));
@@ -333,7 +333,7 @@ fn a_right_that_is_taken_away_ends_the_connection_and_a_new_one_counts_at_once()
     let ended: Vec<_> = single.take().iter().filter_map(ended).collect();
     assert_eq!(ended, [(member, DisconnectCause::RightsReduced)]);
     assert_eq!(
-        single.executive.services.processes_local(),
+        single.executive.services.cpg.processes_local(),
         0,
         "it has left its group"
     );

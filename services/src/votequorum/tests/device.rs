@@ -185,7 +185,7 @@ fn a_new_configuration_waits_for_its_device_and_the_old_view_goes_on_meanwhile()
     );
     assert!(cluster.quorate(1), "for its lease");
     assert!(
-        !cluster.nodes[&1].services.synchronised(),
+        !cluster.nodes[&1].services.barrier.is_complete(),
         "process groups still have both nodes"
     );
     cluster.pass(milliseconds(500));
@@ -195,7 +195,7 @@ fn a_new_configuration_waits_for_its_device_and_the_old_view_goes_on_meanwhile()
         cluster.quorate(1) && cluster.told(votes).is_empty(),
         "node 2 may still hold its lease"
     );
-    assert!(!cluster.nodes[&1].services.synchronised());
+    assert!(!cluster.nodes[&1].services.barrier.is_complete());
     for _ in 0..2 {
         assert!(
             cluster.quorate(1) && cluster.told(votes).is_empty(),
@@ -204,7 +204,7 @@ fn a_new_configuration_waits_for_its_device_and_the_old_view_goes_on_meanwhile()
         cluster.pass(milliseconds(7_400));
         assert_eq!(cluster.ask(first, poll(true, ring)), CsError::Ok);
     }
-    assert!(cluster.nodes[&1].services.synchronised());
+    assert!(cluster.nodes[&1].services.barrier.is_complete());
     assert_eq!(cluster.told(votes), ["3 1 1M 2D 0M 9"]);
     assert_eq!(cluster.told(quorum), ["7 1.8 [1] [] [2]", "6 1 1.8 [1]"]);
 
@@ -218,10 +218,10 @@ fn a_new_configuration_waits_for_its_device_and_the_old_view_goes_on_meanwhile()
     assert_eq!(cluster.told(votes), ["5 1.10 [1] 9"]);
     cluster.pass(milliseconds(101));
     assert_eq!(cluster.told(votes), ["3 0 1M 2D 0M 9"]);
-    assert!(!cluster.nodes[&1].services.synchronised());
+    assert!(!cluster.nodes[&1].services.barrier.is_complete());
     cluster.pass(milliseconds(15_000));
     assert_eq!(cluster.told(votes), ["3 0 1M 2D 0D 9"]);
-    assert!(cluster.nodes[&1].services.synchronised());
+    assert!(cluster.nodes[&1].services.barrier.is_complete());
     let ring = cluster.ring(1);
     assert_eq!(
         cluster.ask(first, poll(true, ring)),

@@ -63,6 +63,6 @@ fn a_device_with_more_votes_than_can_be_counted_breaks_no_other_node() {
     };
     host.services.handle_delivery(now, delivery, &mut host.out);
     host.turn(now);
-    let stake = host.services.stake(3);
+    let stake = host.services.votes().unwrap().stake();
     assert!(stake.needed > stake.votes, "{stake:?}");
 }

@@ -15,14 +15,16 @@ fn a_member_that_sends_no_parts_holds_the_others_for_half_a_minute_and_then_stop
         cluster
             .nodes
             .values()
-            .all(|host| !host.services.synchronised() && !host.is_killed)
+            .all(|host| !host.services.barrier.is_complete() && !host.is_killed)
     );
     cluster.pass(2 * SECOND);
     for node in [1, 2] {
-        assert!(cluster.nodes[&node].services.synchronised() && !cluster.nodes[&node].is_killed);
+        assert!(
+            cluster.nodes[&node].services.barrier.is_complete() && !cluster.nodes[&node].is_killed
+        );
         assert!(cluster.quorate(node));
     }
-    assert!(cluster.nodes[&3].is_killed && !cluster.nodes[&3].services.synchronised());
+    assert!(cluster.nodes[&3].is_killed && !cluster.nodes[&3].services.barrier.is_complete());
 }
 
 #[test]
@@ -41,7 +43,7 @@ fn a_member_that_is_only_late_stays() {
         cluster
             .nodes
             .values()
-            .all(|host| host.services.synchronised() && !host.is_killed)
+            .all(|host| host.services.barrier.is_complete() && !host.is_killed)
     );
 }
 
@@ -75,7 +77,7 @@ fn a_member_that_never_reports_its_device_is_given_up_half_a_minute_after_the_sy
     cluster.settle();
     cluster.host(2).is_stuck = true;
     cluster.pass(DeviceSettings::SYNC_TIMEOUT + 29 * SECOND);
-    assert!(!cluster.nodes[&1].services.synchronised());
+    assert!(!cluster.nodes[&1].services.barrier.is_complete());
     cluster.pass(2 * SECOND);
-    assert!(cluster.nodes[&1].services.synchronised() && !cluster.quorate(1));
+    assert!(cluster.nodes[&1].services.barrier.is_complete() && !cluster.quorate(1));
 }

@@ -21,12 +21,12 @@ fn a_majority_that_loses_a_node_has_quorum_throughout_and_a_new_view_when_the_lo
     cluster.settle();
     assert!(cluster.told(quorum).is_empty() && cluster.told(votes).is_empty());
     assert!(
-        !cluster.nodes[&1].services.synchronised(),
+        !cluster.nodes[&1].services.barrier.is_complete(),
         "process groups have the old view, too"
     );
     assert!(cluster.quorate(1) && cluster.quorate(2));
     assert_eq!(
-        cluster.host(1).services.quorate_in(at(100)),
+        cluster.host(1).services.view(at(100)).quorate_ring(),
         old,
         "programs of node 3 still have this view"
     );
@@ -46,10 +46,10 @@ fn a_majority_that_loses_a_node_has_quorum_throughout_and_a_new_view_when_the_lo
         ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]
     );
     assert_eq!(cluster.told(votes), ["5 1.8 [1, 2] 9", "3 1 1M 2M 3D 9"]);
-    assert!(cluster.nodes[&1].services.synchronised());
+    assert!(cluster.nodes[&1].services.barrier.is_complete());
     assert!(cluster.quorate(1) && cluster.quorate(2) && !cluster.quorate(3));
     assert_eq!(
-        cluster.host(1).services.quorate_in(at(2_040)),
+        cluster.host(1).services.view(at(2_040)).quorate_ring(),
         cluster.nodes[&1].ring
     );
 }
@@ -128,7 +128,7 @@ fn the_side_that_had_quorum_at_the_last_merge_is_incumbent() {
         [1, 2, 3].map(|node| {
             let services = &cluster.nodes[&node].services;
             (1..=3)
-                .filter(|other| services.is_incumbent(*other))
+                .filter(|other| services.votes().unwrap().is_incumbent(*other))
                 .collect::<Vec<_>>()
         })
     };
@@ -170,7 +170,7 @@ fn the_end_of_a_daemon_ends_its_lease() {
     cluster.settle();
     let (now, lost) = (cluster.now, cluster.nodes[&3].member);
     let host = cluster.host(2);
-    host.services.handle_ended(
+    host.services.votequorum.as_mut().unwrap().handle_ended(
         now,
         Member {
             boot: BootId(99),
@@ -182,7 +182,11 @@ fn the_end_of_a_daemon_ends_its_lease() {
     cluster.settle();
     assert!(cluster.told(quorum).is_empty(), "another incarnation");
     let host = cluster.host(2);
-    host.services.handle_ended(now, lost, &mut host.out);
+    host.services
+        .votequorum
+        .as_mut()
+        .unwrap()
+        .handle_ended(now, lost, &mut host.out);
     host.turn(now);
     cluster.settle();
     assert_eq!(
@@ -210,6 +214,9 @@ fn a_lost_node_is_believed_that_it_has_no_lease_only_from_a_ring_of_its_own() {
     let tell = |cluster: &mut Cluster, node, from, frame: &[u8]| {
         let host = cluster.host(node);
         host.services
+            .votequorum
+            .as_mut()
+            .unwrap()
             .handle_inquiry(now, from, frame, &mut host.out);
         host.turn(now);
         cluster.settle();
@@ -364,7 +371,7 @@ fn a_node_that_restarts_waits_for_the_leases_of_a_ring_that_needed_a_poor_link()
     cluster.lose(&[3]);
     [1, 2]
         .into_iter()
-        .for_each(|node| cluster.host(node).services.set_patience(patience(4)));
+        .for_each(|node| cluster.host(node).absence_max = absence_max(4));
     cluster.form(&[1, 2]);
     cluster.settle();
     cluster.pass(milliseconds(2_100));
@@ -399,7 +406,7 @@ fn a_node_that_restarts_waits_for_the_leases_of_a_ring_that_needed_a_poor_link()
 #[test]
 fn the_length_of_a_lease_is_stored_before_any_member_has_quorum() {
     let mut cluster = Cluster::of(options(3));
-    cluster.host(1).services.set_patience(patience(4));
+    cluster.host(1).absence_max = absence_max(4);
     cluster.form(&[1, 2]);
     let written = cluster
         .host(1)
@@ -456,7 +463,12 @@ fn quorum_that_came_with_a_change_of_votes_is_waited_for_like_any_other() {
     cluster.form(&[1, 3, 4]);
     cluster.settle();
     assert!(cluster.quorate(1) && cluster.quorate(2) && !cluster.quorate(3) && !cluster.quorate(4));
-    let view = |node| cluster.nodes[&node].services.quorate_in(cluster.now);
+    let view = |node| {
+        cluster.nodes[&node]
+            .services
+            .view(cluster.now)
+            .quorate_ring()
+    };
     assert_eq!(view(1), view(2), "both have the old view");
     cluster.lose(&[2]);
     cluster.pass(milliseconds(2_100));
@@ -523,7 +535,7 @@ fn quorum_that_others_had_after_a_sync_that_ended_without_this_node_is_waited_fo
     cluster.form(&[1]);
     cluster.settle();
     assert_eq!(
-        cluster.nodes[&1].services.quorate_in(cluster.now),
+        cluster.nodes[&1].services.view(cluster.now).quorate_ring(),
         alone,
         "node 2 holds a lease of the ring of both"
     );
@@ -531,7 +543,7 @@ fn quorum_that_others_had_after_a_sync_that_ended_without_this_node_is_waited_fo
     cluster.pass(milliseconds(2_100));
     assert!(cluster.quorate(1) && !cluster.quorate(2));
     assert_eq!(
-        cluster.nodes[&1].services.quorate_in(cluster.now),
+        cluster.nodes[&1].services.view(cluster.now).quorate_ring(),
         cluster.nodes[&1].ring
     );
 }
@@ -579,7 +591,7 @@ fn nodes_with_many_votes_do_not_seem_to_have_quorum_alone() {
             nodes,
             ..options(2)
         });
-        let stake = cluster.host(1).services.stake(2);
+        let stake = cluster.host(1).services.votes().unwrap().stake();
         assert!(
             stake.votes < stake.needed && stake.needed <= 2 * stake.votes,
             "{votes} votes: {stake:?}"

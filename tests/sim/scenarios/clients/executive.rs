@@ -300,7 +300,10 @@ fn a_node_outside_answers_programs_and_forms_a_ring_only_when_it_may_enter() {
     assert_eq!(statuses(&effects).last(), Some(&"waiting for its address"));
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Ready)));
 
-    net.with(1, |executive, now| executive.enter(now, RingSeq(40)));
+    net.with(1, |executive, now| {
+        let restored = executive.restore(now, RingSeq(40), Default::default());
+        executive.enter(now, restored);
+    });
     let effects = net.take(1);
     assert!(effects.iter().any(|effect| matches!(effect, Effect::Ready)));
     assert!(

@@ -471,7 +471,7 @@ fn clients_appear_in_the_figures_while_they_are_connected() {
         closed: 8,
     };
     net.with(1, |node, now| {
-        node.handle_host_stats(now, Duration::from_secs(1_000), server)
+        node.handle_host_stats(now, Duration::from_secs(1_000), server, Default::default())
     });
     assert!(!net.executive(1).wants_host_stats(net.now()));
     assert_eq!(
@@ -489,7 +489,12 @@ fn clients_appear_in_the_figures_while_they_are_connected() {
     assert_eq!(net.count("stats.ipcs.global.closed"), 8);
     net.run_for(Duration::from_secs(1));
     net.with(1, |node, now| {
-        node.handle_host_stats(now, Duration::from_secs(1_001), ServerStats::default());
+        node.handle_host_stats(
+            now,
+            Duration::from_secs(1_001),
+            ServerStats::default(),
+            Default::default(),
+        );
     });
     assert_eq!(net.get(B, "stats.ipcs.service2.77.0x10.requests"), None);
     assert_eq!(net.count("stats.ipcs.global.active"), 0);
@@ -503,7 +508,7 @@ fn a_client_that_selects_the_figures_again_and_again_does_not_refresh_them_more_
         closed: 0,
     };
     net.with(1, |node, now| {
-        node.handle_host_stats(now, Duration::from_secs(1_000), server)
+        node.handle_host_stats(now, Duration::from_secs(1_000), server, Default::default())
     });
     assert_eq!(net.count("stats.ipcs.global.active"), 1);
     let read = Request::Cmap(cmap::Request::Get {
@@ -533,7 +538,7 @@ fn a_client_that_tracks_connections_hears_of_short_ones_and_of_none_that_was_the
         net.with(1, |node, now| {
             assert!(node.wants_host_stats(now));
             let server = ServerStats { clients, closed: 0 };
-            node.handle_host_stats(now, Duration::from_secs(1_000), server);
+            node.handle_host_stats(now, Duration::from_secs(1_000), server, Default::default());
         });
     };
     submit(&mut net, vec![program(16)]);
@@ -589,7 +594,12 @@ fn pauses_are_remembered_with_the_time_of_day() {
     net.pause(1, Duration::from_millis(1_800));
     net.run_for(Duration::from_secs(2));
     net.with(1, |node, now| {
-        node.handle_host_stats(now, Duration::from_secs(1_000), ServerStats::default());
+        node.handle_host_stats(
+            now,
+            Duration::from_secs(1_000),
+            ServerStats::default(),
+            Default::default(),
+        );
     });
     net.set(B, "stats.clear.knet", 1u8);
     let Some(Value::Float(delay)) = net.get(B, "stats.schedmiss.0.delay") else {

@@ -23,15 +23,16 @@ use protocol::{
     mutant,
 };
 use tracing::warn;
-use votes::{ClusterId, KnownSets, NodeVotes, StoredVotes, Version, VoteHistory, VoteState};
+use votes::{ClusterId, KnownSets, NodeVotes, StoredVotes, Version, VoteHistory};
 
-use crate::node::{
-    effect::{Effect, RecordId},
-    outbox::{Action, Outbox},
+use crate::{
+    node::{
+        effect::{Effect, RecordId},
+        outbox::{Action, Outbox},
+        settings::ExecutiveSettings,
+    },
+    votequorum::message::VoterAddresses,
 };
-
-/// Addresses by node and link.
-pub(crate) type VoterAddresses = BTreeMap<(u32, u8), SocketAddr>;
 
 /// The last record of votes, and whether it is on stable storage.
 #[derive(Debug, Default)]
@@ -39,7 +40,9 @@ pub(super) struct VoteStore {
     cluster: ClusterId,
     /// The votes in the last record, or those that were on disk when the node started.
     latest: Option<StoredVotes>,
+    /// The number of the last record.
     number: u64,
+    /// The number of the last record that is on stable storage.
     stored: u64,
     /// The number of the decided voter set on stable storage.
     decided_number: u64,
@@ -59,12 +62,13 @@ pub(super) struct VoteStore {
 
 impl VoteStore {
     /// Nothing is stored. `lease`: the length of a lease by the configuration file.
-    pub(super) fn new(cluster: ClusterId, lease: Duration) -> Self {
-        Self {
-            cluster,
+    pub(super) fn new(settings: &ExecutiveSettings, lease: Duration) -> Self {
+        let mut store = Self {
             lease,
             ..Self::default()
-        }
+        };
+        store.configure(settings);
+        store
     }
 
     /// Takes what earlier incarnations of this node have stored, and returns what of it counts in this cluster.
@@ -72,7 +76,8 @@ impl VoteStore {
         self.spares_record = history != VoteHistory::FirstStart;
         match &history {
             VoteHistory::Stored(votes) if votes.cluster.is_same(self.cluster) => {
-                (self.latest, self.spares_record) = (Some(votes.clone()), false);
+                self.latest = Some(votes.clone());
+                self.spares_record = false;
                 self.decided_number = votes.known.decided_number();
                 self.lease = self.lease.max(votes.lease);
                 let listed = std::mem::replace(&mut self.addresses, votes.addresses.clone());
@@ -91,19 +96,15 @@ impl VoteStore {
     }
 
     /// The key or the node list may have changed.
-    pub(super) fn set_cluster(&mut self, cluster: ClusterId) {
-        self.cluster = cluster;
-    }
-
-    /// The configuration has these addresses.
-    pub(super) fn set_addresses(&mut self, nodes: &BTreeMap<NodeId, Addresses>) {
-        let links = |(node, addresses): (&NodeId, &Addresses)| {
-            addresses
-                .iter()
-                .map(|(link, address)| ((node.get(), link.get()), address))
-                .collect::<Vec<_>>()
-        };
-        self.list(nodes.iter().flat_map(links).collect());
+    pub(super) fn configure(&mut self, settings: &ExecutiveSettings) {
+        self.cluster = settings.cluster_id();
+        let mut listed = VoterAddresses::new();
+        for (node, addresses) in settings.addresses_by_node() {
+            for (link, address) in addresses.iter() {
+                listed.insert((node.get(), link.get()), address);
+            }
+        }
+        self.list(listed);
     }
 
     /// An address that is listed no longer belongs to the node that had it.
@@ -117,7 +118,7 @@ impl VoteStore {
 
     /// The addresses of the voters that the file of another member lacks.
     pub(super) fn addresses_for_members(&self, node: &NodeVotes) -> VoterAddresses {
-        let members = node.vote_state().map_or(&[][..], VoteState::members);
+        let members = node.members();
         let others = || {
             members
                 .iter()
@@ -190,11 +191,12 @@ impl VoteStore {
             };
             let is_kept =
                 is_voter || was_recorded() && (node.vote_state().is_none() || holds(other));
-            votes
-                .addresses
-                .extend(is_kept.then_some(((other, link), address)));
-            if let (Some(other), Some(link), true) =
-                (NodeId::new(other), LinkId::new(link), is_voter || is_member)
+            if is_kept {
+                votes.addresses.insert((other, link), address);
+            }
+            if (is_voter || is_member)
+                && let Some(other) = NodeId::new(other)
+                && let Some(link) = LinkId::new(link)
             {
                 let known = needed.entry(other).or_default();
                 *known = known.iter().chain([(link, address)]).collect();
@@ -208,9 +210,10 @@ impl VoteStore {
                     .vote_state()
                     .is_none_or(|state| state.member(*other).is_some())
         });
-        if !mutant!(UnlistedVotersDropped) {
-            out.push(Action::KeepPeers(needed));
+        if mutant!(UnlistedVotersDropped) {
+            needed.clear();
         }
+        out.push(Action::KeepPeers(needed));
         if !self.spares_record && self.latest.as_ref() != Some(&votes) {
             self.latest = Some(votes.clone());
             self.number += 1;
@@ -224,7 +227,9 @@ impl VoteStore {
     /// This record is on stable storage, and replaces all earlier ones.
     pub(super) fn handle_stored(&mut self, record: RecordId) {
         self.stored = self.stored.max(record.0);
-        if let Some(latest) = self.latest.as_ref().filter(|_| self.stored == self.number) {
+        if self.stored == self.number
+            && let Some(latest) = &self.latest
+        {
             self.decided_number = latest.known.decided_number();
         }
     }
@@ -237,6 +242,17 @@ impl VoteStore {
     /// Whether the proposal with this version must be announced as stored now. `true` once in each configuration.
     pub(super) fn take_announcement(&mut self, version: Version) -> bool {
         self.stored == self.number && self.announced.replace(version) != Some(version)
+    }
+
+    pub(super) fn check_invariants(&self, node: &NodeVotes) {
+        // Otherwise this node could announce a proposal as stored that a restart would forget.
+        if let Some(latest) = &self.latest {
+            assert_eq!(
+                latest.known,
+                node.own().known,
+                "the record lacks a voter set"
+            );
+        }
     }
 }
 

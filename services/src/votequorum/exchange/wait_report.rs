@@ -7,7 +7,7 @@ use crate::{event::NodeEvent, node::time_limits::INSTALL_MAX};
 
 /// The present obstacle.
 #[derive(Debug, Default)]
-pub(super) struct WaitReport {
+pub(crate) struct WaitReport {
     obstacle: Option<Obstacle>,
     /// When it is reported, if it has not been yet.
     due: Option<Instant>,
@@ -39,12 +39,15 @@ impl WaitReport {
     }
 
     /// When to call [`Self::handle_timeout`]. `Some` while a change is on its way.
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.due
     }
 
     /// The obstacle that was reported.
-    pub(super) fn reported(&self) -> Option<&Obstacle> {
-        self.obstacle.as_ref().filter(|_| self.due.is_none())
+    pub(crate) fn reported(&self) -> Option<&Obstacle> {
+        match self.due {
+            Some(_) => None,
+            None => self.obstacle.as_ref(),
+        }
     }
 }

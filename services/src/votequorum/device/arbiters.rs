@@ -18,13 +18,14 @@ use crate::{
 
 /// The arbiters that vote together as one quorum device.
 #[derive(Debug)]
-pub(super) struct Arbiters {
+pub(crate) struct Arbiters {
     /// See [`votes::Rules::arbiters`].
     id: u64,
     this: Member,
     contacts: Vec<Contact>,
-    /// The side of the claims, and since when.
-    claimed: (Side, Instant),
+    /// The side of the claims.
+    claimed: Side,
+    claimed_since: Instant,
     /// The side that this node wants the vote for.
     wanted: Side,
     /// Another side could want the vote, too.
@@ -89,7 +90,8 @@ impl Arbiters {
             id,
             this,
             contacts: listed.iter().map(contact).collect(),
-            claimed: (Side::new(), Instant::ZERO),
+            claimed: Side::new(),
+            claimed_since: Instant::ZERO,
             wanted: Side::new(),
             is_contested: false,
             claim_at: None,
@@ -113,7 +115,7 @@ impl Arbiters {
     }
 
     /// Whether most arbiters vote for another partition, which proves that it runs.
-    pub(super) fn have_rival(&self, now: Instant) -> bool {
+    pub(crate) fn have_rival(&self, now: Instant) -> bool {
         self.contacts
             .iter()
             .filter(|contact| contact.status(now) == ArbiterStatus::Taken)
@@ -123,14 +125,15 @@ impl Arbiters {
 
     /// The side of the claims. Every grant is for these nodes, or for more.
     pub(super) fn claimed(&self) -> &Side {
-        &self.claimed.0
+        &self.claimed
     }
 
     /// This node wants the vote for `side`. If that is new, it asks after `delay`.
     pub(super) fn want(&mut self, now: Instant, side: Side, is_contested: bool, delay: Duration) {
         self.is_contested = is_contested;
         if side != self.wanted {
-            (self.wanted, self.claim_at) = (side, Some(now + delay));
+            self.wanted = side;
+            self.claim_at = Some(now + delay);
         }
     }
 
@@ -159,7 +162,9 @@ impl Arbiters {
         };
         let is_new = next.is_some();
         if let Some(side) = next {
-            (self.claimed, self.send_at) = ((side, now), now);
+            self.claimed = side;
+            self.claimed_since = now;
+            self.send_at = now;
         }
         if self.send_at <= now {
             self.send(now, out);
@@ -173,8 +178,8 @@ impl Arbiters {
     }
 
     fn send(&mut self, now: Instant, out: &mut Outbox) {
-        let (side, since) = &self.claimed;
-        let is_settled = |contact: &&Contact| {
+        let since = self.claimed_since;
+        let has_ruled = |contact: &&Contact| {
             let is_done = |answer: &Answer| {
                 matches!(
                     answer.ruling,
@@ -184,16 +189,16 @@ impl Arbiters {
             contact
                 .claimant
                 .latest()
-                .is_some_and(|answer| answer.sent_at >= *since && is_done(answer))
+                .is_some_and(|answer| answer.sent_at >= since && is_done(answer))
         };
-        let is_settled = self.contacts.iter().filter(is_settled).count() >= self.majority();
-        let interval = if is_settled || now.since(*since) > SILENCE {
+        let is_decided = self.contacts.iter().filter(has_ruled).count() >= self.majority();
+        let interval = if is_decided || now.since(since) > SILENCE {
             RENEW
         } else {
             RETRY
         };
         for contact in &mut self.contacts {
-            contact.send(now, side, out);
+            contact.send(now, &self.claimed, out);
             contact.unanswered += interval;
         }
         self.send_at = now + interval;
@@ -217,11 +222,11 @@ impl Arbiters {
                 contact.duplicate_until = now + 2 * LEASE;
             }
             if contact.claimant.handle_answer(now, &answer) {
-                (contact.unanswered, contact.round_trip) =
-                    (Duration::ZERO, now.since(answer.sent_at));
+                contact.unanswered = Duration::ZERO;
+                contact.round_trip = now.since(answer.sent_at);
                 // With two machines, each refuses the other's cookie.
                 if answer.ruling == Ruling::Stale && now >= contact.duplicate_until {
-                    contact.send(now, &self.claimed.0, out);
+                    contact.send(now, &self.claimed, out);
                 }
             }
         }
@@ -250,6 +255,17 @@ impl Arbiters {
             .unwrap_or(Instant::ZERO)
     }
 
+    /// Until when the arbiters vote for a side that has only these nodes.
+    pub(crate) fn vote_until(&self, now: Instant, is_in_side: impl Fn(u32) -> bool) -> Instant {
+        self.backing(now, |node| {
+            if is_in_side(node.get()) {
+                Instant::NEVER
+            } else {
+                Instant::ZERO
+            }
+        })
+    }
+
     /// Whether most arbiters answer.
     pub(super) fn is_alive(&self, now: Instant) -> bool {
         self.contacts
@@ -264,7 +280,7 @@ impl Arbiters {
             .map_or(self.send_at, |at| at.min(self.send_at))
     }
 
-    pub(super) fn describe(&self, now: Instant) -> Vec<api::Arbiter> {
+    pub(crate) fn describe(&self, now: Instant) -> Vec<api::Arbiter> {
         let describe = |contact: &Contact| api::Arbiter {
             addresses: contact.settings.addresses.clone(),
             status: contact.status(now),
@@ -288,9 +304,11 @@ impl Contact {
     }
 
     fn grant(&self, now: Instant) -> Option<&Grant> {
-        self.claimant
-            .grant(now)
-            .filter(|_| now >= self.duplicate_until)
+        // Two machines with one key could each vote for another side.
+        if now < self.duplicate_until {
+            return None;
+        }
+        self.claimant.grant(now)
     }
 
     fn status(&self, now: Instant) -> ArbiterStatus {

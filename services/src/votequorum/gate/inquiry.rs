@@ -16,7 +16,7 @@ use protocol::RingId;
 pub(crate) const KIND: u8 = 0x81;
 
 /// The question, and the start of its answer.
-pub(super) fn question(ring: &RingId) -> Bytes {
+pub(crate) fn question(ring: &RingId) -> Bytes {
     [
         &[KIND][..],
         &ring.seq.0.to_be_bytes(),
@@ -27,14 +27,14 @@ pub(super) fn question(ring: &RingId) -> Bytes {
 }
 
 /// The answer of a node in a ring of these members.
-pub(super) fn answer(question: &[u8], members: &[u32]) -> Bytes {
+pub(crate) fn answer(question: &[u8], members: &[u32]) -> Bytes {
     let mut answer = BytesMut::from(question);
     members.iter().for_each(|node| answer.put_u32(*node));
     answer.freeze()
 }
 
 /// The question in a frame, and the members if it is an answer. `None` if it is too short.
-pub(super) fn decode(frame: &[u8]) -> Option<(&[u8], Vec<u32>)> {
+pub(crate) fn decode(frame: &[u8]) -> Option<(&[u8], Vec<u32>)> {
     let (question, members) = frame.split_at_checked(13)?;
     Some((
         question,

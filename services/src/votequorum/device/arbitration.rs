@@ -1,0 +1,236 @@
+//! Connects the [`Arbiters`] to the ring: they act as its quorum device, and as one more member in the roll call.
+//!
+//! ```text
+//!   the peer falls silent    claim {this node}    the ring is given up      its lease is over: new view
+//!   |------------------------|--------------------|-------------------------|
+//!   0                        0.5 s (0.7 s)        1.2 s                     1.7 s
+//!                            the grant renews this node's lease from here on
+//! ```
+//!
+//! The times are those of `corosync.toml`; the side that is not preferred claims at the time in brackets.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use protocol::{Instant, Member, NodeId, arbiter::Side};
+use votes::{
+    NodeVotes, Tally, VoteState,
+    lease::{QuorumLease, RingWatch},
+};
+
+use super::arbiters::Arbiters;
+use crate::node::{outbox::Outbox, settings::ArbiterList};
+
+/// This node's dealings with the arbiters.
+#[derive(Debug)]
+pub(crate) struct Arbitration {
+    this: NodeId,
+    arbiters: Arbiters,
+    /// `quorum.preferred_node`.
+    preferred: Option<NodeId>,
+    /// The latest promise of each other node.
+    promises: BTreeMap<NodeId, Promise>,
+    /// The members that were present when the side was last chosen. `None`: the votes have changed since.
+    present: Option<Side>,
+    /// Whether the claimed side has quorum with the arbiters.
+    is_winning: bool,
+}
+
+/// A member of a ring with quorum respects this node's lease for a while. The default has expired.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+struct Promise {
+    since: Instant,
+    /// The length of the lease that the member knew then.
+    length: Duration,
+}
+
+/// What [`Arbitration::watch`] needs to know of the ring.
+pub(crate) struct Situation<'a> {
+    pub(crate) node: &'a NodeVotes,
+    pub(crate) lease: &'a QuorumLease,
+    pub(crate) ring: RingWatch,
+    /// The votes are those of the installed ring.
+    pub(crate) is_current: bool,
+    /// The members that clients were last told of.
+    pub(crate) view: &'a [u32],
+    /// No lost node can be running with quorum.
+    pub(crate) is_unrivalled: bool,
+    /// How long the ring waits after a visit of its token.
+    pub(crate) absence_max: Duration,
+}
+
+/// How much later the side that is not preferred claims. It exceeds the token's hold time, by which
+/// the sides can differ.
+const TIE_DELAY: Duration = Duration::from_millis(250);
+
+impl Arbitration {
+    /// Chooses the arbiters of the oldest voter set in force that has a device, or else those of the
+    /// file. `None`: there are none, or this node does not know their addresses.
+    pub(super) fn select(
+        before: Option<Self>,
+        this: Member,
+        node: &NodeVotes,
+        listed: &ArbiterList,
+    ) -> Option<Self> {
+        let known = &node.own().known;
+        let of_file = node.settings().device.map_or(0, |device| device.arbiters);
+        let mut sets = known.decided.iter().chain(&known.pending);
+        let in_force = sets
+            .find(|set| set.rules().device_votes > 0)
+            .map_or(of_file, |set| set.rules().arbiters);
+        if in_force == 0 {
+            return None;
+        }
+        let (used, promises) = before.map(|it| (it.arbiters, it.promises)).unzip();
+        let arbiters = match used {
+            // If the key file is new, the administrator should see the result now, not after a restart.
+            Some(used) if used.id() == of_file && used.are(&listed.arbiters) => used,
+            // The file has others already, but the change still needs the vote of these.
+            Some(used) if used.id() != of_file && used.id() == in_force => used,
+            _ if of_file == 0 => return None,
+            used => Arbiters::new(of_file, this, &listed.arbiters, used),
+        };
+        Some(Self {
+            this: this.node,
+            arbiters,
+            preferred: listed.preferred,
+            promises: promises.unwrap_or_default(),
+            present: None,
+            is_winning: false,
+        })
+    }
+
+    pub(super) fn arbiters(&self) -> &Arbiters {
+        &self.arbiters
+    }
+
+    /// Handles a datagram that may be the answer of an arbiter.
+    pub(crate) fn handle_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
+        self.arbiters.handle_datagram(now, datagram, out);
+    }
+
+    /// The view of the installed ring is announced now, so its lease rests on its own members only.
+    /// Returns until when the grants protect it.
+    pub(super) fn begin_view(&mut self, now: Instant, votes: &VoteState) -> Instant {
+        let is_member = |node: u32| votes.member(node).is_some();
+        self.promises.retain(|node, _| is_member(node.get()));
+        self.arbiters.vote_until(now, is_member)
+    }
+
+    /// Chooses the side and sends claims. Returns until when the grants protect the lease.
+    pub(crate) fn watch(
+        &mut self,
+        now: Instant,
+        situation: &Situation<'_>,
+        answers: impl Iterator<Item = (NodeId, Instant)>,
+        out: &mut Outbox,
+    ) -> Instant {
+        let Situation { lease, ring, .. } = situation;
+        let length = lease.length();
+        if lease.is_backed() {
+            // A rotation of the token is a promise of all members.
+            let rotation = match ring.visits {
+                Some(visits) if ring.operational => visits.previous,
+                _ => Instant::ZERO,
+            };
+            for (node, answered) in answers {
+                let since = answered.max(rotation);
+                let known = self.promises.entry(node).or_default();
+                *known = Promise { since, length }.max(*known);
+            }
+        }
+        let has_new_votes = self.present.is_none();
+        let votes = situation.node.vote_state();
+        if let Some(votes) = votes
+            && (situation.is_current || lease.is_backed())
+        {
+            self.choose_side(now, situation, votes);
+        }
+        let has_new_side = self.arbiters.advance(now, out);
+        if has_new_votes || has_new_side {
+            self.is_winning = votes.is_some_and(|votes| self.wins(votes, self.arbiters.claimed()));
+        }
+        if !self.is_winning {
+            return Instant::ZERO;
+        }
+        self.arbiters.backing(now, |node| {
+            let promise = self.promise(node);
+            promise.since + length.min(promise.length)
+        })
+    }
+
+    /// Asks for the vote without the members that have fallen silent, long before the ring gives them up.
+    fn choose_side(&mut self, now: Instant, situation: &Situation<'_>, votes: &VoteState) {
+        // By then, members that can be reached have answered the roll call with a promise.
+        let silence_max = situation.absence_max * 11 / 20;
+        let is_silent =
+            |node| situation.lease.is_backed() && now.since(self.promise(node).since) > silence_max;
+        let members = votes
+            .members()
+            .iter()
+            .filter_map(|member| NodeId::new(member.node));
+        let present = members
+            .clone()
+            .filter(|node| *node == self.this || !is_silent(*node));
+        if let Some(known) = &self.present
+            && known.iter().copied().eq(present.clone())
+        {
+            return;
+        }
+        let present: Side = present.collect();
+        // A side that cannot win would only keep the vote from another one.
+        let side = [present.clone(), members.collect()]
+            .into_iter()
+            .find(|side| self.wins(votes, side))
+            .unwrap_or_default();
+        let is_contested = !side.is_empty() && !of_side(votes, &side).is_decisive();
+        let claimed = self.arbiters.claimed();
+        let is_wider = !claimed.is_empty() && side.is_superset(claimed);
+        // The nodes that this ring has lost are known to have ended, so nobody else will claim.
+        let is_sole_survivor = situation.is_unrivalled
+            && side.len() == votes.members().len()
+            && side.len() < situation.view.len();
+        let delay = if is_wider || !is_contested {
+            Duration::ZERO
+        } else if !situation.lease.is_valid(now) {
+            // A side that runs the services goes first.
+            situation.lease.length()
+        } else if is_sole_survivor || is_preferred(situation, &side, self.preferred) {
+            Duration::ZERO
+        } else {
+            TIE_DELAY
+        };
+        self.arbiters.want(now, side, is_contested, delay);
+        self.present = Some(present);
+    }
+
+    fn promise(&self, node: NodeId) -> Promise {
+        self.promises.get(&node).copied().unwrap_or_default()
+    }
+
+    fn wins(&self, votes: &VoteState, side: &Side) -> bool {
+        of_side(votes, side).wins_with(self.arbiters.id())
+    }
+}
+
+fn of_side<'a>(state: &'a VoteState, side: &Side) -> Tally<'a> {
+    state
+        .tally()
+        .only(|member| side.iter().any(|node| node.get() == member.node))
+}
+
+/// Whether the side has most votes of the last view, or half of them and the preferred node, by default the lowest.
+fn is_preferred(ring: &Situation<'_>, side: &Side, preferred: Option<NodeId>) -> bool {
+    let votes = |node: u32| {
+        ring.node
+            .voter_set()
+            .seat(node)
+            .map_or(0, |seat| seat.votes)
+    };
+    let own: u32 = side.iter().map(|node| votes(node.get())).sum();
+    let all: u32 = ring.view.iter().copied().map(votes).sum();
+    let lowest = || ring.view.first().copied().and_then(NodeId::new);
+    let preferred = preferred
+        .filter(|node| ring.view.contains(&node.get()))
+        .or_else(lowest);
+    2 * own > all || 2 * own == all && preferred.is_some_and(|node| side.contains(&node))
+}

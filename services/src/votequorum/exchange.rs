@@ -1,0 +1,379 @@
+//! The exchange of votes: reports in the sync, changes in the total order, and the record on disk.
+//!
+//! It yields the [`VoteState`] on which all members agree. It does not know what clients were told.
+
+mod stake;
+mod vote_store;
+mod wait_report;
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use ipc::message::CsError;
+use protocol::{Instant, NodeId, mutant, wire::Stake};
+use tracing::{info, warn};
+use votes::{
+    Change, DiskId, NodeVotes, Obstacle, Refusal, Settings, Version, VoteHistory, VoteState,
+    VoterSet, lease::ReceivedReport,
+};
+
+use self::{vote_store::VoteStore, wait_report::WaitReport};
+use super::{
+    message::{VoteMessage, VoterAddresses},
+    route::Route,
+};
+use crate::{
+    event::NodeEvent,
+    node::{
+        effect::RecordId, outbox::Outbox, settings::ExecutiveSettings, sync::Completion,
+        time_limits::earlier,
+    },
+};
+
+/// One node's votes, and those of the members.
+#[derive(Debug)]
+pub(crate) struct VoteExchange {
+    node: NodeVotes,
+    store: VoteStore,
+    /// The members that had quorum when this node joined them without, and have stayed with it since.
+    incumbents: BTreeSet<u32>,
+    /// When `last_man_standing` lowers the expected votes, unless the configuration changes before.
+    shrink_at: Option<Instant>,
+    wait: WaitReport,
+}
+
+/// What the votes alone say, without regard to leases.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum VoteOutcome {
+    /// There was no ring yet, or a quorum device has to vote.
+    Undecided,
+    TooFew,
+    Enough,
+}
+
+impl VoteOutcome {
+    pub(super) fn of(votes: &VoteState) -> Self {
+        if votes.is_pending() {
+            Self::Undecided
+        } else if votes.verdict().is_quorate() {
+            Self::Enough
+        } else {
+            Self::TooFew
+        }
+    }
+}
+
+impl VoteExchange {
+    /// A node without stored votes. `lease`: the length of its lease by the configuration file.
+    pub(super) fn new(
+        settings: &ExecutiveSettings,
+        quorum: &Settings,
+        disk: DiskId,
+        lease: Duration,
+    ) -> Self {
+        Self {
+            node: NodeVotes::new(quorum.clone(), VoteHistory::FirstStart, disk),
+            store: VoteStore::new(settings, lease),
+            incumbents: BTreeSet::new(),
+            shrink_at: None,
+            wait: WaitReport::default(),
+        }
+    }
+
+    /// Takes the votes that earlier incarnations of this node have stored.
+    pub(super) fn restore(&mut self, history: VoteHistory) {
+        let mut settings = self.node.settings().clone();
+        if mutant!(RestartForgetsToWait) {
+            settings.wait_for_all = false;
+        }
+        self.node = NodeVotes::new(settings, self.store.restore(history), self.node.own().disk);
+    }
+
+    /// This node's file has these votes now.
+    pub(super) fn wish(&mut self, now: Instant, quorum: &Settings, route: Route, out: &mut Outbox) {
+        route.change(self.node.wish(quorum), out);
+        out.events(self.wait.update(now, self.node.waiting()));
+    }
+
+    /// The other settings of that file apply.
+    pub(super) fn reconfigure(&mut self, settings: &ExecutiveSettings, quorum: &Settings) {
+        self.store.configure(settings);
+        self.node.reconfigure(quorum.clone());
+    }
+
+    /// The configuration is ending.
+    pub(super) fn interrupt(&mut self) {
+        self.shrink_at = None;
+    }
+
+    /// Counts the votes of a new configuration. `lease`: the longest that another node may hold.
+    pub(super) fn complete_sync(
+        &mut self,
+        completion: &Completion,
+        received: Vec<ReceivedReport>,
+        was_cut_off: bool,
+        lease: Duration,
+    ) {
+        let reports: Vec<_> = received.into_iter().map(|it| it.report.votes).collect();
+        self.incumbents.retain(|node| completion.has_stayed(*node));
+        if was_cut_off || !self.node.own().quorate {
+            for report in &reports {
+                if report.quorate && !completion.has_stayed(report.node) {
+                    self.incumbents.insert(report.node);
+                }
+            }
+        }
+        let before = self.node.voter_set().version;
+        self.node.assemble(reports);
+        self.log_decision(before);
+        self.store.begin(lease);
+    }
+
+    /// Checks a change that a client of this node asks for. All members check it again on delivery.
+    pub(super) fn check(&self, change: &Change, route: Route) -> Result<(), CsError> {
+        if !route.is_current() {
+            return Err(CsError::TryAgain);
+        }
+        self.node.check(change).map_err(|refusal| {
+            warn!(%refusal, "change of votes refused");
+            match refusal {
+                Refusal::UnknownNode(_) => CsError::NameNotFound,
+                _ => CsError::InvalidParam,
+            }
+        })
+    }
+
+    /// Applies a delivered change.
+    ///
+    /// # Errors
+    /// It is refused, on all members.
+    pub(super) fn apply(
+        &mut self,
+        sender: NodeId,
+        change: &Change,
+        out: &mut Outbox,
+    ) -> Result<(), Refusal> {
+        let before = self.node.voter_set().clone();
+        let ends_wait = self.node.own().is_waiting && *change == Change::CancelWaitForAll;
+        self.node.apply(sender.get(), change)?;
+        self.log_decision(before.version);
+        if ends_wait || self.node.voter_set().version.forced > before.version.forced {
+            let members = self.node.members();
+            let absent = before
+                .seats()
+                .iter()
+                .filter(|seat| members.iter().all(|member| member.node != seat.node))
+                .filter_map(|seat| NodeId::new(seat.node))
+                .collect();
+            out.event(NodeEvent::QuorumForced { by: sender, absent });
+        }
+        Ok(())
+    }
+
+    fn log_decision(&self, before: Version) {
+        let after = self.node.voter_set();
+        if after.version != before {
+            info!("the voter set is now {after}");
+        }
+    }
+
+    /// Starts or stops the timers that depend on the votes of the installed ring.
+    pub(super) fn update_timers(&mut self, now: Instant, out: &mut Outbox) {
+        // While the device has to vote, "no quorum" would be a false alarm.
+        if self.outcome() != VoteOutcome::Undecided {
+            out.events(self.wait.update(now, self.node.waiting()));
+        }
+        match self.node.settings().last_man_standing {
+            Some(window) if self.node.vote_state().is_some_and(VoteState::can_shrink) => {
+                self.shrink_at.get_or_insert(now + window);
+            }
+            _ => self.shrink_at = None,
+        }
+    }
+
+    /// Tells the members the addresses of the voters that their files lack.
+    pub(super) fn share_addresses(&self, route: Route, out: &mut Outbox) {
+        let addresses = self.store.addresses_for_members(&self.node);
+        if !addresses.is_empty() {
+            route.multicast(&VoteMessage::Addresses(addresses), out);
+        }
+    }
+
+    pub(super) fn learn_addresses(&mut self, addresses: VoterAddresses) {
+        self.store.learn_addresses(&self.node, addresses);
+    }
+
+    /// Writes a new record if the votes have changed or `lease` is longer.
+    pub(super) fn write(
+        &mut self,
+        lease: Duration,
+        may_hold_lease: impl Fn(u32) -> bool,
+        out: &mut Outbox,
+    ) {
+        self.store.write(&self.node, lease, may_hold_lease, out);
+    }
+
+    /// A record is on stable storage.
+    pub(super) fn handle_stored(&mut self, record: RecordId, route: Route, out: &mut Outbox) {
+        self.store.handle_stored(record);
+        self.announce_stored(route, out);
+    }
+
+    /// If a proposed voter set is on this node's disk, tells the members, once in each ring.
+    pub(super) fn announce_stored(&mut self, route: Route, out: &mut Outbox) {
+        if let Some(proposal) = self.node.vote_state().and_then(VoteState::proposal)
+            && route.is_current()
+            && self.store.take_announcement(proposal.version)
+        {
+            route.change(Change::Stored(Arc::clone(proposal)), out);
+        }
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant, route: Route, out: &mut Outbox) {
+        // Each member has this timer, but one message is enough.
+        let first = self.node.members().first().map(|member| member.node);
+        if self.shrink_at.take_if(|at| *at <= now).is_some() && first == Some(self.node.own().node)
+        {
+            route.change(Change::Shrink, out);
+        }
+        out.events(self.wait.handle_timeout(now));
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        earlier(self.shrink_at, self.wait.poll_timeout())
+    }
+
+    pub(super) fn check_invariants(&self, route: Route) {
+        assert!(
+            route.is_current() || self.shrink_at.is_none(),
+            "only a ring that has lasted may shrink"
+        );
+        self.store.check_invariants(&self.node);
+    }
+}
+
+/// What others may ask about the votes.
+impl VoteExchange {
+    pub(crate) fn node(&self) -> &NodeVotes {
+        &self.node
+    }
+
+    pub(crate) fn outcome(&self) -> VoteOutcome {
+        self.node
+            .vote_state()
+            .map_or(VoteOutcome::Undecided, VoteOutcome::of)
+    }
+
+    /// Why the votes of this node's file are not in force.
+    pub(super) fn wait(&self) -> &WaitReport {
+        &self.wait
+    }
+
+    /// The length of lease that a new incarnation of this node would wait for.
+    pub(super) fn stored_lease(&self) -> Duration {
+        self.store.lease()
+    }
+
+    /// The number of the decided voter set on this node's disk; 0 without one.
+    pub(crate) fn stored_number(&self) -> u64 {
+        self.store.decided_number()
+    }
+
+    /// The nodes in the file, the voter set or the record on disk. Some may come twice.
+    pub(super) fn known_nodes(&self) -> impl Iterator<Item = NodeId> {
+        [&self.node.settings().voter_set, self.node.voter_set()]
+            .into_iter()
+            .flat_map(VoterSet::seats)
+            .map(|seat| seat.node)
+            .chain(self.store.nodes())
+            .filter_map(NodeId::new)
+    }
+
+    /// The votes that this node contributes to a ring.
+    pub(crate) fn stake(&self) -> Stake {
+        stake::of(&self.node)
+    }
+
+    /// Whether this member had quorum, and this node had none, when the two last came together.
+    pub(crate) fn is_incumbent(&self, node: u32) -> bool {
+        self.incumbents.contains(&node)
+    }
+
+    /// Why the votes of a file with these settings could not take effect in this ring now. `None` also
+    /// if the present file has the same votes.
+    pub(crate) fn obstacle(&self, settings: &Settings) -> Option<Obstacle> {
+        if settings.voter_set == self.node.settings().voter_set {
+            return None;
+        }
+        self.node.vote_state()?.obstacle(&settings.voter_set)
+    }
+
+    /// Whether the other members have quorum without this one, by their own vote reports.
+    pub(crate) fn keeps_quorum_without(&self, node: NodeId) -> bool {
+        self.node.vote_state().is_some_and(|votes| {
+            let others = votes.tally().only(|member| member.node != node.get());
+            others.verdict().is_quorate()
+        })
+    }
+
+    /// Whether the other members can wait for this one: they have quorum without it, and nobody else
+    /// can have it then.
+    pub(crate) fn stands_without(&self, node: NodeId) -> bool {
+        if mutant!(NeededMemberAwaited) {
+            return true;
+        }
+        self.node
+            .vote_state()
+            .is_some_and(|votes| votes.stands_without(node.get()))
+    }
+
+    /// The number of the latest voter set that this node knows.
+    pub(crate) fn generation(&self) -> u64 {
+        let known = &self.node.own().known;
+        known
+            .pending
+            .last()
+            .or(known.decided.as_ref())
+            .map_or(0, |set| set.version.number)
+    }
+
+    /// Whether only force gives the members quorum, or lets the votes of this node's file take effect.
+    pub(crate) fn needs_force(&self) -> bool {
+        self.outcome() != VoteOutcome::Enough
+            || matches!(
+                self.node.waiting(),
+                Some(
+                    Obstacle::OthersCouldWin(_)
+                        | Obstacle::LosesQuorum { .. }
+                        | Obstacle::TooFewStay
+                )
+            )
+    }
+
+    /// The nodes that have a seat in a voter set in force.
+    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
+        let Some(tally) = self.node.vote_state().map(VoteState::tally) else {
+            return BTreeSet::new();
+        };
+        tally
+            .sets()
+            .iter()
+            .flat_map(|set| set.seats())
+            .filter_map(|seat| NodeId::new(seat.node))
+            .collect()
+    }
+
+    /// The members that have reported neither the vote of their quorum device nor its timeout, if that decides.
+    pub(crate) fn awaited_devices(&self) -> Vec<NodeId> {
+        let members = self
+            .node
+            .vote_state()
+            .filter(|state| state.is_pending())
+            .map_or(&[][..], VoteState::members);
+        let awaited = members
+            .iter()
+            .filter(|member| member.device.alive && !member.device.polled);
+        awaited
+            .filter_map(|member| NodeId::new(member.node))
+            .collect()
+    }
+}
