@@ -27,7 +27,7 @@ use tokio::{
 use self::{steps::Demo, timeline::Timeline};
 use crate::{
     cli::Exit,
-    local_cluster::{LocalCluster, Topology},
+    dev::cluster::{LocalCluster, Topology},
 };
 
 /// Time limit for the whole demo.

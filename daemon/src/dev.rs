@@ -9,6 +9,7 @@
     reason = "a command of its own"
 )]
 
+pub(crate) mod cluster;
 mod console;
 mod supervisor;
 

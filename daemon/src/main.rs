@@ -25,7 +25,6 @@ mod demo;
 mod dev;
 mod driver;
 mod join;
-mod local_cluster;
 mod log;
 mod net;
 mod observe;

@@ -20,7 +20,7 @@ use super::{
     member::{Delivered, Member},
     timeline::{Timeline, thousands},
 };
-use crate::local_cluster::LocalCluster;
+use crate::dev::cluster::LocalCluster;
 
 /// The running demo.
 #[derive(Debug)]

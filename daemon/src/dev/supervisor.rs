@@ -23,7 +23,7 @@ use signal_hook::consts::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use super::{Action, Console, Node, REDIRECT, Snapshot, check_user, say, socket_address};
 use crate::{
     cli::Exit,
-    local_cluster::{LocalCluster, Topology},
+    dev::cluster::{LocalCluster, Topology},
 };
 
 struct Supervisor {
