@@ -24,7 +24,10 @@ use std::{
 use rustix::{process::setsid, stdio::dup2_stderr};
 use tracing::warn;
 
-use crate::cli::{DETACHED, Exit, tell};
+use crate::{
+    cli::DETACHED,
+    exit::{Exit, tell},
+};
 
 /// The PID file, unless `-l` is given.
 pub(crate) const PID_FILE: &str = "/run/corosync.pid";

@@ -35,7 +35,7 @@ use rustix::{
 use tokio::sync::mpsc;
 use tracing::warn;
 
-use crate::{cli::Exit, sys};
+use crate::{exit::Exit, sys};
 
 /// The process name. `pkill corosync` does not match it, and `ps` shows what it is for.
 const NAME: &str = "crash-notifier";

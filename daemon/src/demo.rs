@@ -26,8 +26,8 @@ use tokio::{
 
 use self::{steps::Demo, timeline::Timeline};
 use crate::{
-    cli::Exit,
     dev::cluster::{LocalCluster, Topology},
+    exit::Exit,
 };
 
 /// Time limit for the whole demo.

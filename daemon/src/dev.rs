@@ -29,7 +29,7 @@ use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use serde::{Deserialize, Serialize};
 
 use self::console::Console;
-use crate::cli::{Exit, tell};
+use crate::exit::{Exit, tell};
 
 /// The arguments of `corosync dev`.
 #[derive(Args, Debug)]

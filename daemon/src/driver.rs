@@ -50,8 +50,8 @@ pub(crate) use self::{
     executor::Handles, network::Network, signals::Signals, startup::Startup, wakeup::Wakeup,
 };
 use crate::{
-    cli::Exit,
     clock::Clock,
+    exit::Exit,
     net::{Pending, Reason},
     systemd::Manager,
 };

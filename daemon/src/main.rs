@@ -24,6 +24,7 @@ mod crash_notifier;
 mod demo;
 mod dev;
 mod driver;
+mod exit;
 mod join;
 mod log;
 mod net;
@@ -48,10 +49,7 @@ use std::{
 use clap::Parser;
 use config::{COROSYNC_VERSION, FileChoice};
 
-use self::{
-    background::Launch,
-    cli::{Cli, Exit},
-};
+use self::{background::Launch, cli::Cli, exit::Exit};
 
 fn main() -> ExitCode {
     if crash_notifier::is_wanted() {

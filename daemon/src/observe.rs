@@ -25,7 +25,7 @@ use tokio::sync::mpsc;
 
 use self::{history_files::HistoryFiles, history_writer::News, time_of_day::uptime};
 pub(crate) use self::{history_files::Since, history_writer::HistoryWriter};
-use crate::{cli::Exit, clock::unix_ms, log::log_event};
+use crate::{clock::unix_ms, exit::Exit, log::log_event};
 
 /// The loop's side of the events.
 pub(crate) struct Observer {

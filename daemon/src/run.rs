@@ -20,12 +20,12 @@ use tracing::{info, warn};
 use crate::{
     admin::{Admin, Host, Tasks},
     background::Launch,
-    cli::{Exit, tell},
     clients::Clients,
     clock::Clock,
     cluster_key, cmap_keys,
     crash_notifier::CrashNotifier,
     driver::{Driver, Handles, Network, Signals, Startup, Wakeup},
+    exit::{Exit, tell},
     log::{self, Log},
     net::Monitor,
     observe::Observer,

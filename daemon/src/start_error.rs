@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr, path::PathBuf};
 use ipc::server::BindError;
 use tracing::error;
 
-use crate::{background::Launch, cli::Exit};
+use crate::{background::Launch, exit::Exit};
 
 /// Why the daemon could not start.
 #[derive(Debug, thiserror::Error)]

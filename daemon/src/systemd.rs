@@ -48,7 +48,7 @@ impl Manager {
         }
     }
 
-    /// What starts the daemon again. Without the agent, the service manager has to do so after [`Exit::Restart`](crate::cli::Exit).
+    /// What starts the daemon again. Without the agent, the service manager has to do so after [`Exit::Restart`](crate::exit::Exit).
     pub(crate) fn supervisor(&self) -> Supervisor {
         match (&self.socket, restart_file()) {
             (None, _) => Supervisor::None,

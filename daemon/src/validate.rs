@@ -16,7 +16,7 @@ use annotate_snippets::{AnnotationKind, Level, Renderer, Snippet};
 use config::{Diagnostic, Severity};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
-use crate::cli::{Exit, tell};
+use crate::exit::{Exit, tell};
 
 /// Warning for a cluster of several nodes without a quorum provider.
 pub(crate) const NO_PROVIDER: &str = "no quorum provider is configured: after a network partition, every side counts \

@@ -24,7 +24,7 @@ use services::{
 
 use super::{metrics::Format, *};
 use crate::{
-    cli::Exit,
+    exit::Exit,
     observe::{Observer, tests::configure},
     state_dir::StateDir,
 };

@@ -22,8 +22,8 @@ use signal_hook::consts::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 
 use super::{Action, Console, Node, REDIRECT, Snapshot, check_user, say, socket_address};
 use crate::{
-    cli::Exit,
     dev::cluster::{LocalCluster, Topology},
+    exit::Exit,
 };
 
 struct Supervisor {

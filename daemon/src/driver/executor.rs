@@ -19,10 +19,10 @@ use super::{network::Network, service_status::ServiceStatus, shutdown::Shutdown}
 use crate::{
     admin::{Admin, Call, Host},
     background::Launch,
-    cli::Exit,
     clients::{self, Clients},
     clock, cluster_key, cmap_keys,
     crash_notifier::CrashNotifier,
+    exit::Exit,
     join::{InvitationOutcome, Invitations},
     log::{self, Log},
     observe::Observer,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::Instant;
 use tracing::{info, warn};
 
-use crate::cli::Exit;
+use crate::exit::Exit;
 
 /// The progress of a shutdown.
 #[derive(Debug, Default)]

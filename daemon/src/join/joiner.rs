@@ -45,7 +45,8 @@ use super::{
     wire::{ANSWER_BYTES_MAX, Addresses, Answer, Credential, REPLY_BYTES, Welcome},
 };
 use crate::{
-    cli::{self, CONFIG_DIR, Exit},
+    cli::CONFIG_DIR,
+    exit::{self, Exit},
     net,
     state_dir::StateDir,
 };
@@ -157,7 +158,7 @@ pub(crate) fn run(arguments: &[String], directory: &Path, force: bool) -> Exit {
 
 /// Prints a message. Parts of it come from the other side, which must not be able to control the terminal.
 fn tell(message: impl Display) {
-    cli::tell(printable(&message.to_string()));
+    exit::tell(printable(&message.to_string()));
 }
 
 fn printable(text: &str) -> String {

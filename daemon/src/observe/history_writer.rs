@@ -353,7 +353,7 @@ mod tests {
     }
 
     fn stopped() -> Event {
-        crate::cli::Exit::Done
+        crate::exit::Exit::Done
             .event()
             .row(EventPosition::default(), unix_ms())
     }
