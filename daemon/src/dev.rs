@@ -2,6 +2,7 @@
 //!
 //! The [`supervisor`] owns the daemons, and serves one request at a time on a socket. The [`console`] is its client, both at the
 //! prompt and in `corosync dev COMMAND`. It does all the waiting, so the supervisor is always ready for the next command or signal.
+//! The [`demo`] gives the console a script instead of a prompt.
 
 #![allow(
     clippy::disallowed_methods,
@@ -9,26 +10,18 @@
     reason = "a command of its own"
 )]
 
-pub(crate) mod cluster;
+mod cluster;
 mod console;
+mod control;
+mod demo;
 mod supervisor;
+mod traffic;
 
-use std::{
-    collections::BTreeMap,
-    ffi::OsString,
-    io::{self, Write as _},
-    os::{
-        linux::net::SocketAddrExt,
-        unix::net::{SocketAddr, UnixStream},
-    },
-    path::PathBuf,
-};
+use std::io::{self, Write as _};
 
-use clap::{Args, Subcommand};
-use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
-use serde::{Deserialize, Serialize};
+use clap::Args;
 
-use self::console::Console;
+use self::{console::Console, control::Action, supervisor::Supervisor};
 use crate::exit::{Exit, tell};
 
 /// The arguments of `corosync dev`.
@@ -46,102 +39,41 @@ pub(crate) struct Options {
     action: Option<Action>,
 }
 
-/// A command to a running cluster.
-#[derive(Clone, Debug, Deserialize, Serialize, Subcommand)]
-enum Action {
-    /// Show each node with its membership and quorum.
-    Status,
-    /// Wait until the nodes have started or noticed the last fault, then show the status.
-    Wait,
-    /// Crash the daemon of a node (SIGKILL).
-    Kill { node: u32 },
-    /// Shut down the daemon of a node cleanly.
-    Stop { node: u32 },
-    /// Start the daemon of a node again. A running daemon is shut down first.
-    Restart { node: u32 },
-    /// Freeze the daemon of a node (SIGSTOP). Its clients keep running.
-    Pause { node: u32 },
-    /// Let a paused daemon continue.
-    Resume { node: u32 },
-    /// Split the network, as in "partition 3" or "partition 1,2 3,4". The other nodes form one more side.
-    Partition {
-        /// The nodes of one side, separated by commas.
-        #[arg(required = true, value_name = "NODES", value_parser = parse_side)]
-        sides: Vec<Side>,
-    },
-    /// End the partition.
-    Heal,
-    /// Run a program as a client of a node. Not available at the prompt.
-    Run {
-        node: u32,
-        /// The program and its arguments.
-        #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
-        #[serde(skip)]
-        command: Vec<OsString>,
-    },
-    /// Stop all nodes and remove their files.
-    Quit,
-}
-
-/// Nodes that can reach each other.
-type Side = Vec<u32>;
-
-/// The supervisor's answer to each [`Action`]: the state after it.
-#[derive(Debug, Default, Deserialize, Serialize)]
-struct Snapshot {
-    directory: PathBuf,
-    nodes: BTreeMap<u32, Node>,
-}
-
-#[derive(Debug, Deserialize, Serialize)]
-struct Node {
-    instance: String,
-    /// `None` if the daemon does not run.
-    pid: Option<u32>,
-    is_paused: bool,
-    /// The nodes that the network lets it reach, including itself.
-    side: Side,
-}
-
 /// Starts a cluster, or sends a command to one.
-pub(crate) fn run(
-    Options {
-        nodes,
-        name,
-        action,
-    }: Options,
-) -> Exit {
-    let result = match action {
-        None => supervisor::run(&name, nodes),
-        Some(action) => Console::new(&name).execute(&action),
+pub(crate) fn run(options: Options) -> Exit {
+    let console = Console::new(&options.name);
+    let result = match &options.action {
+        None => serve(&options, console),
+        Some(action) => console.execute(action),
     };
-    result.map_or_else(
-        |error| {
-            tell(format_args!("corosync dev: {error}"));
+    exit("dev", result)
+}
+
+/// Runs the demo with this many nodes.
+pub(crate) fn run_demo(nodes: u8) -> Exit {
+    exit("demo", demo::run(nodes))
+}
+
+fn serve(options: &Options, console: Console) -> io::Result<()> {
+    let mut supervisor = Supervisor::start(&options.name, options.nodes)?;
+    let end = supervisor.serve(move || console.interact())?;
+    supervisor.close(end);
+    Ok(())
+}
+
+fn exit(command: &str, result: io::Result<()>) -> Exit {
+    match result {
+        Ok(()) => Exit::Done,
+        Err(error) => {
+            tell(format_args!("corosync {command}: {error}"));
             Exit::Failed
-        },
-        |()| Exit::Done,
-    )
-}
-
-/// The supervisor's socket. It is abstract, so that it disappears with the process.
-fn socket_address(name: &str) -> io::Result<SocketAddr> {
-    SocketAddr::from_abstract_name(format!("corosync-dev-{name}"))
-}
-
-/// All users can bind an abstract socket and connect to one, so both ends check the other.
-fn check_user(stream: &UnixStream) -> io::Result<()> {
-    match getsockopt(stream, PeerCredentials)?.uid() {
-        uid if uid == rustix::process::geteuid().as_raw() => Ok(()),
-        uid => Err(io::Error::other(format!(
-            "the cluster belongs to user {uid}; choose another --name"
-        ))),
+        }
     }
 }
 
-/// Prints a line. A closed pipe does not stop the cluster.
+/// Prints a line, with colours only on a terminal. A closed pipe does not stop the cluster.
 fn say(line: impl std::fmt::Display) {
-    let _ = writeln!(io::stdout(), "{line}");
+    let _ = writeln!(anstream::stdout(), "{line}");
 }
 
 fn parse_name(name: &str) -> Result<String, &'static str> {
@@ -155,11 +87,4 @@ fn parse_name(name: &str) -> Result<String, &'static str> {
     }
 }
 
-fn parse_side(nodes: &str) -> Result<Side, std::num::ParseIntError> {
-    nodes.split(',').map(str::parse).collect()
-}
-
 const DEFAULT_NAME: &str = "dev";
-
-/// The library that `corosync dev run` preloads, in the cluster's directory.
-const REDIRECT: &str = "redirect.so";

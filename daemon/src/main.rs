@@ -21,7 +21,6 @@ mod clock;
 mod cluster_key;
 mod cmap_keys;
 mod crash_notifier;
-mod demo;
 mod dev;
 mod driver;
 mod exit;
@@ -68,7 +67,7 @@ fn main() -> ExitCode {
     }
     let (config_file, choice) = cli.config_file();
     match cli.command {
-        Some(cli::Command::Demo { nodes }) => demo::run(nodes).into(),
+        Some(cli::Command::Demo { nodes }) => dev::run_demo(nodes).into(),
         Some(cli::Command::Dev(options)) => dev::run(options).into(),
         Some(cli::Command::Join {
             arguments,

@@ -1,13 +1,7 @@
-//! Several daemons on this machine, for `corosync demo` and `corosync dev`.
+//! Several daemons on this machine, connected by a [`Relay`] that can partition them.
 //!
 //! They run from this binary on loopback addresses, with a fresh key, and need no privileges. All their files are in one
 //! temporary directory. If this process is killed, the kernel kills the daemons, and the next cluster removes the directory.
-
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "for commands of their own"
-)]
 
 mod relay;
 
@@ -34,30 +28,30 @@ use crate::{net::bind_udp, sys};
 
 /// The nodes 1, 2, and so on. Dropping this value stops their daemons and removes their directory.
 #[derive(Debug)]
-pub(crate) struct LocalCluster {
+pub(super) struct LocalCluster {
     name: String,
     size: u32,
     directory: PathBuf,
-    /// The lock on the directory, which shows that it is in use. `None` after [`Self::close`].
-    lock: Option<File>,
+    /// The lock on the directory, which shows that it is in use.
+    lock: File,
     /// The daemons that have not been reaped, so that their process ids are still theirs.
     daemons: BTreeMap<u32, Child>,
     port: u16,
-    relay: Option<Relay>,
-}
-
-/// How the nodes reach each other.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Topology {
-    /// Directly, on 127.0.0.1, 127.0.0.2, and so on. The cluster has no quorum provider.
-    Direct,
-    /// Through a relay in this process, which can partition them. A majority of the nodes has quorum.
-    Partitionable,
+    relay: Relay,
 }
 
 impl LocalCluster {
     /// Creates a temporary directory with a key and a configuration for each node. No daemon runs yet.
-    pub(crate) fn prepare(name: String, size: u8, topology: Topology) -> io::Result<Self> {
+    pub(super) fn prepare(name: String, size: u8) -> io::Result<Self> {
+        let nodes = 1..=u32::from(size);
+        let public = nodes.clone().map(relay::public_address);
+        let addresses: Vec<_> = public.chain(nodes.map(relay::private_address)).collect();
+        let mut sockets = bind_all(&addresses)?;
+        let port = sockets[0].local_addr()?.port();
+        // The private addresses were bound only to find a port that the daemons can use.
+        sockets.truncate(size.into());
+        let relay = Relay::start(sockets)?;
+
         remove_abandoned();
         let directory =
             std::path::absolute(env::temp_dir())?.join(format!("{PREFIX}{}", process::id()));
@@ -70,70 +64,49 @@ impl LocalCluster {
                     format!("cannot create {}: {error}", directory.display()),
                 )
             })?;
-        let lock = Some(File::open(&directory)?);
+        let lock = File::open(&directory)?;
         // From here on, `Drop` removes the directory after any error.
-        let mut cluster = Self {
+        let cluster = Self {
             name,
             size: size.into(),
             directory,
             lock,
             daemons: BTreeMap::new(),
-            port: 0,
-            relay: None,
+            port,
+            relay,
         };
-        cluster.lock.iter().try_for_each(File::lock)?;
-        let own = cluster
-            .nodes()
-            .into_iter()
-            .map(|node| cluster_address(topology, node));
-        let mut addresses: Vec<_> = own.collect();
-        if topology == Topology::Partitionable {
-            addresses.extend(cluster.nodes().into_iter().map(relay::public_address));
-        }
-        let mut sockets = bind_all(&addresses)?;
-        cluster.port = sockets[0].local_addr()?.port();
-        if topology == Topology::Partitionable {
-            cluster.relay = Some(Relay::start(sockets.split_off(size.into()))?);
-        }
+        cluster.lock.lock()?;
         cluster.write_files()?;
         Ok(cluster)
     }
 
     /// The node ids.
-    pub(crate) fn nodes(&self) -> Vec<u32> {
+    pub(super) fn nodes(&self) -> Vec<u32> {
         (1..=self.size).collect()
     }
 
-    /// The UDP port, the same for all nodes.
-    pub(crate) fn port(&self) -> u16 {
-        self.port
-    }
-
     /// The temporary directory.
-    pub(crate) fn directory(&self) -> &Path {
+    pub(super) fn directory(&self) -> &Path {
         &self.directory
     }
 
     /// The configuration file of a node.
-    pub(crate) fn config_file(&self, node: u32) -> PathBuf {
+    pub(super) fn config_file(&self, node: u32) -> PathBuf {
         self.directory_of(node).join("corosync.toml")
     }
 
     /// The IPC instance name of a node's daemon, by which clients connect to it.
-    pub(crate) fn instance(&self, node: u32) -> String {
+    pub(super) fn instance(&self, node: u32) -> String {
         format!("{}{node}", self.name)
     }
 
     /// The process id of a node's daemon, unless it was killed or has [ended](Self::ended).
-    pub(crate) fn pid(&self, node: u32) -> Option<u32> {
+    pub(super) fn pid(&self, node: u32) -> Option<u32> {
         self.daemons.get(&node).map(Child::id)
     }
 
-    /// Starts the daemon of a node, and returns its process id. It is killed when the calling thread exits.
-    pub(crate) fn start(&mut self, node: u32) -> io::Result<u32> {
-        if self.lock.is_none() {
-            return Err(io::ErrorKind::Interrupted.into());
-        }
+    /// Starts the daemon of a node. It is killed when the calling thread exits.
+    pub(super) fn start(&mut self, node: u32) -> io::Result<()> {
         self.kill(node);
         let log = fs::OpenOptions::new()
             .append(true)
@@ -152,11 +125,12 @@ impl LocalCluster {
         }
         // A separate process group keeps Ctrl-C from reaching the daemon: this process stops the daemons itself.
         let child = sys::die_with_parent(command.process_group(0)).spawn()?;
-        Ok(self.daemons.entry(node).or_insert(child).id())
+        self.daemons.insert(node, child);
+        Ok(())
     }
 
     /// Kills the daemon of a node with SIGKILL.
-    pub(crate) fn kill(&mut self, node: u32) {
+    pub(super) fn kill(&mut self, node: u32) {
         if let Some(mut child) = self.daemons.remove(&node) {
             let _ = child.kill();
             let _ = child.wait();
@@ -164,59 +138,54 @@ impl LocalCluster {
     }
 
     /// Sends a signal to the daemon of a node, if it runs.
-    pub(crate) fn signal(&self, node: u32, signal: Signal) {
+    pub(super) fn signal(&self, node: u32, signal: Signal) {
         if let Some(child) = self.daemons.get(&node) {
             let _ = kill_process(Pid::from_child(child), signal);
         }
     }
 
     /// Lets these daemons leave the cluster, and kills those that take longer than [`GRACE`].
-    pub(crate) fn stop(&mut self, nodes: &[u32]) {
+    /// Returns the nodes whose daemons have exited with status 0.
+    pub(super) fn stop(&mut self, nodes: &[u32]) -> Vec<u32> {
         let deadline = Instant::now() + GRACE;
         for &node in nodes {
             self.signal(node, Signal::TERM);
             self.signal(node, Signal::CONT);
         }
+        let mut clean = Vec::new();
         for &node in nodes {
-            while self.pid(node).is_some()
-                && self.ended(node).is_none()
-                && Instant::now() < deadline
-            {
-                thread::sleep(POLL_INTERVAL);
+            while self.pid(node).is_some() {
+                match self.ended(node) {
+                    Some(status) if status.success() => clean.push(node),
+                    Some(_) => {}
+                    None if Instant::now() >= deadline => self.kill(node),
+                    None => thread::sleep(POLL_INTERVAL),
+                }
             }
-            self.kill(node);
         }
+        clean
     }
 
     /// The exit status of a node's daemon, if it has exited. It is returned only once.
-    pub(crate) fn ended(&mut self, node: u32) -> Option<ExitStatus> {
+    pub(super) fn ended(&mut self, node: u32) -> Option<ExitStatus> {
         let status = self.daemons.get_mut(&node)?.try_wait().ok()??;
         self.daemons.remove(&node);
         Some(status)
     }
 
-    /// The relay of a [partitionable](Topology::Partitionable) cluster.
-    pub(crate) fn relay(&self) -> &Relay {
-        self.relay
-            .as_ref()
-            .expect("only a partitionable cluster is asked")
+    /// The network between the nodes.
+    pub(super) fn relay(&self) -> &Relay {
+        &self.relay
     }
 
-    /// The last lines that a node's daemon has logged.
-    pub(crate) fn log(&self, node: u32, lines: usize) -> Vec<String> {
+    /// The last lines that a node's daemon has logged, indented.
+    pub(super) fn log(&self, node: u32, lines: usize) -> String {
         let log = fs::read_to_string(self.log_file(node)).unwrap_or_default();
         log.lines()
             .skip(log.lines().count().saturating_sub(lines))
-            .map(str::to_owned)
-            .collect()
-    }
-
-    /// Stops all daemons and removes all files. No further daemon can start.
-    pub(crate) fn close(&mut self) {
-        if let Some(_lock) = self.lock.take() {
-            self.stop(&self.nodes());
-            let _ = fs::remove_dir_all(&self.directory);
-        }
+            .map(|line| format!("  {line}"))
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 
     fn write_files(&self) -> io::Result<()> {
@@ -240,22 +209,13 @@ impl LocalCluster {
             self.port,
             self.instance(node)
         );
-        if self.relay.is_some() {
-            text += "\n[quorum]\nprovider = \"corosync_votequorum\"\n";
-        }
+        text += "\n[quorum]\nprovider = \"corosync_votequorum\"\n";
         for node in self.nodes() {
-            text += &format!("\n[[nodelist.node]]\nnodeid = {node}\n");
-            text += &match self.relay {
-                None => format!(
-                    "ring0_addr = \"{}\"\n",
-                    cluster_address(Topology::Direct, node)
-                ),
-                Some(_) => format!(
-                    "ring0_addr = \"{}\"\nring0_bind = \"{}\"\n",
-                    relay::public_address(node),
-                    relay::private_address(node)
-                ),
-            };
+            text += &format!(
+                "\n[[nodelist.node]]\nnodeid = {node}\nring0_addr = \"{}\"\nring0_bind = \"{}\"\n",
+                relay::public_address(node),
+                relay::private_address(node)
+            );
         }
         text
     }
@@ -271,21 +231,9 @@ impl LocalCluster {
 
 impl Drop for LocalCluster {
     fn drop(&mut self) {
-        self.close();
+        self.stop(&self.nodes());
+        let _ = fs::remove_dir_all(&self.directory);
     }
-}
-
-/// The address that a node's daemon binds.
-fn cluster_address(topology: Topology, node: u32) -> Ipv4Addr {
-    match topology {
-        Topology::Direct => loopback(0, node),
-        Topology::Partitionable => relay::private_address(node),
-    }
-}
-
-/// 127.0.`subnet`.`node`.
-fn loopback(subnet: u8, node: u32) -> Ipv4Addr {
-    Ipv4Addr::from_bits(Ipv4Addr::new(127, 0, subnet, 0).to_bits() | node)
 }
 
 /// Binds one UDP port on all these addresses. After a socket is closed, another process may take the port before the daemon

@@ -1,4 +1,4 @@
-//! The commands of `corosync dev`, from its prompt or from a command line.
+//! The commands of `corosync dev`, from its prompt, a command line or the script of the demo.
 
 use std::{
     env,
@@ -13,7 +13,11 @@ use std::{
 use clap::Parser;
 use corosync_client::admin::{self, NodeState};
 
-use super::{Action, DEFAULT_NAME, Node, REDIRECT, Snapshot, check_user, say, socket_address};
+use super::{
+    DEFAULT_NAME,
+    control::{Action, DaemonState, Node, REDIRECT, Snapshot, check_user, socket_address},
+    say, traffic,
+};
 
 /// A client of a cluster's supervisor.
 #[derive(Debug)]
@@ -41,6 +45,10 @@ impl Console {
         match action {
             Action::Status => say(describe(&self.request(action)?)),
             Action::Wait => say(describe(&self.wait()?)),
+            Action::Send(options) => {
+                let kill = |node| self.execute(&Action::Kill { node });
+                traffic::run(options, &self.wait()?, kill)?;
+            }
             Action::Run { node, command } => {
                 return Err(execute_on(&self.request(action)?, *node, command));
             }
@@ -55,7 +63,8 @@ impl Console {
     /// If the cluster does not start.
     pub(super) fn interact(&self) -> io::Result<()> {
         let snapshot = self.wait()?;
-        if snapshot.nodes.values().any(|node| node.pid.is_none()) {
+        let is_stopped = |node: &Node| node.daemon == DaemonState::Stopped;
+        if snapshot.nodes.values().any(is_stopped) {
             return Err(io::Error::other("the cluster did not start"));
         }
         say(self.instructions(&snapshot));
@@ -76,8 +85,8 @@ impl Console {
                 Ok(0) if input.is_terminal() => Action::Quit,
                 Ok(0) | Err(_) => return Ok(()),
                 Ok(_) if line.trim().is_empty() => continue,
-                Ok(_) => match Line::try_parse_from(line.split_whitespace()) {
-                    Ok(line) => line.action,
+                Ok(_) => match parse_line(&line) {
+                    Ok(action) => action,
                     Err(error) => {
                         say(error.render().to_string().trim_end());
                         continue;
@@ -145,7 +154,9 @@ impl Console {
     }
 
     fn instructions(&self, snapshot: &Snapshot) -> String {
-        let (name, command, last) = (&self.name, self.command(), snapshot.nodes.len());
+        let name = &self.name;
+        let command = self.command();
+        let last = snapshot.nodes.len();
         format!(
             "The cluster is running. Its logs and configuration files are in {directory}.
 
@@ -158,13 +169,19 @@ Connect a client to node {last}:
       for those, and for corosync's own C libraries such as libcpg
 
 Type a command here, or run `{command} COMMAND` in another terminal:
-  kill {last}, stop {last}, restart {last}, pause {last}, resume {last}, partition {last}, heal, wait, status, help, quit
+  kill {last}, stop {last}, restart {last}, pause {last}, resume {last}, partition {last}, heal,
+  send, wait, status, help, quit
 
 Ctrl-C stops the cluster and removes its files.",
             directory = snapshot.directory.display(),
             status = describe(snapshot),
         )
     }
+}
+
+/// Parses a command as it is typed at the prompt.
+pub(super) fn parse_line(line: &str) -> Result<Action, clap::Error> {
+    Ok(Line::try_parse_from(line.split_whitespace())?.action)
 }
 
 /// Replaces this process with a client of the node. Returns only if that fails.
@@ -184,75 +201,54 @@ fn execute_on(snapshot: &Snapshot, node: u32, command: &[OsString]) -> io::Error
 }
 
 fn is_settled(snapshot: &Snapshot) -> bool {
-    let runs = |node: &Node| node.pid.is_some() && !node.is_paused;
-    snapshot
-        .nodes
-        .values()
-        .filter(|node| runs(node))
-        .all(|node| {
-            let expected = node
-                .side
-                .iter()
-                .filter(|other| runs(&snapshot.nodes[other]));
-            state_of(node).is_some_and(
-                |NodeState {
-                     ring, view, quorum, ..
-                 }| {
-                    // Quorum follows the view, once the node has a lease.
-                    let awaits_quorum = quorum.is_some_and(|votes| {
-                        votes.is_changing || votes.total >= votes.needed && !view.is_quorate
-                    });
-                    ring.waits_for.is_none() && !awaits_quorum && expected.eq(&view.members)
-                },
-            )
-        })
+    let mut running = snapshot.nodes.values().filter(|node| node.is_running());
+    running.all(|node| {
+        let Some(state) = state_of(node) else {
+            return false;
+        };
+        let expected = node
+            .side
+            .iter()
+            .filter(|other| snapshot.nodes[other].is_running());
+        // Quorum follows the view, once the node has a lease.
+        let awaits_quorum = state.quorum.is_some_and(|votes| {
+            votes.is_changing || votes.total >= votes.needed && !state.view.is_quorate
+        });
+        state.ring.waits_for.is_none() && !awaits_quorum && expected.eq(&state.view.members)
+    })
 }
 
 /// One line for each node.
 fn describe(snapshot: &Snapshot) -> String {
-    let list = |nodes: &[u32]| {
-        nodes
-            .iter()
-            .map(u32::to_string)
-            .collect::<Vec<_>>()
-            .join(",")
-    };
-    let line = |(id, node): (&u32, &Node)| {
-        let state = match node {
-            Node { pid: None, .. } => "stopped".to_owned(),
-            Node {
-                is_paused: true, ..
-            } => "paused".to_owned(),
-            _ => match state_of(node)
-                .map(|state| state.view)
-                .filter(|view| !view.members.is_empty())
-            {
-                Some(view) if view.is_quorate => {
-                    format!("members {}, quorate", list(&view.members))
-                }
-                Some(view) => format!("members {}, no quorum", list(&view.members)),
-                None => "starting".to_owned(),
-            },
+    let mut lines = Vec::new();
+    for (id, node) in &snapshot.nodes {
+        let mut line = match node.daemon {
+            DaemonState::Running => format!("node {id}: {}", describe_view(node)),
+            DaemonState::Paused => format!("node {id}: paused"),
+            DaemonState::Stopped => format!("node {id}: stopped"),
         };
-        let cut: Vec<_> = snapshot
-            .nodes
-            .keys()
-            .copied()
-            .filter(|other| !node.side.contains(other))
-            .collect();
-        let cut = if cut.is_empty() {
-            String::new()
-        } else {
-            format!(", cut off from {}", list(&cut))
-        };
-        format!("node {id}: {state}{cut}")
-    };
-    snapshot
-        .nodes
-        .iter()
-        .map(line)
-        .collect::<Vec<_>>()
-        .join("\n")
+        let mut cut_off: Vec<u32> = snapshot.nodes.keys().copied().collect();
+        cut_off.retain(|other| !node.side.contains(other));
+        if !cut_off.is_empty() {
+            line += &format!(", cut off from {}", list(&cut_off));
+        }
+        lines.push(line);
+    }
+    lines.join("\n")
+}
+
+fn describe_view(node: &Node) -> String {
+    let view = state_of(node).map(|state| state.view);
+    match view.filter(|view| !view.members.is_empty()) {
+        Some(view) if view.is_quorate => format!("members {}, quorate", list(&view.members)),
+        Some(view) => format!("members {}, no quorum", list(&view.members)),
+        None => "starting".to_owned(),
+    }
+}
+
+fn list(nodes: &[u32]) -> String {
+    let nodes: Vec<String> = nodes.iter().map(u32::to_string).collect();
+    nodes.join(",")
 }
 
 fn state_of(node: &Node) -> Option<NodeState> {

@@ -20,79 +20,106 @@ use rustix::{
 };
 use signal_hook::consts::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 
-use super::{Action, Console, Node, REDIRECT, Snapshot, check_user, say, socket_address};
-use crate::{
-    dev::cluster::{LocalCluster, Topology},
-    exit::Exit,
+use super::{
+    cluster::LocalCluster,
+    control::{Action, DaemonState, Node, REDIRECT, Snapshot, check_user, socket_address},
+    say,
 };
+use crate::exit::Exit;
 
-struct Supervisor {
+/// A running cluster and its control socket.
+pub(super) struct Supervisor {
     cluster: LocalCluster,
     paused: BTreeSet<u32>,
+    listener: UnixListener,
+    interrupted: Arc<AtomicBool>,
 }
 
-/// Runs a cluster until a signal or [`Action::Quit`].
-pub(super) fn run(name: &str, nodes: u8) -> io::Result<()> {
-    let interrupted = Arc::new(AtomicBool::new(false));
-    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
-        signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
-    }
-    let listener =
-        UnixListener::bind_addr(&socket_address(name)?).map_err(|error| match error.kind() {
-            io::ErrorKind::AddrInUse => io::Error::other(format!(
-                "a cluster named \"{name}\" is already running; quit it, or choose another --name"
-            )),
-            _ => error,
-        })?;
-    listener.set_nonblocking(true)?;
-    let cluster = LocalCluster::prepare(name.to_owned(), nodes, Topology::Partitionable)?;
-    let mut supervisor = Supervisor {
-        cluster,
-        paused: BTreeSet::new(),
-    };
-    for node in supervisor.cluster.nodes() {
-        supervisor.cluster.start(node)?;
-    }
-    let console = Console::new(name);
-    let mut console = Some(
-        thread::Builder::new()
-            .name("console".to_owned())
-            .spawn(move || console.interact())?,
-    );
-    let quitter = loop {
-        if interrupted.load(Ordering::Relaxed) {
-            break None;
-        }
-        if let Some(console) = console.take_if(|console| console.is_finished()) {
-            console
-                .join()
-                .unwrap_or_else(|_| Err(io::Error::other("the console has failed")))?;
-        }
-        supervisor.reap()?;
-        match next_request(&listener) {
-            Some((Action::Quit, stream)) => break Some(stream),
-            Some((action, stream)) => {
-                answer(
-                    &stream,
-                    supervisor.apply(action).map(|()| supervisor.snapshot()),
-                );
-            }
-            None => {}
-        }
-    };
-    // `quit` returns only when the next cluster can start.
-    drop((supervisor, listener));
-    say("\nAll nodes have stopped, and their files are removed.");
-    quitter.inspect(|stream| answer(stream, Ok(Snapshot::default())));
-    Ok(())
+/// Why a supervisor has stopped serving.
+pub(super) enum End {
+    Interrupted,
+    /// This client has sent [`Action::Quit`], and waits for the answer.
+    Quit(UnixStream),
 }
 
 impl Supervisor {
+    /// Starts the daemons. They are killed when the calling thread exits.
+    pub(super) fn start(name: &str, nodes: u8) -> io::Result<Self> {
+        let interrupted = Arc::new(AtomicBool::new(false));
+        for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
+            signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
+        }
+        let listener =
+            UnixListener::bind_addr(&socket_address(name)?).map_err(|error| {
+                match error.kind() {
+                    io::ErrorKind::AddrInUse => io::Error::other(format!(
+                        "a cluster named \"{name}\" is already running; quit it, or choose another \
+                     --name"
+                    )),
+                    _ => error,
+                }
+            })?;
+        listener.set_nonblocking(true)?;
+        let mut cluster = LocalCluster::prepare(name.to_owned(), nodes)?;
+        for node in cluster.nodes() {
+            cluster.start(node)?;
+        }
+        Ok(Self {
+            cluster,
+            paused: BTreeSet::new(),
+            listener,
+            interrupted,
+        })
+    }
+
+    /// Runs `console` on a thread, and serves requests until a signal or [`Action::Quit`].
+    ///
+    /// # Errors
+    /// If the console fails. One that just ends leaves the cluster to other terminals.
+    pub(super) fn serve(
+        &mut self,
+        console: impl FnOnce() -> io::Result<()> + Send + 'static,
+    ) -> io::Result<End> {
+        let thread = thread::Builder::new().name("console".to_owned());
+        let mut console = Some(thread.spawn(console)?);
+        while !self.interrupted.load(Ordering::Relaxed) {
+            if let Some(console) = console.take_if(|console| console.is_finished()) {
+                console
+                    .join()
+                    .unwrap_or_else(|_| Err(io::Error::other("the console has failed")))?;
+            }
+            self.reap()?;
+            let Ok(stream) = accept(&self.listener) else {
+                continue;
+            };
+            match read_request(&stream) {
+                Ok(Action::Quit) => return Ok(End::Quit(stream)),
+                Ok(action) => answer(&stream, self.apply(action).map(|()| self.snapshot())),
+                Err(_) => {}
+            }
+        }
+        Ok(End::Interrupted)
+    }
+
+    /// Stops the daemons and removes their files.
+    pub(super) fn close(self, end: End) {
+        // A script may start a cluster of the same name as soon as `quit` has returned.
+        drop(self);
+        say("\nAll nodes have stopped, and their files are removed.");
+        if let End::Quit(stream) = end {
+            answer(&stream, Ok(Snapshot::default()));
+        }
+    }
+
+    pub(super) fn cluster(&self) -> &LocalCluster {
+        &self.cluster
+    }
+
     fn apply(&mut self, action: Action) -> io::Result<()> {
         match action {
-            Action::Status | Action::Wait | Action::Quit => {}
+            Action::Status | Action::Wait | Action::Send(_) | Action::Quit => {}
             Action::Kill { node } => self.cluster.kill(self.running(node)?),
-            Action::Stop { node } => self.cluster.stop(&[self.running(node)?]),
+            Action::Stop { nodes } => self.stop(&nodes)?,
             Action::Restart { node } => {
                 self.cluster.stop(&[self.known(node)?]);
                 self.paused.remove(&node);
@@ -124,6 +151,19 @@ impl Supervisor {
         Ok(())
     }
 
+    fn stop(&mut self, nodes: &[u32]) -> io::Result<()> {
+        for &node in nodes {
+            self.running(node)?;
+        }
+        let clean = self.cluster.stop(nodes);
+        match nodes.iter().find(|node| !clean.contains(node)) {
+            Some(node) => Err(io::Error::other(format!(
+                "the daemon of node {node} has stopped, but not with exit status 0"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Reports daemons that have exited by themselves. Like the service manager, it restarts those that ask for it.
     fn reap(&mut self) -> io::Result<()> {
         for node in self.cluster.nodes() {
@@ -136,21 +176,23 @@ impl Supervisor {
                 say(format_args!(
                     "The daemon of node {node} has ended ({status}). Its last log lines:"
                 ));
-                self.cluster
-                    .log(node, 5)
-                    .iter()
-                    .for_each(|line| say(format_args!("  {line}")));
+                say(self.cluster.log(node, 5));
             }
         }
         Ok(())
     }
 
     fn snapshot(&self) -> Snapshot {
-        let (cluster, all) = (&self.cluster, self.cluster.nodes());
+        let cluster = &self.cluster;
+        let all = cluster.nodes();
         let describe = |node| Node {
             instance: cluster.instance(node),
-            pid: cluster.pid(node),
-            is_paused: self.paused.contains(&node),
+            config_file: cluster.config_file(node),
+            daemon: match cluster.pid(node) {
+                None => DaemonState::Stopped,
+                Some(_) if self.paused.contains(&node) => DaemonState::Paused,
+                Some(_) => DaemonState::Running,
+            },
             side: all
                 .iter()
                 .copied()
@@ -190,46 +232,41 @@ impl Supervisor {
 
     fn known(&self, node: u32) -> io::Result<u32> {
         let nodes = self.cluster.nodes();
-        let error = || {
-            io::Error::other(format!(
-                "there is no node {node}; the last one is {}",
-                nodes.len()
-            ))
-        };
-        nodes.contains(&node).then_some(node).ok_or_else(error)
+        if !nodes.contains(&node) {
+            let text = format!("there is no node {node}; the last one is {}", nodes.len());
+            return Err(io::Error::other(text));
+        }
+        Ok(node)
     }
 
     fn running(&self, node: u32) -> io::Result<u32> {
-        let error = || {
-            io::Error::other(format!(
-                "node {node} is not running; `restart {node}` starts it"
-            ))
-        };
-        self.cluster
-            .pid(self.known(node)?)
-            .map(|_| node)
-            .ok_or_else(error)
+        if self.cluster.pid(self.known(node)?).is_none() {
+            let text = format!("node {node} is not running; `restart {node}` starts it");
+            return Err(io::Error::other(text));
+        }
+        Ok(node)
     }
 }
 
-/// A request is one line of JSON. This waits for a tenth of a second at most, or until a signal.
-fn next_request(listener: &UnixListener) -> Option<(Action, UnixStream)> {
-    const REQUEST_BYTES_MAX: u64 = 4096;
+/// Waits for a client for a tenth of a second at most, or until a signal.
+fn accept(listener: &UnixListener) -> io::Result<UnixStream> {
     let timeout = Timespec {
         tv_sec: 0,
         tv_nsec: 100_000_000,
     };
-    poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&timeout)).ok()?;
-    let (stream, _) = listener.accept().ok()?;
-    check_user(&stream).ok()?;
-    stream
-        .set_read_timeout(Some(Duration::from_secs(10)))
-        .ok()?;
+    poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&timeout))?;
+    let (stream, _) = listener.accept()?;
+    check_user(&stream)?;
+    Ok(stream)
+}
+
+/// A request is one line of JSON.
+fn read_request(stream: &UnixStream) -> io::Result<Action> {
+    const REQUEST_BYTES_MAX: u64 = 4096;
+    stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     let mut line = String::new();
-    BufReader::new((&stream).take(REQUEST_BYTES_MAX))
-        .read_line(&mut line)
-        .ok()?;
-    Some((serde_json::from_str(&line).ok()?, stream))
+    BufReader::new(stream.take(REQUEST_BYTES_MAX)).read_line(&mut line)?;
+    Ok(serde_json::from_str(&line)?)
 }
 
 fn answer(stream: &UnixStream, result: io::Result<Snapshot>) {

@@ -50,6 +50,16 @@ fn it_shows_what_it_should_and_leaves_nothing_behind() {
             "{step}: {said}"
         );
     }
+    for (result, times) in [
+        ("received 6000 messages", 3),
+        ("received 1500 messages", 3),
+        ("the same messages in the same order", 3),
+        ("that node 3 is down", 1),
+        ("node 1: members 1,2, quorate", 2),
+        ("node 3: members 1,2,3, quorate", 2),
+    ] {
+        assert_eq!(said.matches(result).count(), times, "{result}: {said}");
+    }
     assert!(!said.contains('\u{1b}'), "no colours for a pipe");
     assert!(is_empty(directory.path()));
 }
@@ -79,5 +89,21 @@ fn interrupted_it_ends_its_daemons_and_removes_its_files() {
             "process {pid} is left"
         );
     }
+    assert!(is_empty(directory.path()));
+}
+
+#[test]
+fn it_fails_and_shows_the_logs_if_a_daemon_dies_by_itself() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut demo = start(directory.path(), "3");
+    let mut output = BufReader::new(demo.stdout.take().expect("piped"));
+    let mut said = String::new();
+    output.read_line(&mut said).expect("read");
+    let last = said.split_whitespace().next_back().expect("the PIDs");
+    let pid = Pid::from_raw(last.parse().expect("a number")).expect("not 0");
+    kill_process(pid, Signal::KILL).expect("it has just started");
+    output.read_to_string(&mut said).expect("read");
+    assert_eq!(demo.wait().expect("waited for").code(), Some(1), "{said}");
+    assert!(said.contains("log of node 1:"), "{said}");
     assert!(is_empty(directory.path()));
 }

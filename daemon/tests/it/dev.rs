@@ -41,9 +41,20 @@ fn each_fault_has_its_effect_and_can_be_undone() {
         "node 1: members 1,2, quorate, cut off from 3\nnode 2: members 1,2, quorate, cut off from 3\n\
          node 3: members 3, no quorum, cut off from 1,2\n"
     );
+    assert!(machine.refusal("send").contains("partitioned"));
     assert_eq!(machine.after("heal"), all);
     let paused = "node 1: members 1,3, quorate\nnode 2: paused\nnode 3: members 1,3, quorate\n";
     assert_eq!(machine.after("pause 2"), paused);
+    assert!(
+        machine
+            .ask("send --messages 5")
+            .contains("node 3: received 10 messages")
+    );
+    assert!(
+        machine
+            .refusal("send --kill 2")
+            .contains("node 2 is not running")
+    );
     assert_eq!(machine.after("resume 2"), all);
     machine.ask("kill 1");
     assert_eq!(

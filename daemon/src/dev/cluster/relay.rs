@@ -14,8 +14,6 @@ use std::{
 use protocol::crypto::Header;
 use socket2::SockRef;
 
-use super::loopback;
-
 /// Forwards datagrams until the process exits.
 #[derive(Clone, Debug)]
 pub(crate) struct Relay {
@@ -33,7 +31,8 @@ impl Relay {
         for (node, socket) in (1..).zip(relay.sockets.iter()) {
             // The kernel grants less without an error.
             SockRef::from(socket).set_recv_buffer_size(8 << 20)?;
-            let (relay, port) = (relay.clone(), socket.local_addr()?.port());
+            let relay = relay.clone();
+            let port = socket.local_addr()?.port();
             thread::Builder::new()
                 .name("relay".to_owned())
                 .spawn(move || relay.forward_to(node, port))?;
@@ -92,4 +91,9 @@ pub(super) fn public_address(node: u32) -> Ipv4Addr {
 
 pub(super) fn private_address(node: u32) -> Ipv4Addr {
     loopback(2, node)
+}
+
+/// 127.0.`subnet`.`node`.
+fn loopback(subnet: u8, node: u32) -> Ipv4Addr {
+    Ipv4Addr::from_bits(Ipv4Addr::new(127, 0, subnet, 0).to_bits() | node)
 }
