@@ -28,6 +28,8 @@ struct Options {
     command: Command,
 
     /// The directory for the invitations.
+    ///
+    /// For the default directory, the commands need root.
     #[arg(
         long,
         global = true,
@@ -178,4 +180,12 @@ fn read_hidden() -> io::Result<Zeroizing<Vec<u8>>> {
     }
     end?;
     Ok(line)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_page_is_up_to_date() {
+        manual::check::<super::Options>("arbiter/corosync-arbiter.8");
+    }
 }

@@ -32,16 +32,22 @@ pub(crate) struct Cli {
     ///
     /// Defaults to $COROSYNC_MAIN_CONFIG_FILE if that is set, otherwise to /etc/corosync/corosync.toml, or to
     /// /etc/corosync/corosync.conf if corosync.toml does not exist.
+    ///
+    /// If the file name ends in .toml or .conf, it determines the syntax of the file. Otherwise the
+    /// first line of the file determines it.
     #[arg(short = 'c', value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// The PID file. It is removed when the daemon exits.
+    /// The PID file. It is written after startup, and removed when the daemon exits.
     ///
-    /// Defaults to /run/corosync.pid in the background. In the foreground, no PID file is written without this option.
+    /// Defaults to /run/corosync.pid in the background. In the foreground, no PID file is written
+    /// without this option. Several daemons on one machine need a file each.
     #[arg(short = 'l', value_name = "FILE")]
     pub(crate) pid_file: Option<PathBuf>,
 
     /// Check the configuration file and exit.
+    ///
+    /// All errors are printed to standard error, each with file, line and column.
     #[arg(short = 't')]
     pub(crate) test: bool,
 
@@ -81,6 +87,9 @@ pub(crate) enum Command {
         arguments: Vec<String>,
 
         /// The directory for the configuration file and the cluster key.
+        ///
+        /// With a directory other than the default, the daemon is not started. Its state directory
+        /// is then `state` in that directory.
         #[arg(long, value_name = "DIRECTORY", default_value = CONFIG_DIR)]
         directory: PathBuf,
 
@@ -126,3 +135,11 @@ Exit status:
   31  the node was killed (`corosync-cfgtool -k`)
   32  this machine was restored from a memory snapshot, or cloned: restart the daemon
   33  the node left the cluster for `corosyncctl restart`: restart the daemon";
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_page_is_up_to_date() {
+        manual::check::<super::Cli>("corosync.8");
+    }
+}

@@ -32,6 +32,9 @@ pub(crate) struct Options {
     nodes: u8,
 
     /// The name of the cluster, so that several can run at once. Its nodes are the instances NAME1, NAME2, and so on.
+    ///
+    /// With `COROSYNC_INSTANCE=dev2` in their environment, the Rust and Python clients, libevs and
+    /// corosyncctl connect to node 2 of the cluster `dev`.
     #[arg(long, global = true, default_value = DEFAULT_NAME, value_parser = parse_name)]
     name: String,
 

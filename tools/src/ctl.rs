@@ -51,6 +51,9 @@ struct Options {
     command: Command,
 
     /// Print JSON.
+    ///
+    /// It is one object, whose field `format_version` is 1. Later releases with this number may add
+    /// fields, but do not remove, rename or retype any.
     #[arg(long, global = true)]
     json: bool,
 
@@ -121,7 +124,7 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum Quorum {
-    /// Explain why this partition is quorate or not, which votes are missing, and which node would restore quorum.
+    /// Explain why this partition is quorate or not, which votes are present and missing, and which node would restore quorum.
     Explain,
     /// Simulate the loss or return of nodes or the quorum device.
     ///
@@ -259,4 +262,12 @@ fn print_json(fields: &impl serde::Serialize) -> io::Result<()> {
             fields
         })?
     )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_page_is_up_to_date() {
+        manual::check::<super::Options>("corosyncctl.8");
+    }
 }

@@ -18,6 +18,8 @@ pub(crate) struct Daemon {
     instance: Option<String>,
 
     /// How long to wait for a busy daemon [default: 10].
+    ///
+    /// For example, a daemon is busy until it has joined a ring.
     #[arg(long, global = true, value_name = "SECONDS")]
     timeout: Option<u32>,
 }

@@ -30,22 +30,32 @@ struct Options {
     interface: Option<String>,
 
     /// Show the links of this node, and the state of each other node on them.
+    ///
+    /// The states are `localhost`, `connected` and `disconnected`.
     #[arg(short, long, overrides_with_all = ACTIONS)]
     status: bool,
 
     /// Show the nodes that are reachable, and their links.
+    ///
+    /// Each link has its addresses, its state, and its MTU in bytes.
     #[arg(short, long, overrides_with_all = ACTIONS)]
     nodes: bool,
 
     /// With -s: show one character for each node.
+    ///
+    /// They are in the order of the nodeids: `n` for this node, otherwise the sum of 1 (the node
+    /// has the link) and 2 (it is connected).
     #[arg(short, long)]
     brief: bool,
 
     /// Reload the configuration on all nodes of the cluster.
+    ///
+    /// Each node checks its own file. If one file is not valid, no node changes anything, and the
+    /// reasons are printed with the nodes.
     #[arg(short = 'R', long, overrides_with_all = ACTIONS)]
     reload: bool,
 
-    /// Reopen the log files of the daemon on this node.
+    /// Reopen the log files of the daemon on this node, for example after log rotation.
     #[arg(short = 'L', long, overrides_with_all = ACTIONS)]
     reopen: bool,
 
@@ -53,11 +63,15 @@ struct Options {
     #[arg(short, long, value_name = "NODEID", overrides_with_all = ACTIONS)]
     kill: Option<String>,
 
-    /// Show the addresses of a node.
+    /// Show the addresses of a node, in the order of the links.
     #[arg(short, long, value_name = "NODEID", overrides_with_all = ACTIONS)]
     address: Option<String>,
 
     /// Shut down the daemon on this node, unless a client objects.
+    ///
+    /// Clients that registered for shutdown requests are asked first. If one of them objects or
+    /// does not answer within five seconds, the daemon continues to run. It also does while
+    /// dlm_controld runs on this node. Otherwise the node leaves the cluster, and the daemon exits.
     #[arg(short = 'H', long, overrides_with_all = ACTIONS)]
     shutdown: bool,
 
@@ -65,7 +79,7 @@ struct Options {
     #[arg(long)]
     force: bool,
 
-    /// With -s, -n and -a: print JSON.
+    /// With -s, -n and -a: print one JSON object.
     #[arg(long)]
     json: bool,
 
@@ -344,5 +358,13 @@ fn failure(daemon: &Daemon, what: &str, error: &Error) -> Failure {
     Failure {
         code: u8::try_from(code as i32).unwrap_or(1),
         ..failure
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_page_is_up_to_date() {
+        manual::check::<super::Options>("corosync-cfgtool.8");
     }
 }

@@ -33,6 +33,8 @@ use crate::{Failure, local_daemon::Daemon};
 )]
 struct Options {
     /// Show the content of binary values.
+    ///
+    /// Bytes outside printable ASCII are shown as `\x` and two hexadecimal digits.
     #[arg(short)]
     binary: bool,
 
@@ -45,11 +47,15 @@ struct Options {
     map: String,
 
     /// Show these keys.
+    ///
+    /// For each key that does not exist, an error is printed to standard error.
     #[arg(short, overrides_with_all = ACTIONS)]
     get: bool,
 
     /// Set a key: KEY TYPE VALUE. Types: i8 u8 i16 u16 i32 u32 i64 u64 flt dbl str bin. For bin, VALUE is a file
     /// name, or - for standard input.
+    ///
+    /// Integers are decimal, or hexadecimal with the prefix `0x`.
     #[arg(short, overrides_with_all = ACTIONS)]
     set: bool,
 
@@ -62,6 +68,8 @@ struct Options {
     delete_prefix: bool,
 
     /// Show changes of these keys as they occur.
+    ///
+    /// The keys need not exist yet. Type `q` to finish.
     #[arg(short, overrides_with_all = ACTIONS)]
     track: bool,
 
@@ -75,10 +83,17 @@ struct Options {
 
     /// Set and delete keys as listed in a file. Lines: KEY TYPE VALUE sets a key, ^KEY deletes it, ^^PREFIX deletes
     /// all keys with this prefix.
+    ///
+    /// The value is a single word and the rest of the line is ignored, so strings with spaces
+    /// cannot be set in this way. Empty lines and lines that start with `#` are ignored. An invalid
+    /// line stops processing; the lines before it have taken effect.
     #[arg(short = 'p', value_name = "FILE", overrides_with_all = ACTIONS)]
     load: Option<PathBuf>,
 
     /// Print JSON, one line for each key.
+    ///
+    /// Each line is an object with `key`, `type` and `value`. With -t and -T, it also contains
+    /// `change`.
     #[arg(long)]
     json: bool,
 
@@ -312,4 +327,12 @@ fn each(names: &[String], mut act: impl FnMut(&str) -> Result<(), Failure>) -> R
 
 fn failed(what: &str, key: &str, error: &Error) -> Failure {
     Failure::new(format_args!("{what} {key}. Error {}", error.code()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_page_is_up_to_date() {
+        manual::check::<super::Options>("corosync-cmapctl.8");
+    }
 }

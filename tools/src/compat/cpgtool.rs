@@ -23,18 +23,31 @@ use crate::{Failure, local_daemon::Daemon};
 #[command(name = "corosync-cpgtool", version)]
 struct Options {
     /// Print one line for each member, with this character between the fields.
+    ///
+    /// The fields are group name, process id and nodeid. Only the first character of the argument
+    /// is used.
     #[arg(short, long, value_name = "CHARACTER")]
     delimiter: Option<String>,
 
     /// Print group names unchanged, including unprintable bytes.
+    ///
+    /// Without this option, each byte that is not printable ASCII is printed as `\x` and two
+    /// hexadecimal digits, and a backslash is doubled. Some clients include a terminating NUL byte
+    /// in the group name. It is printed as `\x00`.
     #[arg(short = 'e', long = "no-escape")]
     no_escape: bool,
 
-    /// Print only the names of the groups.
+    /// Print only the names of the groups, one per line.
+    ///
+    /// With -d, all names are printed on one line, each followed by the delimiter.
     #[arg(short, long)]
     names: bool,
 
     /// Print JSON.
+    ///
+    /// It is an array with one object for each group. That contains `group` (the name as text),
+    /// `group_hex` (the name in hexadecimal) and, without -n, `members`, an array of objects with
+    /// `nodeid` and `pid`.
     #[arg(long, conflicts_with_all = ["delimiter", "no_escape"])]
     json: bool,
 
@@ -117,4 +130,12 @@ fn addresses(daemon: &Daemon, entries: &[(GroupName, Address)]) -> Option<Addres
         addresses.entry(member.nodeid).or_insert_with(ask);
     }
     Some(addresses)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_page_is_up_to_date() {
+        manual::check::<super::Options>("corosync-cpgtool.8");
+    }
 }

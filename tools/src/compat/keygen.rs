@@ -33,7 +33,7 @@ struct Options {
     #[arg(short, long, value_name = "BYTES", default_value_t = 256, value_parser = clap::value_parser!(u16).range(128..=4096))]
     size: u16,
 
-    /// Ignored. Accepted for compatibility.
+    /// Ignored. Accepted for compatibility with scripts written for corosync.
     #[arg(short, long)]
     less_secure: bool,
 
@@ -126,4 +126,12 @@ fn write(mut file: File, path: &Path, key: &[u8]) -> Result<(), KeygenError> {
             path: path.to_owned(),
             cause,
         })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_page_is_up_to_date() {
+        manual::check::<super::Options>("corosync-keygen.8");
+    }
 }

@@ -29,7 +29,7 @@ struct Options {
     #[arg(short, overrides_with_all = ACTIONS)]
     status: bool,
 
-    /// Show quorum, votes and members, and again after each change.
+    /// Show quorum, votes and members, and again after each change, until the daemon exits.
     #[arg(short, overrides_with_all = ACTIONS)]
     monitor: bool,
 
@@ -46,10 +46,15 @@ struct Options {
     nodeid: Option<String>,
 
     /// Change the expected votes of the cluster.
+    ///
+    /// The daemon refuses a value that is lower than the votes that are present, or with which this
+    /// partition would not be quorate.
     #[arg(short, value_name = "VOTES", allow_hyphen_values = true, overrides_with_all = ACTIONS)]
     expected: Option<String>,
 
     /// Unregister the quorum device on this node. Dangerous while the device still votes for other nodes.
+    ///
+    /// Two partitions could then count its vote.
     #[arg(short, overrides_with_all = ACTIONS)]
     forget_device: bool,
 
@@ -58,6 +63,10 @@ struct Options {
     version: bool,
 
     /// Show the state of the quorum device for each member.
+    ///
+    /// It is `NR` if no device is registered, otherwise three flags: `A` or `NA` (alive), `V` or
+    /// `NV` (votes), `MW` or `NMW` (master wins: its vote alone gives quorum). This column is
+    /// always shown if a device is registered.
     #[arg(short = 'p')]
     parsable: bool,
 
@@ -66,6 +75,9 @@ struct Options {
     hexadecimal: bool,
 
     /// Show addresses instead of names.
+    ///
+    /// Without it, nodes that have no name in the configuration are shown with the host names of
+    /// their addresses. These are looked up for one second at most. Then the address is shown.
     #[arg(short = 'i')]
     addresses: bool,
 
@@ -78,6 +90,9 @@ struct Options {
     order: String,
 
     /// Print JSON.
+    ///
+    /// With -s and -m, it is an object with `provider`, `nodeid`, `ring_id`, `quorate`,
+    /// `votequorum`, `qdevice` and `members`. With -l, it is an array of members.
     #[arg(long)]
     json: bool,
 
@@ -326,4 +341,12 @@ fn nodeid(text: &str) -> Result<u32, Failure> {
 fn votes(text: &str) -> Result<u32, Failure> {
     let invalid = |_| Failure::new("New votes value was not valid, try a positive number or zero");
     text.trim().parse().map_err(invalid)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_page_is_up_to_date() {
+        manual::check::<super::Options>("corosync-quorumtool.8");
+    }
 }

@@ -21,7 +21,7 @@ pub(crate) struct Init {
     /// The name of the cluster.
     name: String,
 
-    /// The addresses of this node, one for each link. Default: the address of the host name, or else that of the default route.
+    /// The addresses of this node, one for each link. Default: the address of the host name, that of the default route, or the only one.
     #[arg(value_name = "ADDRESS")]
     addresses: Vec<String>,
 

@@ -18,11 +18,11 @@ use crate::Failure;
 #[derive(Args, Debug)]
 #[group(required = true, multiple = true)]
 pub(crate) struct WhatIf {
-    /// Nodes that fail, by nodeid or name.
+    /// Nodes that fail, by nodeid or name, separated by commas.
     #[arg(long, value_name = "NODE", value_delimiter = ',', num_args = 1..)]
     lost: Vec<String>,
 
-    /// Nodes that rejoin, by nodeid or name.
+    /// Nodes that rejoin, by nodeid or name, separated by commas.
     #[arg(long, value_name = "NODE", value_delimiter = ',', num_args = 1..)]
     back: Vec<String>,
 
@@ -30,7 +30,7 @@ pub(crate) struct WhatIf {
     #[arg(long)]
     device_lost: bool,
 
-    /// The quorum device votes again.
+    /// The quorum device votes again. Not with --device-lost.
     #[arg(long, conflicts_with = "device_lost")]
     device_back: bool,
 }

@@ -6,7 +6,6 @@ mod corosyncctl;
 mod cpgtool;
 mod daemon;
 mod keygen;
-mod manual;
 mod programs;
 mod quorumtool;
 mod running;
