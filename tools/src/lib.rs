@@ -135,8 +135,3 @@ fn say(line: &str) {
     // A failed write cannot be reported anywhere.
     let _ = writeln!(io::stderr(), "{line}");
 }
-
-/// Parses a positive number as corosync's tools do.
-fn positive(text: &str) -> Option<u32> {
-    text.trim().parse().ok().filter(|&number| number > 0)
-}

@@ -12,8 +12,6 @@ use corosync_client::{
 pub(crate) struct Node {
     /// `name`, if it is set.
     pub(crate) name: Option<String>,
-    /// `quorum_votes`, if it is set; otherwise a node has one vote.
-    pub(crate) votes: Option<u32>,
     /// `ringN_addr`, by link number.
     pub(crate) addresses: BTreeMap<u32, String>,
 }
@@ -54,7 +52,8 @@ pub(crate) fn text(cmap: &Client, key: &str) -> Result<Option<String>, Error> {
 
 fn collect<'a>(entries: impl Iterator<Item = (&'a str, &'a Value)>) -> Nodes {
     // Nodes by position in the list. A node without a nodeid is ignored.
-    let mut positions: BTreeMap<&str, (Option<u32>, Node)> = BTreeMap::new();
+    let mut positions: BTreeMap<&str, Node> = BTreeMap::new();
+    let mut nodeids = BTreeMap::new();
     for (key, value) in entries {
         let Some((position, field)) = key
             .strip_prefix(PREFIX)
@@ -62,10 +61,11 @@ fn collect<'a>(entries: impl Iterator<Item = (&'a str, &'a Value)>) -> Nodes {
         else {
             continue;
         };
-        let (number, node) = positions.entry(position).or_default();
+        let node = positions.entry(position).or_default();
         match (field, value) {
-            ("nodeid", Value::U32(nodeid)) => *number = Some(*nodeid),
-            ("quorum_votes", Value::U32(votes)) => node.votes = Some(*votes),
+            ("nodeid", Value::U32(nodeid)) => {
+                nodeids.insert(position, *nodeid);
+            }
             ("name", value) => node.name = value.as_str().map(str::to_owned),
             (field, value) => {
                 let link = field
@@ -80,8 +80,8 @@ fn collect<'a>(entries: impl Iterator<Item = (&'a str, &'a Value)>) -> Nodes {
         }
     }
     positions
-        .into_values()
-        .filter_map(|(number, node)| Some((number?, node)))
+        .into_iter()
+        .filter_map(|(position, node)| Some((*nodeids.get(position)?, node)))
         .collect()
 }
 
@@ -112,7 +112,6 @@ mod tests {
         let addresses = BTreeMap::from([(0, "10.0.0.7".to_owned()), (1, "10.1.0.7".to_owned())]);
         let alpha = Node {
             name: Some("alpha".to_owned()),
-            votes: None,
             addresses,
         };
         assert_eq!(nodes, Nodes::from([(3, Node::default()), (7, alpha)]));

@@ -13,12 +13,13 @@ use std::{
 use clap::{CommandFactory as _, Parser};
 use corosync_client::{
     CsError, Error,
+    admin::list_rejections,
     cfg::{Client, Shutdown},
 };
 use serde_json::json;
 
 use self::link_status::{LinkFilter, Node};
-use super::last_reload;
+use super::{last_reload, parse_nodeid, with_number};
 use crate::{Failure, local_daemon::Daemon, node_list};
 
 /// Shows links and nodes as the daemon on this node sees them, and sends commands to daemons.
@@ -99,32 +100,21 @@ pub fn main() -> ExitCode {
 
 fn act(options: Options) -> Result<u8, Failure> {
     let daemon = &options.daemon;
-    match &options {
-        Options {
-            status: true,
-            brief: true,
-            ..
-        } => brief(daemon, &options),
-        Options { status: true, .. } => status(daemon, &options),
-        Options { nodes: true, .. } => show_nodes(daemon, options.json),
-        Options { reload: true, .. } => reload(daemon),
-        Options { reopen: true, .. } => reopen(daemon),
-        Options {
-            kill: Some(nodeid), ..
-        } => kill(daemon, nodeid),
-        Options {
-            address: Some(nodeid),
-            ..
-        } => addresses(daemon, nodeid, options.json),
-        Options {
-            shutdown: true,
-            force,
-            ..
-        } => shutdown(daemon, *force),
-        _ => {
-            Options::command().print_help()?;
-            Ok(0)
-        }
+    if options.status || options.nodes {
+        show_links(&options)
+    } else if options.reload {
+        reload(daemon)
+    } else if options.reopen {
+        reopen(daemon)
+    } else if let Some(nodeid) = &options.kill {
+        kill(daemon, nodeid)
+    } else if let Some(nodeid) = &options.address {
+        addresses(daemon, nodeid, options.json)
+    } else if options.shutdown {
+        shutdown(daemon, options.force)
+    } else {
+        Options::command().print_help()?;
+        Ok(0)
     }
 }
 
@@ -137,107 +127,63 @@ fn connect(daemon: &Daemon) -> Result<Client, Failure> {
     })
 }
 
-/// Returns the nodeid of this node, the name of the transport, and the state of all nodes including this one.
-fn query_nodes(daemon: &Daemon) -> Result<(u32, String, Vec<Node>), Failure> {
-    let cfg = connect(daemon)?;
-    let cmap = daemon.cmap().map_err(|error| {
-        Failure::new(format_args!(
-            "Could not initialize corosync cmap API error {}",
-            error.code() as i32
-        ))
-    })?;
-    let local = cfg.local_get().map_err(|error| {
-        let number = error.code() as i32;
-        Failure::new(format_args!(
-            "Could not get the local node id, the error is: {number}"
-        ))
-    })?;
-    let list = |error: Error| {
-        Failure::new(format_args!(
-            "Could not get nodelist from cmap. error {}",
-            error.code() as i32
-        ))
-    };
-    let transport = node_list::text(&cmap, "totem.transport")
-        .map_err(list)?
-        .unwrap_or_else(|| "knet".to_owned());
-    let mut found = Vec::new();
-    for nodeid in node_list::nodes(&cmap).map_err(list)?.into_keys() {
-        let status = cfg.node_status(nodeid).map_err(|error| {
-            let number = error.code() as i32;
-            Failure::new(format_args!(
-                "Could not get the node status for nodeid {nodeid}, the error is: {number}"
-            ))
-        })?;
-        found.push(Node {
-            status,
+/// The state of these nodes. `local` is the nodeid of this one.
+fn query_nodes(cfg: &Client, listed: &node_list::Nodes, local: u32) -> Result<Vec<Node>, Failure> {
+    if listed.is_empty() {
+        return Err(Failure::new("No nodes found in nodelist"));
+    }
+    let mut nodes = Vec::new();
+    for &nodeid in listed.keys() {
+        let text = format!("Could not get the node status for nodeid {nodeid}, the error is:");
+        nodes.push(Node {
+            status: cfg.node_status(nodeid).map_err(with_number(text))?,
             is_local: nodeid == local,
         });
     }
-    if found.is_empty() {
-        return Err(Failure::new("No nodes found in nodelist"));
-    }
-    Ok((local, transport, found))
+    Ok(nodes)
 }
 
-fn status(daemon: &Daemon, options: &Options) -> Result<u8, Failure> {
-    let (local, transport, nodes) = query_nodes(daemon)?;
+/// Prints the links by node for `-n`, and by link for `-s`.
+fn show_links(options: &Options) -> Result<u8, Failure> {
+    let cfg = connect(&options.daemon)?;
+    let failed = with_number("Could not initialize corosync cmap API error");
+    let cmap = options.daemon.cmap().map_err(failed)?;
+    let failed = with_number("Could not get the local node id, the error is:");
+    let local = cfg.local_get().map_err(failed)?;
+    let failed = with_number("Could not get nodelist from cmap. error");
+    let transport = node_list::text(&cmap, "totem.transport")
+        .map_err(&failed)?
+        .unwrap_or_else(|| "knet".to_owned());
+    let nodes = query_nodes(&cfg, &node_list::nodes(&cmap).map_err(failed)?, local)?;
+
     let filter = LinkFilter::new(options.interface.as_deref());
     let mut out = io::BufWriter::new(io::stdout().lock());
     if options.json {
-        let links = link_status::json_links(&nodes, &filter);
-        writeln!(
-            out,
-            "{}",
-            json!({"nodeid": local, "transport": transport, "links": links})
-        )?;
+        let mut value = json!({"nodeid": local, "transport": transport});
+        if options.nodes {
+            value["nodes"] = link_status::json_nodes(&nodes);
+        } else if options.brief {
+            value["links"] = link_status::json_brief(&nodes, &filter);
+        } else {
+            value["links"] = link_status::json_links(&nodes, &filter);
+        }
+        writeln!(out, "{value}")?;
     } else {
         writeln!(out, "Local node ID {local}, transport {transport}")?;
-        link_status::links(&mut out, &nodes, &filter)?;
-    }
-    out.flush()?;
-    Ok(0)
-}
-
-fn brief(daemon: &Daemon, options: &Options) -> Result<u8, Failure> {
-    let (local, transport, nodes) = query_nodes(daemon)?;
-    let filter = LinkFilter::new(options.interface.as_deref());
-    let mut out = io::BufWriter::new(io::stdout().lock());
-    if options.json {
-        let links = link_status::json_brief(&nodes, &filter);
-        writeln!(
-            out,
-            "{}",
-            json!({"nodeid": local, "transport": transport, "links": links})
-        )?;
-    } else {
-        writeln!(out, "Local node ID {local}, transport {transport}")?;
-        link_status::brief(&mut out, &nodes, &filter)?;
-    }
-    out.flush()?;
-    Ok(0)
-}
-
-fn show_nodes(daemon: &Daemon, json: bool) -> Result<u8, Failure> {
-    let (local, transport, nodes) = query_nodes(daemon)?;
-    let mut out = io::BufWriter::new(io::stdout().lock());
-    if json {
-        let nodes = link_status::json_nodes(&nodes);
-        writeln!(
-            out,
-            "{}",
-            json!({"nodeid": local, "transport": transport, "nodes": nodes})
-        )?;
-    } else {
-        writeln!(out, "Local node ID {local}, transport {transport}")?;
-        link_status::nodes(&mut out, &nodes)?;
+        if options.nodes {
+            link_status::nodes(&mut out, &nodes)?;
+        } else if options.brief {
+            link_status::brief(&mut out, &nodes, &filter)?;
+        } else {
+            link_status::links(&mut out, &nodes, &filter)?;
+        }
     }
     out.flush()?;
     Ok(0)
 }
 
 fn addresses(daemon: &Daemon, nodeid: &str, json: bool) -> Result<u8, Failure> {
-    let nodeid = number(nodeid)?;
+    let nodeid = parse_nodeid(nodeid)?;
     // As in corosync's tool, an unknown node gives the same error as one without addresses.
     let addresses = connect(daemon)?.node_addresses(nodeid).map_err(|_| {
         Failure::new(format_args!(
@@ -261,31 +207,20 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
     let cfg = connect(daemon)?;
     writeln!(io::stdout(), "Reloading corosync.conf...")?;
     cfg.reload().map_err(|error| {
-        let refused = failure(daemon, "Could not reload configuration", &error);
-        if matches!(error, Error::Service(CsError::Interrupt)) {
-            let message = format!(
-                "{}\nOther nodes may have applied it: reload again.",
-                refused.message
-            );
-            return Failure { message, ..refused };
+        let mut refused = failure(daemon, "Could not reload configuration", &error);
+        match error {
+            Error::Service(CsError::Interrupt) => {
+                refused.message += "\nOther nodes may have applied it: reload again.";
+            }
+            Error::Service(CsError::InvalidParam) => {
+                // Without the reasons, this is the message of corosync's tool.
+                let refusals = daemon.cmap().and_then(|map| last_reload::refusals(&map));
+                let reasons = list_rejections(&refusals.unwrap_or_default());
+                refused.message += format!("\n{reasons}").trim_end();
+            }
+            _ => {}
         }
-        if !matches!(error, Error::Service(CsError::InvalidParam)) {
-            return refused;
-        }
-        // Without the reasons, this is the message of corosync's tool.
-        let refusals = daemon
-            .cmap()
-            .and_then(|map| last_reload::refusals(&map))
-            .unwrap_or_default();
-        let message = format!(
-            "{}\n{}",
-            refused.message,
-            corosync_client::admin::list_rejections(&refusals)
-        );
-        Failure {
-            message: message.trim_end().to_owned(),
-            ..refused
-        }
+        refused
     })?;
     // The reload has succeeded, whatever this finds.
     if let Ok(Some(waiting)) = daemon
@@ -306,7 +241,7 @@ fn reopen(daemon: &Daemon) -> Result<u8, Failure> {
 }
 
 fn kill(daemon: &Daemon, nodeid: &str) -> Result<u8, Failure> {
-    let nodeid = number(nodeid)?;
+    let nodeid = parse_nodeid(nodeid)?;
     let cfg = connect(daemon)?;
     writeln!(io::stdout(), "Killing node {nodeid}")?;
     cfg.kill_node(nodeid, "Killed by corosync-cfgtool")
@@ -344,11 +279,6 @@ fn shutdown(daemon: &Daemon, force: bool) -> Result<u8, Failure> {
             )))
         }
     }
-}
-
-fn number(text: &str) -> Result<u32, Failure> {
-    crate::positive(text)
-        .ok_or_else(|| Failure::new("The nodeid was not valid, try a positive number"))
 }
 
 /// The failure of a command whose exit status is the `cs_error_t`, as in corosync's tool.

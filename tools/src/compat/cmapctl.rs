@@ -20,6 +20,7 @@ use corosync_client::{
 };
 
 use self::show::Style;
+use super::with_reason;
 use crate::{Failure, local_daemon::Daemon};
 
 /// Reads, changes and tracks the keys of cmap: configuration, state and statistics of the daemon on this node.
@@ -148,57 +149,37 @@ fn act(options: Options) -> Result<u8, Failure> {
         quiet: options.quiet,
         json: options.json,
     };
-    match &options {
-        Options {
-            set: true, names, ..
-        } => set(daemon, &cmap, names),
-        Options {
-            get: true, names, ..
-        } => get(&cmap, names, style),
-        Options {
-            delete: true,
-            names,
-            ..
-        } => each(names, |name| delete(&cmap, name)),
-        Options {
-            delete_prefix: true,
-            names,
-            ..
-        } => each(names, |name| delete_prefix(&cmap, name)),
-        Options {
-            track: true, names, ..
-        } => track::run(&cmap, names, track::Of::Keys, style),
-        Options {
-            track_prefix: true,
-            names,
-            ..
-        } => track::run(&cmap, names, track::Of::Prefixes, style),
-        Options {
-            clear: Some(which), ..
-        } => clear(daemon, &cmap, which),
-        Options {
-            load: Some(path), ..
-        } => {
-            let file = std::fs::File::open(path).map_err(|error| {
-                Failure::new(format_args!(
-                    "Couldn't open file {}: {error}",
-                    path.display()
-                ))
-            })?;
-            load(daemon, &cmap, io::BufReader::new(file))
-        }
-        Options { names, .. } => list(&cmap, names, style),
+    let names = &options.names;
+    if options.set {
+        set(daemon, &cmap, names)
+    } else if options.get {
+        get(&cmap, names, style)
+    } else if options.delete {
+        each(names, |name| delete(&cmap, name))
+    } else if options.delete_prefix {
+        each(names, |name| delete_prefix(&cmap, name))
+    } else if options.track {
+        track::run(&cmap, names, track::Of::Keys, style)
+    } else if options.track_prefix {
+        track::run(&cmap, names, track::Of::Prefixes, style)
+    } else if let Some(which) = &options.clear {
+        clear(daemon, &cmap, which)
+    } else if let Some(path) = &options.load {
+        let file = std::fs::File::open(path).map_err(|error| {
+            Failure::new(format_args!(
+                "Couldn't open file {}: {error}",
+                path.display()
+            ))
+        })?;
+        load(daemon, &cmap, io::BufReader::new(file))
+    } else {
+        list(&cmap, names, style)
     }
 }
 
 fn connect(daemon: &Daemon, map: MapId) -> Result<Client, Failure> {
-    let failed = |error: Error| {
-        Failure::new(format_args!(
-            "Failed to initialize the cmap API. Error {}: {error}",
-            error.code()
-        ))
-    };
-    let cmap = daemon.cmap().map_err(failed)?;
+    let failed = with_reason("Failed to initialize the cmap API. Error");
+    let cmap = daemon.cmap().map_err(&failed)?;
     if map != MapId::Icmap {
         cmap.use_map(map).map_err(failed)?;
     }
@@ -212,12 +193,9 @@ fn list(cmap: &Client, prefixes: &[String], style: Style) -> Result<u8, Failure>
     let mut out = io::BufWriter::new(io::stdout().lock());
     let mut found = false;
     for prefix in if prefixes.is_empty() { &all } else { prefixes } {
-        let entries = cmap.entries(prefix).map_err(|error| {
-            Failure::new(format_args!(
-                "Failed to iterate over the keys. Error {}: {error}",
-                error.code()
-            ))
-        })?;
+        let entries = cmap
+            .entries(prefix)
+            .map_err(with_reason("Failed to iterate over the keys. Error"))?;
         found |= !entries.is_empty();
         for (key, value) in entries {
             show::entry(&mut out, key.as_str(), &value, style)?;

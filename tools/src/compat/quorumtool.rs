@@ -19,6 +19,7 @@ use self::{
     display::{Report, Style},
     host_names::HostNames,
 };
+use super::{parse_nodeid, positive, with_name};
 use crate::{Failure, local_daemon::Daemon, node_list::Node};
 
 /// Shows quorum, votes and members as the daemon on this node sees them, and changes votes.
@@ -137,7 +138,7 @@ fn act(options: Options) -> Result<u8, Failure> {
     };
     let expected = options.expected.as_deref().map(expected).transpose()?;
     let votes = options.votes.as_deref().map(votes).transpose()?;
-    let nodeid = options.nodeid.as_deref().map(nodeid).transpose()?;
+    let nodeid = options.nodeid.as_deref().map(parse_nodeid).transpose()?;
     let daemon = &options.daemon;
     let services = Services::connect(daemon)?;
     let mut out = Printer {
@@ -146,44 +147,22 @@ fn act(options: Options) -> Result<u8, Failure> {
         json: options.json,
         host_names: HostNames::default(),
     };
-    match &options {
-        Options {
-            expected: Some(_), ..
-        } => {
-            let votequorum = services
-                .votequorum()
-                .ok_or_else(|| no_votequorum("expected votes"))?;
-            votequorum
-                .set_expected(expected.unwrap_or_default())
-                .map_err(|error| {
-                    daemon.failure(
-                        format_args!("Unable to set expected votes: {}", error.code()),
-                        &error,
-                    )
-                })?;
-            Ok(0)
-        }
-        Options { votes: Some(_), .. } => set_votes(
-            daemon,
-            &services,
-            nodeid.unwrap_or(services.local),
-            votes.unwrap_or_default(),
-        ),
-        Options {
-            forget_device: true,
-            ..
-        } => forget_device(daemon, &services),
-        Options { monitor: true, .. } => monitor(&services, &mut out),
-        Options { list: true, .. } => {
-            out.members(services.report()?)?;
-            Ok(0)
-        }
-        _ => {
-            let report = services.report()?;
-            let quorate = report.quorate;
-            out.report(report)?;
-            Ok(if quorate { 0 } else { NOT_QUORATE })
-        }
+    if let Some(expected) = expected {
+        set_expected(daemon, &services, expected)
+    } else if let Some(votes) = votes {
+        set_votes(daemon, &services, nodeid.unwrap_or(services.local), votes)
+    } else if options.forget_device {
+        forget_device(daemon, &services)
+    } else if options.monitor {
+        monitor(&services, &mut out)
+    } else if options.list {
+        out.members(services.report()?)?;
+        Ok(0)
+    } else {
+        let report = services.report()?;
+        let quorate = report.quorate;
+        out.report(report)?;
+        Ok(if quorate { 0 } else { NOT_QUORATE })
     }
 }
 
@@ -250,10 +229,17 @@ impl Printer<'_> {
     }
 }
 
+fn set_expected(daemon: &Daemon, services: &Services, votes: u32) -> Result<u8, Failure> {
+    let votequorum = services.votequorum("expected votes")?;
+    votequorum.set_expected(votes).map_err(|error| {
+        let message = format!("Unable to set expected votes: {}", error.code());
+        daemon.failure(message, &error)
+    })?;
+    Ok(0)
+}
+
 fn set_votes(daemon: &Daemon, services: &Services, nodeid: u32, votes: u32) -> Result<u8, Failure> {
-    let votequorum = services
-        .votequorum()
-        .ok_or_else(|| no_votequorum("node votes"))?;
+    let votequorum = services.votequorum("node votes")?;
     votequorum.set_votes(nodeid, votes).map_err(|error| {
         let message = format!(
             "Unable to set votes {votes} for nodeid: {nodeid}: {}",
@@ -266,15 +252,10 @@ fn set_votes(daemon: &Daemon, services: &Services, nodeid: u32, votes: u32) -> R
 
 /// Unregisters the quorum device. Does nothing if none is registered.
 fn forget_device(daemon: &Daemon, services: &Services) -> Result<u8, Failure> {
-    let votequorum = services
-        .votequorum()
-        .ok_or_else(|| no_votequorum("the quorum device"))?;
-    let info = votequorum.info(0).map_err(|error| {
-        Failure::new(format_args!(
-            "Unable to get quorum device info: {}",
-            error.code()
-        ))
-    })?;
+    let votequorum = services.votequorum("the quorum device")?;
+    let info = votequorum
+        .info(0)
+        .map_err(with_name("Unable to get quorum device info:"))?;
     if let Some(name) = info.qdevice_name
         && info
             .flags
@@ -292,50 +273,16 @@ fn forget_device(daemon: &Daemon, services: &Services) -> Result<u8, Failure> {
 
 /// Prints a report at the start and after each change, until the daemon exits.
 fn monitor(services: &Services, out: &mut Printer<'_>) -> Result<u8, Failure> {
-    let quorum = services.quorum();
-    quorum
-        .track_start(quorum::TrackFlags::CHANGES)
-        .map_err(|error| {
-            Failure::new(format_args!(
-                "Unable to start quorum status tracking: {}",
-                error.code()
-            ))
-        })?;
+    services.track(quorum::TrackFlags::CHANGES)?;
     loop {
-        let event = quorum.dispatch(None).map_err(|error| {
-            Failure::new(format_args!(
-                "Unable to dispatch quorum status: {}",
-                error.code()
-            ))
-        })?;
-        // After a change of members, the quorum notification comes last. Printing at this event avoids an incomplete
-        // report.
-        if let Some(quorum::Event::Quorum {
-            quorate,
-            ring,
-            members,
-        }) = event
-        {
-            out.report(services.report_of(quorate, ring, &members)?)?;
-        }
+        out.report(services.next_report()?)?;
     }
 }
 
-fn no_votequorum(what: &str) -> Failure {
-    Failure::new(format_args!(
-        "You cannot change {what}, corosync is not using votequorum"
-    ))
-}
-
 fn expected(text: &str) -> Result<u32, Failure> {
-    crate::positive(text).ok_or_else(|| {
+    positive(text).ok_or_else(|| {
         Failure::new("New expected votes value was not valid, try a positive number")
     })
-}
-
-fn nodeid(text: &str) -> Result<u32, Failure> {
-    crate::positive(text)
-        .ok_or_else(|| Failure::new("The nodeid was not valid, try a positive number"))
 }
 
 fn votes(text: &str) -> Result<u32, Failure> {

@@ -143,7 +143,10 @@ pub(crate) fn brief(out: &mut dyn Write, nodes: &[Node], filter: &LinkFilter) ->
 
 /// The same data as JSON.
 pub(crate) fn json_brief(nodes: &[Node], filter: &LinkFilter) -> Json {
-    let link = |link: Link<'_>| json!({"link": link.number, "address": link.address, "status": link.digits()});
+    let link = |link: Link<'_>| {
+        let status = link.digits();
+        json!({"link": link.number, "address": link.address, "status": status})
+    };
     by_link(nodes, filter).into_iter().map(link).collect()
 }
 
@@ -152,16 +155,11 @@ pub(crate) fn nodes(out: &mut dyn Write, nodes: &[Node]) -> io::Result<()> {
     for node in others(nodes) {
         writeln!(out, "nodeid: {} reachable", node.status.nodeid)?;
         for (number, link) in numbered(node) {
-            let LinkStatus {
-                connected,
-                mtu,
-                source,
-                destination,
-            } = link;
-            let connected = if *connected { " connected" } else { "" };
+            let connected = if link.connected { " connected" } else { "" };
             writeln!(
                 out,
-                "   LINK: {number} {PROTOCOL} ({source}->{destination}) enabled{connected} mtu: {mtu}"
+                "   LINK: {number} {PROTOCOL} ({}->{}) enabled{connected} mtu: {}",
+                link.source, link.destination, link.mtu
             )?;
         }
         writeln!(out)?;
@@ -174,9 +172,13 @@ pub(crate) fn json_nodes(nodes: &[Node]) -> Json {
     let node = |node: &Node| {
         let links: Vec<Json> = numbered(node)
             .map(|(number, link)| {
-                let LinkStatus { connected, mtu, source, destination } = link;
-                json!({"link": number, "source": source, "destination": destination, "connected": connected,
-                       "mtu": mtu})
+                json!({
+                    "link": number,
+                    "source": link.source,
+                    "destination": link.destination,
+                    "connected": link.connected,
+                    "mtu": link.mtu,
+                })
             })
             .collect();
         json!({"nodeid": node.status.nodeid, "links": links})

@@ -3,7 +3,10 @@
 use std::io::{self, Write};
 
 use corosync_client::cmap::Value;
+use data_encoding::HEXLOWER;
 use serde_json::{Map, Value as Json, json};
+
+use crate::compat::escaped;
 
 /// Output options.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -23,14 +26,8 @@ pub(crate) fn entry(out: &mut dyn Write, key: &str, value: &Value, style: Style)
     }
     let kind = value.kind().name();
     match value {
-        Value::Binary(bytes) if style.bytes => {
-            let bytes = escaped(bytes);
-            if style.quiet {
-                writeln!(out, "{bytes}")
-            } else {
-                writeln!(out, "{key} ({kind}) = {bytes}")
-            }
-        }
+        Value::Binary(bytes) if style.bytes && style.quiet => writeln!(out, "{}", escaped(bytes)),
+        Value::Binary(bytes) if style.bytes => writeln!(out, "{key} ({kind}) = {}", escaped(bytes)),
         Value::Binary(_) if style.quiet => writeln!(out),
         Value::Binary(_) => writeln!(out, "{key} ({kind})"),
         value if style.quiet => writeln!(out, "{value}"),
@@ -52,31 +49,13 @@ pub(crate) fn json_entry(key: &str, value: &Value) -> Map<String, Json> {
         Value::Float(number) => json!(number),
         Value::Double(number) => json!(number),
         Value::String(text) => json!(text.to_string()),
-        Value::Binary(bytes) => json!(
-            bytes
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect::<String>()
-        ),
+        Value::Binary(bytes) => json!(HEXLOWER.encode(bytes)),
     };
     let mut entry = Map::new();
     entry.insert("key".to_owned(), json!(key));
     entry.insert("type".to_owned(), json!(value.kind().name()));
     entry.insert("value".to_owned(), data);
     entry
-}
-
-/// Escapes bytes outside printable ASCII as `\x` and two digits. A backslash is doubled.
-fn escaped(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for byte in bytes {
-        match byte {
-            b'\\' => text.push_str("\\\\"),
-            b' '..=b'~' => text.push(char::from(*byte)),
-            byte => text.push_str(&format!("\\x{byte:02X}")),
-        }
-    }
-    text
 }
 
 #[cfg(test)]

@@ -14,7 +14,10 @@ use rustix::{
 use serde_json::{Value as Json, json};
 
 use super::show::{self, Style};
-use crate::Failure;
+use crate::{
+    Failure,
+    compat::{with_name, with_reason},
+};
 
 /// Whether the names on the command line are keys or prefixes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -28,25 +31,18 @@ pub(crate) fn run(cmap: &Client, names: &[String], of: Of, style: Style) -> Resu
     let prefix = if of == Of::Prefixes { track::PREFIX } else { 0 };
     for name in names {
         cmap.track(name, track::ADD | track::MODIFY | track::DELETE | prefix, 0)
-            .map_err(|error| {
-                Failure::new(format_args!(
-                    "Failed to add tracking for {name}. Error {}",
-                    error.code()
-                ))
-            })?;
+            .map_err(with_name(format!(
+                "Failed to add tracking for {name}. Error"
+            )))?;
     }
     if !style.json {
         writeln!(io::stdout(), "Type \"q\" to finish")?;
     }
     let stdin = io::stdin();
     let mut listening = true;
+    let failed = with_reason("Failed to dispatch changes. Error");
     loop {
-        while let Some(event) = cmap.dispatch(Some(Duration::ZERO)).map_err(|error| {
-            Failure::new(format_args!(
-                "Failed to dispatch changes. Error {}: {error}",
-                error.code()
-            ))
-        })? {
+        while let Some(event) = cmap.dispatch(Some(Duration::ZERO)).map_err(&failed)? {
             print(&event, style)?;
         }
         let mut polled = sources(cmap, listening.then(|| stdin.as_fd()));

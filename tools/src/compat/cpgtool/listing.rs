@@ -7,7 +7,10 @@ use std::{
 };
 
 use corosync_client::cpg::{Address, GroupName};
+use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
+
+use crate::compat::escaped;
 
 /// The addresses of each node that has members.
 pub(crate) type Addresses = BTreeMap<u32, Vec<IpAddr>>;
@@ -51,15 +54,17 @@ pub(crate) fn members(
             Ok(())
         }
         Style::Json => {
-            let groups = entries.chunk_by(|(one, _), (other, _)| one == other).filter_map(|group| {
-                let member =
-                    |(_, member): &(GroupName, Address)| json!({"nodeid": member.nodeid, "pid": member.pid});
-                let members: Vec<Value> = group.iter().map(member).collect();
-                let mut value = json_group(&group.first()?.0);
-                value["members"] = members.into();
-                Some(value)
-            });
-            writeln!(out, "{}", Value::Array(groups.collect()))
+            let mut groups = Vec::new();
+            for group in entries.chunk_by(|(one, _), (other, _)| one == other) {
+                let (name, _) = &group[0];
+                let mut value = json_group(name);
+                value["members"] = group
+                    .iter()
+                    .map(|(_, member)| json!({"nodeid": member.nodeid, "pid": member.pid}))
+                    .collect();
+                groups.push(value);
+            }
+            writeln!(out, "{}", Value::Array(groups))
         }
     }
 }
@@ -123,24 +128,17 @@ fn table(
 }
 
 fn name(out: &mut dyn Write, group: &GroupName, names: Names) -> io::Result<()> {
-    if names == Names::Raw {
-        return out.write_all(group.as_bytes());
+    match names {
+        Names::Raw => out.write_all(group.as_bytes()),
+        Names::Escaped => write!(out, "{}", escaped(group.as_bytes())),
     }
-    for byte in group.as_bytes() {
-        match byte {
-            b'\\' => out.write_all(b"\\\\")?,
-            b' '..=b'~' => out.write_all(&[*byte])?,
-            _ => write!(out, "\\x{byte:02X}")?,
-        }
-    }
-    Ok(())
 }
 
 /// A group name can contain any bytes, so it is given as text and in hexadecimal.
 fn json_group(group: &GroupName) -> Value {
     let bytes = group.as_bytes();
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    json!({"group": String::from_utf8_lossy(bytes), "group_hex": hex})
+
+    json!({"group": String::from_utf8_lossy(bytes), "group_hex": HEXLOWER.encode(bytes)})
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use corosync_client::{
 use super::display::{Device, Member, Report, Votes};
 use crate::{
     Failure,
+    compat::with_name,
     local_daemon::Daemon,
     node_list::{self, Node},
 };
@@ -28,8 +29,7 @@ pub(crate) struct Services {
 impl Services {
     /// Connects to the services.
     pub(crate) fn connect(daemon: &Daemon) -> Result<Self, Failure> {
-        let failed = |what: &str| {
-            let what = what.to_owned();
+        let failed = |what: &'static str| {
             move |error: Error| {
                 Failure::new(format_args!("Cannot initialize {what} service: {error}"))
             }
@@ -56,29 +56,31 @@ impl Services {
         })
     }
 
-    pub(crate) fn quorum(&self) -> &quorum::Client {
-        &self.quorum
-    }
-
-    /// The votequorum service, if it is the quorum provider.
-    pub(crate) fn votequorum(&self) -> Option<&votequorum::Client> {
-        self.votequorum.as_ref()
+    /// The votequorum service, in order to change `what`. Fails if it is not the quorum provider.
+    pub(crate) fn votequorum(&self, what: &str) -> Result<&votequorum::Client, Failure> {
+        let text = format!("You cannot change {what}, corosync is not using votequorum");
+        self.votequorum.as_ref().ok_or_else(|| Failure::new(text))
     }
 
     /// The current state.
     pub(crate) fn report(&self) -> Result<Report, Failure> {
-        let failed = |what: &str| {
-            let what = what.to_owned();
-            move |error: Error| Failure::new(format_args!("Unable to {what}: {}", error.code()))
-        };
-        let quorum = &self.quorum;
-        quorum
-            .track_start(quorum::TrackFlags::CURRENT)
-            .map_err(failed("start quorum status tracking"))?;
+        self.track(quorum::TrackFlags::CURRENT)?;
+        self.next_report()
+    }
+
+    /// Requests notifications.
+    pub(crate) fn track(&self, flags: quorum::TrackFlags) -> Result<(), Failure> {
+        self.quorum
+            .track_start(flags)
+            .map_err(with_name("Unable to start quorum status tracking:"))
+    }
+
+    /// The state at the next notification.
+    pub(crate) fn next_report(&self) -> Result<Report, Failure> {
+        let failed = with_name("Unable to dispatch quorum status:");
         loop {
-            let event = quorum
-                .dispatch(None)
-                .map_err(failed("dispatch quorum status"))?;
+            let event = self.quorum.dispatch(None).map_err(&failed)?;
+            // After a change of members, the quorum notification comes last. A report at an earlier event would be incomplete.
             if let Some(quorum::Event::Quorum {
                 quorate,
                 ring,
@@ -91,15 +93,14 @@ impl Services {
     }
 
     /// The current state, with these values from a quorum notification.
-    pub(crate) fn report_of(
+    fn report_of(
         &self,
         quorate: bool,
         ring: quorum::RingId,
         members: &[u32],
     ) -> Result<Report, Failure> {
-        let failed =
-            |error: Error| Failure::new(format_args!("Unable to get node info: {}", error.code()));
-        let configured = node_list::nodes(&self.cmap).map_err(failed)?;
+        let failed = with_name("Unable to get node info:");
+        let configured = node_list::nodes(&self.cmap).map_err(&failed)?;
         let votes = self
             .votequorum
             .as_ref()
@@ -165,7 +166,6 @@ impl Services {
             .collect();
         Node {
             name: None,
-            votes: None,
             addresses,
         }
     }

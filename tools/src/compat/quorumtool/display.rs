@@ -288,7 +288,6 @@ mod tests {
             votes: 1,
             flags: InfoFlags::QUORATE,
             node: Node {
-                votes: None,
                 name: Some(name.to_owned()),
                 addresses: BTreeMap::from([
                     (0, format!("10.77.0.{nodeid}")),
