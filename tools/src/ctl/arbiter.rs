@@ -159,14 +159,14 @@ fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
 fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
     if file.text.get("quorum.device.model").is_some() {
-        return Err(invalid(
+        return Err(refused(
             "this cluster uses corosync-qdevice, and can have only one quorum device: stop corosync-qdevice on all nodes, and \
              run `corosyncctl config unset quorum.device` first",
         ));
     }
     let (mut all, config) = (listed(&file)?, file.config()?);
     if config.executive.links.protection.key().is_none() {
-        return Err(invalid(
+        return Err(refused(
             "an arbiter's key is derived from the cluster key, and this cluster has none",
         ));
     }
@@ -195,7 +195,7 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         let nodeid = file
             .find(name)?
             .1
-            .ok_or_else(|| invalid(format!("{name} has no nodeid")))?;
+            .ok_or_else(|| refused(format!("{name} has no nodeid")))?;
         file.text
             .set(PREFERRED, &nodeid.to_string())
             .map_err(refused)?;
@@ -251,7 +251,7 @@ fn check_address(
         .iter()
         .any(|other| other.addresses.contains(&address))
     {
-        return Err(invalid(format!(
+        return Err(refused(format!(
             "{address} is already an arbiter. Its invitation cannot be printed again, because two machines must never share a \
              key. If the machine or the invitation was lost, repeat this command with `--replace {address}`"
         )));
@@ -259,7 +259,7 @@ fn check_address(
     let is_local =
         |node: &corosync_client::admin::Node| node.addresses.iter().all(|ip| ip.is_loopback());
     if address.ip().is_loopback() && !file.state.nodes.values().all(is_local) {
-        return Err(invalid(format!(
+        return Err(refused(format!(
             "{address} is another machine on each node, and two arbiters with one key cause split brain"
         )));
     }
@@ -276,7 +276,7 @@ fn check_address(
 
 fn listed(file: &File) -> Result<Vec<ListedArbiter>, Failure> {
     file.text.get(ARBITERS).map_or(Ok(Vec::new()), |text| {
-        arbiters::parse(&text).map_err(invalid)
+        arbiters::parse(&text).map_err(refused)
     })
 }
 
@@ -302,7 +302,7 @@ fn find(all: &[ListedArbiter], text: &str) -> Result<usize, Failure> {
             .any(|address| addresses.contains(address))
     });
     index.ok_or_else(|| {
-        invalid(format!(
+        refused(format!(
             "{text} is not an arbiter: `corosyncctl arbiter list` shows all"
         ))
     })
@@ -319,14 +319,14 @@ fn resolve(text: &str) -> Result<Vec<SocketAddr>, Failure> {
         (text, PORT).to_socket_addrs()
     };
     let mut found: Vec<_> = found
-        .map_err(|error| invalid(format!("cannot resolve {text}: {error}")))?
+        .map_err(|error| refused(format!("cannot resolve {text}: {error}")))?
         .collect();
     // Each node would take a loopback address for itself.
     found.retain(|address| !address.ip().is_loopback());
     found.sort_by_key(SocketAddr::is_ipv6);
     found.dedup_by_key(|address| address.is_ipv6());
     if found.is_empty() {
-        return Err(invalid(format!(
+        return Err(refused(format!(
             "{text} has no address that other nodes can reach"
         )));
     }
@@ -346,8 +346,4 @@ fn warn_if_even(count: usize) {
             count - 1
         ));
     }
-}
-
-fn invalid(text: impl std::fmt::Display) -> Failure {
-    Failure::with_code(text, Exit::Config as u8)
 }

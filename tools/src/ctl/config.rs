@@ -1,9 +1,9 @@
 //! `corosyncctl config`: shows the configuration, and changes the files of all nodes at once.
 
 use std::{
-    collections::BTreeSet,
     env,
     ffi::OsStr,
+    fmt::Display,
     fs::{self, OpenOptions},
     io::{self, IsTerminal as _, Write as _},
     net::{IpAddr, ToSocketAddrs as _},
@@ -16,7 +16,7 @@ use std::{
 use clap::{Args, Subcommand};
 use config::edit::{ConfigText, EditError, ListedNode};
 use corosync_client::admin::{Command, Node, NodeState};
-use serde::Serialize;
+use serde_json::json;
 
 use super::{
     Exit,
@@ -66,54 +66,42 @@ pub(crate) struct Force {
     pub(crate) is_set: bool,
 }
 
-/// The output of `config show`.
-#[derive(Serialize)]
-struct Shown<'a> {
-    file: &'a Path,
-    text: &'a str,
-}
-
-/// The output of `config get`.
-#[derive(Serialize)]
-struct Setting<'a> {
-    key: &'a str,
-    value: &'a str,
-}
+const APPLIED: &str = "all nodes use the new configuration";
 
 /// How long a removed node may take to leave.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
 pub(super) fn run(config: &Config, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let (mut file, force) = match config {
-        Config::Show => {
-            let File { path, text, .. } = File::read_only(daemon)?;
-            print(
-                as_json,
-                &Shown {
-                    file: &path,
-                    text: text.as_str(),
-                },
-                text.as_str(),
-            )?;
-            return Ok(Exit::Done);
+    match config {
+        Config::Show => show(daemon, as_json),
+        Config::Get { key } => get(daemon, key, as_json),
+        Config::Set { key, value, force } => {
+            change(daemon, *force, as_json, |text| text.set(key, value))
         }
-        Config::Get { key } => return get(daemon, key, as_json),
-        Config::Edit { force } => return edit(daemon, *force, as_json),
-        Config::Set { force, .. } | Config::Unset { force, .. } => (File::read(daemon)?, *force),
-    };
-    let changed = match config {
-        Config::Set { key, value, .. } => file.text.set(key, value),
-        Config::Unset { key, .. } => file.text.unset(key),
-        Config::Show | Config::Get { .. } | Config::Edit { .. } => Ok(()),
-    };
-    changed.map_err(refused)?;
+        Config::Unset { key, force } => change(daemon, *force, as_json, |text| text.unset(key)),
+        Config::Edit { force } => edit(daemon, *force, as_json),
+    }
+}
+
+fn show(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    let File { path, text, .. } = File::read_only(daemon)?;
+    let text = text.as_str();
+    print(as_json, &json!({ "file": path, "text": text }), text)?;
+    Ok(Exit::Done)
+}
+
+fn change(
+    daemon: &Daemon,
+    force: Force,
+    as_json: bool,
+    edit: impl FnOnce(&mut ConfigText) -> Result<(), EditError>,
+) -> Result<Exit, Failure> {
+    let mut file = File::read(daemon)?;
+    edit(&mut file.text).map_err(refused)?;
     if let Some(exit) = file.refuse_local(as_json) {
         return Ok(exit);
     }
-    match file.distribute(daemon, force, as_json)? {
-        Some(exit) => Ok(exit),
-        None => report(daemon, as_json, "all nodes use the new configuration"),
-    }
+    file.apply(daemon, force, as_json, APPLIED)
 }
 
 /// Prints the value in use.
@@ -125,16 +113,13 @@ fn get(daemon: &Daemon, key: &str, as_json: bool) -> Result<Exit, Failure> {
         ))
     };
     let value = daemon.admin().setting(key)?.ok_or_else(unset)?;
-    print(
-        as_json,
-        &Setting { key, value: &value },
-        &format!("{value}\n"),
-    )?;
+    let setting = json!({ "key": key, "value": value });
+    print(as_json, &setting, &format!("{value}\n"))?;
     Ok(Exit::Done)
 }
 
-/// A change that the text does not allow.
-pub(super) fn refused(error: EditError) -> Failure {
+/// An invalid change or a failed precondition. Nothing has changed.
+pub(super) fn refused(error: impl Display) -> Failure {
     Failure::with_code(error, Exit::Config as u8)
 }
 
@@ -176,16 +161,13 @@ impl File {
         let text = ConfigText::new(&text, &path).map_err(refused)?;
         if text.version() < version {
             // Editing this text would revert later changes on all nodes, and remove the nodes that it lacks.
-            return Err(Failure::with_code(
-                format_args!(
-                    "{} has config_version {}, but the cluster uses version {version}: the file is outdated, and nothing \
+            return Err(refused(format_args!(
+                "{} has config_version {}, but the cluster uses version {version}: the file is outdated, and nothing \
                      has changed. Retry if another change is in progress, or copy the file from another node. To revert \
                      to the older file, put it on all nodes and run `corosyncctl reload`",
-                    path.display(),
-                    text.version()
-                ),
-                Exit::Config as u8,
-            ));
+                path.display(),
+                text.version()
+            )));
         }
         Ok(Self {
             path,
@@ -295,6 +277,20 @@ impl File {
         Some(Exit::Config)
     }
 
+    /// Distributes the changed text, and prints `done` or why it has failed.
+    pub(super) fn apply(
+        mut self,
+        daemon: &Daemon,
+        force: Force,
+        as_json: bool,
+        done: &str,
+    ) -> Result<Exit, Failure> {
+        match self.distribute(daemon, force, as_json)? {
+            Some(exit) => Ok(exit),
+            None => report(daemon, as_json, done),
+        }
+    }
+
     /// Checks the changed text here and distributes it to all nodes. `None`: all members have installed it. Otherwise
     /// the outcome is printed.
     pub(super) fn distribute(
@@ -368,7 +364,7 @@ impl File {
     fn objection_of_sbd(&self, daemon: &Daemon) -> Option<String> {
         let sbd = watchdog::diskless_sbd(daemon)?;
         let has_two_node = |text: &ConfigText| {
-            let config = text.clone().check_as(self.state.node, self.directory());
+            let config = self.parse(text);
             config.is_ok_and(|config| {
                 config
                     .executive
@@ -382,33 +378,24 @@ impl File {
 
     /// The configuration in use, as this node reads it.
     pub(super) fn config(&self) -> Result<config::Config, Failure> {
-        let problem =
-            |problems: config::Diagnostics| Failure::with_code(problems, Exit::Config as u8);
-        self.before
-            .clone()
-            .check_as(self.state.node, self.directory())
-            .map_err(problem)
+        self.parse(&self.before).map_err(refused)
     }
 
-    fn directory(&self) -> &Path {
-        self.path.parent().unwrap_or(Path::new("."))
+    fn parse(&self, text: &ConfigText) -> Result<config::Config, config::Diagnostics> {
+        let directory = self.path.parent().unwrap_or(Path::new("."));
+        text.clone().check_as(self.state.node, directory)
     }
 
     /// Checks a text as the daemon on this node would. Prints what is wrong, and warnings that the text in use does not
     /// cause.
     pub(super) fn check(&self, text: &ConfigText, as_json: bool) -> Result<Option<Exit>, Failure> {
-        let check = |text: &ConfigText| text.clone().check_as(self.state.node, self.directory());
-        match check(text) {
+        match self.parse(text) {
             Err(problems) => {
                 let message = "the new configuration is not valid: nothing has changed";
                 if as_json {
-                    let rejections = [(
-                        self.state.node,
-                        problems.iter().map(ToString::to_string).collect(),
-                    )]
-                    .into();
+                    let reasons = problems.iter().map(ToString::to_string).collect();
                     Report {
-                        rejections,
+                        rejections: [(self.state.node, reasons)].into(),
                         ..Report::new(Outcome::Rejected, message)
                     }
                     .print(true)?;
@@ -417,21 +404,11 @@ impl File {
                 Ok(Some(Exit::Config))
             }
             Ok(config) => {
-                let known: BTreeSet<String> = check(&self.before)
-                    .map(|config| {
-                        config
-                            .warnings
-                            .into_iter()
-                            .map(|warning| warning.message)
-                            .collect()
-                    })
-                    .unwrap_or_default();
-                for warning in config
-                    .warnings
-                    .iter()
-                    .filter(|warning| !known.contains(&warning.message))
-                {
-                    say(&warning.to_string());
+                let known = self.config().map(|old| old.warnings).unwrap_or_default();
+                for warning in &config.warnings {
+                    if !known.iter().any(|old| old.message == warning.message) {
+                        say(&warning.to_string());
+                    }
                 }
                 Ok(None)
             }
@@ -506,7 +483,7 @@ fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
         Some(_) => say(&format!("your changes are saved in {shown}")),
     }
     match exit {
-        None => report(daemon, as_json, "all nodes use the new configuration"),
+        None => report(daemon, as_json, APPLIED),
         Some(exit) => Ok(exit),
     }
 }

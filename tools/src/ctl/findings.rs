@@ -1,6 +1,6 @@
 //! How the results of a diagnosis look on a terminal.
 
-use corosync_client::admin::Event;
+use corosync_client::admin::{Event, NodeState};
 use diagnosis::{Finding, Names, Problem, Severity};
 use jiff::{Timestamp, tz::TimeZone};
 
@@ -78,9 +78,24 @@ pub(super) fn time_in(zone: TimeZone, unix_ms: i64, format: &str) -> String {
     }
 }
 
+/// These nodes with their names.
+pub(super) fn labels(state: &NodeState, nodes: &[u32]) -> Vec<String> {
+    nodes.iter().map(|node| state.label(*node)).collect()
+}
+
 /// A number with its noun, such as `1 vote` or `2 votes`.
 pub(super) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// A time such as `3 days`, in the largest unit whose length in seconds `fits`.
+pub(super) fn time_in_words(seconds: u64, fits: impl Fn(u64) -> bool) -> String {
+    for (length, unit) in [(86_400, "day"), (3_600, "hour"), (60, "minute")] {
+        if fits(length) {
+            return count((seconds / length) as usize, unit);
+        }
+    }
+    count(seconds as usize, "second")
 }
 
 /// A time in its largest unit.

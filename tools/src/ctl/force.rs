@@ -5,6 +5,7 @@ use corosync_client::admin::{Command, NodeState};
 use super::{
     Exit,
     command::{self, LEASES_MAX, Outcome, Report},
+    findings::labels,
 };
 use crate::{Failure, local_daemon::Daemon};
 
@@ -38,13 +39,7 @@ pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             Exit::NotQuorate as u8,
         ));
     }
-    let members = after
-        .view
-        .members
-        .iter()
-        .map(|node| after.label(*node))
-        .collect::<Vec<_>>()
-        .join(", ");
+    let members = labels(&after, &after.view.members).join(", ");
     let text = format!(
         "quorum is forced for {members}; other nodes get their votes back when they return"
     );

@@ -68,7 +68,7 @@ pub(super) fn run(init: &Init, daemon: &Daemon, as_json: bool) -> Result<Exit, F
              --force; the old files are kept as backups",
             directory.display()
         );
-        return Err(Failure::with_code(text, Exit::Config as u8));
+        return Err(refused(text));
     }
     let host = rustix::system::uname()
         .nodename()
@@ -160,7 +160,7 @@ fn write(
     {
         let text =
             format!("nothing was written, because the configuration would be invalid:\n{problems}");
-        return Err(Failure::with_code(text, Exit::Config as u8));
+        return Err(refused(text));
     }
     keyfile::create(&directory.join(keyfile::NAME), &key, &[]).map_err(unwritten)?;
     replace::create(&file, text.as_str()).map_err(unwritten)?;

@@ -15,6 +15,7 @@ use serde::Serialize;
 use super::{
     Exit,
     command::{self, Outcome, Report},
+    findings::time_in_words,
     print,
 };
 use crate::{Failure, local_daemon::Daemon, say};
@@ -270,20 +271,8 @@ impl File {
 }
 
 /// A duration in its largest unit, for example `3 days`.
-pub(crate) fn words(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    let units = [
-        (86_400, "day"),
-        (3_600, "hour"),
-        (60, "minute"),
-        (1, "second"),
-    ];
-    let (count, unit) = units
-        .into_iter()
-        .map(|(length, unit)| (seconds / length, unit))
-        .find(|(count, _)| *count > 0)
-        .unwrap_or((0, "second"));
-    format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
+fn words(duration: Duration) -> String {
+    time_in_words(duration.as_secs(), |unit| duration.as_secs() >= unit)
 }
 
 #[cfg(test)]

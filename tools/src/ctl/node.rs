@@ -16,6 +16,7 @@ use super::{
     Exit, admit,
     command::{self, Outcome, Report},
     config::{File, Force, refused, report},
+    findings::time_in_words,
     print,
     style::{Text, Tone, heading, plain},
 };
@@ -122,13 +123,8 @@ pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, F
             let mut file = File::read(daemon)?;
             let index = file.numbered(name)?;
             file.text.move_node(index, addresses).map_err(refused)?;
-            finish(
-                file,
-                daemon,
-                *force,
-                as_json,
-                &format!("{name} now has the address {}", addresses.join(" and ")),
-            )
+            let done = format!("{name} now has the address {}", addresses.join(" and "));
+            file.apply(daemon, *force, as_json, &done)
         }
         Node::Rename {
             name,
@@ -141,13 +137,8 @@ pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, F
             file.text
                 .change_node(index, "name", Some(new_name))
                 .map_err(refused)?;
-            finish(
-                file,
-                daemon,
-                *force,
-                as_json,
-                &format!("node {name} was renamed to {new_name}"),
-            )
+            let done = format!("node {name} was renamed to {new_name}");
+            file.apply(daemon, *force, as_json, &done)
         }
     }
 }
@@ -187,19 +178,6 @@ fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         &text.to_string(),
     )?;
     Ok(Exit::Done)
-}
-
-fn finish(
-    mut file: File,
-    daemon: &Daemon,
-    force: Force,
-    as_json: bool,
-    done: &str,
-) -> Result<Exit, Failure> {
-    match file.distribute(daemon, force, as_json)? {
-        Some(exit) => Ok(exit),
-        None => report(daemon, as_json, done),
-    }
 }
 
 fn add(
@@ -409,18 +387,9 @@ pub(super) fn seconds(text: &str) -> Result<u32, String> {
 
 /// A number of seconds in its largest unit, if it is a multiple of that.
 fn words(seconds: u32) -> String {
-    let units = [
-        (86_400, "day"),
-        (3_600, "hour"),
-        (60, "minute"),
-        (1, "second"),
-    ];
-    let found = units
-        .into_iter()
-        .find(|(length, _)| seconds.is_multiple_of(*length))
-        .unwrap_or((1, "second"));
-    let count = seconds / found.0;
-    format!("{count} {}{}", found.1, if count == 1 { "" } else { "s" })
+    time_in_words(seconds.into(), |unit| {
+        u64::from(seconds).is_multiple_of(unit)
+    })
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use serde::Serialize;
 use votes::Verdict;
 
 use super::{
-    Exit,
-    findings::count,
+    Exit, exit,
+    findings::{count, labels},
     print,
     status::{arbiters, device, field, verdict_rows},
     style::{Text, Tone, plain},
@@ -51,27 +51,15 @@ struct Counted<'a> {
 
 impl<'a> From<&'a Part> for Counted<'a> {
     fn from(Part { members, verdict }: &'a Part) -> Self {
-        let Verdict {
-            reason,
-            expected,
-            total,
-            quorum: needed,
-            device_decides,
-        } = *verdict;
-        let (quorate, cause, reason) = (
-            reason.is_quorate(),
-            services::event::verdict(reason),
-            reason.to_string(),
-        );
         Self {
             members,
-            quorate,
-            total,
-            expected,
-            needed,
-            cause,
-            reason,
-            device_decides,
+            quorate: verdict.is_quorate(),
+            total: verdict.total,
+            expected: verdict.expected,
+            needed: verdict.quorum,
+            cause: services::event::verdict(verdict.reason),
+            reason: verdict.reason.to_string(),
+            device_decides: verdict.device_decides,
         }
     }
 }
@@ -88,11 +76,7 @@ pub(super) fn explain(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         device_would_suffice: explanation.device_suffices,
     };
     print(as_json, &explained, &explanation_text(&state, &explanation))?;
-    Ok(if explained.quorate {
-        Exit::Done
-    } else {
-        Exit::NotQuorate
-    })
+    Ok(exit(explained.quorate))
 }
 
 pub(super) fn what_if(options: &WhatIf, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
@@ -105,11 +89,7 @@ pub(super) fn what_if(options: &WhatIf, daemon: &Daemon, as_json: bool) -> Resul
         assumptions: &outcome.assumptions,
     };
     print(as_json, &predicted, &outcome_text(&state, &outcome))?;
-    Ok(if predicted.rest.quorate {
-        Exit::Done
-    } else {
-        Exit::NotQuorate
-    })
+    Ok(exit(predicted.rest.quorate))
 }
 
 fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
@@ -176,19 +156,10 @@ fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
         );
         rows.push(vec![plain(label), plain(votes), tone.of(presence)]);
     }
-    rows.extend(
-        quorum
-            .device
-            .iter()
-            .map(|it| vec![plain("  device"), device(it)]),
-    );
-    rows.extend(
-        quorum
-            .device
-            .iter()
-            .flat_map(arbiters)
-            .map(|it| vec![plain("  arbiter"), it]),
-    );
+    if let Some(found) = &quorum.device {
+        rows.push(vec![plain("  device"), device(found)]);
+        rows.extend(arbiters(found).map(|it| vec![plain("  arbiter"), it]));
+    }
     text.table(rows);
     let mut out = text.to_string();
     let is_pending = matches!(
@@ -238,11 +209,7 @@ fn outcome_text(state: &NodeState, outcome: &Outcome) -> String {
 }
 
 fn whose_return(state: &NodeState, explanation: &Explanation) -> String {
-    let mut enough: Vec<String> = explanation
-        .sufficient
-        .iter()
-        .map(|node| state.label(*node))
-        .collect();
+    let mut enough = labels(state, &explanation.sufficient);
     if explanation.device_suffices {
         enough.push("the vote of the quorum device".to_owned());
     }
@@ -252,11 +219,7 @@ fn whose_return(state: &NodeState, explanation: &Explanation) -> String {
             enough.join(", or ")
         );
     }
-    let missing: Vec<String> = explanation
-        .missing
-        .iter()
-        .map(|node| state.label(*node))
-        .collect();
+    let missing = labels(state, &explanation.missing);
     if missing.is_empty() {
         return "No configured node is missing.".to_owned();
     }
@@ -267,7 +230,7 @@ fn whose_return(state: &NodeState, explanation: &Explanation) -> String {
 }
 
 fn part(out: &mut String, state: &NodeState, title: &str, part: &Part) {
-    let names: Vec<String> = part.members.iter().map(|node| state.label(*node)).collect();
+    let names = labels(state, &part.members);
     let _ = writeln!(out, "{title}: {}", names.join(", "));
     line(
         out,

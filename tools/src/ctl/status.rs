@@ -77,17 +77,12 @@ pub(super) fn summary(state: &NodeState) -> Vec<Vec<Span>> {
             quorum.total, quorum.expected, quorum.needed
         );
         rows.push(field("Votes", plain(votes)));
-        rows.push(field(
-            "Device",
-            quorum.device.as_ref().map_or_else(|| plain("none"), device),
-        ));
-        rows.extend(
-            quorum
-                .device
-                .iter()
-                .flat_map(arbiters)
-                .map(|it| field("Arbiter", it)),
-        );
+        if let Some(found) = &quorum.device {
+            rows.push(field("Device", device(found)));
+            rows.extend(arbiters(found).map(|it| field("Arbiter", it)));
+        } else {
+            rows.push(field("Device", plain("none")));
+        }
     }
     rows
 }
