@@ -21,12 +21,14 @@ use std::{
     process::{Child, Command, ExitCode, Stdio},
 };
 
+use config::LoggingSettings;
 use rustix::{process::setsid, stdio::dup2_stderr};
 use tracing::warn;
 
 use crate::{
     cli::DETACHED,
     exit::{Exit, tell},
+    log,
 };
 
 /// The PID file, unless `-l` is given.
@@ -132,8 +134,12 @@ impl Launch {
         }
     }
 
-    pub(crate) fn is_in_background(&self) -> bool {
-        self.mode != Mode::Foreground
+    /// The log settings for this process: in the background, nobody reads standard error.
+    pub(crate) fn log_settings(&self, configured: LoggingSettings) -> LoggingSettings {
+        match self.mode {
+            Mode::Foreground => configured,
+            Mode::Awaited | Mode::Background => log::in_background(configured),
+        }
     }
 
     /// Prints a line for the caller, if the log does not reach it.

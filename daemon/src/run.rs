@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use config::{Config, Diagnostics, FileChoice, LoggingSettings, Severity};
+use config::{Config, Diagnostics, FileChoice, Severity};
 use protocol::{BootId, RingSeq, ring::Boot};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use services::{
@@ -69,7 +69,7 @@ fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
     // Must come before the first thread with its own descriptor table: a signal handler can run in any thread, and writes
     // to a socket.
     let signals = Signals::new();
-    let log = match Log::start(&log_settings(&config, launch)) {
+    let log = match Log::start(&launch.log_settings(config.logging.clone())) {
         Ok(log) => log,
         Err(error) => {
             tell(format_args!("corosync: {error}"));
@@ -135,16 +135,6 @@ fn load(file: &Path, launch: &mut Launch) -> Result<Config, Diagnostics> {
     }
 }
 
-/// The log settings for this process.
-fn log_settings(config: &Config, launch: &Launch) -> LoggingSettings {
-    let settings = config.logging.clone();
-    if launch.is_in_background() {
-        log::in_background(settings)
-    } else {
-        settings
-    }
-}
-
 fn start(
     file: &Path,
     config: Config,
@@ -153,28 +143,25 @@ fn start(
     signals: io::Result<Signals>,
     is_memory_locked: bool,
 ) -> Result<Exit, StartError> {
+    let failed = |what| move |error| StartError::System(what, error);
     let manager = Manager::from_env();
-    let signals =
-        signals.map_err(|error| StartError::System("cannot install signal handlers", error))?;
+    let signals = signals.map_err(failed("cannot install signal handlers"))?;
     // Must come before the threads that use them.
-    let tasks =
-        Tasks::new().map_err(|error| StartError::System("cannot start the admin API", error))?;
-    let wakeup =
-        Wakeup::new().map_err(|error| StartError::System("cannot create the main loop", error))?;
+    let tasks = Tasks::new().map_err(failed("cannot start the admin API"))?;
+    let wakeup = Wakeup::new().map_err(failed("cannot create the main loop"))?;
     let local = &config.cluster.local;
     let state = StateDir::new(&config.system.state_dir, local.node);
-    let store = Store::start(state.clone())
-        .map_err(|error| StartError::System("cannot start the state directory thread", error))?;
+    let store =
+        Store::start(state.clone()).map_err(failed("cannot start the state directory thread"))?;
     let id = BootId(random()?);
-    let observer = Observer::start(&config, id)
-        .map_err(|error| StartError::System("cannot start the history thread", error))?;
-    let monitor = Monitor::start(&config)
-        .map_err(|error| StartError::System("cannot start the network monitor", error))?;
+    let observer =
+        Observer::start(&config, id).map_err(failed("cannot start the history thread"))?;
+    let monitor = Monitor::start(&config).map_err(failed("cannot start the network monitor"))?;
     // The state is read only after the IPC sockets are bound: they prove that no earlier incarnation still writes to
     // the directory.
     let clients = Clients::bind(&config.ipc, config.executive.quorum.is_some())?;
     let admin = Admin::start(tasks, &config, observer.begin())
-        .map_err(|error| StartError::System("cannot start the admin API", error))?;
+        .map_err(failed("cannot start the admin API"))?;
     let host = Host::new(state.clone(), is_memory_locked);
     // Must come after the threads that write to disks. A thread that hangs on a disk survives even SIGKILL, and must not
     // keep the crash notifier's socket open.

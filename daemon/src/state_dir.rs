@@ -23,7 +23,6 @@ mod write_health;
 use std::{
     io,
     path::{Path, PathBuf},
-    time::{SystemTime, UNIX_EPOCH},
 };
 
 use protocol::{NodeId, RingSeq};
@@ -35,6 +34,7 @@ use self::{
     ring_seq_file::{Record, RecordError},
     votes_file::VotesRecord,
 };
+use crate::clock::unix_time;
 
 /// Distance between the mark on disk and the ring sequence for which it was written.
 pub(crate) const RESERVE: u64 = 1024;
@@ -130,19 +130,17 @@ impl StateDir {
     /// A file that only a later release can read, and the error. The node must not start: it would replace the file, and forget
     /// votes that the others count on.
     pub(crate) fn later_file(&self, found: &Found) -> Option<(PathBuf, RecordError)> {
-        let later = |file, cause: &Unusable| match cause {
-            Unusable::Record(error @ RecordError::Later { .. }) => Some((file, *error)),
-            _ => None,
-        };
-        if let LoadedVotes::Unusable(cause) = &found.votes
-            && let Some(later) = later(self.votes_file(), cause)
+        if let LoadedVotes::Unusable(Unusable::Record(error @ RecordError::Later { .. })) =
+            found.votes
         {
-            return Some(later);
+            return Some((self.votes_file(), error));
         }
-        let Origin::Unusable(cause) = &found.ring_seq.origin else {
-            return None;
-        };
-        later(self.ring_seq_file(), cause)
+        if let Origin::Unusable(Unusable::Record(error @ RecordError::Later { .. })) =
+            found.ring_seq.origin
+        {
+            return Some((self.ring_seq_file(), error));
+        }
+        None
     }
 }
 
@@ -177,14 +175,8 @@ impl<D: Disk> StateDir<D> {
                 ring_seq: record.mark,
                 origin: Origin::Stored,
             },
-            Ok(record) => Loaded {
-                ring_seq: far_ahead(),
-                origin: Origin::Unusable(Unusable::Foreign(record.node)),
-            },
-            Err(cause) => Loaded {
-                ring_seq: far_ahead(),
-                origin: Origin::Unusable(cause),
-            },
+            Ok(record) => Loaded::unusable(Unusable::Foreign(record.node)),
+            Err(cause) => Loaded::unusable(cause),
         }
     }
 
@@ -272,15 +264,21 @@ impl<D: Disk> StateDir<D> {
     }
 }
 
+impl Loaded {
+    fn unusable(cause: Unusable) -> Self {
+        Self {
+            ring_seq: far_ahead(),
+            origin: Origin::Unusable(cause),
+        }
+    }
+}
+
 impl Found {
     /// The result if the disk has not responded in time.
     fn nothing_in_time() -> Self {
         let cause = || Unusable::Unreadable(io::ErrorKind::TimedOut);
         Self {
-            ring_seq: Loaded {
-                ring_seq: far_ahead(),
-                origin: Origin::Unusable(cause()),
-            },
+            ring_seq: Loaded::unusable(cause()),
             votes: LoadedVotes::Unusable(cause()),
         }
     }
@@ -292,9 +290,7 @@ impl Found {
 /// This is the only use of the wall clock. If the clock is wrong by years, the sequence may be too low; then the
 /// nonce in the ring id still keeps ring ids unique.
 fn far_ahead() -> RingSeq {
-    let seconds = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |since| since.as_secs());
+    let seconds = unix_time().as_secs();
     RingSeq(seconds.saturating_mul(1 << 20))
 }
 

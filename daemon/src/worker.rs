@@ -1,12 +1,14 @@
 //! Runs jobs that may block, on a limited number of threads. Others choose how many jobs there are, and how long each takes.
 
 use std::{
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    fmt, io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc},
     thread,
 };
 
 use tracing::error;
+
+use crate::sys;
 
 /// Runs jobs of which only the latest matters. While all threads are busy, the latest job waits, and earlier ones are
 /// dropped. A thread ends when no job waits, because the daemon's memory is locked.
@@ -74,8 +76,26 @@ fn next(state: &Mutex<State>) -> Option<Box<dyn FnOnce() + Send>> {
     state.waiting.take()
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+/// Starts a thread that may hang in the kernel. When this returns, the thread has its own copy of
+/// the descriptor table, so it cannot keep later sockets open: see [`sys::separate_descriptors`].
+pub(crate) fn spawn_with_own_descriptors(
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> io::Result<()> {
+    let (ready, is_ready) = mpsc::channel::<()>();
+    let builder = thread::Builder::new().name(name.to_owned());
+    builder.spawn(move || {
+        sys::separate_descriptors();
+        drop(ready);
+        work();
+    })?;
+    let _ = is_ready.recv();
+    Ok(())
+}
+
+/// Locks a mutex, even if a helper thread has panicked while it held it.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 const OVERTAKING_THREADS: usize = 4;

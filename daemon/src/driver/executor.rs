@@ -24,7 +24,7 @@ use crate::{
     crash_notifier::CrashNotifier,
     exit::Exit,
     join::{InvitationOutcome, Invitations},
-    log::{self, Log},
+    log::Log,
     observe::Observer,
     reload::Reload,
     reload::{Source, Written},
@@ -252,12 +252,7 @@ impl<'a> Executor<'a> {
     }
 
     fn change_log(&self, settings: LoggingSettings) {
-        let is_in_background = self.io.launch.is_in_background();
-        self.io.log.change(&if is_in_background {
-            log::in_background(settings)
-        } else {
-            settings
-        });
+        self.io.log.change(&self.io.launch.log_settings(settings));
     }
 
     /// Updates the line for `systemctl status`, and reports a change in the health of the state directory.

@@ -11,7 +11,7 @@ use std::{
     future::poll_fn,
     io,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     task::{Context, Poll},
     thread,
     time::{Duration, Instant},
@@ -40,7 +40,10 @@ use super::{
     node_list::{Applicant, NodeList},
     wire::{Addresses, Answer, Credential, HELLO_BYTES, InvitationId, Node, REQUEST_BYTES},
 };
-use crate::net::{self, Connections, CpuBudget};
+use crate::{
+    net::{self, Connections, CpuBudget},
+    worker::lock,
+};
 
 /// The maximum number of unused invitations. An administrator adds few machines at a time.
 const OPEN_MAX: usize = 16;
@@ -178,7 +181,7 @@ impl Inviter {
 
     /// The invitations that have not expired.
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ledger = lock(&self.ledger);
         ledger.expire(Instant::now());
         ledger
     }

@@ -158,7 +158,7 @@ fn read_entry(link: LinkId, io: &impl AsRawFd) -> Result<Entry, Errno> {
         .ok()
         .and_then(|mut messages| messages.find_map(|message| reason(&message)));
     let (peer, len) = (
-        entry.address.as_ref().and_then(address),
+        entry.address.and_then(socket_address),
         entry.bytes.min(QUOTED_BYTES),
     );
     Ok(match (reason, peer) {
@@ -199,13 +199,10 @@ fn reason(message: &ControlMessageOwned) -> Option<Reason> {
     }
 }
 
-fn address(storage: &SockaddrStorage) -> Option<SocketAddr> {
-    let v4 = storage
-        .as_sockaddr_in()
-        .map(|address| SocketAddr::V4(SocketAddrV4::from(*address)));
-    v4.or_else(|| {
-        storage
-            .as_sockaddr_in6()
-            .map(|address| SocketAddr::V6(SocketAddrV6::from(*address)))
-    })
+/// `None` for an address of another family than IPv4 and IPv6.
+pub(super) fn socket_address(storage: SockaddrStorage) -> Option<SocketAddr> {
+    match storage.as_sockaddr_in() {
+        Some(v4) => Some(SocketAddrV4::from(*v4).into()),
+        None => Some(SocketAddrV6::from(*storage.as_sockaddr_in6()?).into()),
+    }
 }

@@ -8,7 +8,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     os::fd::OwnedFd,
-    sync::{Arc, Mutex, PoisonError, mpsc as blocking},
+    sync::{Arc, Mutex, mpsc as blocking},
     task::{Context, Poll},
     thread,
     time::{Duration, Instant},
@@ -24,8 +24,8 @@ use rustix::{
 };
 use tokio::sync::mpsc;
 
-use super::bind_udp;
-use crate::sys;
+use super::{bind_udp, errors::socket_address};
+use crate::worker::{lock, spawn_with_own_descriptors};
 
 /// The loop's side of the thread.
 #[derive(Debug)]
@@ -62,23 +62,20 @@ const FILTERED_INTERVALS: u8 = 2;
 const FILTERED_MAX: usize = 1024;
 
 impl Monitor {
-    /// Starts the thread. Call this before any socket exists, see [`sys::separate_descriptors`].
+    /// Starts the thread. It keeps the present descriptors open: see [`spawn_with_own_descriptors`].
     ///
     /// # Errors
     ///
     /// If the thread cannot be started.
     pub(crate) fn start(config: &Config) -> io::Result<Self> {
-        let ((clusters, changed), (found, findings)) = (blocking::channel(), mpsc::channel(1));
-        let (filtered, cluster) = (Filtered::default(), config.cluster.clone());
-        let (refused, (ready, is_ready)) = (filtered.clone(), blocking::channel::<()>());
-        thread::Builder::new()
-            .name("network".to_owned())
-            .spawn(move || {
-                sys::separate_descriptors();
-                drop(ready);
-                watch(cluster, &changed, &refused, &found);
-            })?;
-        let _ = is_ready.recv();
+        let (clusters, changed) = blocking::channel();
+        let (found, findings) = mpsc::channel(1);
+        let filtered = Filtered::default();
+        let refused = filtered.clone();
+        let cluster = config.cluster.clone();
+        spawn_with_own_descriptors("network", move || {
+            watch(cluster, &changed, &refused, &found);
+        })?;
         Ok(Self {
             links: Vec::new(),
             filtered,
@@ -127,7 +124,7 @@ impl Filtered {
 
     /// The present destinations. Intervals are counted and not measured, because a pause of the daemon proves nothing.
     fn take(&self, is_interval_over: bool) -> BTreeSet<SocketAddr> {
-        let mut refused = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = lock(&self.0);
         refused.retain(|_, left| {
             left.checked_sub(is_interval_over.into())
                 .inspect(|rest| *left = *rest)
@@ -226,22 +223,10 @@ fn has_changed(changes: Option<&OwnedFd>) -> bool {
 
 /// All interfaces, once for each of their addresses.
 pub(super) fn interfaces() -> io::Result<Vec<Interface>> {
-    let interface = |entry: nix::ifaddrs::InterfaceAddress| {
-        let address = entry.address.and_then(|storage| {
-            let v4 = storage
-                .as_sockaddr_in()
-                .map(|address| IpAddr::V4(address.ip()));
-            v4.or_else(|| {
-                storage
-                    .as_sockaddr_in6()
-                    .map(|address| IpAddr::V6(address.ip()))
-            })
-        });
-        Interface {
-            name: entry.interface_name,
-            address,
-            flags: entry.flags,
-        }
+    let interface = |entry: nix::ifaddrs::InterfaceAddress| Interface {
+        name: entry.interface_name,
+        address: entry.address.and_then(socket_address).map(|it| it.ip()),
+        flags: entry.flags,
     };
     Ok(getifaddrs()?.map(interface).collect())
 }

@@ -120,19 +120,13 @@ pub(super) fn parcels<'a>(
                 continue;
             }
             let start = run.start + run.len - reaching.len();
-            let Run {
-                segment,
-                alone,
-                probe,
-                ..
-            } = run;
             let parcel = Parcel {
                 to,
                 start,
                 bytes: reaching,
-                segment,
-                alone,
-                probe,
+                segment: run.segment,
+                alone: run.alone,
+                probe: run.probe,
             };
             match parcels
                 .last_mut()
@@ -182,24 +176,19 @@ impl Run {
     /// The longest run at the beginning of `transmits`.
     fn first(transmits: &[Transmit], count_max: usize) -> Option<Self> {
         let (first, rest) = transmits.split_first()?;
-        let Transmit {
-            start,
-            len,
-            alone,
-            probe,
-            ..
-        } = *first;
         let mut run = Self {
-            start,
-            len,
-            segment: len,
+            start: first.start,
+            len: first.len,
+            segment: first.len,
             count: 1,
-            alone,
-            probe,
+            alone: first.alone,
+            probe: first.probe,
         };
         for next in rest {
-            let follows =
-                next.to == first.to && next.start == run.start + run.len && !alone && !next.alone;
+            let follows = next.to == first.to
+                && next.start == run.start + run.len
+                && !run.alone
+                && !next.alone;
             let fits = next.len <= run.segment
                 && run.len + next.len <= RUN_BYTES_MAX
                 && run.count < count_max;
@@ -250,17 +239,15 @@ impl SendLog {
         mtu: usize,
         local: Option<IpAddr>,
     ) {
-        let failure = SendFailure::TooLarge as usize;
-        self.count(to, 1);
-        let lost = &mut self.lost[failure];
-        *lost = lost.saturating_add(1);
-        let Some(suppressed) = self.failures.admit(Instant::now(), failure) else {
+        let failure = SendFailure::TooLarge;
+        let lost = self.count(to, failure, 1);
+        let Some(suppressed) = self.failures.admit(Instant::now(), failure as usize) else {
             return;
         };
         let interface = local
             .and_then(interface_of)
             .unwrap_or_else(|| "?".to_owned());
-        let (lost, needed) = (*lost, LinkSettings::NETMTU_MIN);
+        let needed = LinkSettings::NETMTU_MIN;
         if mtu < usize::from(needed) {
             warn!(
                 interface, mtu, needed, peer = %to, size, lost, suppressed,
@@ -276,11 +263,15 @@ impl SendLog {
         }
     }
 
-    fn count(&mut self, to: SocketAddr, count: usize) {
+    /// Returns how many datagrams were lost for this cause in total.
+    fn count(&mut self, to: SocketAddr, failure: SendFailure, count: usize) -> u64 {
         if self.peers.len() < PEERS_MAX || self.peers.contains_key(&to) {
             let lost = self.peers.entry(to).or_default();
             *lost = lost.saturating_add(count as u64);
         }
+        let lost = &mut self.lost[failure as usize];
+        *lost = lost.saturating_add(count as u64);
+        *lost
     }
 
     pub(super) fn lost(&mut self, to: SocketAddr, error: &io::Error, count: usize) {
@@ -288,11 +279,9 @@ impl SendLog {
         if failure == SendFailure::Filtered {
             self.filtered.note(to);
         }
-        self.count(to, count);
-        let lost = &mut self.lost[failure as usize];
-        *lost = lost.saturating_add(count as u64);
+        let lost = self.count(to, failure, count);
         if let Some(suppressed) = self.failures.admit(Instant::now(), failure as usize) {
-            warn!(peer = %to, cause = %failure, %error, lost = *lost, suppressed, "cannot send datagrams");
+            warn!(peer = %to, cause = %failure, %error, lost, suppressed, "cannot send datagrams");
         }
     }
 }

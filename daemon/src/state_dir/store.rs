@@ -3,11 +3,10 @@
 use std::{
     fmt, io,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel},
     },
     task::{Context, Poll, ready},
-    thread,
     time::{Duration, Instant},
 };
 
@@ -17,7 +16,7 @@ use tokio::sync::mpsc;
 use votes::StoredVotes;
 
 use super::{Found, RESERVE, StateDir, write_health::Health};
-use crate::sys;
+use crate::worker::{lock, spawn_with_own_descriptors};
 
 /// The main loop's interface to the state directory. No method waits for the disk.
 ///
@@ -79,7 +78,7 @@ enum Write<'a> {
 const RETRY: Duration = Duration::from_secs(1);
 
 impl Store {
-    /// Starts the thread. Must be called before any socket exists, see [`sys::separate_descriptors`].
+    /// Starts the thread. It keeps the present descriptors open: see [`spawn_with_own_descriptors`].
     ///
     /// # Errors
     ///
@@ -107,7 +106,7 @@ impl Store {
         retry: Duration,
     ) -> io::Result<Self> {
         let (wake, wakeups) = sync_channel(1);
-        let (ready, is_ready) = sync_channel(1);
+
         let (done, outcomes) = mpsc::channel(1);
         let work = Arc::<Mutex<Work>>::default();
         let helper = Helper {
@@ -115,14 +114,7 @@ impl Store {
             done,
             retry,
         };
-        thread::Builder::new()
-            .name("state".to_owned())
-            .spawn(move || {
-                sys::separate_descriptors();
-                let _ = ready.send(());
-                helper.run(&wakeups, &read, &write);
-            })?;
-        let _ = is_ready.recv();
+        spawn_with_own_descriptors("state", move || helper.run(&wakeups, &read, &write))?;
         let mark = RingSeq::default();
         Ok(Self {
             mark,
@@ -215,20 +207,12 @@ impl Store {
 
     /// Whether a disk operation is in progress.
     pub(crate) fn is_busy(&self) -> bool {
-        self.work
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .since
-            .is_some()
+        lock(&self.work).since.is_some()
     }
 
     /// The current problem with the directory.
     pub(crate) fn trouble(&mut self) -> Option<&str> {
-        let since = self
-            .work
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .since;
+        let since = lock(&self.work).since;
         self.health
             .on_silence(since.map_or(Duration::ZERO, |since| since.elapsed()));
         self.health.trouble()
@@ -243,7 +227,7 @@ impl Store {
     }
 
     fn order(&self, change: impl FnOnce(&mut Work)) {
-        change(&mut self.work.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut lock(&self.work));
         // If the channel is full, the thread has yet to take the earlier signal and will find this work too.
         let _ = self.wake.try_send(());
     }
@@ -292,7 +276,7 @@ impl Helper {
             votes,
             job,
             ..
-        } = std::mem::take(&mut *self.lock());
+        } = std::mem::take(&mut *lock(&self.work));
         let mut all_done = true;
         if wants_read {
             let found = self.timed(read);
@@ -305,7 +289,7 @@ impl Helper {
                 Ok(()) => Outcome::Marked(mark),
                 Err(error) => {
                     all_done = false;
-                    self.lock().mark.get_or_insert(mark);
+                    lock(&self.work).mark.get_or_insert(mark);
                     Outcome::Failed(error)
                 }
             };
@@ -316,7 +300,7 @@ impl Helper {
                 Ok(()) => Outcome::Remembered(record),
                 Err(error) => {
                     all_done = false;
-                    self.lock().votes.get_or_insert((record, votes));
+                    lock(&self.work).votes.get_or_insert((record, votes));
                     Outcome::Failed(error)
                 }
             };
@@ -330,14 +314,10 @@ impl Helper {
 
     /// Runs a disk operation, and records its start, so that the main loop can detect a disk that does not respond.
     fn timed<T>(&self, act: impl FnOnce() -> T) -> T {
-        self.lock().since = Some(Instant::now());
+        lock(&self.work).since = Some(Instant::now());
         let result = act();
-        self.lock().since = None;
+        lock(&self.work).since = None;
         result
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Work> {
-        self.work.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,12 +7,14 @@
 use std::{
     io,
     net::{Ipv4Addr, UdpSocket},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     thread,
 };
 
 use protocol::crypto::Header;
 use socket2::SockRef;
+
+use crate::worker::lock;
 
 /// Forwards datagrams until the process exits.
 #[derive(Clone, Debug)]
@@ -42,12 +44,12 @@ impl Relay {
 
     /// From now on, nodes reach only those of their own side. Nodes that are not named form one more side.
     pub(crate) fn partition(&self, sides: Vec<Vec<u32>>) {
-        *self.sides() = sides;
+        *lock(&self.sides) = sides;
     }
 
     /// Whether datagrams pass between two nodes.
     pub(crate) fn connects(&self, one: u32, other: u32) -> bool {
-        self.sides()
+        lock(&self.sides)
             .iter()
             .all(|side| side.contains(&one) == side.contains(&other))
     }
@@ -78,10 +80,6 @@ impl Relay {
     fn socket_of(&self, node: u32) -> Option<&UdpSocket> {
         self.sockets
             .get(usize::try_from(node).ok()?.checked_sub(1)?)
-    }
-
-    fn sides(&self) -> MutexGuard<'_, Vec<Vec<u32>>> {
-        self.sides.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
