@@ -126,12 +126,6 @@ impl Socket {
         }
     }
 
-    /// The address that the socket is bound to.
-    #[cfg(test)]
-    pub(crate) fn local_addr(&self) -> SocketAddr {
-        self.io.local_addr().expect("a bound socket has an address")
-    }
-
     /// Drops most datagrams without this cluster tag. If the kernel refuses the filter, the daemon drops them itself.
     pub(crate) fn filter(&self, cluster_tag: u16) {
         if let Err(error) = filter::attach(&self.io, cluster_tag) {
@@ -219,12 +213,6 @@ impl Socket {
             .map(move |(&address, &count)| (LinkAddress { link, address }, count))
     }
 
-    /// Number of datagrams that could not be sent since the start, for this cause.
-    #[cfg(test)]
-    fn lost(&self, failure: SendFailure) -> u64 {
-        self.log.lost[failure as usize]
-    }
-
     /// Maximum number of datagrams in one GSO message.
     fn segments_max(&self) -> usize {
         let is_refused = self
@@ -298,63 +286,3 @@ fn enlarge_buffers(io: &UdpSocket) {
 
 #[cfg(test)]
 mod tests;
-
-#[cfg(test)]
-mod mark_tests {
-    use std::{io::IoSliceMut, net::Ipv4Addr, os::fd::AsRawFd};
-
-    use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg};
-    use protocol::links::Recipients;
-
-    use super::*;
-
-    /// The traffic class of the next datagram that arrives.
-    fn class(peer: &UdpSocket) -> Option<u8> {
-        let (mut bytes, mut control) = ([0; 16], [0; 256]);
-        let mut slices = [IoSliceMut::new(&mut bytes)];
-        let flags = MsgFlags::empty();
-        let datagram =
-            recvmsg::<SockaddrStorage>(peer.as_raw_fd(), &mut slices, Some(&mut control), flags);
-        let datagram = datagram.expect("a datagram arrives in time");
-        datagram
-            .cmsgs()
-            .expect("there is room")
-            .find_map(|message| match message {
-                ControlMessageOwned::Ipv4Tos(class) => Some(class),
-                _ => None,
-            })
-    }
-
-    #[test]
-    fn datagrams_have_the_code_point_alone_and_in_a_run() {
-        let any: SocketAddr = (Ipv4Addr::LOCALHOST, 0).into();
-        let mut sender = [Socket::bind(any.into()).expect("loopback is there")];
-        let peer = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there");
-        peer.set_read_timeout(Some(Duration::from_secs(10)))
-            .expect("a socket option");
-        SockRef::from(&peer)
-            .set_recv_tos_v4(true)
-            .expect("a socket option");
-        let to = Recipients::One(peer.local_addr().expect("bound").into());
-        let run = [0, 2, 4].map(|start| Transmit {
-            to,
-            start,
-            len: 2,
-            alone: false,
-            probe: false,
-        });
-        for (dscp, expected) in [(46, 46 << 2), (0, 0)] {
-            sender[0].configure(SocketOptions {
-                dscp,
-                offload: true,
-            });
-            send_all(&mut sender, b"aabbcc", &run, &[], &[]);
-            send_all(&mut sender, b"aa", &run[..1], &[], &[]);
-            assert_eq!(
-                [(); 4].map(|()| class(&peer)),
-                [Some(expected); 4],
-                "{dscp}"
-            );
-        }
-    }
-}

@@ -199,3 +199,74 @@ fn datagrams_to_a_closed_port_stop_no_others() {
     }
     assert!(sender.errors.take_reports().count() <= 64);
 }
+
+impl Socket {
+    /// The address that the socket is bound to.
+    pub(crate) fn local_addr(&self) -> SocketAddr {
+        self.io.local_addr().expect("a bound socket has an address")
+    }
+
+    /// Number of datagrams that could not be sent since the start, for this cause.
+    fn lost(&self, failure: SendFailure) -> u64 {
+        self.log.lost[failure as usize]
+    }
+}
+
+mod dscp {
+    use std::{io::IoSliceMut, net::Ipv4Addr, os::fd::AsRawFd};
+
+    use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg};
+    use protocol::links::Recipients;
+
+    use crate::net::*;
+
+    /// The traffic class of the next datagram that arrives.
+    fn class(peer: &UdpSocket) -> Option<u8> {
+        let (mut bytes, mut control) = ([0; 16], [0; 256]);
+        let mut slices = [IoSliceMut::new(&mut bytes)];
+        let flags = MsgFlags::empty();
+        let datagram =
+            recvmsg::<SockaddrStorage>(peer.as_raw_fd(), &mut slices, Some(&mut control), flags);
+        let datagram = datagram.expect("a datagram arrives in time");
+        datagram
+            .cmsgs()
+            .expect("there is room")
+            .find_map(|message| match message {
+                ControlMessageOwned::Ipv4Tos(class) => Some(class),
+                _ => None,
+            })
+    }
+
+    #[test]
+    fn datagrams_have_the_code_point_alone_and_in_a_run() {
+        let any: SocketAddr = (Ipv4Addr::LOCALHOST, 0).into();
+        let mut sender = [Socket::bind(any.into()).expect("loopback is there")];
+        let peer = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there");
+        peer.set_read_timeout(Some(Duration::from_secs(10)))
+            .expect("a socket option");
+        SockRef::from(&peer)
+            .set_recv_tos_v4(true)
+            .expect("a socket option");
+        let to = Recipients::One(peer.local_addr().expect("bound").into());
+        let run = [0, 2, 4].map(|start| Transmit {
+            to,
+            start,
+            len: 2,
+            alone: false,
+            probe: false,
+        });
+        for (dscp, expected) in [(46, 46 << 2), (0, 0)] {
+            sender[0].configure(SocketOptions {
+                dscp,
+                offload: true,
+            });
+            send_all(&mut sender, b"aabbcc", &run, &[], &[]);
+            send_all(&mut sender, b"aa", &run[..1], &[], &[]);
+            assert_eq!(
+                [(); 4].map(|()| class(&peer)),
+                [Some(expected); 4],
+                "{dscp}"
+            );
+        }
+    }
+}

@@ -609,7 +609,10 @@ fn a_disk_that_does_not_wait_for_contents_leaves_files_that_are_not_believed() {
 fn votes_history(disk: &Recorder, changes: u32) {
     let state = StateDir { disk, node: node() };
     for expected in 1..=changes {
-        while state.store_votes(&votes_file::example(expected)).is_err() {}
+        while state
+            .store_votes(&votes_file::tests::example(expected))
+            .is_err()
+        {}
         disk.record(Step::PromiseVotes(expected));
         while state.store(RingSeq(u64::from(expected) * RESERVE)).is_err() {}
     }
@@ -633,7 +636,7 @@ fn try_votes(disk: Recorder, tearing: Tearing) -> u64 {
             {
                 LoadedVotes::Stored(found) => {
                     assert!(found.expected_max >= promised);
-                    assert_eq!(found, votes_file::example(found.expected_max));
+                    assert_eq!(found, votes_file::tests::example(found.expected_max));
                 }
                 LoadedVotes::Missing => assert_eq!(promised, 0, "a promise without a file"),
                 LoadedVotes::Unusable(cause) => panic!("{cause}"),

@@ -390,7 +390,7 @@ mod tests {
     }
 
     fn stored_votes(expected: u32) -> Box<StoredVotes> {
-        Box::new(crate::state_dir::votes_file::example(expected))
+        Box::new(crate::state_dir::votes_file::tests::example(expected))
     }
 
     #[tokio::test(flavor = "current_thread")]

@@ -171,7 +171,7 @@ fn a_directory_that_was_removed_is_made_again() {
 fn votes_that_cannot_be_believed_are_named_as_such() {
     let (_parent, state) = fresh();
     assert_eq!(state.load_votes(), LoadedVotes::Missing);
-    let votes = votes_file::example(9);
+    let votes = votes_file::tests::example(9);
     state.store_votes(&votes).expect("stored");
     assert_eq!(state.load_votes(), LoadedVotes::Stored(votes.clone()));
     let whole = fs::read(state.votes_file()).expect("it is there");

@@ -120,39 +120,38 @@ fn parse(text: &str) -> Option<VotesRecord> {
     })
 }
 
-/// Votes for tests: one decided and one pending voter set, which expect `expected` votes and one more.
 #[cfg(test)]
-pub(super) fn example(expected: u32) -> StoredVotes {
-    let set = |number: u32| {
-        Arc::new(
-            format!("version=0.{number} expected={number} 1:1:a")
-                .parse()
-                .expect("a voter set"),
-        )
-    };
-    StoredVotes {
-        known: KnownSets {
-            decided: Some(set(expected)),
-            pending: vec![set(expected + 1)],
-        },
-        expected_max: expected,
-        lease: Duration::from_secs(2),
-        ..StoredVotes::joining(
-            ClusterId {
-                name: 1,
-                key: 2,
-                nodes: 3,
-            },
-            DiskId(10),
-        )
-    }
-}
-
-#[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use votes::{Rules, Seat, TieBreaker, Version};
 
     use super::*;
+
+    /// Votes for tests: one decided and one pending voter set, which expect `expected` votes and one more.
+    pub(crate) fn example(expected: u32) -> StoredVotes {
+        let set = |number: u32| {
+            Arc::new(
+                format!("version=0.{number} expected={number} 1:1:a")
+                    .parse()
+                    .expect("a voter set"),
+            )
+        };
+        StoredVotes {
+            known: KnownSets {
+                decided: Some(set(expected)),
+                pending: vec![set(expected + 1)],
+            },
+            expected_max: expected,
+            lease: Duration::from_secs(2),
+            ..StoredVotes::joining(
+                ClusterId {
+                    name: 1,
+                    key: 2,
+                    nodes: 3,
+                },
+                DiskId(10),
+            )
+        }
+    }
 
     fn record() -> VotesRecord {
         VotesRecord {
