@@ -169,7 +169,10 @@ impl Launch {
 
     /// Reports that the daemon exits with this status.
     pub(crate) fn end(&mut self, exit: Exit) {
-        if let Some(file) = self.pid_file.as_ref().filter(|_| self.has_succeeded) {
+        // After a failed start, the file may be that of the daemon that runs already.
+        if self.has_succeeded
+            && let Some(file) = &self.pid_file
+        {
             let _ = fs::remove_file(file);
         }
         self.release(exit);

@@ -108,8 +108,10 @@ impl Clients {
 
     /// Sets which users and groups may connect in addition to root. Applies to new connections.
     pub(crate) fn authorise(&mut self, Access { uids, gids }: Access) {
-        let (uids, gids) = (uids.into_keys().collect(), gids.into_keys().collect());
-        self.server.set_rules(AccessRules { uids, gids });
+        self.server.set_rules(AccessRules {
+            uids: uids.into_keys().collect(),
+            gids: gids.into_keys().collect(),
+        });
     }
 
     /// Appends pending client requests to `inputs`, at most a fixed number per call.

@@ -42,12 +42,12 @@ impl Clock {
             return boot_time() + self.missed;
         };
         let ticks = || sys::ticks().unwrap_or_default();
-        let (before, time, after) = (ticks(), boot_time(), ticks());
-        let pause = detector.look(Reading {
-            before,
-            time,
-            after,
-        });
+        let reading = Reading {
+            before: ticks(),
+            time: boot_time(),
+            after: ticks(),
+        };
+        let pause = detector.look(reading);
         if pause > Duration::ZERO {
             self.missed += pause;
             warn!(
@@ -55,7 +55,7 @@ impl Clock {
                 "this machine was paused and its clock did not advance"
             );
         }
-        time + self.missed
+        reading.time + self.missed
     }
 }
 

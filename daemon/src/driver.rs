@@ -36,7 +36,7 @@ mod startup;
 mod wait;
 mod wakeup;
 
-use std::{os::fd::AsFd, sync::Arc, task::Waker, time::Duration};
+use std::{os::fd::AsFd, sync::Arc, time::Duration};
 
 use protocol::Instant;
 use services::Executive;
@@ -166,9 +166,7 @@ impl<'a> Driver<'a> {
         let now = self.clock.now();
         self.executor.io.observer.set_time(now);
         if woken.threads {
-            self.wakeup.reset();
-            self.executor
-                .take_results(now, &Waker::from(Arc::clone(&self.wakeup)));
+            self.executor.take_results(now, &self.wakeup.reset());
         }
         self.startup.advance(now, &mut self.executor);
         let is_behind = self.executor.io.clients.catch_up();

@@ -93,5 +93,5 @@ fn start(cli: Cli, config_file: PathBuf, choice: FileChoice) -> ExitCode {
             return background::start(named, &pid_file);
         }
     };
-    run::run((config_file.as_path(), choice), launch).into()
+    run::run(&config_file, choice, launch).into()
 }

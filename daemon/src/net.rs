@@ -150,7 +150,10 @@ impl Socket {
         let (mut sent, mut failures) = (0, 0);
         while let Some(parcel) = parcels.get(sent) {
             match sys::send(self.io.as_fd(), &messages[sent..]) {
-                Ok(count) => (sent, failures) = (sent + count, 0),
+                Ok(count) => {
+                    sent += count;
+                    failures = 0;
+                }
                 // The error may be about a datagram that was sent earlier, to any peer.
                 Err(error) if errors::is_about_earlier(&error) && failures < AGAIN_MAX => {
                     failures += 1;
@@ -158,7 +161,8 @@ impl Socket {
                 }
                 Err(error) => {
                     self.on_refused(parcel, &error);
-                    (sent, failures) = (sent + 1, 0);
+                    sent += 1;
+                    failures = 0;
                 }
             }
         }

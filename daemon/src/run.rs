@@ -44,16 +44,15 @@ const LOAD_RETRY: Duration = Duration::from_secs(1);
 /// Interval between log lines about what is still missing.
 const REMINDER: Duration = Duration::from_secs(30);
 
-/// Runs a node until it has left the cluster. `file`: the configuration file, and how it was chosen.
-pub(crate) fn run(file: (&Path, FileChoice), mut launch: Launch) -> Exit {
-    let exit = run_node(file, &mut launch);
+/// Runs a node until it has left the cluster. `choice` says how `file` was chosen.
+pub(crate) fn run(file: &Path, choice: FileChoice, mut launch: Launch) -> Exit {
+    let exit = run_node(file, choice, &mut launch);
     launch.end(exit);
     exit
 }
 
-fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
-    // Must come before the key is read: the key must not get into a core file, and other processes of the same user
-    // must not be able to read it from memory.
+fn run_node(file: &Path, choice: FileChoice, launch: &mut Launch) -> Exit {
+    // Loading the configuration reads the key. It must not reach a core file, swap space, or another process of the same user.
     let dumpable = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     let locked = scheduling::lock_memory();
     let config = match load(file, launch) {
@@ -66,8 +65,7 @@ fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
             return Exit::Config;
         }
     };
-    // Must come before the first thread with its own descriptor table: a signal handler can run in any thread, and writes
-    // to a socket.
+    // A signal handler can run in any thread, and writes to a socket. The log thread copies the descriptor table when it starts, and would lack a socket that is opened later.
     let signals = Signals::new();
     let log = match Log::start(&launch.log_settings(config.logging.clone())) {
         Ok(log) => log,
@@ -146,7 +144,7 @@ fn start(
     let failed = |what| move |error| StartError::System(what, error);
     let manager = Manager::from_env();
     let signals = signals.map_err(failed("cannot install signal handlers"))?;
-    // Must come before the threads that use them.
+    // The threads below wake the loop and the admin API through these descriptors, and see only those that exist when they start.
     let tasks = Tasks::new().map_err(failed("cannot start the admin API"))?;
     let wakeup = Wakeup::new().map_err(failed("cannot create the main loop"))?;
     let local = &config.cluster.local;
@@ -163,8 +161,7 @@ fn start(
     let admin = Admin::start(tasks, &config, observer.begin())
         .map_err(failed("cannot start the admin API"))?;
     let host = Host::new(state.clone(), is_memory_locked);
-    // Must come after the threads that write to disks. A thread that hangs on a disk survives even SIGKILL, and must not
-    // keep the crash notifier's socket open.
+    // A thread that hangs on a disk survives even SIGKILL. If its copy of the descriptor table had the crash notifier's socket, the notifier would never see this process end.
     let crash_notifier = CrashNotifier::start();
     let (network, startup) = (Network::new(&config, monitor), Startup::new(&config, state));
     // The stored ring sequence replaces this one.
@@ -199,9 +196,9 @@ fn start(
         log,
     };
     let driver = Driver::new(node, handles, manager, clock, startup, signals, wakeup);
-    // Must come after all helper threads are started: they keep normal priority.
+    // The helper threads run already, so they do not inherit this priority.
     scheduling::apply(&system);
-    // Must come last, so that memory needed only during startup is returned to the kernel.
+    // Memory that only the startup has needed is back with the kernel by now.
     sys::keep_freed_memory();
     Ok(driver.run())
 }

@@ -77,7 +77,7 @@ fn limit(resource: Resource) -> i32 {
 /// The nice value with the highest priority.
 const NICE_MIN: i32 = -20;
 
-/// Locks all current and future memory of the process. Call this before the key is read.
+/// Locks all current and future memory of the process.
 ///
 /// # Errors
 ///

@@ -29,7 +29,7 @@ pub(crate) fn ticks() -> Option<u64> {
 /// SIGKILL terminates the thread that waits for it. With its own table, this thread does not keep sockets open that the
 /// next daemon needs.
 ///
-/// Call this at the start of a thread, before sockets exist. The thread may use only descriptors that are open now or
+/// The copy keeps all present descriptors open, including sockets. The thread may use only descriptors that are open now or
 /// that it opens itself: descriptors that other threads open later are not valid in it. If the kernel refuses,
 /// nothing changes.
 pub(crate) fn separate_descriptors() {

@@ -25,8 +25,14 @@ use crate::worker::Worker;
 /// The connection to the service manager, if the daemon was started by one.
 #[derive(Debug)]
 pub(crate) struct Manager {
-    socket: Option<(UnixDatagram, SocketAddr)>,
+    socket: Option<NotifySocket>,
     watchdog: Option<Duration>,
+}
+
+#[derive(Debug)]
+struct NotifySocket {
+    socket: UnixDatagram,
+    manager: SocketAddr,
 }
 
 impl Manager {
@@ -65,7 +71,7 @@ impl Manager {
     /// Reports that the node is in a ring. If the manager's socket is full, a thread waits for room.
     pub(crate) fn ready(&self) {
         const READY: &[u8] = b"READY=1";
-        let Some((socket, manager)) = &self.socket else {
+        let Some(NotifySocket { socket, manager }) = &self.socket else {
             return;
         };
         let Err(error) = socket.send_to_addr(READY, manager) else {
@@ -101,7 +107,7 @@ impl Manager {
     }
 
     fn tell(&self, message: &str) {
-        let Some((socket, manager)) = &self.socket else {
+        let Some(NotifySocket { socket, manager }) = &self.socket else {
             return;
         };
         // Errors are ignored: the node works without the service manager.
@@ -131,14 +137,14 @@ pub(crate) fn request_restart() {
     }
 }
 
-fn open(name: &OsStr) -> io::Result<(UnixDatagram, SocketAddr)> {
+fn open(name: &OsStr) -> io::Result<NotifySocket> {
     let manager = match name.as_bytes() {
         [b'@', rest @ ..] => SocketAddr::from_abstract_name(rest)?,
         _ => SocketAddr::from_pathname(name)?,
     };
     let socket = UnixDatagram::unbound()?;
     socket.set_nonblocking(true)?;
-    Ok((socket, manager))
+    Ok(NotifySocket { socket, manager })
 }
 
 #[cfg(test)]

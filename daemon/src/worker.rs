@@ -72,7 +72,9 @@ impl fmt::Debug for Worker {
 /// The waiting job. Without one, the calling thread must end.
 fn next(state: &Mutex<State>) -> Option<Box<dyn FnOnce() + Send>> {
     let mut state = lock(state);
-    state.threads -= usize::from(state.waiting.is_none());
+    if state.waiting.is_none() {
+        state.threads -= 1;
+    }
     state.waiting.take()
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct Handles<'a> {
 
 /// A node together with everything that its effects act on.
 ///
-/// Call [`carry_out`](Self::carry_out) after passing any input to `node`.
+/// An input to `node` only queues effects. They happen in [`carry_out`](Self::carry_out).
 pub(super) struct Executor<'a> {
     pub(super) node: Executive,
     pub(super) io: Handles<'a>,

@@ -45,8 +45,10 @@ fn user_in(line: &str, wanted: SocketAddr) -> Option<u32> {
     let (address, port) = fields.nth(1)?.split_once(':')?;
     let address = parse_address(address)?.to_canonical();
     let is_meant = address == wanted.ip() || address.is_unspecified();
-    let is_meant = is_meant && u16::from_str_radix(port, 16) == Ok(wanted.port());
-    fields.nth(5).filter(|_| is_meant)?.parse().ok()
+    if !is_meant || u16::from_str_radix(port, 16) != Ok(wanted.port()) {
+        return None;
+    }
+    fields.nth(5)?.parse().ok()
 }
 
 /// An address as the kernel prints it: 32-bit words in hexadecimal, in host byte order.

@@ -37,7 +37,7 @@ pub(super) struct Sockets {
 #[derive(Debug)]
 struct Unbound {
     address: SocketAddr,
-    obstacle: Obstacle,
+    failure: BindFailure,
     /// Time of the last log line about it.
     logged_at: Option<Instant>,
     /// Whether it was reported as an event.
@@ -46,7 +46,7 @@ struct Unbound {
 
 /// Why the node currently cannot bind to an address.
 #[derive(Debug)]
-enum Obstacle {
+enum BindFailure {
     /// No interface has it.
     Missing,
     /// Some process has the port. Its user is being looked up.
@@ -57,8 +57,8 @@ enum Obstacle {
     Other(io::Error),
 }
 
-impl Obstacle {
-    /// `before`: the obstacle of the last attempt.
+impl BindFailure {
+    /// `before`: the failure of the last attempt.
     fn of(error: io::Error, address: SocketAddr, before: Option<Self>) -> Self {
         match (error.kind(), before) {
             (io::ErrorKind::AddrNotAvailable, _) => Self::Missing,
@@ -134,30 +134,23 @@ impl Sockets {
             let known = before
                 .remove(&link)
                 .filter(|unbound| unbound.address == address);
-            let (logged_at, is_reported) = known.as_ref().map_or((None, false), |unbound| {
-                (unbound.logged_at, unbound.is_reported)
-            });
-            let socket = Socket::bind(to).map(|mut socket| {
-                prepare(&mut socket);
-                socket
-            });
-            match socket.map(|socket| endpoint.open(socket)) {
-                Ok(()) if logged_at.is_some() => {
-                    info!(%link, %address, "this node's address is now available");
+            let logged_at = known.as_ref().and_then(|unbound| unbound.logged_at);
+            match Socket::bind(to) {
+                Ok(mut socket) => {
+                    prepare(&mut socket);
+                    endpoint.open(socket);
+                    if logged_at.is_some() {
+                        info!(%link, %address, "this node's address is now available");
+                    }
                 }
-                Ok(()) => {}
                 Err(error) => {
-                    let obstacle =
-                        Obstacle::of(error, address, known.map(|unbound| unbound.obstacle));
-                    self.lacking.insert(
-                        link,
-                        Unbound {
-                            address,
-                            obstacle,
-                            logged_at,
-                            is_reported,
-                        },
-                    );
+                    let unbound = Unbound {
+                        address,
+                        logged_at,
+                        is_reported: known.as_ref().is_some_and(|unbound| unbound.is_reported),
+                        failure: BindFailure::of(error, address, known.map(|it| it.failure)),
+                    };
+                    self.lacking.insert(link, unbound);
                 }
             }
         }
@@ -182,43 +175,37 @@ impl Sockets {
     pub(super) fn is_undecided(&self) -> bool {
         self.lacking
             .values()
-            .any(|unbound| matches!(unbound.obstacle, Obstacle::InUse(_)))
+            .any(|unbound| matches!(unbound.failure, BindFailure::InUse(_)))
     }
 
     /// Why the daemon must exit: no link works, and waiting will not help.
     pub(super) fn failure(&mut self) -> Option<StartError> {
-        let is_final = |unbound: &Unbound| matches!(unbound.obstacle, Obstacle::Other(_));
+        let is_final = |unbound: &Unbound| matches!(unbound.failure, BindFailure::Other(_));
         if self.any_open() || !self.lacking.values().all(is_final) {
             return None;
         }
-        match self.lacking.pop_first()? {
-            (
-                _,
-                Unbound {
-                    address,
-                    obstacle: Obstacle::Other(error),
-                    ..
-                },
-            ) => Some(match error.kind() {
-                io::ErrorKind::AddrInUse => StartError::Running(address),
-                _ => StartError::Socket(address, error),
-            }),
-            _ => None,
-        }
+        let (_, first) = self.lacking.pop_first()?;
+        let BindFailure::Other(error) = first.failure else {
+            return None;
+        };
+        Some(match error.kind() {
+            io::ErrorKind::AddrInUse => StartError::Running(first.address),
+            _ => StartError::Socket(first.address, error),
+        })
     }
 
     /// Describes what the node is waiting for when no link is up.
     pub(super) fn awaited(&self) -> String {
-        let what = |unbound: &Unbound| match unbound.obstacle {
-            Obstacle::Missing => Some(format!(
+        let what = |unbound: &Unbound| match unbound.failure {
+            BindFailure::Missing => Some(format!(
                 "this node's address {}, which no interface has",
                 unbound.address.ip()
             )),
-            Obstacle::Taken { uid } => Some(format!(
+            BindFailure::Taken { uid } => Some(format!(
                 "this node's UDP port {}, which a process of user {uid} is using",
                 unbound.address.port()
             )),
-            Obstacle::InUse(_) | Obstacle::Other(_) => None,
+            BindFailure::InUse(_) | BindFailure::Other(_) => None,
         };
         self.lacking
             .values()
@@ -257,14 +244,14 @@ impl Sockets {
         };
         for (&link, unbound) in &mut self.lacking {
             let address = unbound.address;
-            let cause = match &unbound.obstacle {
-                Obstacle::Missing => SocketObstacle::NoAddress,
-                Obstacle::InUse(_) => continue,
-                Obstacle::Taken { uid } => SocketObstacle::PortTaken { uid: Some(*uid) },
-                Obstacle::Other(error) if error.kind() == io::ErrorKind::AddrInUse => {
+            let cause = match &unbound.failure {
+                BindFailure::Missing => SocketObstacle::NoAddress,
+                BindFailure::InUse(_) => continue,
+                BindFailure::Taken { uid } => SocketObstacle::PortTaken { uid: Some(*uid) },
+                BindFailure::Other(error) if error.kind() == io::ErrorKind::AddrInUse => {
                     SocketObstacle::PortTaken { uid: None }
                 }
-                Obstacle::Other(error) => SocketObstacle::Refused(error.to_string()),
+                BindFailure::Other(error) => SocketObstacle::Refused(error.to_string()),
             };
             let waited = unbound.logged_at.map(|logged_at| now.since(logged_at));
             // An address often appears a few seconds after the daemon starts, which is not worth an event.

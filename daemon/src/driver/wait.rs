@@ -31,17 +31,15 @@ pub(super) fn wait(
     signals: BorrowedFd<'_>,
     threads: BorrowedFd<'_>,
     clients: Option<BorrowedFd<'_>>,
-    Network {
-        endpoint, arbiters, ..
-    }: &mut Network,
+    network: &mut Network,
     timeout: Option<Duration>,
 ) -> Woken {
     let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
     let all = [signals, threads]
         .into_iter()
         .chain(clients)
-        .chain(arbiters.descriptors())
-        .chain(endpoint.descriptors());
+        .chain(network.arbiters.descriptors())
+        .chain(network.endpoint.descriptors());
     let mut sources: SmallVec<[PollFd<'_>; SOURCES_MAX]> = all
         .map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN))
         .collect();
@@ -51,11 +49,19 @@ pub(super) fn wait(
         sources.into_iter().map(|source| source.revents()).collect();
     let mut found = found.into_iter();
     let mut has_input = || found.next().is_some_and(|flags| !flags.is_empty());
+    let signals = has_input();
+    let threads = has_input();
+    let clients = clients.is_some() && has_input();
+    // Each socket takes its result, or the links would get those of the arbiters.
+    let mut arbiters = false;
+    for _ in network.arbiters.descriptors() {
+        arbiters |= has_input();
+    }
     Woken {
-        signals: has_input(),
-        threads: has_input(),
-        clients: clients.is_some() && has_input(),
-        arbiters: arbiters.descriptors().filter(|_| has_input()).count() > 0,
-        network: endpoint.set_ready(found),
+        signals,
+        threads,
+        clients,
+        arbiters,
+        network: network.endpoint.set_ready(found),
     }
 }

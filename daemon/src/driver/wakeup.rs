@@ -4,7 +4,7 @@ use std::{
     io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     sync::Arc,
-    task::Wake,
+    task::{Wake, Waker},
 };
 
 use rustix::{
@@ -19,8 +19,7 @@ pub(crate) struct Wakeup(OwnedFd);
 impl Wakeup {
     /// Creates an eventfd that is already readable, so that the first turn polls all channels.
     ///
-    /// Call this before any thread starts that will use it. A thread with its own descriptor table has only the
-    /// descriptors that exist by then, see [`sys::separate_descriptors`](crate::sys::separate_descriptors).
+    /// A thread with its own descriptor table cannot use an eventfd that is younger than that table, see [`sys::separate_descriptors`](crate::sys::separate_descriptors).
     ///
     /// # Errors
     ///
@@ -32,11 +31,11 @@ impl Wakeup {
         )?)))
     }
 
-    /// Makes the descriptor unreadable until the next wake-up. Call this before the channels are polled: a message that
-    /// arrives later wakes the loop again.
-    pub(super) fn reset(&self) {
+    /// Makes the descriptor unreadable until the next wake-up, and returns the waker for polling the channels. A message that arrives after its channel was polled thus wakes the loop again.
+    pub(super) fn reset(self: &Arc<Self>) -> Waker {
         // This fails only if there was no wake-up.
         let _ = read(&self.0, &mut [0; 8]);
+        Waker::from(Arc::clone(self))
     }
 }
 

@@ -76,7 +76,11 @@ pub(crate) struct Invitations {
 }
 
 /// A client's request, and the addresses of this node.
-type InvitationRequest = (CommandId, Invitation, Vec<SocketAddr>);
+struct InvitationRequest {
+    command: CommandId,
+    invitation: Invitation,
+    own: Vec<SocketAddr>,
+}
 
 /// What the thread reports to the loop.
 #[derive(Debug)]
@@ -122,7 +126,11 @@ impl Invitations {
             .collect();
         let requests = self.requests.as_ref().ok_or_else(cannot_listen)?;
         requests
-            .try_send((command, invitation, own))
+            .try_send(InvitationRequest {
+                command,
+                invitation,
+                own,
+            })
             .map_err(|_| Error::new(ErrorKind::Busy, "too many invitations at once"))
     }
 
@@ -199,14 +207,17 @@ impl Inviter {
             if expiry.is_none() {
                 listeners.clear();
             }
+            let expired = sleep_until(expiry.unwrap_or_else(Instant::now).into());
             tokio::select! {
                 biased;
                 request = requests.recv() => {
-                    let Some((command, invitation, own)) = request else { return };
-                    let outcome = self.ledger().on_request(invitation, || listen(&mut listeners, &own));
-                    let _ = self.done.send(InvitationOutcome::Reply(command, outcome)).await;
+                    let Some(request) = request else { return };
+                    let open_port = || listen(&mut listeners, &request.own);
+                    let outcome = self.ledger().on_request(request.invitation, open_port);
+                    let reply = InvitationOutcome::Reply(request.command, outcome);
+                    let _ = self.done.send(reply).await;
                 }
-                () = sleep_until(expiry.unwrap_or_else(Instant::now).into()), if expiry.is_some() => {}
+                () = expired, if expiry.is_some() => {}
                 (stream, from) = accept(&mut listeners, &mut budget) => {
                     strangers.admit(from, self.clone().greet(stream, from));
                     // The task reads a hello that has already arrived before later connections can displace it.
@@ -221,10 +232,10 @@ impl Inviter {
         let hello = receive(&mut stream).await;
         let mut ledger = self.ledger();
         match hello.and_then(|hello| ledger.reply(&hello)) {
-            Ok((id, node, reply)) => {
+            Ok(guest) => {
                 let inviter = self.clone();
-                ledger.invited.admit(id, async move {
-                    if let Err(error) = inviter.serve((stream, from), id, node, reply).await {
+                ledger.invited.admit(guest.id, async move {
+                    if let Err(error) = inviter.serve(stream, from, guest).await {
                         inviter.ledger().log_failure(from, &error);
                     }
                 });
@@ -233,18 +244,13 @@ impl Inviter {
         }
     }
 
-    async fn serve(
-        &self,
-        (mut stream, from): (TcpStream, IpAddr),
-        id: InvitationId,
-        mut node: Node,
-        reply: Vec<u8>,
-    ) -> io::Result<()> {
-        timeout(MESSAGE_MAX, stream.write_all(&reply)).await??;
+    async fn serve(&self, mut stream: TcpStream, from: IpAddr, guest: Guest) -> io::Result<()> {
+        let mut node = guest.node;
+        timeout(MESSAGE_MAX, stream.write_all(&guest.reply)).await??;
         let request = receive::<REQUEST_BYTES>(&mut stream).await?;
         let told = node.read_request(&request).map_err(io::Error::other)?;
         let (enlist, inviter) = (Arc::clone(&self.enlist).lock_owned().await, self.clone());
-        let answer = spawn_blocking(move || inviter.admit(&enlist, id, told, from)).await?;
+        let answer = spawn_blocking(move || inviter.admit(&enlist, guest.id, told, from)).await?;
         timeout(ANSWER_MAX, stream.write_all(&node.answer(&answer))).await?
     }
 
@@ -254,13 +260,13 @@ impl Inviter {
         let mut ledger = self.ledger();
         let issued = ledger.issued.get_mut(&id).ok_or(ENDED)?;
         let name = issued.name.clone();
-        if let Some((first, time)) = issued.used.clone() {
+        if let Some(first) = issued.used.clone() {
             let is_due = issued.alarms.admit(Instant::now(), ()).is_some();
             drop(ledger);
             let alarm = NodeEvent::InvitationReused {
                 name,
-                first,
-                time,
+                first: first.from,
+                time: first.time,
                 second: from,
             };
             let text = alarm.facts().text.clone();
@@ -286,7 +292,7 @@ impl Inviter {
                 )
             })?;
             // It counts as used even if the machine does not get the answer.
-            issued.used = Some((from, utc()));
+            issued.used = Some(FirstUse { from, time: utc() });
             Ok(welcome)
         });
         match &answer {
@@ -315,11 +321,23 @@ struct Issued {
     /// The addresses of the machine in the order of the links. Empty: the machine reports them.
     addresses: Vec<String>,
     until: Instant,
-    /// The source address and the time of its use.
-    used: Option<(IpAddr, String)>,
+    used: Option<FirstUse>,
     /// The latest hellos. A replayed one is treated like a stranger's.
     hellos: VecDeque<[u8; HELLO_BYTES]>,
     alarms: Throttle<Instant>,
+}
+
+#[derive(Clone)]
+struct FirstUse {
+    from: IpAddr,
+    time: String,
+}
+
+/// The handshake with a machine that has sent a valid hello.
+struct Guest {
+    id: InvitationId,
+    node: Node,
+    reply: Vec<u8>,
 }
 
 impl Ledger {
@@ -400,7 +418,7 @@ impl Ledger {
     }
 
     /// Continues the handshake if the hello is new, and was made with an invitation.
-    fn reply(&mut self, hello: &[u8; HELLO_BYTES]) -> io::Result<(InvitationId, Node, Vec<u8>)> {
+    fn reply(&mut self, hello: &[u8; HELLO_BYTES]) -> io::Result<Guest> {
         let uninvited = || io::Error::other("it has no valid invitation");
         let issued = hello
             .first_chunk()
@@ -414,7 +432,8 @@ impl Ledger {
             .map_err(|_| uninvited())?;
         issued.hellos.truncate(HELLOS_MAX - 1);
         issued.hellos.push_front(*hello);
-        Ok((issued.credential.id, node, reply))
+        let id = issued.credential.id;
+        Ok(Guest { id, node, reply })
     }
 
     fn log_failure(&mut self, address: IpAddr, error: &io::Error) {
@@ -430,13 +449,18 @@ fn cannot_listen() -> Error {
     Error::new(ErrorKind::Failed, message)
 }
 
+struct Listener {
+    address: SocketAddr,
+    socket: TcpListener,
+}
+
 /// Listens on these addresses and no others: TCP, with the port numbers of the links. Returns whether any of them works.
-fn listen(listeners: &mut Vec<(SocketAddr, TcpListener)>, own: &[SocketAddr]) -> bool {
-    listeners.retain(|(address, _)| own.contains(address));
+fn listen(listeners: &mut Vec<Listener>, own: &[SocketAddr]) -> bool {
+    listeners.retain(|listener| own.contains(&listener.address));
     for &address in own {
-        if listeners.iter().all(|(known, _)| *known != address) {
+        if listeners.iter().all(|known| known.address != address) {
             match net::listen_tcp(address).and_then(TcpListener::from_std) {
-                Ok(listener) => listeners.push((address, listener)),
+                Ok(socket) => listeners.push(Listener { address, socket }),
                 Err(error) => {
                     warn!(%address, %error, "cannot accept new nodes on this TCP address")
                 }
@@ -447,18 +471,13 @@ fn listen(listeners: &mut Vec<(SocketAddr, TcpListener)>, own: &[SocketAddr]) ->
 }
 
 /// The next connection. The links take turns.
-async fn accept(
-    listeners: &mut [(SocketAddr, TcpListener)],
-    budget: &mut CpuBudget,
-) -> (TcpStream, IpAddr) {
+async fn accept(listeners: &mut [Listener], budget: &mut CpuBudget) -> (TcpStream, IpAddr) {
     const RETRY: Duration = Duration::from_millis(100);
     budget.limit().await;
     listeners.rotate_left(usize::from(!listeners.is_empty()));
     loop {
         let accepted = poll_fn(|cx| {
-            let mut polls = listeners
-                .iter()
-                .map(|(_, listener)| listener.poll_accept(cx));
+            let mut polls = listeners.iter().map(|it| it.socket.poll_accept(cx));
             polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
         });
         match accepted.await {

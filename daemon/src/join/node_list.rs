@@ -9,7 +9,7 @@
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use config::edit::{ConfigText, ListedNode};
-use corosync_client::admin::{Client, ClientError, Command, Error, ErrorKind, list_rejections};
+use corosync_client::admin::{Client, ClientError, Command, ErrorKind, list_rejections};
 
 use super::wire::{Addresses, Answer, Welcome};
 
@@ -33,22 +33,16 @@ pub(super) struct NodeList {
 
 impl NodeList {
     /// Blocks until the nodes have agreed.
-    pub(super) fn add(
-        &self,
-        Applicant {
-            name,
-            given,
-            told,
-            from,
-        }: &Applicant,
-    ) -> Answer {
+    pub(super) fn add(&self, applicant: &Applicant) -> Answer {
+        let Applicant { name, given, .. } = applicant;
         let present = config::text_of(&self.file).map_err(|error| error.to_string())?;
         let mut text = ConfigText::new(&present, &self.file).map_err(|error| error.to_string())?;
         let index = text
             .nodes()
             .iter()
             .position(|node| node.name.as_ref() == Some(name));
-        let addresses = choose((given, &text.links(index, given.len())), told, *from)?;
+        let links = text.links(index, given.len());
+        let addresses = choose(given, &links, &applicant.told, applicant.from)?;
         let nodeid = enlist(&mut text, name, &addresses).map_err(|error| error.to_string())?;
         // Also if the list stays as it is: only a quorate ring may replace a node.
         text.raise_version(0).map_err(|error| error.to_string())?;
@@ -71,23 +65,26 @@ impl NodeList {
     /// Replaces the configuration of all nodes, as a client of this daemon.
     fn distribute(&self, text: &str) -> Result<(), String> {
         const BUSY_MAX: Duration = Duration::from_secs(10);
+        const NO_QUORUM: &str =
+            "the cluster has no quorum for this change; run `corosyncctl quorum explain` there";
+        const UNKNOWN: &str = "not all nodes have confirmed the new node list, so it may or may not have this machine: run this command again when the nodes are connected";
+        let failed = |error: ClientError| format!("the node list cannot be changed: {error}");
         let command = Command::ReplaceConfig {
             text: text.to_owned(),
             force: false,
         };
         // Never `None`, which would let the environment choose another daemon.
         let instance = self.instance.as_deref().unwrap_or_default();
-        Client::new(Some(instance), BUSY_MAX).run(&command).map_err(|error| match error {
-            ClientError::Daemon(Error { kind: ErrorKind::NoQuorum, .. }) => {
-                "the cluster has no quorum for this change; run `corosyncctl quorum explain` there".to_owned()
-            }
-            ClientError::Daemon(Error { kind: ErrorKind::OutcomeUnknown, .. }) => {
-                "not all nodes have confirmed the new node list, so it may or may not have this machine: run this command \
-                 again when the nodes are connected"
-                    .to_owned()
-            }
-            ClientError::Daemon(Error { kind: ErrorKind::Rejected, rejections, .. }) => list_rejections(&rejections).trim_end().to_owned(),
-            error => format!("the node list cannot be changed: {error}"),
+        let refusal = match Client::new(Some(instance), BUSY_MAX).run(&command) {
+            Ok(()) => return Ok(()),
+            Err(ClientError::Daemon(refusal)) => refusal,
+            Err(error) => return Err(failed(error)),
+        };
+        Err(match refusal.kind {
+            ErrorKind::NoQuorum => NO_QUORUM.to_owned(),
+            ErrorKind::OutcomeUnknown => UNKNOWN.to_owned(),
+            ErrorKind::Rejected => list_rejections(&refusal.rejections).trim_end().to_owned(),
+            _ => failed(ClientError::Daemon(refusal)),
         })
     }
 }
@@ -95,7 +92,8 @@ impl NodeList {
 /// The addresses of a new machine with their links: those that the administrator has given, or else those that it reports. One of
 /// these must be the one from which it has connected.
 fn choose(
-    (given, links): (&[String], &[u8]),
+    given: &[String],
+    links: &[u8],
     told: &[(u8, IpAddr)],
     from: IpAddr,
 ) -> Result<Vec<(u8, String)>, String> {
@@ -198,13 +196,13 @@ ring0_addr = \"127.0.0.2\"
     fn the_administrator_knows_the_address_better_than_the_machine() {
         let told = vec![(0, ip("10.0.0.4")), (1, ip("10.1.0.4"))];
         let both = vec![(0, "10.0.0.4".to_owned()), (1, "10.1.0.4".to_owned())];
-        assert_eq!(choose((&[], &[]), &told, ip("10.1.0.4")), Ok(both));
+        assert_eq!(choose(&[], &[], &told, ip("10.1.0.4")), Ok(both));
         let given = ["192.0.2.4".to_owned()];
         assert_eq!(
-            choose((&given, &[1]), &told, ip("192.0.2.4")),
+            choose(&given, &[1], &told, ip("192.0.2.4")),
             Ok(vec![(1, "192.0.2.4".to_owned())])
         );
-        let refused = choose((&[], &[]), &told, ip("192.0.2.4")).expect_err("behind a router");
+        let refused = choose(&[], &[], &told, ip("192.0.2.4")).expect_err("behind a router");
         assert!(
             refused.starts_with("the machine has the address 10.0.0.4 and 10.1.0.4, but"),
             "{refused}"

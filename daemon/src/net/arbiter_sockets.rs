@@ -15,7 +15,13 @@ use super::bind_udp_for;
 
 /// One socket for each IP version, opened by the first claim that needs it.
 #[derive(Debug, Default)]
-pub(crate) struct ArbiterSockets([Option<(UdpSocket, UdpSocketState)>; 2]);
+pub(crate) struct ArbiterSockets([Option<ClaimSocket>; 2]);
+
+#[derive(Debug)]
+struct ClaimSocket {
+    socket: UdpSocket,
+    state: UdpSocketState,
+}
 
 /// The most datagrams that one turn of the loop reads from a socket.
 const BATCH_MAX: usize = 16;
@@ -30,7 +36,9 @@ impl ArbiterSockets {
                 .inspect_err(|error| debug!(%error, "cannot open a socket for the arbiter"))
                 .ok();
         }
-        let Some((socket, state)) = slot else { return };
+        let Some(ClaimSocket { socket, state }) = slot else {
+            return;
+        };
         let is_usable = |ip: &IpAddr| ip.is_ipv6() == destination.is_ipv6() && !ip.is_unspecified();
         for src_ip in links
             .iter()
@@ -54,13 +62,13 @@ impl ArbiterSockets {
 
     /// The descriptors to wait on, for input.
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.0.iter().flatten().map(|(socket, _)| socket.as_fd())
+        self.0.iter().flatten().map(|open| open.socket.as_fd())
     }
 
     /// Receives a bounded number of datagrams. Never blocks.
     pub(crate) fn receive(&self, mut deliver: impl FnMut(&[u8])) {
         let mut buffer = [0; DATAGRAM_BYTES_MAX];
-        for (socket, _) in self.0.iter().flatten() {
+        for ClaimSocket { socket, .. } in self.0.iter().flatten() {
             for _ in 0..BATCH_MAX {
                 let Ok(length) = socket.recv(&mut buffer) else {
                     break;
@@ -71,7 +79,7 @@ impl ArbiterSockets {
     }
 }
 
-fn open(destination: SocketAddr) -> io::Result<(UdpSocket, UdpSocketState)> {
+fn open(destination: SocketAddr) -> io::Result<ClaimSocket> {
     let socket = bind_udp_for(destination)?;
     let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
     // That has turned receive offload on, if the kernel has it. The answers to the copies of a claim arrive back to back,
@@ -79,7 +87,7 @@ fn open(destination: SocketAddr) -> io::Result<(UdpSocket, UdpSocketState)> {
     if state.gro_segments() > 1 {
         setsockopt(&socket, UdpGroSegment, &false)?;
     }
-    Ok((socket, state))
+    Ok(ClaimSocket { socket, state })
 }
 
 #[cfg(test)]

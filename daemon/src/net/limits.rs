@@ -11,8 +11,13 @@ use tokio::{task::AbortHandle, time::sleep};
 
 /// The open connections, oldest first. `K` is the user or the source address.
 pub(crate) struct Connections<K> {
-    open: VecDeque<(K, AbortHandle)>,
+    open: VecDeque<Served<K>>,
     max: usize,
+}
+
+struct Served<K> {
+    from: K,
+    task: AbortHandle,
 }
 
 impl<K: Ord> Connections<K> {
@@ -25,23 +30,20 @@ impl<K: Ord> Connections<K> {
 
     /// Serves one more connection. If there are too many, the source with the most connections loses its oldest one.
     pub(crate) fn admit(&mut self, from: K, answer: impl Future<Output = ()> + Send + 'static) {
-        self.open.retain(|(_, task)| !task.is_finished());
+        self.open.retain(|open| !open.task.is_finished());
         if self.open.len() >= self.max {
             let mut counts = BTreeMap::new();
-            self.open
-                .iter()
-                .for_each(|(source, _)| *counts.entry(source).or_insert(0_usize) += 1);
+            for open in &self.open {
+                *counts.entry(&open.from).or_insert(0_usize) += 1;
+            }
             let most = counts.values().max();
-            let surplus = self
-                .open
-                .iter()
-                .position(|(source, _)| counts.get(source) == most);
-            if let Some((_, task)) = surplus.and_then(|index| self.open.remove(index)) {
-                task.abort();
+            let surplus = self.open.iter().position(|it| counts.get(&it.from) == most);
+            if let Some(oldest) = surplus.and_then(|index| self.open.remove(index)) {
+                oldest.task.abort();
             }
         }
-        self.open
-            .push_back((from, tokio::spawn(answer).abort_handle()));
+        let task = tokio::spawn(answer).abort_handle();
+        self.open.push_back(Served { from, task });
     }
 }
 
@@ -106,7 +108,7 @@ mod tests {
                 connections
                     .open
                     .iter()
-                    .map(|(user, _)| *user)
+                    .map(|open| open.from)
                     .collect::<String>(),
                 closed,
             )

@@ -125,11 +125,12 @@ impl Filtered {
     /// The present destinations. Intervals are counted and not measured, because a pause of the daemon proves nothing.
     fn take(&self, is_interval_over: bool) -> BTreeSet<SocketAddr> {
         let mut refused = lock(&self.0);
-        refused.retain(|_, left| {
-            left.checked_sub(is_interval_over.into())
-                .inspect(|rest| *left = *rest)
-                .is_some()
-        });
+        if is_interval_over {
+            refused.retain(|_, left| *left > 0);
+            for left in refused.values_mut() {
+                *left -= 1;
+            }
+        }
         refused.keys().copied().collect()
     }
 }
@@ -217,7 +218,11 @@ fn has_changed(changes: Option<&OwnedFd>) -> bool {
         return false;
     }
     // The messages are not parsed. An error means that there are no more, or that some were lost.
-    (0..1_000).find(|_| net::recv(changes, &mut [0_u8; 1], RecvFlags::DONTWAIT).is_err());
+    for _ in 0..1_000 {
+        if net::recv(changes, &mut [0_u8; 1], RecvFlags::DONTWAIT).is_err() {
+            break;
+        }
+    }
     true
 }
 

@@ -161,9 +161,11 @@ impl<'a> Parcel<'a> {
     }
 
     pub(super) fn message(&self) -> Message<'a> {
-        let segment = u16::try_from(self.segment)
-            .ok()
-            .filter(|_| self.count() > 1);
+        let segment = if self.count() > 1 {
+            u16::try_from(self.segment).ok()
+        } else {
+            None
+        };
         Message {
             to: self.to.address,
             bytes: self.bytes,
@@ -288,13 +290,9 @@ impl SendLog {
 
 /// The name of the interface that has this address.
 fn interface_of(address: IpAddr) -> Option<String> {
-    Some(
-        interfaces()
-            .ok()?
-            .into_iter()
-            .find(|interface| interface.address == Some(address))?
-            .name,
-    )
+    let mut all = interfaces().ok()?.into_iter();
+    let owner = all.find(|interface| interface.address == Some(address))?;
+    Some(owner.name)
 }
 
 #[cfg(test)]

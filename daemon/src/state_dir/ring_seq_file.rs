@@ -93,10 +93,11 @@ pub(super) fn checked<'a>(
         .rfind("crc=")
         .map(|at| text.split_at(at))
         .ok_or(RecordError::Damaged)?;
-    let is_whole = sum == format!("crc={:08x}\n", crc32(text.as_bytes()));
+    if sum != format!("crc={:08x}\n", crc32(text.as_bytes())) {
+        return Err(RecordError::Damaged);
+    }
     match text
         .strip_prefix(magic)
-        .filter(|_| is_whole)
         .and_then(|rest| rest.split(' ').next()?.parse().ok())
     {
         Some(found) if found == version => Ok(text),

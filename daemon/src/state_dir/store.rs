@@ -43,10 +43,16 @@ pub(crate) struct Store {
 struct Work {
     read: bool,
     mark: Option<RingSeq>,
-    votes: Option<(RecordId, Box<StoredVotes>)>,
+    votes: Option<PendingVotes>,
     job: Option<Job>,
     /// Start of the disk operation in progress.
     since: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct PendingVotes {
+    record: RecordId,
+    votes: Box<StoredVotes>,
 }
 
 /// Work that the node does not wait for.
@@ -128,7 +134,7 @@ impl Store {
         })
     }
 
-    /// Requests the state of earlier incarnations. Call this before anything else.
+    /// Requests the state of earlier incarnations. It appears in [`Self::found`].
     pub(crate) fn read(&self) {
         self.order(|work| work.read = true);
     }
@@ -168,7 +174,7 @@ impl Store {
 
     /// Queues these votes for writing. They replace votes that are still waiting to be written.
     pub(crate) fn remember(&self, record: RecordId, votes: Box<StoredVotes>) {
-        self.order(|work| work.votes = Some((record, votes)));
+        self.order(|work| work.votes = Some(PendingVotes { record, votes }));
     }
 
     /// Runs this on the thread, after all other work. If the disk does not respond, it never runs. It replaces an earlier
@@ -270,43 +276,38 @@ impl Helper {
         read: &dyn Fn() -> Found,
         write: &dyn Fn(Write<'_>) -> io::Result<()>,
     ) -> Option<bool> {
-        let Work {
-            read: wants_read,
-            mark,
-            votes,
-            job,
-            ..
-        } = std::mem::take(&mut *lock(&self.work));
+        let work = std::mem::take(&mut *lock(&self.work));
         let mut all_done = true;
-        if wants_read {
+        if work.read {
             let found = self.timed(read);
             self.done
                 .blocking_send(Outcome::Read(Box::new(found)))
                 .ok()?;
         }
-        if let Some(mark) = mark {
+        if let Some(mark) = work.mark {
             let outcome = match self.timed(|| write(Write::Mark(mark))) {
                 Ok(()) => Outcome::Marked(mark),
                 Err(error) => {
                     all_done = false;
+                    // Retried later, unless the loop has requested a newer one meanwhile.
                     lock(&self.work).mark.get_or_insert(mark);
                     Outcome::Failed(error)
                 }
             };
             self.done.blocking_send(outcome).ok()?;
         }
-        if let Some((record, votes)) = votes {
-            let outcome = match self.timed(|| write(Write::Votes(&votes))) {
-                Ok(()) => Outcome::Remembered(record),
+        if let Some(pending) = work.votes {
+            let outcome = match self.timed(|| write(Write::Votes(&pending.votes))) {
+                Ok(()) => Outcome::Remembered(pending.record),
                 Err(error) => {
                     all_done = false;
-                    lock(&self.work).votes.get_or_insert((record, votes));
+                    lock(&self.work).votes.get_or_insert(pending);
                     Outcome::Failed(error)
                 }
             };
             self.done.blocking_send(outcome).ok()?;
         }
-        if let Some(Job(job)) = job {
+        if let Some(Job(job)) = work.job {
             self.timed(job);
         }
         Some(all_done)

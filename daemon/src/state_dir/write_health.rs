@@ -7,7 +7,13 @@ use std::{
 
 /// A description of the problem, and when it was last updated.
 #[derive(Debug, Default)]
-pub(super) struct Health(Option<(String, Instant)>);
+pub(super) struct Health(Option<Problem>);
+
+#[derive(Debug)]
+struct Problem {
+    text: String,
+    updated_at: Instant,
+}
 
 /// A write that takes longer than this is a problem.
 const SILENT_MAX: Duration = Duration::from_secs(2);
@@ -23,30 +29,25 @@ impl Health {
 
     /// A write has failed.
     pub(super) fn on_failed(&mut self, error: &io::Error) {
-        self.0 = Some((
-            format!("the state directory cannot be written: {error}"),
-            Instant::now(),
-        ));
+        self.set(format!("the state directory cannot be written: {error}"));
     }
 
     /// A write has been in progress for `silent`.
     pub(super) fn on_silence(&mut self, silent: Duration) {
-        if silent >= SILENT_MAX
-            && self
-                .0
-                .as_ref()
-                .is_none_or(|(_, at)| at.elapsed() >= UPDATE_INTERVAL)
-        {
-            let what = format!(
-                "the state directory has not answered for {} ms",
-                silent.as_millis()
-            );
-            self.0 = Some((what, Instant::now()));
+        let is_stale = |problem: &Problem| problem.updated_at.elapsed() >= UPDATE_INTERVAL;
+        if silent >= SILENT_MAX && self.0.as_ref().is_none_or(is_stale) {
+            let ms = silent.as_millis();
+            self.set(format!("the state directory has not answered for {ms} ms"));
         }
+    }
+
+    fn set(&mut self, text: String) {
+        let updated_at = Instant::now();
+        self.0 = Some(Problem { text, updated_at });
     }
 
     /// The current problem, for the log and the status line.
     pub(super) fn trouble(&self) -> Option<&str> {
-        self.0.as_ref().map(|(what, _)| what.as_str())
+        self.0.as_ref().map(|problem| problem.text.as_str())
     }
 }

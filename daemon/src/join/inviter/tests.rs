@@ -65,7 +65,11 @@ impl Host {
             addresses: Vec::new(),
         };
         self.requests
-            .send((CommandId(1), invitation, vec![self.address]))
+            .send(InvitationRequest {
+                command: CommandId(1),
+                invitation,
+                own: vec![self.address],
+            })
             .await
             .unwrap();
         match self.outcomes.recv().await.unwrap() {
