@@ -117,15 +117,18 @@ fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         .quorum
         .and_then(|quorum| quorum.device)
         .unwrap_or_default();
-    let keys = File::read(daemon)
-        .and_then(|file| Ok((listed(&file)?, file.config()?)))
-        .ok();
+    // Only root can read the cluster key.
+    let file = File::read(daemon).ok();
+    let config = file.as_ref().and_then(|file| file.config().ok());
+    let in_file = file.and_then(|file| listed(&file).ok()).unwrap_or_default();
     let mut rows = vec![heading(&["ADDRESSES", "STATE", "ROUND TRIP", "KEY"])];
     let mut all = Vec::new();
     for arbiter in &device.arbiters {
-        let key_id = keys.as_ref().and_then(|(listed, config)| {
-            let listed = listed.iter().find(|it| it.addresses == arbiter.addresses)?;
-            Some(config.arbiter_key(listed).id().to_string())
+        let key_id = config.as_ref().and_then(|config| {
+            let entry = in_file
+                .iter()
+                .find(|it| it.addresses == arbiter.addresses)?;
+            Some(config.arbiter_key(entry).id().to_string())
         });
         let addresses: Vec<String> = arbiter
             .addresses
@@ -194,7 +197,7 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     if let Some(name) = &options.prefer {
         let nodeid = file
             .find(name)?
-            .1
+            .nodeid
             .ok_or_else(|| refused(format!("{name} has no nodeid")))?;
         file.text
             .set(PREFERRED, &nodeid.to_string())

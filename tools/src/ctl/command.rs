@@ -105,26 +105,19 @@ pub(super) fn failure(daemon: &Daemon, error: ClientError, context: &str) -> Fai
 pub(super) fn tell_failure(
     daemon: &Daemon,
     error: ClientError,
-    (rejected, unknown): (&str, &str),
+    rejected: &str,
+    unknown: &str,
     as_json: bool,
 ) -> Result<Exit, Failure> {
     let cause = match error {
-        ClientError::Daemon(Error {
-            kind: ErrorKind::Rejected,
-            message,
-            rejections,
-        }) => {
-            return Report {
-                rejections,
-                ..Report::new(Outcome::Rejected, format!("{rejected}: {message}"))
-            }
-            .print(as_json);
+        ClientError::Daemon(error) if error.kind == ErrorKind::Rejected => {
+            let report = Report {
+                rejections: error.rejections,
+                ..Report::new(Outcome::Rejected, format!("{rejected}: {}", error.message))
+            };
+            return report.print(as_json);
         }
-        ClientError::Daemon(Error {
-            kind: ErrorKind::OutcomeUnknown,
-            message,
-            ..
-        }) => message,
+        ClientError::Daemon(error) if error.kind == ErrorKind::OutcomeUnknown => error.message,
         ClientError::Connection(_) => "the daemon has ended the connection".to_owned(),
         ClientError::Timeout(_) => "the daemon has not answered".to_owned(),
         error => return Err(failure(daemon, error, "")),
@@ -152,9 +145,11 @@ pub(super) fn tell_applied(
     };
     let state = wait(daemon, CHANGE_MAX, |state| !is_changing(state))?;
     let unstored = "the nodes have not stored the new votes yet: see `corosyncctl quorum explain`";
-    let votes_wait_for = is_changing(&state)
-        .then(|| unstored.to_owned())
-        .or_else(|| state.quorum?.obstacle);
+    let votes_wait_for = if is_changing(&state) {
+        Some(unstored.to_owned())
+    } else {
+        state.quorum.and_then(|quorum| quorum.obstacle)
+    };
     let (waits_for, restart_needed) = (state.removal_waits_for, state.host.config.restart_needed);
     let mut message = done.to_owned();
     if !waits_for.is_empty() {
@@ -185,12 +180,8 @@ pub(super) fn reload(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     if let Err(error) = daemon.admin().run(&Command::Reload) {
         let unknown =
             "some nodes may have applied their configuration: run `corosyncctl reload` again";
-        return tell_failure(
-            daemon,
-            error,
-            ("a node rejected its configuration", unknown),
-            as_json,
-        );
+        let rejected = "a node rejected its configuration";
+        return tell_failure(daemon, error, rejected, unknown, as_json);
     }
     let done = if daemon.admin().node()?.removal_waits_for.is_empty() {
         "applied"

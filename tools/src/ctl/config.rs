@@ -136,6 +136,14 @@ pub(super) struct File {
     pub(super) removed: Option<u32>,
 }
 
+/// A node in the list of a [`File`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NodeEntry {
+    pub(super) index: usize,
+    /// `None` if the file omits it, and the daemon knows no such node.
+    pub(super) nodeid: Option<u32>,
+}
+
 impl File {
     /// Reads the file in order to change it.
     pub(super) fn read(daemon: &Daemon) -> Result<Self, Failure> {
@@ -179,7 +187,7 @@ impl File {
     }
 
     /// The index and id of a node in the list, looked up by name or id.
-    pub(super) fn find(&self, name: &str) -> Result<(usize, Option<u32>), Failure> {
+    pub(super) fn find(&self, name: &str) -> Result<NodeEntry, Failure> {
         let nodes = self.text.nodes();
         let number = |node: &ListedNode| self.number(node);
         let by_name = nodes
@@ -195,13 +203,14 @@ impl File {
                 "there is no node {name:?} in the configuration"
             ))
         })?;
-        Ok((index, nodes.get(index).and_then(number)))
+        let nodeid = number(&nodes[index]);
+        Ok(NodeEntry { index, nodeid })
     }
 
     /// The index of a node whose name or address is being changed. If the file omits its id, the id is added; otherwise
     /// the node would not recognise itself in the new list.
     pub(super) fn numbered(&mut self, name: &str) -> Result<usize, Failure> {
-        let (index, nodeid) = self.find(name)?;
+        let NodeEntry { index, nodeid } = self.find(name)?;
         if let (Some(nodeid), None) = (nodeid, self.text.nodes()[index].nodeid) {
             self.text
                 .change_node(index, "nodeid", Some(&nodeid.to_string()))
@@ -241,15 +250,12 @@ impl File {
             .map(|node| self.number(node))
             .chain([self.removed])
             .collect();
-        let is_lacking =
-            |(id, node): &(&u32, &Node)| !node.is_removed && !listed.contains(&Some(**id));
-        let lacking: Vec<u32> = self
-            .state
-            .nodes
-            .iter()
-            .filter(is_lacking)
-            .map(|(id, _)| *id)
-            .collect();
+        let mut lacking = Vec::new();
+        for (&id, node) in &self.state.nodes {
+            if !node.is_removed && !listed.contains(&Some(id)) {
+                lacking.push(id);
+            }
+        }
         let member =
             |state: &NodeState| lacking.iter().copied().find(|node| state.is_member(*node));
         let state = command::wait(daemon, LEAVE_MAX, |state| member(state).is_none())?;
@@ -265,8 +271,10 @@ impl File {
 
     /// Prints what to do if the changes include local settings. Each node would keep its own.
     fn refuse_local(&self, as_json: bool) -> Option<Exit> {
-        let local =
-            Some(self.text.local_differences(&self.before)).filter(|names| !names.is_empty())?;
+        let local = self.text.local_differences(&self.before);
+        if local.is_empty() {
+            return None;
+        }
         let reason = format!(
             "only root on each machine can change {}, so it is not distributed: nothing has changed. Edit {} on each \
              node, then run `corosyncctl reload`",
@@ -348,13 +356,8 @@ impl File {
                      the change, and repeat the command if not",
                     self.path.display()
                 );
-                command::tell_failure(
-                    daemon,
-                    error,
-                    ("the new configuration was rejected", &unknown),
-                    as_json,
-                )
-                .map(Some)
+                let rejected = "the new configuration was rejected";
+                command::tell_failure(daemon, error, rejected, &unknown, as_json).map(Some)
             }
         }
     }

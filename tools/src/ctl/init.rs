@@ -48,17 +48,23 @@ const MANAGERS: [&str; 4] = [
     "/usr/bin/crm",
 ];
 
-/// The beginning of each file: its name, and what a cluster needs besides names and addresses.
-const TOML: [&str; 2] = [
-    "corosync.toml",
-    "[totem]\n\n[quorum]\nprovider = \"corosync_votequorum\"\n\n[[nodelist.node]]\nnodeid = 1\n",
-];
-const CONF: [&str; 2] = [
-    "corosync.conf",
-    "totem {\n    version: 2\n    transport: knet\n    crypto_cipher: aes256\n    crypto_hash: sha256\n}\n\n\
+/// The beginning of a configuration file.
+struct Template {
+    file_name: &'static str,
+    /// What a cluster needs besides names and addresses.
+    text: &'static str,
+}
+
+const TOML: Template = Template {
+    file_name: "corosync.toml",
+    text: "[totem]\n\n[quorum]\nprovider = \"corosync_votequorum\"\n\n[[nodelist.node]]\nnodeid = 1\n",
+};
+const CONF: Template = Template {
+    file_name: "corosync.conf",
+    text: "totem {\n    version: 2\n    transport: knet\n    crypto_cipher: aes256\n    crypto_hash: sha256\n}\n\n\
      quorum {\n    provider: corosync_votequorum\n}\n\nlogging {\n    to_syslog: yes\n}\n\n\
      nodelist {\n    node {\n        nodeid: 1\n    }\n}\n",
-];
+};
 
 pub(super) fn run(init: &Init, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let directory = init.directory.as_deref().unwrap_or(Path::new(DIRECTORY));
@@ -85,12 +91,8 @@ pub(super) fn run(init: &Init, daemon: &Daemon, as_json: bool) -> Result<Exit, F
     };
     let is_managed =
         init.directory.is_none() && MANAGERS.iter().any(|program| Path::new(program).exists());
-    let file = write(
-        directory,
-        if is_managed { CONF } else { TOML },
-        init,
-        (&name, &addresses),
-    )?;
+    let template = if is_managed { CONF } else { TOML };
+    let file = write(directory, &template, init, &name, &addresses)?;
 
     if init.directory.is_none() {
         let failed =
@@ -118,23 +120,21 @@ pub(super) fn run(init: &Init, daemon: &Daemon, as_json: bool) -> Result<Exit, F
             ""
         },
     );
-    print(
-        as_json,
-        &json!({ "name": name, "addresses": addresses, "file": file, "started": is_started }),
-        &text,
-    )?;
+    let json = json!({ "name": name, "addresses": addresses, "file": file, "started": is_started });
+    print(as_json, &json, &text)?;
     Ok(Exit::Done)
 }
 
 /// Checks the configuration, and only then writes it with a new key. Returns its path.
 fn write(
     directory: &Path,
-    [name, beginning]: [&str; 2],
+    template: &Template,
     init: &Init,
-    (node, addresses): (&str, &[String]),
+    node: &str,
+    addresses: &[String],
 ) -> Result<PathBuf, Failure> {
-    let file = directory.join(name);
-    let mut text = ConfigText::new(beginning, &file).map_err(refused)?;
+    let file = directory.join(template.file_name);
+    let mut text = ConfigText::new(template.text, &file).map_err(refused)?;
     text.set("totem.cluster_name", &init.name)
         .map_err(refused)?;
     text.change_node(0, "name", Some(node)).map_err(refused)?;
@@ -273,7 +273,7 @@ mod tests {
                 directory,
                 force: false,
             };
-            let at = |address: &str| write(path, syntax, &init, ("alpha", &[address.to_owned()]));
+            let at = |address: &str| write(path, &syntax, &init, "alpha", &[address.to_owned()]);
             assert!(at("0.0.0.0").is_err());
             assert_eq!(fs::read_dir(path).unwrap().count(), 0);
 

@@ -9,7 +9,7 @@ use std::{
 
 use clap::Subcommand;
 use config::keyfile;
-use corosync_client::admin::{Cause, ClientError, Command, Error, ErrorKind, NodeState};
+use corosync_client::admin::{Cause, ClientError, Command, ErrorKind, NodeState};
 use serde::Serialize;
 
 use super::{
@@ -66,22 +66,13 @@ fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> 
     // A script may come here while the removal of a node is still being settled.
     let until = Instant::now() + daemon.timeout();
     while let Err(error) = admin.run(&Command::RotateKey { force }) {
-        if !matches!(
-            error,
-            ClientError::Daemon(Error {
-                kind: ErrorKind::InProgress,
-                ..
-            })
-        ) || Instant::now() >= until
-        {
+        let is_in_progress =
+            matches!(&error, ClientError::Daemon(it) if it.kind == ErrorKind::InProgress);
+        if !is_in_progress || Instant::now() >= until {
             let unknown = "when the nodes are connected again, they settle on one key by themselves, so do not copy key \
                            files: `corosyncctl key status` shows the keys";
-            return command::tell_failure(
-                daemon,
-                error,
-                ("the cluster key was not rotated", unknown),
-                as_json,
-            );
+            let rejected = "the cluster key was not rotated";
+            return command::tell_failure(daemon, error, rejected, unknown, as_json);
         }
         thread::sleep(Duration::from_millis(50));
     }
@@ -186,11 +177,11 @@ impl Status {
                     .to_owned(),
             );
         }
-        for (label, key) in self
-            .nodes
-            .iter()
-            .filter_map(|node| Some((&node.label, node.rejected_key?)))
-        {
+        for node in &self.nodes {
+            let Some(key) = node.rejected_key else {
+                continue;
+            };
+            let label = &node.label;
             problems.push(format!(
                 "Packets from the address of {label} use {} {key} cluster key, and are rejected. If you trust that node, copy the \
                  key file of the quorate nodes to the others and run `corosyncctl reload` there; if not, remove it.",

@@ -124,8 +124,11 @@ fn acquire(Lock { nonblock, name, .. }: &Lock, daemon: &Daemon) -> Result<Guard,
             }
             Err(RecvTimeoutError::Timeout) => {
                 let wait = lock.waits_for();
-                if let Some(wait) = wait.filter(|_| std::mem::replace(&mut told, wait) != wait) {
-                    say(&format!("corosyncctl: {wait}"));
+                if let Some(reason) = wait
+                    && wait != told
+                {
+                    told = wait;
+                    say(&format!("corosyncctl: {reason}"));
                 }
             }
         }
@@ -140,7 +143,11 @@ fn supervise(lock: &Lock, guard: &Guard, supervisor: &mut Supervisor) -> Result<
             LOST,
         )
     };
-    let held_at = || Some(now()).filter(|_| guard.is_held());
+    let held_at = || {
+        // If the process is stopped between these lines, a later time would extend the lease.
+        let time = now();
+        guard.is_held().then_some(time)
+    };
     let mut last_held = held_at().ok_or_else(lost)?;
     let mut command = Command::new(&lock.command[0]);
     command.args(&lock.command[1..]).env_remove(FRONT);

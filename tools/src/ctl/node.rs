@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use super::{
     Exit, admit,
     command::{self, Outcome, Report},
-    config::{File, Force, refused, report},
+    config::{File, Force, NodeEntry, refused, report},
     findings::time_in_words,
     print,
     style::{Text, Tone, heading, plain},
@@ -192,7 +192,7 @@ fn add(
     if known.is_none() {
         config::edit::check_node_name(name).map_err(refused)?;
     }
-    if let Some((_, Some(nodeid))) = known
+    if let Some(nodeid) = known.and_then(|entry| entry.nodeid)
         && file.state.is_member(nodeid)
     {
         return Err(Failure::new(format_args!(
@@ -200,13 +200,7 @@ fn add(
         )));
     }
     if !addresses.is_empty()
-        && let Some(exit) = dry_run(
-            &file,
-            known.map(|(index, _)| index),
-            name,
-            addresses,
-            as_json,
-        )?
+        && let Some(exit) = dry_run(&file, known, name, addresses, as_json)?
     {
         return Ok(exit);
     }
@@ -262,14 +256,14 @@ fn add(
 /// Checks whether the nodes would accept these addresses, before the administrator switches to the new machine.
 fn dry_run(
     file: &File,
-    index: Option<usize>,
+    known: Option<NodeEntry>,
     name: &str,
     addresses: &[String],
     as_json: bool,
 ) -> Result<Option<Exit>, Failure> {
     let mut text = file.text.clone();
-    match index {
-        Some(index) => text.move_node(index, addresses),
+    match known {
+        Some(entry) => text.move_node(entry.index, addresses),
         None => text.add_node(&ListedNode {
             nodeid: Some(
                 text.nodes()
@@ -309,7 +303,7 @@ fn revoke(daemon: &Daemon, name: &str, as_json: bool) -> Result<Exit, Failure> {
 
 fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
-    let (index, nodeid) = file.find(name)?;
+    let NodeEntry { index, nodeid } = file.find(name)?;
     let (own, member) = (
         file.state.node,
         nodeid.filter(|nodeid| file.state.is_member(*nodeid)),

@@ -10,7 +10,7 @@ use super::{
     Exit, exit,
     findings::{count, labels},
     print,
-    status::{arbiters, device, field, verdict_rows},
+    status::{arbiters, device, field, quorum_rows},
     style::{Text, Tone, plain},
     what_if::{self, Assumption, Change, Explanation, Outcome, Part, WhatIf},
 };
@@ -93,7 +93,7 @@ pub(super) fn what_if(options: &WhatIf, daemon: &Daemon, as_json: bool) -> Resul
 }
 
 fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
-    let (mut text, mut rows) = (Text::default(), verdict_rows(state));
+    let (mut text, mut rows) = (Text::default(), quorum_rows(state));
     let (Some(quorum), Some(verdict)) = (&state.quorum, explanation.verdict) else {
         rows.push(field(
             "Why",
@@ -103,18 +103,21 @@ fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
         return text.to_string();
     };
     let sets = what_if::voter_sets(state);
-    for set in sets.iter().filter(|_| sets.len() > 1) {
-        let nodes: Vec<String> = set
-            .seats()
-            .iter()
-            .map(|seat| seat.node.to_string())
-            .collect();
-        let voters = format!(
-            "quorum is needed among nodes {} ({} votes)",
-            nodes.join(", "),
-            set.expected()
-        );
-        rows.push(field("Voters", plain(voters)));
+    // Several sets are in force only during a change of the voters.
+    if sets.len() > 1 {
+        for set in &sets {
+            let nodes: Vec<String> = set
+                .seats()
+                .iter()
+                .map(|seat| seat.node.to_string())
+                .collect();
+            let voters = format!(
+                "quorum is needed among nodes {} ({} votes)",
+                nodes.join(", "),
+                set.expected()
+            );
+            rows.push(field("Voters", plain(voters)));
+        }
     }
     text.table(
         rows.into_iter()
@@ -134,7 +137,11 @@ fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
         let seated = seats()
             .find(|seat| seat.node == number)
             .map(|seat| seat.votes);
-        let votes = seated.or(listed.filter(|_| sets.is_empty()).map(|node| node.votes));
+        let votes = if sets.is_empty() {
+            listed.map(|node| node.votes)
+        } else {
+            seated
+        };
         let presence = match (state.is_member(number), listed.is_some()) {
             _ if quorum.without_vote.contains(&number) => {
                 "present, but its vote does not count yet"

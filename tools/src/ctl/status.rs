@@ -1,7 +1,7 @@
 //! `corosyncctl status`: what this node knows now. It asks no other node, so it also answers while there is no ring.
 
 use corosync_client::admin::{Device, EventKind, Link, Node, NodeState, Quality, Socket};
-use diagnosis::{Diagnosis, Finding, diagnose};
+use diagnosis::{Finding, diagnose};
 use serde::Serialize;
 
 use super::{
@@ -13,46 +13,42 @@ use super::{
 };
 use crate::{Failure, local_daemon::Daemon};
 
-#[derive(Serialize)]
-struct Status<'a> {
+/// This node's state, and what follows from it alone.
+#[derive(Debug, Serialize)]
+pub(super) struct Status {
     #[serde(flatten)]
-    state: &'a NodeState,
-    findings: &'a [Finding],
+    pub(super) state: NodeState,
+    pub(super) findings: Vec<Finding>,
 }
 
 pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let (state, Diagnosis { findings, .. }) = take(daemon)?;
+    let status = take(daemon)?;
+    let state = &status.state;
     let mut text = Text::default();
-    text.table(summary(&state).into_iter().chain(configuration(&state)));
+    text.table(summary(state).into_iter().chain(configuration(state)));
     text.gap();
     text.table(
         state
             .nodes
             .iter()
-            .flat_map(|(&id, node)| node_rows(&state, id, node)),
+            .flat_map(|(&id, node)| node_rows(state, id, node)),
     );
-    let mut problems = headlines(&findings);
+    let mut problems = headlines(&status.findings);
     if !problems.0.is_empty() {
         text.gap();
         text.0.append(&mut problems.0);
         text.line([Tone::Faint.of("`corosyncctl doctor` asks all members, and says what to do.")]);
     }
-    print(
-        as_json,
-        &Status {
-            state: &state,
-            findings: &findings,
-        },
-        &text.to_string(),
-    )?;
+    print(as_json, &status, &text.to_string())?;
     Ok(exit(state.view.is_quorate))
 }
 
-/// This node's state, and what follows from it alone.
-pub(super) fn take(daemon: &Daemon) -> Result<(NodeState, Diagnosis), Failure> {
+pub(super) fn take(daemon: &Daemon) -> Result<Status, Failure> {
     let facts = gather(daemon, Scope::Node)?;
-    let diagnosis = diagnose(&facts);
-    Ok((facts.members.local, diagnosis))
+    Ok(Status {
+        findings: diagnose(&facts).findings,
+        state: facts.members.local,
+    })
 }
 
 /// A row such as `Quorate:  yes`.
@@ -70,7 +66,7 @@ pub(super) fn summary(state: &NodeState) -> Vec<Vec<Span>> {
         field("This node", plain(state.label(state.node))),
         field("Ring", ring(state)),
     ];
-    rows.extend(verdict_rows(state));
+    rows.extend(quorum_rows(state));
     if let Some(quorum) = &state.quorum {
         let votes = format!(
             "{} present, {} expected, {} needed",
@@ -88,7 +84,7 @@ pub(super) fn summary(state: &NodeState) -> Vec<Vec<Span>> {
 }
 
 /// Whether there is quorum, why, and what is about to change.
-pub(super) fn verdict_rows(state: &NodeState) -> Vec<Vec<Span>> {
+pub(super) fn quorum_rows(state: &NodeState) -> Vec<Vec<Span>> {
     let quorate = match (&state.quorum, state.view.is_quorate) {
         (None, true) => Tone::Good.of("yes (no quorum provider)"),
         (None, false) => Tone::Bad.of("no (not in a ring yet)"),
@@ -96,27 +92,18 @@ pub(super) fn verdict_rows(state: &NodeState) -> Vec<Vec<Span>> {
         (Some(_), false) => Tone::Bad.of("no"),
     };
     let quorum = state.quorum.as_ref();
-    let waiting = |obstacle| {
-        field(
-            "Waiting",
-            Tone::Warning.of(format_args!("a change of the voters: {obstacle}")),
-        )
-    };
-    let rows = [
-        Some(field("Quorate", quorate)),
-        quorum
-            .and_then(|quorum| quorum.reason.as_ref())
-            .map(|reason| field("Why", plain(reason))),
-        state
-            .ring
-            .waits_for
-            .as_ref()
-            .map(|wait| field("Pending", Tone::Warning.of(wait))),
-        quorum
-            .and_then(|quorum| quorum.obstacle.as_ref())
-            .map(waiting),
-    ];
-    rows.into_iter().flatten().collect()
+    let mut rows = vec![field("Quorate", quorate)];
+    if let Some(reason) = quorum.and_then(|quorum| quorum.reason.as_ref()) {
+        rows.push(field("Why", plain(reason)));
+    }
+    if let Some(wait) = &state.ring.waits_for {
+        rows.push(field("Pending", Tone::Warning.of(wait)));
+    }
+    if let Some(obstacle) = quorum.and_then(|quorum| quorum.obstacle.as_ref()) {
+        let text = format!("a change of the voters: {obstacle}");
+        rows.push(field("Waiting", Tone::Warning.of(text)));
+    }
+    rows
 }
 
 fn ring(state: &NodeState) -> Span {
@@ -147,23 +134,19 @@ fn ring(state: &NodeState) -> Span {
 }
 
 pub(super) fn device(device: &Device) -> Span {
-    let (tone, state) = match device {
-        Device {
-            is_alive: false,
-            arbiters,
-            ..
-        } if !arbiters.is_empty() => (Tone::Bad, "has no vote: too few arbiters answer"),
-        Device {
-            votes: 0, arbiters, ..
-        } if !arbiters.is_empty() => (Tone::Plain, "not needed, because the nodes cannot tie"),
-        Device { name: None, .. } => (Tone::Bad, "corosync-qdevice is not running on this node"),
-        Device {
-            is_alive: false, ..
-        } => (Tone::Bad, "corosync-qdevice does not respond"),
-        Device {
-            casts_vote: false, ..
-        } => (Tone::Bad, "has no vote for this node"),
-        _ => (Tone::Good, "votes for this node"),
+    let has_arbiters = !device.arbiters.is_empty();
+    let Span { text, tone } = if has_arbiters && !device.is_alive {
+        Tone::Bad.of("has no vote: too few arbiters answer")
+    } else if has_arbiters && device.votes == 0 {
+        plain("not needed, because the nodes cannot tie")
+    } else if device.name.is_none() {
+        Tone::Bad.of("corosync-qdevice is not running on this node")
+    } else if !device.is_alive {
+        Tone::Bad.of("corosync-qdevice does not respond")
+    } else if !device.casts_vote {
+        Tone::Bad.of("has no vote for this node")
+    } else {
+        Tone::Good.of("votes for this node")
     };
     let model = device
         .model
@@ -171,7 +154,7 @@ pub(super) fn device(device: &Device) -> Span {
         .map(|model| format!("model {model}, "))
         .unwrap_or_default();
     tone.of(format_args!(
-        "{state} ({model}{})",
+        "{text} ({model}{})",
         count(device.votes as usize, "vote")
     ))
 }
@@ -225,8 +208,11 @@ fn node_rows(state: &NodeState, id: u32, node: &Node) -> Vec<Vec<Span>> {
         Tone::Strong.of(format_args!("  {}", state.label(id))),
         presence(state, id, node),
     ]];
-    let sockets = state.host.sockets.iter().filter(|_| id == state.node);
-    rows.extend(sockets.map(|socket| link(socket.link, socket.address, own_end(state, socket))));
+    if id == state.node {
+        for socket in &state.host.sockets {
+            rows.push(link(socket.link, socket.address, own_end(state, socket)));
+        }
+    }
     rows.extend(
         node.links
             .iter()
@@ -241,29 +227,21 @@ fn presence(state: &NodeState, id: u32, node: &Node) -> Span {
         .quorum
         .as_ref()
         .is_some_and(|quorum| quorum.without_vote.contains(&id));
-    let remarks = [
-        lacks_vote.then(|| "no vote yet".to_owned()),
-        node.awaited_ms.map(|ms| {
-            format!(
-                "pause announced: the others wait up to {} s",
-                ms.div_ceil(1_000)
-            )
-        }),
-        node.damped.map(|damped| {
-            format!(
-                "flap damping: waits {} s more",
-                damped.wait_ms.div_ceil(1_000)
-            )
-        }),
-        node.rejected
-            .as_ref()
-            .map(|rejected| format!("its packets are dropped: {}", rejected.text)),
-    ];
-    let remarks: String = remarks
-        .iter()
-        .flatten()
-        .map(|remark| format!(", {remark}"))
-        .collect();
+    let mut remarks = String::new();
+    if lacks_vote {
+        remarks += ", no vote yet";
+    }
+    if let Some(ms) = node.awaited_ms {
+        let seconds = ms.div_ceil(1_000);
+        remarks += &format!(", pause announced: the others wait up to {seconds} s");
+    }
+    if let Some(damped) = node.damped {
+        let seconds = damped.wait_ms.div_ceil(1_000);
+        remarks += &format!(", flap damping: waits {seconds} s more");
+    }
+    if let Some(rejected) = &node.rejected {
+        remarks += &format!(", its packets are dropped: {}", rejected.text);
+    }
     let (tone, word) = match (state.is_member(id), remarks.is_empty()) {
         (true, true) => (Tone::Good, "member"),
         (true, false) => (Tone::Warning, "member"),

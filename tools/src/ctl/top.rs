@@ -38,7 +38,7 @@ fn interval(text: &str) -> Result<Duration, String> {
 }
 
 pub(super) fn run(top: &Top, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let (mut before, _) = status::take(daemon)?;
+    let mut before = status::take(daemon)?.state;
     let mut next = || {
         let view = View::new(&before, status::take(daemon)?);
         before = view.state.clone();

@@ -255,23 +255,21 @@ pub(crate) fn what_if(state: &NodeState, change: &Change) -> Result<Outcome, Fai
         && votes.options.contains(&QuorumOption::LastManStanding))
     .then_some("last_man_standing");
     let lost = (!lost.is_empty()).then(|| part(lost, if casts { Some(false) } else { device }));
-    let device_stays = casts && change.device.is_none();
-    let assumptions = [
-        (
-            !change.lost.is_empty() || device == Some(false),
-            Assumption::AtOnce,
-        ),
-        (true, Assumption::Connected),
-        (!change.back.is_empty(), Assumption::SameConfiguration),
-        (true, Assumption::Settled),
-        (device_stays, Assumption::DeviceStays),
-        (!change.lost.is_empty(), Assumption::Noticed),
-    ];
-    let assumptions = assumptions
-        .into_iter()
-        .filter(|(is, _)| *is)
-        .map(|(_, assumption)| assumption)
-        .collect();
+    let mut assumptions = Vec::new();
+    if !change.lost.is_empty() || device == Some(false) {
+        assumptions.push(Assumption::AtOnce);
+    }
+    assumptions.push(Assumption::Connected);
+    if !change.back.is_empty() {
+        assumptions.push(Assumption::SameConfiguration);
+    }
+    assumptions.push(Assumption::Settled);
+    if casts && change.device.is_none() {
+        assumptions.push(Assumption::DeviceStays);
+    }
+    if !change.lost.is_empty() {
+        assumptions.push(Assumption::Noticed);
+    }
     Ok(Outcome {
         rest,
         lost,
@@ -345,9 +343,11 @@ impl<'a> Polling<'a> {
         let wait_for_all = self.votes.options.contains(&QuorumOption::WaitForAll);
         let has_vote = !self.votes.without_vote.contains(&node);
         let mut sets = self.known.decided.iter().chain(&self.known.pending);
-        let disk = sets
-            .find_map(|set| set.seat(node)?.disk)
-            .filter(|_| has_vote);
+        let disk = if has_vote {
+            sets.find_map(|set| set.seat(node)?.disk)
+        } else {
+            None
+        };
         VoteReport {
             node,
             disk: disk.unwrap_or(DiskId(0)),

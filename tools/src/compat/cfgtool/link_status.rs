@@ -19,8 +19,8 @@ impl Node {
     }
 
     /// The state of a link in words. A node without the link counts as disconnected, as in corosync's tool.
-    fn state(&self, link: Option<&LinkStatus>) -> &'static str {
-        match link {
+    fn state(&self, link: usize) -> &'static str {
+        match self.link(link) {
             _ if self.is_local => "localhost",
             Some(LinkStatus {
                 connected: true, ..
@@ -30,8 +30,8 @@ impl Node {
     }
 
     /// The same as a character: the sum of 1 (the node has the link) and 2 (it is connected).
-    fn digit(&self, link: Option<&LinkStatus>) -> char {
-        match link {
+    fn digit(&self, link: usize) -> char {
+        match self.link(link) {
             _ if self.is_local => 'n',
             Some(LinkStatus {
                 connected: true, ..
@@ -62,17 +62,13 @@ impl LinkFilter {
 struct Link<'a> {
     number: usize,
     address: String,
-    /// `None` for a node without this link.
-    ends: Vec<(&'a Node, Option<&'a LinkStatus>)>,
+    nodes: &'a [Node],
 }
 
 impl Link<'_> {
     /// One character for each node.
     fn digits(&self) -> String {
-        self.ends
-            .iter()
-            .map(|(node, link)| node.digit(*link))
-            .collect()
+        self.nodes.iter().map(|it| it.digit(self.number)).collect()
     }
 }
 
@@ -84,12 +80,12 @@ fn by_link<'a>(nodes: &'a [Node], filter: &LinkFilter) -> Vec<Link<'a>> {
         .max()
         .unwrap_or(0);
     let link = |number: usize| {
-        let ends: Vec<_> = nodes.iter().map(|node| (node, node.link(number))).collect();
-        let address = ends.iter().find_map(|(_, link)| *link)?.source.to_string();
+        let status = nodes.iter().find_map(|node| node.link(number))?;
+        let address = status.source.to_string();
         filter.shows(&number.to_string(), &address).then_some(Link {
             number,
             address,
-            ends,
+            nodes,
         })
     };
     (0..links).filter_map(link).collect()
@@ -103,12 +99,12 @@ pub(crate) fn links(out: &mut dyn Write, nodes: &[Node], filter: &LinkFilter) ->
             "LINK ID {} {PROTOCOL}\n\taddr\t= {}\n\tstatus:",
             link.number, link.address
         )?;
-        for (node, status) in link.ends {
+        for node in link.nodes {
             writeln!(
                 out,
                 "\t\tnodeid: {:>10}:\t{}",
                 node.status.nodeid,
-                node.state(status)
+                node.state(link.number)
             )?;
         }
     }
@@ -118,10 +114,10 @@ pub(crate) fn links(out: &mut dyn Write, nodes: &[Node], filter: &LinkFilter) ->
 /// The same data as JSON.
 pub(crate) fn json_links(nodes: &[Node], filter: &LinkFilter) -> Json {
     let link = |link: Link<'_>| {
-        let ends = link.ends.iter().map(|(node, status)| {
+        let ends = link.nodes.iter().map(|node| {
             let nodeid = node.status.nodeid;
-            let address = status.map(|link| link.destination);
-            json!({"nodeid": nodeid, "address": address, "status": node.state(*status)})
+            let address = node.link(link.number).map(|status| status.destination);
+            json!({"nodeid": nodeid, "address": address, "status": node.state(link.number)})
         });
         let nodes: Vec<Json> = ends.collect();
         json!({"link": link.number, "address": link.address, "nodes": nodes})
@@ -132,7 +128,10 @@ pub(crate) fn json_links(nodes: &[Node], filter: &LinkFilter) -> Json {
 /// Prints each link with one character for each node.
 pub(crate) fn brief(out: &mut dyn Write, nodes: &[Node], filter: &LinkFilter) -> io::Result<()> {
     for link in by_link(nodes, filter) {
-        let (number, address, digits) = (link.number, &link.address, link.digits());
+        let Link {
+            number, address, ..
+        } = &link;
+        let digits = link.digits();
         writeln!(
             out,
             "LINK ID {number} {PROTOCOL}\n\taddr\t= {address}\n\tstatus\t= {digits}"

@@ -25,24 +25,21 @@ const LOOK_PERIOD: Duration = Duration::from_millis(5);
 impl HostNames {
     /// Looks up these addresses. Entries that are already host names get no other name.
     pub(super) fn look_up(&mut self, addresses: BTreeSet<String>) {
-        let new = addresses
-            .into_iter()
-            .filter(|address| !self.found.contains_key(address));
-        let mut running: Vec<_> = new.map(|address| (start(&address), address)).collect();
+        let mut running = BTreeMap::new();
+        for address in addresses {
+            if !self.found.contains_key(&address) {
+                let process = start(&address);
+                running.insert(address, process);
+            }
+        }
         let end = Instant::now() + LOOK_UP_MAX;
-        let is_running = |(process, _): &mut (Option<Child>, String)| {
-            process
-                .as_mut()
-                .is_some_and(|process| matches!(process.try_wait(), Ok(None)))
-        };
-        while running.iter_mut().any(is_running) && Instant::now() < end {
+        let is_running = |process: &mut Child| matches!(process.try_wait(), Ok(None));
+        while running.values_mut().flatten().any(is_running) && Instant::now() < end {
             thread::sleep(LOOK_PERIOD);
         }
-        self.found.extend(
-            running
-                .into_iter()
-                .map(|(process, address)| (address, process.and_then(name))),
-        );
+        for (address, process) in running {
+            self.found.insert(address, process.and_then(name));
+        }
     }
 
     /// The host name of an address that was looked up.

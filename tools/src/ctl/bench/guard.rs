@@ -93,14 +93,13 @@ impl Guard {
             .map_or(Ok(()), |reason| Err(Failure::new(reason)))
     }
 
-    /// Counts a message. Call this before it is sent: the ring may deliver it at once.
-    pub(super) fn sending(&self) {
+    /// Counts the message that `send` sends as one of the measurement.
+    pub(super) fn count(&self, send: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
+        // The ring may deliver it before `send` returns, and it would look like another client's.
         self.0.sent.fetch_add(1, Ordering::SeqCst);
-    }
-
-    /// The message was not sent.
-    pub(super) fn not_sent(&self) {
-        self.0.sent.fetch_sub(1, Ordering::SeqCst);
+        send().inspect_err(|_| {
+            self.0.sent.fetch_sub(1, Ordering::SeqCst);
+        })
     }
 }
 
@@ -134,7 +133,9 @@ fn received(cmap: &cmap::Client) -> Result<u64, Error> {
     let mut all = 0;
     for service in ["runtime.services.cpg.", "runtime.services.evs."] {
         for (key, value) in cmap.entries(service)? {
-            if let (true, Value::U64(count)) = (key.as_str().ends_with(".rx"), value) {
+            if key.as_str().ends_with(".rx")
+                && let Value::U64(count) = value
+            {
                 all += count;
             }
         }

@@ -27,12 +27,27 @@ pub(super) enum Limit {
 struct Observed {
     frames: u64,
     resent: u64,
-    /// Name, speed in Mb/s, and the share of it in use.
-    interfaces: Vec<(String, u64, f64)>,
-    /// The share of one CPU that each daemon has used.
-    cpus: Vec<(String, f64)>,
+    interfaces: Vec<Usage>,
+    cpus: Vec<Usage>,
     streamed: Streamed,
     share: u32,
+}
+
+/// How busy an interface, or the CPU of a daemon, has been.
+#[derive(Clone, Debug)]
+struct Usage {
+    /// From 0 to 1.
+    share: f64,
+    /// What to report if this is the bottleneck.
+    limit: Limit,
+}
+
+impl Usage {
+    fn of_cpu(node: String, share: f64) -> Self {
+        let percent = (share * 100.0).round() as u64;
+        let limit = Limit::Cpu { node, percent };
+        Self { share, limit }
+    }
 }
 
 /// Counters before a measurement.
@@ -68,11 +83,10 @@ impl Meter {
         let interfaces = sent.into_iter().filter_map(|(name, bytes)| {
             let mbit = speed(&name)?;
             let bytes = bytes.checked_sub(*self.sent.get(&name)?)?;
-            Some((
-                name,
-                mbit,
-                bytes as f64 * 8.0 / 1e6 / mbit as f64 / time.as_secs_f64(),
-            ))
+            Some(Usage {
+                share: bytes as f64 * 8.0 / 1e6 / mbit as f64 / time.as_secs_f64(),
+                limit: Limit::Interface { name, mbit },
+            })
         });
         let cpus = members.states().filter_map(|now| {
             let before = self.members.states().find(|before| before.run == now.run)?;
@@ -80,10 +94,8 @@ impl Meter {
                 .monotonic_ms
                 .checked_sub(before.monotonic_ms)
                 .filter(|time| *time > 0)?;
-            Some((
-                now.label(now.node),
-                now.host.cpu_ms.checked_sub(before.host.cpu_ms)? as f64 / time as f64,
-            ))
+            let share = now.host.cpu_ms.checked_sub(before.host.cpu_ms)? as f64 / time as f64;
+            Some(Usage::of_cpu(now.label(now.node), share))
         });
         let (before, now) = (&self.members.local.counters, &members.local.counters);
         let [frames_before, frames] =
@@ -108,21 +120,13 @@ impl Observed {
         if resent > RESENT {
             return Limit::Losses(resent * 100.0);
         }
-        if let Some((name, mbit, _)) = self.interfaces.iter().find(|(_, _, share)| *share > BUSY) {
-            return Limit::Interface {
-                name: name.clone(),
-                mbit: *mbit,
-            };
-        }
         let busiest = self
             .cpus
             .iter()
-            .max_by(|one, other| one.1.total_cmp(&other.1));
-        if let Some((node, share)) = busiest.filter(|(_, share)| *share > BUSY) {
-            return Limit::Cpu {
-                node: node.clone(),
-                percent: (share * 100.0).round() as u64,
-            };
+            .max_by(|one, other| one.share.total_cmp(&other.share));
+        let mut candidates = self.interfaces.iter().chain(busiest);
+        if let Some(usage) = candidates.find(|usage| usage.share > BUSY) {
+            return usage.limit.clone();
         }
         if self.share < 100 && self.streamed.held_by_share > self.streamed.held_by_daemon {
             return Limit::Share(self.share);
@@ -234,7 +238,10 @@ mod tests {
             .limit(),
             Limit::Latency
         );
-        let cpus = vec![("node 1".to_owned(), 0.5), ("node 2".to_owned(), 0.97)];
+        let cpus = vec![
+            Usage::of_cpu("node 1".to_owned(), 0.5),
+            Usage::of_cpu("node 2".to_owned(), 0.97),
+        ];
         let observed = Observed { cpus, ..observed };
         assert_eq!(
             observed.limit(),
@@ -243,7 +250,13 @@ mod tests {
                 percent: 97
             }
         );
-        let interfaces = vec![("eth0".to_owned(), 1_000, 0.93)];
+        let interfaces = vec![Usage {
+            share: 0.93,
+            limit: Limit::Interface {
+                name: "eth0".to_owned(),
+                mbit: 1_000,
+            },
+        }];
         let observed = Observed {
             interfaces,
             ..observed

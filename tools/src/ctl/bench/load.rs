@@ -100,13 +100,9 @@ impl Load {
         while Instant::now() < until {
             guard.check()?;
             while self.sent - self.received < in_flight_max {
-                guard.sending();
-                match self.client.try_multicast(Guarantee::Agreed, &message) {
+                match guard.count(|| self.client.try_multicast(Guarantee::Agreed, &message)) {
                     Ok(()) => self.sent += 1,
-                    Err(Error::WouldBlock) => {
-                        guard.not_sent();
-                        break;
-                    }
+                    Err(Error::WouldBlock) => break,
                     Err(error) => return Err(error.into()),
                 }
             }
@@ -127,8 +123,7 @@ impl Load {
 
     /// Sends a safe message and waits for its delivery. Then all nodes have it, and all earlier messages.
     fn confirm(&mut self, message: &[u8], guard: &Guard) -> Result<(), Failure> {
-        guard.sending();
-        self.client.multicast(Guarantee::Safe, message)?;
+        guard.count(|| self.client.multicast(Guarantee::Safe, message))?;
         self.sent += 1;
         while self.received < self.sent {
             if !self.receive(DELIVERY_MAX)? {

@@ -90,15 +90,14 @@ impl Supervisor {
                 .for_each(|signal| self.signal_group(signal)),
         }
         let status = self.reap()?;
-        Some(status.stopping_signal().map_or_else(
-            || {
-                let code = status
-                    .exit_status()
-                    .or(status.terminating_signal().map(|signal| 128 + signal));
-                Change::Ended(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
-            },
-            Change::Stopped,
-        ))
+        if let Some(signal) = status.stopping_signal() {
+            return Some(Change::Stopped(signal));
+        }
+        let code = status
+            .exit_status()
+            .or(status.terminating_signal().map(|signal| 128 + signal))
+            .and_then(|code| u8::try_from(code).ok());
+        Some(Change::Ended(code.unwrap_or(1)))
     }
 
     pub(super) fn signal_group(&self, signal: Signal) {
@@ -143,7 +142,10 @@ impl Supervisor {
         {
             if Some(pid) == self.child {
                 latest = Some(status);
-                self.child.take_if(|_| !status.stopped());
+                // The process id of a child that has ended may be given to another process.
+                if !status.stopped() {
+                    self.child = None;
+                }
             }
         }
         latest

@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 
 use corosync_client::admin::{Counters, Link, LocalClient, NodeState, Quality};
-use diagnosis::{Diagnosis, Finding, Names};
+use diagnosis::{Finding, Names};
 use serde::Serialize;
 
 use super::super::{
     findings::{event_line, headlines},
-    status::{field, latency, own_end, summary},
+    status::{Status, field, latency, own_end, summary},
     style::{Span, Text, Tone, heading, plain},
 };
 
@@ -47,7 +47,7 @@ struct ClientRates {
 }
 
 impl View {
-    pub(super) fn new(before: &NodeState, (state, diagnosis): (NodeState, Diagnosis)) -> Self {
+    pub(super) fn new(before: &NodeState, Status { state, findings }: Status) -> Self {
         // What is new, or counts from zero again after a restart, has no rate yet.
         let before = if before.run == state.run {
             before
@@ -86,14 +86,10 @@ impl View {
                 .iter()
                 .find(|old| old.id == client.id)
                 .unwrap_or(client);
-            let (requests, events) = (
-                rate(known.requests, client.requests),
-                rate(known.events, client.events),
-            );
             ClientRates {
                 client: client.clone(),
-                requests,
-                events,
+                requests: rate(known.requests, client.requests),
+                events: rate(known.events, client.events),
             }
         };
         let mut clients: Vec<ClientRates> = state.host.clients.iter().map(client).collect();
@@ -109,7 +105,7 @@ impl View {
         };
         Self {
             state,
-            findings: diagnosis.findings,
+            findings,
             per_second,
         }
     }
@@ -223,27 +219,21 @@ impl View {
     }
 
     fn clients(&self) -> Text {
-        let row = |ClientRates {
-                       client,
-                       requests,
-                       events,
-                   }: &ClientRates| {
-            let unread = if client.unread_events > 0 {
+        let row = |rates: &ClientRates| {
+            let client = &rates.client;
+            let tone = if client.unread_events > 0 {
                 Tone::Warning
             } else {
                 Tone::Plain
-            }
-            .of(client.unread_events);
-            let rates = [requests, events].map(|rate| plain(format_args!("{rate:.0}")));
-            [
+            };
+            vec![
                 plain(&client.name),
                 plain(client.pid),
                 plain(&client.service),
+                plain(format_args!("{:.0}", rates.requests)),
+                plain(format_args!("{:.0}", rates.events)),
+                tone.of(client.unread_events),
             ]
-            .into_iter()
-            .chain(rates)
-            .chain([unread])
-            .collect()
         };
         let mut text = Text::default();
         let names = heading(&[
@@ -306,9 +296,15 @@ mod tests {
             }
         };
         let rate = |now| {
-            View::new(&state(1, 1_000, 100), (now, Diagnosis::default()))
-                .per_second
-                .retransmitted_frames
+            View::new(
+                &state(1, 1_000, 100),
+                Status {
+                    state: now,
+                    findings: Vec::new(),
+                },
+            )
+            .per_second
+            .retransmitted_frames
         };
         assert_eq!(
             [rate(state(1, 3_000, 150)), rate(state(2, 3_000, 150))],
@@ -332,7 +328,14 @@ mod tests {
             ..NodeState::default()
         };
         state.host.clients = vec![LocalClient::default(); 50];
-        let text = View::new(&state, (state.clone(), Diagnosis::default())).text(80, 23);
+        let text = View::new(
+            &state,
+            Status {
+                state: state.clone(),
+                findings: Vec::new(),
+            },
+        )
+        .text(80, 23);
         assert!(
             text.0.len() <= 23 && text.to_string().contains("the latest event"),
             "{text}"
