@@ -96,12 +96,15 @@ impl NodeVotes {
     /// A node that starts. It has no quorum before it is assembled, not even in a cluster of one node. `new_disk` must be unique;
     /// it is used if there is no record.
     pub fn new(settings: Settings, history: VoteHistory, new_disk: DiskId) -> Self {
-        let is_joining = matches!(&history, VoteHistory::Stored(votes) if !votes.may_found && votes.known == KnownSets::default());
+        let is_joining = match &history {
+            VoteHistory::Stored(votes) => !votes.may_found && votes.known == KnownSets::default(),
+            VoteHistory::FirstStart | VoteHistory::Unreadable => false,
+        };
         let blank = StoredVotes::joining(ClusterId::default(), new_disk);
         let StoredVotes {
             disk,
             may_found,
-            known,
+            mut known,
             expected_max,
             ..
         } = match history {
@@ -117,11 +120,9 @@ impl NodeVotes {
         if settings.expected_votes_tracking && !shrinks {
             wish.file = Arc::new(wish.file.expecting(wish.file.expected().max(expected_max)));
         }
-        let known = if mutant!(FileWinsAtStart) {
-            KnownSets::default()
-        } else {
-            known
-        };
+        if mutant!(FileWinsAtStart) {
+            known = KnownSets::default();
+        }
         let own = VoteReport {
             node: settings.node,
             disk,

@@ -433,7 +433,8 @@ impl Options {
 /// then.
 fn check_master(device: DeviceSettings, voters: &[Voter], expected: u32) -> Option<Caution> {
     let votes = || voters.iter().map(|voter| u64::from(voter.votes));
-    let (sum, single) = (votes().sum::<u64>(), votes().min()?);
+    let sum = votes().sum::<u64>();
+    let single = votes().min()?;
     let is_safe = !device.master_wins || sum - single <= u64::from(expected / 2);
     let least = u32::try_from(sum.saturating_sub(2 * single)).unwrap_or(u32::MAX);
     (!is_safe).then_some(Caution::MasterBesideMajority {

@@ -146,16 +146,14 @@ impl<'a> Tally<'a> {
 
     /// Until the cluster is founded, the members' files are in force.
     pub(crate) fn new(members: &'a [VoteReport], known: &KnownSets) -> Self {
-        let files = members
-            .iter()
-            .map(|member| &member.wish.file)
-            .filter(|_| known.decided.is_none());
-        let pending = known.pending.iter().filter(|_| !mutant!(ProposalIgnored));
-        let mut sets: Vec<_> = files
-            .chain(&known.decided)
-            .chain(pending)
-            .cloned()
-            .collect();
+        let mut sets = known.pending.clone();
+        if mutant!(ProposalIgnored) {
+            sets.clear();
+        }
+        match &known.decided {
+            Some(decided) => sets.push(Arc::clone(decided)),
+            None => sets.extend(members.iter().map(|member| Arc::clone(&member.wish.file))),
+        }
         sets.sort_unstable();
         sets.dedup();
         let mut members: Vec<_> = members.iter().collect();
@@ -244,8 +242,12 @@ impl<'a> Tally<'a> {
 
     /// What the members report of the device that `set` names.
     fn devices(&self, set: &VoterSet) -> impl Iterator<Item = Device> {
-        let is_named =
-            |device: &Device| device.arbiters == set.rules().arbiters || mutant!(AnyArbiterVotes);
+        let is_named = |device: &Device| {
+            if mutant!(AnyArbiterVotes) {
+                return true;
+            }
+            device.arbiters == set.rules().arbiters
+        };
         self.members
             .iter()
             .map(|member| member.device)
@@ -315,11 +317,11 @@ impl<'a> Tally<'a> {
 
     /// Whether the seats that the members do not hold could win `set`, with the quorum device.
     fn others_win(&self, set: &VoterSet) -> bool {
-        let cast = if mutant!(DeviceIsWitness) {
-            Cast::Nothing
-        } else {
-            Cast::Master
-        };
+        // The device stores no voter set, so it would vote for the others as readily as for the members.
+        let mut cast = Cast::Master;
+        if mutant!(DeviceIsWitness) {
+            cast = Cast::Nothing;
+        }
         count(set, |seat| !self.holds(set, seat), cast).is_quorate()
     }
 
@@ -328,7 +330,10 @@ impl<'a> Tally<'a> {
         let Some(member) = self.member(seat.node) else {
             return false;
         };
-        let is_own = |seat: &Seat| seat.disk == Some(member.disk) || mutant!(BlankDiskVotes);
+        if mutant!(BlankDiskVotes) {
+            return true;
+        }
+        let is_own = |seat: &Seat| seat.disk == Some(member.disk);
         // A seat without a state directory belongs to the one that a ring with quorum has proposed for it.
         let is_proposed = || {
             self.sets
@@ -374,15 +379,17 @@ impl<'a> Tally<'a> {
                 .iter()
                 .all(|member| count(&member.wish.file, is_founder, Cast::Nothing).is_quorate())
         };
-        set.seats()
-            .iter()
-            .all(|seat| self.member(seat.node).is_some())
-            && set.seats().iter().any(|seat| is_new(seat.node))
-            && if set.version == Version::default() {
-                self.members.iter().all(|member| !member.is_joining)
-            } else {
-                !self.others_win(set) || could_found()
-            }
+        let mut nodes = set.seats().iter().map(|seat| seat.node);
+        let has_all = nodes.clone().all(|node| self.member(node).is_some());
+        if !has_all || !nodes.any(is_new) {
+            return false;
+        }
+        if set.version == Version::default() {
+            // A node that was added to a cluster knows that this is not its founding.
+            self.members.iter().all(|member| !member.is_joining)
+        } else {
+            !self.others_win(set) || could_found()
+        }
     }
 
     /// Whether the members win `set` if the quorum device votes for them, and the other voters cannot win it, even with the
@@ -409,7 +416,8 @@ impl<'a> Tally<'a> {
 
 /// The verdict of one voter set on a partition with some of its seats.
 fn count(set: &VoterSet, has: impl Fn(&Seat) -> bool, cast: Cast) -> Verdict {
-    let (rules, expected) = (set.rules(), set.expected());
+    let rules = set.rules();
+    let expected = set.expected();
     let votes = set
         .seats()
         .iter()

@@ -151,7 +151,7 @@ impl VoteState {
             verdict,
             witnesses: None,
         };
-        state.settle();
+        state.recount();
         state
     }
 
@@ -225,7 +225,8 @@ impl VoteState {
 
     /// Why the votes of `file`, which is that of a member, are not in force. `None` if they are.
     pub fn waiting(&self, file: &VoterSet) -> Option<Obstacle> {
-        let (tally, latest) = (self.tally(), self.latest().ok()?);
+        let tally = self.tally();
+        let latest = self.latest().ok()?;
         let nodes = |is_so: &dyn Fn(&VoteReport) -> bool| {
             tally
                 .only(is_so)
@@ -297,13 +298,14 @@ impl VoteState {
                 .iter_mut()
                 .for_each(|member| member.is_overridden = *change != Change::Force);
         }
-        self.settle();
+        self.recount();
         Ok(self.verdict)
     }
 
     /// The voter set that the members would wish if all of them had `file`.
     fn wanted(&self, file: &VoterSet) -> Result<VoterSet, Obstacle> {
-        let (tally, latest) = (self.tally(), self.latest()?);
+        let tally = self.tally();
+        let latest = self.latest()?;
         if wish::overrules(&tally, &latest, file) {
             return Err(Obstacle::TooFewStay);
         }
@@ -327,13 +329,12 @@ impl VoteState {
         let mut known = self.known.clone();
         known.add(Arc::new(next));
         let tally = Tally::new(&self.members, &known);
-        let Verdict {
-            reason,
-            total,
-            quorum,
-            ..
-        } = tally.verdict();
-        if !reason.is_quorate() && !mutant!(UnwinnableProposal) {
+        let mut verdict = tally.verdict();
+        if mutant!(UnwinnableProposal) {
+            verdict = self.verdict;
+        }
+        if !verdict.is_quorate() {
+            let Verdict { total, quorum, .. } = verdict;
             return Err(Obstacle::LosesQuorum { total, quorum });
         }
         if let Some(old) = undominated(&tally) {
@@ -351,21 +352,26 @@ impl VoteState {
 
     fn propose(&mut self, next: VoterSet) -> Result<(), Obstacle> {
         if let Some(known) = self.check(next)? {
-            (self.known, self.witnesses) = (known, Some(BTreeSet::new()));
+            self.known = known;
+            self.witnesses = Some(BTreeSet::new());
         }
         Ok(())
     }
 
     /// The second half of the rule.
     fn on_stored(&mut self, sender: u32, proposal: &Arc<VoterSet>) {
-        let is_current = self.proposal() == Some(proposal);
-        let Some(witnesses) = self.witnesses.as_mut().filter(|_| is_current) else {
+        // A later proposal may have replaced this one while the sender wrote it.
+        if self.proposal() != Some(proposal) {
             return;
-        };
+        }
+        if mutant!(OneWitnessDecides) {
+            return self.decide(Arc::clone(proposal));
+        }
+        let witnesses = self.witnesses.as_mut().expect("there is a proposal");
         witnesses.insert(sender);
         let stored =
             Tally::new(&self.members, &self.known).only(|member| witnesses.contains(&member.node));
-        if undominated(&stored).is_none() || mutant!(OneWitnessDecides) {
+        if undominated(&stored).is_none() {
             self.decide(Arc::clone(proposal));
         }
     }
@@ -386,13 +392,11 @@ impl VoteState {
 
     /// The only place where voters or rules are replaced.
     fn decide(&mut self, next: Arc<VoterSet>) {
-        (self.known, self.witnesses) = (
-            KnownSets {
-                decided: Some(next),
-                pending: Vec::new(),
-            },
-            None,
-        );
+        self.known = KnownSets {
+            decided: Some(next),
+            pending: Vec::new(),
+        };
+        self.witnesses = None;
     }
 
     /// The members with the votes that they have in `set`, independent of absent nodes and of the device.
@@ -414,7 +418,8 @@ impl VoteState {
             return Ok(self.propose(all)?);
         }
         let next = self.members_of(&latest)?.expecting(expected);
-        let (total, quorum) = (next.total(), expected / 2 + 1);
+        let total = next.total();
+        let quorum = expected / 2 + 1;
         if expected < total.max(self.verdict.total) {
             return Err(Refusal::BelowTotal {
                 expected,
@@ -444,7 +449,8 @@ impl VoteState {
         if self.verdict.is_quorate() {
             return Ok(self.propose(next)?);
         }
-        let (members, quorum) = (self.members_of(&next)?, next.expected() / 2 + 1);
+        let members = self.members_of(&next)?;
+        let quorum = next.expected() / 2 + 1;
         if members.total() < quorum {
             return Err(Obstacle::LosesQuorum {
                 total: members.total(),
@@ -466,7 +472,7 @@ impl VoteState {
     }
 
     /// Computes the verdict, and proposes what the members wish if the rule allows it.
-    fn settle(&mut self) {
+    fn recount(&mut self) {
         self.verdict = self.tally().verdict();
         if self.is_pending() {
             return;
@@ -476,11 +482,7 @@ impl VoteState {
             member.quorate = quorate;
             member.is_waiting = !quorate && (member.wish.wait_for_all || member.is_waiting);
         }
-        let Some(latest) = self
-            .latest()
-            .ok()
-            .filter(|_| quorate || mutant!(ChangeWithoutQuorum))
-        else {
+        let Ok(latest) = self.latest() else {
             return;
         };
         let tally = self.tally();
@@ -491,10 +493,15 @@ impl VoteState {
         {
             return self.force(next);
         }
+        if !quorate {
+            return;
+        }
         // A cluster is founded only on a file that its members agree on.
-        let unchanged = wish::unchanged(&tally, &latest)
-            .ok()
-            .filter(|_| latest.version != Version::default());
+        let unchanged = if latest.version == Version::default() {
+            None
+        } else {
+            wish::unchanged(&tally, &latest).ok()
+        };
         if of_file
             .into_iter()
             .chain(unchanged)
@@ -509,10 +516,8 @@ impl VoteState {
 /// majority knows every decision, so that one comes from force or from another cluster. The running side keeps its voters.
 fn reaffirmed(members: &[VoteReport], known: &KnownSets) -> Option<KnownSets> {
     let running = || members.iter().filter(|member| member.quorate);
-    let (theirs, rival) = (
-        KnownSets::union(running().map(|member| &member.known)),
-        known.decided.as_ref()?,
-    );
+    let theirs = KnownSets::union(running().map(|member| &member.known));
+    let rival = known.decided.as_ref()?;
     let mut own = VoterSet::clone(
         theirs
             .decided

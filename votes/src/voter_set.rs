@@ -271,8 +271,10 @@ impl FromStr for VoterSet {
         fn number<T: FromStr>(text: &str) -> Result<T, VotesError> {
             text.parse().map_err(|_| VotesError::Malformed)
         }
-        let (mut seats, mut rules, mut version, mut expected) =
-            (Vec::new(), Rules::default(), None, 0);
+        let mut seats = Vec::new();
+        let mut rules = Rules::default();
+        let mut version = None;
+        let mut expected = 0;
         for word in text.split(' ') {
             match word.split_once('=') {
                 Some(("version", value)) => version = value.split_once('.'),
@@ -293,10 +295,8 @@ impl FromStr for VoterSet {
                 Some(_) => {}
                 None => {
                     let mut parts = word.splitn(3, ':');
-                    let (node, votes) = (
-                        number(parts.next().unwrap_or(""))?,
-                        number(parts.next().unwrap_or(""))?,
-                    );
+                    let node = number(parts.next().unwrap_or(""))?;
+                    let votes = number(parts.next().unwrap_or(""))?;
                     let disk = parts
                         .next()
                         .map(|disk| u64::from_str_radix(disk, 16).map(DiskId))

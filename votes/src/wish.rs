@@ -116,8 +116,8 @@ pub(crate) fn of_file(
         && rules.device_votes == 0
         && latest.rules().arbiters != 0
     {
-        (rules.device_votes, rules.arbiters) =
-            (latest.rules().device_votes, latest.rules().arbiters);
+        rules.device_votes = latest.rules().device_votes;
+        rules.arbiters = latest.rules().arbiters;
     }
     let is_asked_for = rules.master_wins
         || tally
