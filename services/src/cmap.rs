@@ -398,7 +398,8 @@ impl Cmap {
             for (&client, connection) in self.connections.iter().filter(|(_, open)| open.map == id)
             {
                 for instance in connection.interested(&record) {
-                    let (key, change) = (record.key.clone(), record.change.clone());
+                    let key = record.key.clone();
+                    let change = record.change.clone();
                     out.notify(
                         client,
                         Event {

@@ -218,7 +218,7 @@ impl Cpg {
         }
         let reply = match request {
             Request::Join { group, pid, flags } => {
-                Reply::Join(self.join(now, client, group, (pid, flags), out))
+                Reply::Join(self.join(now, client, group, pid, flags, out))
             }
             Request::Leave { .. } => Reply::Leave(self.leave(client, out)),
             Request::Multicast { guarantee, message } => {
@@ -302,7 +302,9 @@ impl Cpg {
             } => self.on_fragment(
                 process,
                 group,
-                (kind, message_bytes, &Payload::new(payload, rest)),
+                kind,
+                message_bytes,
+                &Payload::new(payload, rest),
                 out,
             ),
             CpgContent::Join(client) => self.on_join(process, group, client, out),
@@ -324,9 +326,10 @@ impl Cpg {
 
     /// Drops the reports of a sync that has ended without a result.
     pub(crate) fn abort_sync(&mut self) {
-        if !mutant!(StagingKept) {
-            self.staging = Staging::default();
+        if mutant!(StagingKept) {
+            return;
         }
+        self.staging = Staging::default();
     }
 
     /// Adds a part of the report of `node`.
@@ -369,16 +372,12 @@ impl Cpg {
     }
 
     fn remove_lost_nodes(&mut self, completion: &Completion, out: &mut Outbox) {
+        if mutant!(LostNodesStay) {
+            return;
+        }
         let Self { groups, node, .. } = self;
         // This node's own processes stay, whatever `survivors` contains.
-        let stays = |id: ProcessId| {
-            id.node == *node
-                || mutant!(LostNodesStay)
-                || completion
-                    .survivors
-                    .iter()
-                    .any(|member| member.node == id.node)
-        };
+        let stays = |id: ProcessId| id.node == *node || completion.has_stayed(id.node.get());
         groups.remove_all(
             |_, id| !stays(id),
             |group, lost| announce(group, MembershipChange::Left(Reason::NodeDown, lost), out),
@@ -390,7 +389,9 @@ impl Cpg {
             let new: Vec<ProcessId> = reported
                 .filter(|&id| self.groups.insert(name, id).is_some())
                 .collect();
-            if let Some(group) = self.groups.group_mut(name).filter(|_| !new.is_empty()) {
+            if !new.is_empty()
+                && let Some(group) = self.groups.group_mut(name)
+            {
                 group.cancel_unfinished();
                 announce(group, MembershipChange::Joined(Reason::NodeUp, &new), out);
             }
@@ -414,7 +415,8 @@ impl Cpg {
         now: Instant,
         client: ClientId,
         group: Option<GroupName>,
-        (requested_pid, flags): (u32, u32),
+        requested_pid: u32,
+        flags: u32,
         out: &mut Outbox,
     ) -> CsError {
         let Some(connection) = self.connections.get(&client) else {
@@ -484,7 +486,8 @@ impl Cpg {
         if joined.max(self.groups.memberships(self.node)) >= Groups::NODE_MEMBERSHIPS_MAX {
             return CsError::NoResources;
         }
-        let (uid, priority) = (connection.caller.process.uid, connection.caller.priority);
+        let uid = connection.caller.process.uid;
+        let priority = connection.caller.priority;
         let is_full = |group: &Group| group.len() >= UNPRIVILEGED_GROUP_MAX;
         if priority == Priority::Unprivileged
             && self.groups.group(group.as_bytes()).is_some_and(is_full)
@@ -729,7 +732,9 @@ impl Cpg {
         &mut self,
         sender: ProcessId,
         group: &[u8],
-        (kind, message_bytes, fragment): (Fragment, u32, &Payload),
+        kind: Fragment,
+        message_bytes: u32,
+        fragment: &Payload,
         out: &mut Outbox,
     ) -> bool {
         let Some(group) = self.groups.group_mut(group) else {

@@ -254,7 +254,8 @@ fn multicast(
     }
     if !groups.is_empty() {
         let head = message::encode_head(&groups);
-        let (class, origin) = (Class::Client, Some(client));
+        let class = Class::Client;
+        let origin = Some(client);
         out.send(OrderedMessage {
             class,
             guarantee,

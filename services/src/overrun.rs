@@ -97,7 +97,8 @@ impl Overruns {
         reader: impl Fn(ClientId) -> Option<(Priority, Audience<'a>)>,
         out: &mut Outbox,
     ) {
-        (self.unwatched, self.checked_at) = (0, Some(now));
+        self.unwatched = 0;
+        self.checked_at = Some(now);
         let before = std::mem::take(&mut self.behind);
         for stats in server
             .clients
@@ -120,7 +121,8 @@ impl Overruns {
                 .entry(stats.client)
                 .or_insert(*before.get(&stats.client).unwrap_or(&new));
             if read > progress.read {
-                (progress.read, progress.read_at) = (read, now);
+                progress.read = read;
+                progress.read_at = now;
             }
             let has_stopped = now.since(progress.read_at) >= HOLD * HOLDS_WITHOUT_PROGRESS;
             if has_stopped
@@ -191,9 +193,10 @@ impl Overruns {
     }
 
     fn check_due(&self) -> Option<Instant> {
-        self.checked_at
-            .filter(|_| !self.behind.is_empty())
-            .map(|at| at + HOLD / RENEWALS)
+        if self.behind.is_empty() {
+            return None;
+        }
+        self.checked_at.map(|at| at + HOLD / RENEWALS)
     }
 }
 
@@ -212,7 +215,8 @@ fn message(reader: Priority, audience: Audience<'_>) -> OrderedMessage {
     ]
     .concat()
     .into();
-    let (class, guarantee) = (Class::Control, Guarantee::Agreed);
+    let class = Class::Control;
+    let guarantee = Guarantee::Agreed;
     OrderedMessage {
         class,
         guarantee,

@@ -160,7 +160,8 @@ impl NodeTable {
             } = *peer.get(&link)?;
             let source = self.addresses.on(link)?.ip();
             // The MTU is unknown before the link is connected.
-            let (connected, mtu) = (frame_bytes.is_some(), frame_bytes.unwrap_or_default());
+            let connected = frame_bytes.is_some();
+            let mtu = frame_bytes.unwrap_or_default();
             Some(LinkStatus {
                 connected,
                 mtu,

@@ -192,7 +192,8 @@ impl Connection {
     /// Whether a tracking could match keys with this prefix.
     pub(super) fn tracks(&self, prefix: &str) -> bool {
         let overlaps = |tracking: &Tracking| {
-            let (name, prefix) = (tracking.name.as_bytes(), prefix.as_bytes());
+            let name = tracking.name.as_bytes();
+            let prefix = prefix.as_bytes();
             name.starts_with(prefix)
                 || (prefix.starts_with(name)
                     && (name.is_empty() || tracking.track_type & track::PREFIX != 0))

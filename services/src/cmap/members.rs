@@ -129,11 +129,10 @@ impl Members {
         let staged = std::mem::take(&mut self.staged);
         for member in &completion.members {
             let node = member.node;
-            let told = staged
-                .get(&node)
-                .copied()
-                .filter(|_| !completion.void.contains(&node))
-                .unwrap_or(0);
+            let told = match staged.get(&node) {
+                Some(version) if !completion.void.contains(&node) => *version,
+                _ => 0,
+            };
             map.set(well_known::member(node, "config_version"), told);
             if told != own && told != 0 && own != 0 {
                 warn!(%node, version = told, own, "node has a different totem.config_version: reload it on all nodes");

@@ -74,7 +74,8 @@ impl Connection {
     /// Whether this client gets the process id of `holder`, which is in the same group. Otherwise the first one keeps
     /// it, as in corosync.
     pub(super) fn displaces(&self, holder: &Self) -> bool {
-        let (own, other) = (self.caller, holder.caller);
+        let own = self.caller;
+        let other = holder.caller;
         // Two unprivileged clients with one id from the kernel: the holder's process has exited, and a child keeps its
         // connection.
         let is_successor = own.priority == Priority::Unprivileged && own.process.pid != 0;

@@ -78,7 +78,7 @@ impl Group {
         }
     }
 
-    /// Cancels the messages of which only some fragments were delivered. Call this when processes have joined: they lack
+    /// Cancels the messages of which only some fragments were delivered. Processes that have just joined lack
     /// those fragments, and a message reaches all members of a view or none.
     pub(super) fn cancel_unfinished(&mut self) {
         self.members

@@ -150,7 +150,8 @@ impl Subscriptions {
 
 impl SlotSet {
     fn insert(&mut self, slot: usize) {
-        let (word, bit) = (slot / 64, slot % 64);
+        let word = slot / 64;
+        let bit = slot % 64;
         if self.0.len() <= word {
             self.0.resize(word + 1, 0);
         }
@@ -160,7 +161,8 @@ impl SlotSet {
     }
 
     fn remove(&mut self, slot: usize) {
-        let (word, bit) = (slot / 64, slot % 64);
+        let word = slot / 64;
+        let bit = slot % 64;
         if let Some(bits) = self.0.get_mut(word) {
             *bits &= !(1 << bit);
         }

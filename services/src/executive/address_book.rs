@@ -128,7 +128,8 @@ impl AddressBook {
         settings: &ExecutiveSettings,
         links: &mut Links,
     ) {
-        let (mut usable, addresses) = (settings.usable_links(), settings.addresses_by_node());
+        let mut usable = settings.usable_links();
+        let addresses = settings.addresses_by_node();
         let later = now + settings.ring_in_use().token_timeout;
         let at = match &self.next_move {
             // Often each node requests a reload.
@@ -158,7 +159,8 @@ impl AddressBook {
                 |all: &BTreeMap<NodeId, Addresses>| all.get(&node).and_then(|known| known.on(link));
             on(&self.addresses) == on(addresses)
         };
-        let (mut connected, mut kept) = (BTreeSet::new(), BTreeSet::new());
+        let mut connected = BTreeSet::new();
+        let mut kept = BTreeSet::new();
         for link in links.links().filter(|link| link.is_connected) {
             connected.insert(link.node);
             if stays(link.node, link.link) && stays(self.node, link.link) {

@@ -123,14 +123,21 @@ impl Backpressure {
         mut message: OrderedMessage,
         queue: &mut impl Queue,
     ) -> Result<(), Overflow> {
-        if message.class == Class::Control
-            && (!self.follows(&message, queue) || mutant!(LeaveOvertakesMessages))
-        {
+        if mutant!(LeaveOvertakesMessages) && message.class == Class::Control {
+            queue.push(message);
+            return Ok(());
+        }
+        // A control message overtakes client messages, but a process must not leave ahead of its own.
+        if message.class == Class::Control && !self.follows(&message, queue) {
             queue.push(message);
             return Ok(());
         }
         message.class = Class::Client;
-        if (self.waiting.is_empty() || mutant!(FullQueueOvertaken)) && self.fits(&message, queue) {
+        let mut is_next = self.waiting.is_empty();
+        if mutant!(FullQueueOvertaken) {
+            is_next = true;
+        }
+        if is_next && self.fits(&message, queue) {
             self.latest = message.origin.map(|client| (client, message.sender_id()));
             queue.push(message);
             return Ok(());
@@ -171,8 +178,7 @@ impl Backpressure {
         self.waiting.len() < before
     }
 
-    /// Decides again whether clients are held. Call this after everything that may change it. Returns the new state if
-    /// it has changed.
+    /// Decides again whether clients are held. Returns the new state if it has changed.
     pub(crate) fn assess(&mut self, queue: &impl Queue, synchronised: bool) -> Option<FlowControl> {
         let mark = match self.flow {
             FlowControl::Open => self.hold_above,
@@ -187,8 +193,8 @@ impl Backpressure {
         (std::mem::replace(&mut self.flow, flow) != flow).then_some(flow)
     }
 
-    /// Decides whether a client is throttled individually. Call this after [`assess`](Self::assess) until it returns `None`.
-    /// Returns a client and its new state.
+    /// Decides whether a client is throttled individually. Returns the next client whose state
+    /// changes, and that state.
     pub(crate) fn assess_client(&mut self, queue: &impl Queue) -> Option<(ClientId, FlowControl)> {
         let free = self.hold_above.saturating_sub(queue.queued_bytes());
         if let Some((client, sender_id)) = self.latest.take()

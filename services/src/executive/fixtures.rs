@@ -53,7 +53,8 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
         send_queue_bytes_max: 4 << 20,
         peers: links.peers.len(),
     };
-    let (addresses, accounts) = (address(node).into(), Accounts::default());
+    let addresses = address(node).into();
+    let accounts = Accounts::default();
     ExecutiveSettings {
         ring,
         links,

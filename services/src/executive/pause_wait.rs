@@ -13,15 +13,20 @@ use crate::{
 /// Keeps the ring and the services in agreement on which member is waited for, and reports why each wait ended.
 #[derive(Debug, Default)]
 pub(super) struct PauseWait {
-    /// The announced pause, and the deadline of the wait.
-    awaited: Option<(ExpectedPause, Instant)>,
+    awaited: Option<Awaited>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Awaited {
+    pause: ExpectedPause,
+    until: Instant,
 }
 
 impl PauseWait {
     /// Whether a pause of this node was announced.
     pub(super) fn is_for(&self, node: NodeId) -> bool {
         self.awaited
-            .is_some_and(|(pause, _)| pause.member.node == node)
+            .is_some_and(|awaited| awaited.pause.member.node == node)
     }
 
     /// Whether a pause of any member was announced.
@@ -40,10 +45,11 @@ impl PauseWait {
     ) {
         ring.expect_pause(now, pause.ring, pause.member, pause.lasts);
         if !pause.lasts.is_zero() {
-            self.awaited = Some((pause, now + pause.lasts));
+            let until = now + pause.lasts;
+            self.awaited = Some(Awaited { pause, until });
         } else if self
             .awaited
-            .is_some_and(|(awaited, _)| awaited.member == pause.member)
+            .is_some_and(|awaited| awaited.pause.member == pause.member)
         {
             self.end(WaitEnd::Revoked, services, out);
         }
@@ -57,7 +63,7 @@ impl PauseWait {
         services: &mut Services,
         out: &mut Outbox,
     ) {
-        if let Some((pause, _)) = self.awaited
+        if let Some(Awaited { pause, .. }) = self.awaited
             && !services.stands_without(pause.member.node)
         {
             ring.expect_pause(now, pause.ring, pause.member, Duration::ZERO);
@@ -73,9 +79,12 @@ impl PauseWait {
         services: &mut Services,
         out: &mut Outbox,
     ) {
-        let Some((_, until)) = self.awaited.filter(|_| ring.awaited().is_none()) else {
+        let Some(Awaited { until, .. }) = self.awaited else {
             return;
         };
+        if ring.awaited().is_some() {
+            return;
+        }
         let cause = if !ring.is_operational() {
             WaitEnd::RingEnded
         } else if until <= now {
@@ -87,7 +96,7 @@ impl PauseWait {
     }
 
     fn end(&mut self, cause: WaitEnd, services: &mut Services, out: &mut Outbox) {
-        if let Some((pause, _)) = self.awaited.take() {
+        if let Some(Awaited { pause, .. }) = self.awaited.take() {
             services.admin.end_pause();
             out.event(NodeEvent::PauseOver {
                 node: pause.member.node,

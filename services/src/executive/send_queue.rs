@@ -96,7 +96,8 @@ impl SendQueue {
             RingNeed::Control => true,
             RingNeed::Configuration => node.is_synchronised,
         };
-        let (visits, waiting_bytes) = (ring.visits(), ring.control_bytes());
+        let visits = ring.visits();
+        let waiting_bytes = ring.control_bytes();
         ready && !node.is_leaving && self.control.admit(client, visits, waiting_bytes)
     }
 

@@ -90,7 +90,7 @@ pub(crate) enum SyncOutput {
         service: Service,
         data: Bytes,
     },
-    /// All members have sent their contributions: the services activate the new state, and then call [`Barrier::finish`].
+    /// All members have sent their contributions. The votes can be counted.
     Completed(Completion),
     /// The members continue without this node's contribution. Its state differs from theirs now, so it must stop.
     Dropped,
@@ -208,7 +208,8 @@ impl Barrier {
         parts: impl IntoIterator<Item = (Service, Bytes)>,
         out: &mut Outbox,
     ) {
-        let (mut count, mut services) = (0u32, Vec::new());
+        let mut count = 0u32;
+        let mut services = Vec::new();
         for (service, data) in parts {
             services.push(service);
             out.send(ordered(encode(&ring, count, Some(service)), data));
@@ -233,8 +234,10 @@ impl Barrier {
 
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let is_waiting = matches!(self.phase, SyncPhase::Running(_) | SyncPhase::Deciding(_));
-        self.deadline.poll_timeout().filter(|_| is_waiting)
+        match self.phase {
+            SyncPhase::Running(_) | SyncPhase::Deciding(_) => self.deadline.poll_timeout(),
+            SyncPhase::Waiting | SyncPhase::Complete | SyncPhase::Ending => None,
+        }
     }
 
     /// Logs who holds up the sync, and sends a reminder, if that is due. `devices`: the members that have not reported
@@ -268,7 +271,7 @@ impl Barrier {
 
     /// A message of the barrier was delivered.
     pub(crate) fn handle_message(&mut self, sender: NodeId, message: &Bytes) -> SyncOutput {
-        let (ring, frame) = match decode(message) {
+        let (mut ring, frame) = match decode(message) {
             Ok(decoded) => decoded,
             Err(error) => {
                 trace!(node = %sender, %error, "sync message dropped");
@@ -290,7 +293,10 @@ impl Barrier {
         let SyncPhase::Running(round) = &mut self.phase else {
             return SyncOutput::Nothing;
         };
-        if round.ring != ring && !mutant!(AbortedRoundCounts) {
+        if mutant!(AbortedRoundCounts) {
+            ring = round.ring;
+        }
+        if round.ring != ring {
             return SyncOutput::Nothing;
         }
         if let SyncMessage::PartsReminder { count } = frame
@@ -305,9 +311,11 @@ impl Barrier {
         }
         let step = round.handle_frame(sender, frame);
         let done = |progress: &Contribution| progress.done;
-        let all = round.progress.iter().all(done)
-            || mutant!(BarrierEndsEarly) && round.progress.iter().any(done);
-        if !all {
+        let mut is_complete = round.progress.iter().all(done);
+        if mutant!(BarrierEndsEarly) {
+            is_complete = round.progress.iter().any(done);
+        }
+        if !is_complete {
             return step;
         }
         let completion = round.complete(&self.survivors);
@@ -380,7 +388,8 @@ impl SyncRound {
             );
         }
         for progress in self.progress.iter_mut().filter(|progress| !progress.done) {
-            (progress.done, progress.void) = (true, true);
+            progress.done = true;
+            progress.void = true;
         }
     }
 
@@ -519,8 +528,10 @@ fn decode(message: &Bytes) -> Result<(RingId, SyncMessage), SyncMessageError> {
 
 /// The service to which a part belongs, for the counters. `None` if the message is not a part.
 pub(crate) fn part_of(message: &[u8]) -> Option<Service> {
-    let is_part = message.get(1) == Some(&KIND_PART);
-    Service::from_number(*message.get(HEAD_BYTES - 1)?).filter(|_| is_part)
+    if message.get(1) != Some(&KIND_PART) {
+        return None;
+    }
+    Service::from_number(*message.get(HEAD_BYTES - 1)?)
 }
 
 fn ordered(head: Bytes, body: Bytes) -> OrderedMessage {

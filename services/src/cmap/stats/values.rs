@@ -81,7 +81,8 @@ impl StatsSnapshot {
     /// Adds `stats.srp` and `stats.pg`.
     pub(super) fn ring(&mut self, now: Instant, node: &NodeStats<'_>) {
         let stats = node.ring.stats();
-        let (sent, received) = (stats.sent, stats.received);
+        let sent = stats.sent;
+        let received = stats.received;
         let malformed = node.stats.frames_malformed;
         for (name, count) in [
             ("orf_token_tx", sent.tokens),
@@ -166,10 +167,8 @@ impl StatsSnapshot {
             );
             self.quality(prefix, now, &link);
         }
-        let (sent, received) = (
-            links.stats().sent.datagrams,
-            links.stats().received.datagrams,
-        );
+        let sent = links.stats().sent.datagrams;
+        let received = links.stats().received.datagrams;
         let sealed = |count: u64| if links.is_protected() { count } else { 0 };
         let overhead = sealed(sent).wrapping_mul(protocol::crypto::OVERHEAD_BYTES as u64);
         for (name, count) in [
