@@ -118,7 +118,7 @@ pub struct Executive {
     out: Outbox,
     /// What the daemon has not polled yet.
     effects: VecDeque<Effect>,
-    frames: Vec<(NodeId, bytes::Bytes)>,
+
     /// An [`Effect::Transmit`] is among the queued effects.
     transmit_announced: bool,
     /// The first sync has completed.
@@ -166,7 +166,7 @@ impl Executive {
             ring,
             out: Outbox::default(),
             effects: VecDeque::new(),
-            frames: Vec::new(),
+
             transmit_announced: false,
             ready: false,
             pause_detector: PauseDetector::new(now, token_timeout),
@@ -785,7 +785,11 @@ impl Executive {
         match action {
             Action::Effect(effect) => self.on_effect(effect),
             Action::Multicast(message) => self.send_queue.push(message),
-            Action::Send { to, frame } => self.frames.push((to, frame)),
+            Action::Send { to, frame } => {
+                self.links
+                    .send(now, Destination::Node(to), Routing::Redundant, &frame);
+                self.announce_transmits();
+            }
             Action::Report(event) => {
                 self.on_effect(Effect::Event(self.reporter.position(now), event));
             }
@@ -874,10 +878,6 @@ impl Executive {
                 self.on_link_event(now, event);
             } else if let Some(output) = self.config_sync.poll_output() {
                 self.on_config_sync(now, output);
-            } else if let Some((node, frame)) = self.frames.pop() {
-                self.links
-                    .send(now, Destination::Node(node), Routing::Redundant, &frame);
-                self.announce_transmits();
             } else {
                 return;
             }
