@@ -1,175 +1,536 @@
-//! The events of a node.
+//! The events of a node: ring changes, quorum, link state, pauses, reloads and so on.
+//!
+//! The same value is created where something happens, logged and stored by the daemon, and read by
+//! the diagnosis.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
-use super::RingId;
+use crate::{
+    cause::{
+        ArbiterLoss, DeviceLoss, PeerLoss, PreviousRun, QuorumReason, RejectCause, RingEnd,
+        SocketFault, StopCause, WaitEnd, Workaround,
+    },
+    network::LocalLink,
+    time::as_milliseconds,
+};
 
-/// Something that happened to a node: one row of its history. [`EventKind`] says which fields an event has.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(default)]
-pub struct Event {
-    /// Unix time by the node's clock. It comes first, so that the history can be searched without parsing its rows.
-    pub time_ms: u64,
-    /// The node that has recorded it.
-    pub node: u32,
-    /// Identifies the run of that node's daemon.
-    pub run: u64,
-    /// The time by a clock that is never set, and counts pauses. Comparable within one run only.
-    pub monotonic_ms: u64,
-    /// The last ring that the node had installed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ring: Option<RingId>,
-    /// How many messages that ring had delivered. This orders the events of its members, whatever their clocks say.
-    pub message: u64,
-    /// What has happened.
-    pub kind: EventKind,
-    /// Why.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cause: Option<Cause>,
-    /// It needs attention.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_warning: bool,
-    /// The nodes that it concerns.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub nodes: Vec<u32>,
-    /// The node that the cause names, or on which a command was run.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub by: Option<u32>,
-    /// The link that it concerns.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub link: Option<u8>,
-    /// The first address of the arbiter that it concerns.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub arbiter: Option<std::net::SocketAddr>,
-    /// The members of a ring.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub members: Vec<u32>,
-    /// Those that are new or have restarted. Empty in the first ring of a run.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub joined: Vec<u32>,
-    /// A duration.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub lasted_ms: Option<u64>,
-    /// The packet loss from the other node, and to it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub lost_percent: Option<[u32; 2]>,
-    /// The path MTU before and after.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mtu_bytes: Option<[usize; 2]>,
-    /// The step of the clock; negative if it was set back.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub clock_moved_ms: Option<i64>,
-    /// When the previous run was last known to be running: Unix time by its clock.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_seen_ms: Option<u64>,
-    /// The event as a sentence, from the node's point of view.
-    pub text: String,
+/// Defines [`NodeEvent`], and from the same list [`EventKind`].
+macro_rules! events {
+    ($($(#[$doc:meta])* $kind:ident $word:literal $({ $($fields:tt)* })? $(($inner:ty))?,)*) => {
+        /// Something that happened to a node. `Display` gives a sentence from its point of view.
+        ///
+        /// In JSON, `kind` and the fields stand beside those of [`Event`](crate::Event), so they
+        /// need other names. A field that is added to a released kind needs a default.
+        #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+        #[serde(tag = "kind")]
+        pub enum NodeEvent {
+            $($(#[$doc])* #[serde(rename = $word)] $kind $({ $($fields)* })? $(($inner))?,)*
+            /// An event of another release.
+            #[default]
+            #[serde(rename = "unknown", other)]
+            Unknown,
+        }
+
+        words! {
+            /// The variants of [`NodeEvent`]. Their words never change, because alert rules and
+            /// scripts contain them.
+            EventKind { $($kind $word)* }
+        }
+
+        impl NodeEvent {
+            /// The variant without its fields.
+            pub const fn kind(&self) -> EventKind {
+                match self {
+                    $(Self::$kind { .. } => EventKind::$kind,)*
+                    Self::Unknown => EventKind::Unknown,
+                }
+            }
+        }
+    };
 }
 
-words! {
-    /// The kinds of [`Event`]. Their words never change, because alert rules and scripts contain them.
-    EventKind {
-        /// The daemon started. Causes: none, `crash`, `machine_restart`, for how the previous run ended; with `last_seen_ms`.
-        Started "started"
-        /// The daemon exits.
-        Stopped "stopped"
-        /// A ring was installed: `members`, `joined`, and in `nodes` those that were lost. The cause ended the previous ring.
-        Ring "ring"
-        QuorumLost "quorum_lost"
-        QuorumMissing "quorum_missing"
-        QuorumGained "quorum_gained"
-        /// `nodes` were absent.
-        QuorumForced "quorum_forced"
-        VotesWait "votes_wait"
-        PeerUp "peer_up"
-        /// The last link to the node is down, after a wait of `lasted_ms`. Repeated if the cause changes.
-        PeerDown "peer_down"
-        /// An additional link is up.
-        LinkUp "link_up"
-        /// A link is down, and another one to the node is not, or not yet.
-        LinkDown "link_down"
-        /// With `mtu_bytes`.
-        PathMtu "path_mtu"
-        NoSocket "no_socket"
-        /// This host's end of `link` has a [fault](super::NetworkFault), perhaps for `nodes` only. Without a cause: no longer.
-        Network "network"
-        /// With `lost_percent`.
-        Losses "losses"
-        LossesOver "losses_over"
-        /// With `lost_percent`, and the round-trip time in `lasted_ms`.
-        PeerPoor "peer_poor"
-        PeerGood "peer_good"
-        /// `nodes` are the sender and the receiver.
-        SelectiveLoss "selective_loss"
-        /// A frame does not get from `members` to `nodes`.
-        Stalled "stalled"
-        /// Flap damping keeps `nodes` out for `lasted_ms`. Without `nodes`: this node, out of the ring of `by`.
-        Damped "damped"
-        Admitted "admitted"
-        /// This node was not scheduled for `lasted_ms`, until now.
-        Paused "paused"
-        /// The ring waits for the node for at most `lasted_ms`.
-        PauseExpected "pause_expected"
-        PauseOver "pause_over"
-        Slow "slow"
-        /// A rotation takes `lasted_ms`.
-        SlowToken "slow_token"
-        DeviceLost "device_lost"
-        DeviceVotes "device_votes"
-        /// With `arbiter`. Causes: `silent`, `duplicate`.
-        ArbiterLost "arbiter_lost"
-        ArbiterAnswers "arbiter_answers"
-        ClientCutOff "client_cut_off"
-        /// With `clock_moved_ms`.
-        ClockSet "clock_set"
-        Reloaded "reloaded"
-        ReloadRefused "reload_refused"
-        KeyChanged "key_changed"
-        Rejected "rejected"
-        DuplicateNode "duplicate_node"
-        AddressTaken "address_taken"
-        InvitationReused "invitation_reused"
-        Copied "copied"
-        DiskFailed "disk_failed"
-        DiskWorks "disk_works"
-        EventsMissing "events_missing"
+events! {
+    /// The daemon started.
+    Started "started" {
+        /// Its version.
+        version: String,
+        /// How the previous run ended.
+        previous: PreviousRun,
+        /// When it was last known to be running, in Unix time.
+        last_seen_ms: Option<u64>,
+    },
+    /// The daemon is exiting.
+    Stopped "stopped" {
+        /// The reason.
+        cause: StopCause,
+        /// The exit status.
+        status: u8,
+    },
+    /// A ring was installed.
+    Ring "ring" {
+        /// All members, ascending.
+        members: Vec<u32>,
+        /// Members that are new or have restarted. Empty in the first ring.
+        joined: Vec<u32>,
+        /// Members of the previous ring that are missing.
+        lost: Vec<u32>,
+        /// Why the previous ring ended.
+        cause: Option<RingEnd>,
+        /// The node that the cause names.
+        by: Option<u32>,
+    },
+    /// Clients were told that quorum is lost.
+    QuorumLost "quorum_lost" (QuorumReason),
+    /// There is still no quorum, for a new reason.
+    QuorumMissing "quorum_missing" (QuorumReason),
+    /// Clients were told that there is quorum.
+    QuorumGained "quorum_gained" (QuorumReason),
+    /// An administrator has stated that the absent nodes are off.
+    QuorumForced "quorum_forced" {
+        /// The node on which the command was run.
+        by: u32,
+        /// The voters that were absent.
+        absent: Vec<u32>,
+    },
+    /// The votes in this node's configuration file are not in force.
+    VotesWait "votes_wait" {
+        /// Why, and what to do.
+        reason: String,
+        /// A new node has not joined yet, which is no fault.
+        awaits_join: bool,
+    },
+    /// A peer is reachable.
+    PeerUp "peer_up" {
+        /// The peer.
+        peer: u32,
+        /// Its address on the connected link, unless that link is already down again.
+        address: Option<SocketAddr>,
+    },
+    /// The last link to a peer is down. It is repeated if the cause changes.
+    PeerDown "peer_down" {
+        /// The peer.
+        peer: u32,
+        /// The evidence.
+        cause: PeerLoss,
+        /// For how long it has been so, at least.
+        #[serde(rename = "waited_ms", with = "as_milliseconds")]
+        waited: Duration,
+    },
+    /// An additional link to a peer is up.
+    LinkUp "link_up" (PeerLink),
+    /// One of several links to a peer is down.
+    LinkDown "link_down" (PeerLink),
+    /// The path MTU to a peer changed. Sizes are bytes of IP packets.
+    PathMtu "path_mtu" {
+        /// The peer.
+        peer: u32,
+        /// The link to it.
+        link: u8,
+        /// The new path MTU.
+        #[serde(rename = "mtu_bytes")]
+        mtu: usize,
+        /// The previous path MTU.
+        #[serde(rename = "before_bytes")]
+        before: usize,
+    },
+    /// This node cannot bind the socket for one of its links.
+    NoSocket "no_socket" {
+        /// The link.
+        link: u8,
+        /// This node's address on it.
+        address: SocketAddr,
+        /// The reason.
+        cause: SocketFault,
+        /// The same as a clause, with what the operating system has told.
+        reason: String,
+        /// Whether another link has a socket.
+        has_other_links: bool,
+    },
+    /// What the kernel says about this node's end of a link has changed.
+    Network "network" (LocalLink),
+    /// A link has been losing packets for several seconds.
+    Losses "losses" {
+        /// The peer.
+        peer: u32,
+        /// The link to it.
+        link: u8,
+        /// The packet loss.
+        #[serde(rename = "lost_percent")]
+        loss: LostPercent,
+    },
+    /// The packet loss on a link has stopped.
+    LossesOver "losses_over" {
+        /// The peer.
+        peer: u32,
+        /// The link to it.
+        link: u8,
+    },
+    /// All links to a peer are so poor that the ring excludes it if it can.
+    PeerPoor "peer_poor" {
+        /// The peer.
+        peer: u32,
+        /// The packet loss on its best link.
+        #[serde(rename = "lost_percent")]
+        loss: LostPercent,
+        /// The round-trip time on that link.
+        #[serde(rename = "rtt_ms", with = "as_milliseconds")]
+        rtt: Duration,
+    },
+    /// A link to that peer is good again.
+    PeerGood "peer_good" {
+        /// The peer.
+        peer: u32,
+    },
+    /// Frames from or to this node arrive only in a certain way, which is used from now on.
+    SelectiveLoss "selective_loss" {
+        /// The sender.
+        from: u32,
+        /// The receiver.
+        to: u32,
+        /// That way.
+        way: Workaround,
+    },
+    /// A frame has not reached a member in any way, so the ring ends.
+    Stalled "stalled" {
+        /// The frame; `None` for a token.
+        seq: Option<u64>,
+        /// The members that lack it.
+        lacking: Vec<u32>,
+        /// The members that hold it.
+        holders: Vec<u32>,
+    },
+    /// Flap damping keeps a reachable node out of a ring.
+    Damped "damped" {
+        /// That node.
+        target: u32,
+        /// If that is this node: a member of the other ring.
+        by: Option<u32>,
+        /// The rest of the wait.
+        #[serde(rename = "wait_ms", with = "as_milliseconds")]
+        wait: Duration,
+    },
+    /// An administrator has ended flap damping for a node.
+    Admitted "admitted" {
+        /// The node.
+        target: u32,
+        /// The node on which the command was run.
+        by: u32,
+    },
+    /// The daemon was not scheduled for at least half of the token timeout.
+    Paused "paused" {
+        /// For how long.
+        #[serde(rename = "lasted_ms", with = "as_milliseconds")]
+        late: Duration,
+    },
+    /// A member's pause was announced, and the other members will wait for it.
+    PauseExpected "pause_expected" {
+        /// The member.
+        target: u32,
+        /// How long they wait at most.
+        #[serde(rename = "limit_ms", with = "as_milliseconds")]
+        lasts: Duration,
+    },
+    /// The ring has stopped waiting for that member.
+    PauseOver "pause_over" {
+        /// The member.
+        target: u32,
+        /// The reason.
+        cause: WaitEnd,
+    },
+    /// The daemon is repeatedly scheduled late.
+    Slow "slow" {
+        /// The delays as a share of the last few seconds, in per cent.
+        percent: u32,
+    },
+    /// The token rotates so slowly that the ring may break.
+    SlowToken "slow_token" {
+        /// The rotation time.
+        #[serde(rename = "rotation_ms", with = "as_milliseconds")]
+        rotation: Duration,
+        /// The token timeout.
+        #[serde(rename = "limit_ms", with = "as_milliseconds")]
+        limit: Duration,
+        /// The member with the highest latency, if that explains it.
+        slowest: Option<u32>,
+    },
+    /// The quorum device has stopped voting for this node.
+    DeviceLost "device_lost" {
+        /// The reason.
+        cause: DeviceLoss,
+    },
+    /// The quorum device votes for this node.
+    DeviceVotes "device_votes",
+    /// The vote of an arbiter cannot be had any more.
+    ArbiterLost "arbiter_lost" {
+        /// Its first address.
+        arbiter: SocketAddr,
+        /// The reason.
+        cause: ArbiterLoss,
+    },
+    /// An arbiter has begun to answer.
+    ArbiterAnswers "arbiter_answers" {
+        /// Its first address.
+        arbiter: SocketAddr,
+    },
+    /// A client was disconnected because it broke a rule.
+    ClientCutOff "client_cut_off" {
+        /// The name of its process, escaped.
+        program: String,
+        /// Its process id.
+        pid: u32,
+        /// Its user id.
+        uid: u32,
+        /// The rule that it broke.
+        rule: String,
+    },
+    /// The system clock was stepped. The ring does not depend on it.
+    ClockSet "clock_set" {
+        /// The step in milliseconds; negative if the clock was set back.
+        by_ms: i64,
+    },
+    /// All nodes applied their configuration files.
+    Reloaded "reloaded" {
+        /// The node that requested the reload.
+        by: u32,
+    },
+    /// A reload was refused, and no node applied its configuration file.
+    ReloadRefused "reload_refused" {
+        /// The node that requested the reload.
+        by: u32,
+        /// The nodes whose files are the reason.
+        nodes: Vec<u32>,
+        /// The first of the reasons.
+        reason: String,
+    },
+    /// This node switched to a new cluster key.
+    KeyChanged "key_changed" {
+        /// The fingerprint of the new key.
+        fingerprint: String,
+        /// Whether the other nodes had switched without this one.
+        is_adopted: bool,
+    },
+    /// Packets from a node of this cluster are rejected. Reported at most every ten minutes for each node and cause.
+    Rejected "rejected" {
+        /// The node, judging by its address or its packets.
+        peer: u32,
+        /// The source address of the packets.
+        source: SocketAddr,
+        /// The reason.
+        cause: RejectCause,
+        /// The same as a clause, with what to do.
+        reason: String,
+        /// What was wrong with the packet.
+        error: String,
+    },
+    /// Another machine uses the id of a running node, and is refused.
+    DuplicateNode "duplicate_node" {
+        /// The node that keeps its id.
+        target: u32,
+        /// The address of the other machine.
+        source: SocketAddr,
+    },
+    /// A peer sends packets, but packets to its address reach a machine without a daemon.
+    AddressTaken "address_taken" {
+        /// The peer.
+        peer: u32,
+    },
+    /// A machine has proved that it has an invitation that was already used.
+    InvitationReused "invitation_reused" {
+        /// The name of the invited node.
+        name: String,
+        /// The address of the machine that has received the cluster key.
+        first: IpAddr,
+        /// When that was, as in the log.
+        time: String,
+        /// The address of the machine that was refused.
+        second: IpAddr,
+    },
+    /// This machine was restored from a memory snapshot, or cloned.
+    Copied "copied",
+    /// Part of the state directory cannot be written.
+    DiskFailed "disk_failed" {
+        /// The part.
+        files: StoredFiles,
+        /// The state directory.
+        directory: String,
+        /// A sentence that describes the failure.
+        error: String,
+    },
+    /// That part can be written again.
+    DiskWorks "disk_works" {
+        /// The part.
+        files: StoredFiles,
+    },
+    /// Events are missing from the history, because the disk was too slow.
+    EventsMissing "events_missing" {
+        /// How many.
+        count: u64,
+    },
+}
+
+/// One link to one peer.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct PeerLink {
+    /// The peer.
+    pub peer: u32,
+    /// The link to it.
+    pub link: u8,
+    /// The peer's address on the link, unless a reload has removed it.
+    pub address: Option<SocketAddr>,
+}
+
+/// The packet loss on a link, in per cent.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct LostPercent {
+    /// From the peer.
+    pub from: u32,
+    /// To the peer.
+    pub to: u32,
+}
+
+impl LostPercent {
+    /// Whether it can be the reason why a link is poor. Loss is measured on the packets that
+    /// arrive, so it looks low if none does.
+    pub const fn is_high(self) -> bool {
+        self.from >= 10 || self.to >= 10
     }
 }
 
 words! {
-    /// The cause of an event or of a state. What it refers to depends on where it stands.
-    Cause {
-        // How a run ended.
-        Crash "crash" MachineRestart "machine_restart" Asked "asked" Killed "killed"
-        Restart "restart" DuplicateNode "duplicate_node" Copied "copied" PortTaken "port_taken"
-        Failed "failed"
-        // Why a peer is down. Also `restarted`.
-        Silent "silent" OneWay "one_way" Unreachable "unreachable" Crashed "crashed"
-        BaseSizeLost "base_size_lost" Reconfigured "reconfigured"
-        // Why a ring ended. Also `asked` and `unreachable`.
-        Started "started" TokenLost "token_lost" Join "join" Refused "refused"
-        Merge "merge" Left "left" Restarted "restarted" CommitTokenLost "commit_token_lost"
-        RecoveryTokenLost "recovery_token_lost" Paused "paused" Stalled "stalled" PoorLink "poor_link"
-        // Why there is quorum, or none.
-        Majority "majority" TwoNode "two_node" TieWon "tie_won" Device "device"
-        VotesMissing "votes_missing" TieLost "tie_lost" WaitsForAll "waits_for_all" NoVotes "no_votes"
-        NoRing "no_ring" Forced "forced"
-        // Why packets are rejected.
-        OtherVersion "other_version" OtherCluster "other_cluster" OtherCipher "other_cipher" OtherKey "other_key"
-        FormerKey "former_key" OtherAddress "other_address" NotListed "not_listed" Other "other"
-        // Why the quorum device does not vote. Also `silent`.
-        Stopped "stopped" NoVote "no_vote" Duplicate "duplicate"
-        // Why the wait for an announced pause ended.
-        Returned "returned" Revoked "revoked" TimeOver "time_over" Needed "needed"
-        RingEnded "ring_ended"
-        // The way in which frames still arrive.
-        Offload "offload" AllLinks "all_links" SmallPackets "small_packets" OtherMembers "other_members"
-        // Why a host cannot send. Also `no_address`.
-        InterfaceDown "interface_down" NoCarrier "no_carrier" NoRoute "no_route" Filtered "filtered"
-        // Others.
-        NoAddress "no_address" Configuration "configuration" PathMtu "path_mtu" Losses "losses"
-        Flapping "flapping" Announced "announced" SlowMachine "slow_machine" SlowToken "slow_token"
-        Program "program" Clock "clock" AddressTaken "address_taken" Invitation "invitation"
-        Disk "disk"
+    /// The parts of the state directory. Each has its own writer thread.
+    StoredFiles {
+        /// The ring sequence number and the votes.
+        State "state"
+        /// The event history.
+        History "history"
+    }
+}
+
+impl NodeEvent {
+    /// The nodes that it is about. Empty: only the node that has recorded it.
+    pub fn nodes(&self) -> Vec<u32> {
+        match self {
+            Self::PeerUp { peer, .. }
+            | Self::PeerDown { peer, .. }
+            | Self::LinkUp(PeerLink { peer, .. })
+            | Self::LinkDown(PeerLink { peer, .. })
+            | Self::PathMtu { peer, .. }
+            | Self::Losses { peer, .. }
+            | Self::LossesOver { peer, .. }
+            | Self::PeerPoor { peer, .. }
+            | Self::PeerGood { peer }
+            | Self::Rejected { peer, .. }
+            | Self::AddressTaken { peer } => vec![*peer],
+            Self::Admitted { target, .. }
+            | Self::PauseExpected { target, .. }
+            | Self::PauseOver { target, .. }
+            | Self::DuplicateNode { target, .. } => vec![*target],
+            Self::Damped { target, by, .. } if by.is_none() => vec![*target],
+            Self::Ring { lost: nodes, .. }
+            | Self::QuorumForced { absent: nodes, .. }
+            | Self::Stalled { lacking: nodes, .. }
+            | Self::ReloadRefused { nodes, .. } => nodes.clone(),
+            Self::Network(LocalLink {
+                fault: Some(fault), ..
+            }) => fault.nodes().to_vec(),
+            Self::SelectiveLoss { from, to, .. } => vec![*from, *to],
+            Self::SlowToken { slowest, .. } => Vec::from_iter(*slowest),
+            _ => Vec::new(),
+        }
+    }
+
+    /// The link that it is about.
+    pub const fn link(&self) -> Option<u8> {
+        match self {
+            Self::LinkUp(PeerLink { link, .. })
+            | Self::LinkDown(PeerLink { link, .. })
+            | Self::Network(LocalLink { link, .. })
+            | Self::PathMtu { link, .. }
+            | Self::NoSocket { link, .. }
+            | Self::Losses { link, .. }
+            | Self::LossesOver { link, .. } => Some(*link),
+            _ => None,
+        }
+    }
+
+    /// The members of the ring that it reports. Empty for all other kinds.
+    pub fn members(&self) -> &[u32] {
+        match self {
+            Self::Ring { members, .. } => members,
+            _ => &[],
+        }
+    }
+
+    /// Whether it needs attention.
+    pub fn is_warning(&self) -> bool {
+        match self {
+            Self::Started { previous, .. } => previous.is_unclean(),
+            Self::Stopped { cause, .. } => *cause != StopCause::Asked,
+            // A node that shuts down cleanly has announced it.
+            Self::Ring { lost, cause, .. } => !lost.is_empty() && *cause != Some(RingEnd::Left),
+            Self::VotesWait { awaits_join, .. } => !awaits_join,
+            Self::PathMtu { mtu, before, .. } => mtu < before,
+            Self::Network(local) => local.fault.is_some(),
+            Self::PauseOver { cause, .. } => *cause == WaitEnd::RingEnded,
+            Self::QuorumMissing(_)
+            | Self::QuorumGained(_)
+            | Self::PeerUp { .. }
+            | Self::PeerDown { .. }
+            | Self::LinkUp(_)
+            | Self::LossesOver { .. }
+            | Self::PeerGood { .. }
+            | Self::Admitted { .. }
+            | Self::PauseExpected { .. }
+            | Self::DeviceVotes
+            | Self::ArbiterAnswers { .. }
+            | Self::Reloaded { .. }
+            | Self::KeyChanged { .. }
+            | Self::DiskWorks { .. } => false,
+            _ => true,
+        }
+    }
+
+    /// The value of `CAUSE` in the journal, and of the label `cause` in the metrics.
+    pub fn cause_label(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Started { previous, .. } if previous.is_unclean() => previous.name(),
+            Self::Stopped { cause, .. } => cause.name(),
+            Self::Ring { cause, .. } => cause.as_ref()?.name(),
+            Self::QuorumLost(why) | Self::QuorumMissing(why) | Self::QuorumGained(why) => {
+                why.cause.name()
+            }
+            Self::PeerDown { cause, .. } => cause.name(),
+            Self::NoSocket { cause, .. } => cause.name(),
+            Self::Network(local) => local.fault.as_ref()?.kind().name(),
+            Self::SelectiveLoss { way, .. } => way.name(),
+            Self::PauseOver { cause, .. } => cause.name(),
+            Self::DeviceLost { cause } => cause.name(),
+            Self::ArbiterLost { cause, .. } => cause.name(),
+            Self::Rejected { cause, .. } => cause.name(),
+            Self::QuorumForced { .. } => "forced",
+            Self::VotesWait { .. } | Self::ReloadRefused { .. } => "configuration",
+            Self::PeerPoor { .. } => "poor_link",
+            Self::Damped { .. } => "flapping",
+            Self::PauseExpected { .. } => "announced",
+            Self::Slow { .. } => "slow_machine",
+            Self::ClientCutOff { .. } => "program",
+            Self::ClockSet { .. } => "clock",
+            Self::InvitationReused { .. } => "invitation",
+            Self::DiskFailed { .. } | Self::EventsMissing { .. } => "disk",
+            Self::PathMtu { .. }
+            | Self::Losses { .. }
+            | Self::Stalled { .. }
+            | Self::Paused { .. }
+            | Self::SlowToken { .. }
+            | Self::DuplicateNode { .. }
+            | Self::AddressTaken { .. }
+            | Self::Copied => self.kind().name(),
+            _ => return None,
+        })
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::LocalLink;
+use crate::network::LocalLink;
 
 /// The machine of a node.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]

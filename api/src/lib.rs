@@ -12,7 +12,8 @@
 macro_rules! words {
     ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident $word:literal)* }) => {
         $(#[$meta])*
-        #[derive(Clone, Copy, Debug, Default, serde::Deserialize, Eq, Ord, PartialEq, PartialOrd, serde::Serialize)]
+        #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+        #[derive(serde::Deserialize, serde::Serialize)]
         pub enum $name {
             $(#[doc = concat!("`", $word, "`.")] $(#[$doc])* #[serde(rename = $word)] $variant,)*
             /// A word of another release.
@@ -42,21 +43,26 @@ macro_rules! words {
     };
 }
 
+mod cause;
 mod command;
 mod dlm;
 mod event;
+mod event_text;
+mod history;
 mod host;
 mod network;
 mod rights;
 mod ring_id;
 mod state;
+mod time;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    command::*, dlm::*, event::*, host::*, network::*, rights::*, ring_id::*, state::*,
+    cause::*, command::*, dlm::*, event::*, event_text::*, history::*, host::*, network::*,
+    rights::*, ring_id::*, state::*, time::*,
 };
 
 /// The name of the API's abstract Unix socket. `instance` is `system.ipc_instance`.

@@ -4,8 +4,6 @@ use std::{fmt, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::Cause;
-
 /// This node's end of one link.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct LocalLink {
@@ -45,16 +43,27 @@ pub enum NetworkFault {
     Unknown,
 }
 
+words! {
+    /// The variants of [`NetworkFault`].
+    NetworkFaultKind {
+        InterfaceDown "interface_down"
+        NoCarrier "no_carrier"
+        NoAddress "no_address"
+        NoRoute "no_route"
+        Filtered "filtered"
+    }
+}
+
 impl NetworkFault {
-    /// The cause in an event.
-    pub fn cause(&self) -> Cause {
+    /// The variant without its fields.
+    pub fn kind(&self) -> NetworkFaultKind {
         match self {
-            Self::InterfaceDown => Cause::InterfaceDown,
-            Self::NoCarrier => Cause::NoCarrier,
-            Self::NoAddress => Cause::NoAddress,
-            Self::NoRoute { .. } => Cause::NoRoute,
-            Self::Filtered { .. } => Cause::Filtered,
-            Self::Unknown => Cause::Unknown,
+            Self::InterfaceDown => NetworkFaultKind::InterfaceDown,
+            Self::NoCarrier => NetworkFaultKind::NoCarrier,
+            Self::NoAddress => NetworkFaultKind::NoAddress,
+            Self::NoRoute { .. } => NetworkFaultKind::NoRoute,
+            Self::Filtered { .. } => NetworkFaultKind::Filtered,
+            Self::Unknown => NetworkFaultKind::Unknown,
         }
     }
 

@@ -8,7 +8,12 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Event, Host, RingId};
+use crate::{
+    cause::{ArbiterLoss, PeerLoss, QuorumCause, RejectCause},
+    history::Event,
+    host::Host,
+    ring_id::RingId,
+};
 
 /// All that one node knows at one moment.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -65,6 +70,16 @@ impl NodeState {
             Some(name) => format!("node {node} \"{}\"", name.escape_debug()),
             None => format!("node {node}"),
         }
+    }
+
+    /// The quorum device.
+    pub fn device(&self) -> Option<&Device> {
+        self.quorum.as_ref()?.device.as_ref()
+    }
+
+    /// The arbiters that the quorum device consists of.
+    pub fn arbiters(&self) -> &[Arbiter] {
+        self.device().map_or(&[], |device| &device.arbiters)
     }
 
     /// All links, each with the node that it leads to.
@@ -200,7 +215,7 @@ pub struct Quorum {
     /// The votes that quorum requires.
     pub needed: u32,
     /// Why they give quorum, or not. `None` before the first ring.
-    pub cause: Option<Cause>,
+    pub cause: Option<QuorumCause>,
     /// The same as a sentence.
     pub reason: Option<String>,
     /// The members whose loss alone would end quorum.
@@ -286,6 +301,17 @@ pub enum ArbiterStatus {
     Unknown,
 }
 
+impl ArbiterStatus {
+    /// Why its vote cannot be had.
+    pub const fn loss(self) -> Option<ArbiterLoss> {
+        match self {
+            Self::Silent => Some(ArbiterLoss::Silent),
+            Self::Duplicate => Some(ArbiterLoss::Duplicate),
+            _ => None,
+        }
+    }
+}
+
 /// One node, as the reporting node sees it.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
@@ -305,7 +331,7 @@ pub struct Node {
     /// When it last became reachable or unreachable. `None`: it has not been reachable since this daemon started.
     pub changed_ms_ago: Option<u64>,
     /// Why it became unreachable. A node that was stopped falls `silent` or `unreachable`, too.
-    pub down: Option<Cause>,
+    pub down: Option<PeerLoss>,
     /// Why its packets are rejected. `None` while it is reachable.
     pub rejected: Option<Rejection>,
     /// All its links are so poor that the ring excludes it if it can.
@@ -323,7 +349,7 @@ pub struct Node {
 #[serde(default)]
 pub struct Rejection {
     /// For programs.
-    pub cause: Cause,
+    pub cause: RejectCause,
     /// For administrators.
     pub text: String,
 }

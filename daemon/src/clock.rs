@@ -79,7 +79,7 @@ pub(crate) fn unix_time() -> Duration {
 
 /// The same in milliseconds.
 pub(crate) fn unix_ms() -> u64 {
-    services::event::milliseconds(unix_time())
+    api::milliseconds(unix_time())
 }
 
 /// Detects pauses: compares the clock with the CPU's counter, from one reading to the next.

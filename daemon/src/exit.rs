@@ -6,7 +6,7 @@ use std::{
     process::ExitCode,
 };
 
-use services::event::{NodeEvent, StopCause};
+use api::{NodeEvent, StopCause};
 
 /// Prints a line to standard error. A closed pipe is not an error, as in `corosync -t 2>&1 | head`.
 pub(crate) fn tell(line: impl Display) {

@@ -19,7 +19,7 @@ use tracing_subscriber::{
 };
 
 use self::destinations::{Destinations, OpenFailure};
-pub(crate) use self::event_line::log_event;
+pub(crate) use self::event_line::{EventContext, log_event, log_event_in};
 #[cfg(test)]
 pub(crate) use self::journal::message_id;
 
@@ -156,8 +156,7 @@ fn module(subsystem: Subsystem) -> &'static str {
 mod tests {
     use std::path::Path;
 
-    use protocol::NodeId;
-    use services::event::NodeEvent;
+    use api::NodeEvent;
 
     use super::*;
 
@@ -180,10 +179,9 @@ mod tests {
 
     #[test]
     fn an_event_is_logged_at_the_level_of_its_subsystem() {
-        let node = NodeId::new(2).expect("not zero");
         let event = NodeEvent::PeerDown {
-            node,
-            cause: protocol::links::DownCause::Silent,
+            peer: 2,
+            cause: api::PeerLoss::Silent,
             waited: std::time::Duration::ZERO,
         };
         let is_logged = |subsystem| {
@@ -196,7 +194,7 @@ mod tests {
                 .with(
                     tracing_subscriber::fmt::layer().with_writer(log.reopen().expect("it exists")),
                 );
-            tracing::subscriber::with_default(subscriber, || log_event(&event.facts(), None, 0));
+            tracing::subscriber::with_default(subscriber, || log_event(&event));
             std::fs::read_to_string(log.path())
                 .expect("it exists")
                 .contains("node 2 is unreachable")

@@ -15,17 +15,21 @@ use std::{
     time::Duration,
 };
 
-use api::{Cause, Event, NodeState};
+use api::{Event, EventKind, NodeEvent, NodeState, StoredFiles};
 use config::Config;
 use ipc::{message::ProcessName, server::Credentials};
 use protocol::{BootId, Instant};
-use services::event::{EventFacts, EventKind, EventPosition, NodeEvent, StoredFiles};
+use services::event::EventPosition;
 use throttle::Throttle;
 use tokio::sync::mpsc;
 
 use self::{history_files::HistoryFiles, history_writer::News, time_of_day::uptime};
 pub(crate) use self::{history_files::Since, history_writer::HistoryWriter};
-use crate::{clock::unix_ms, exit::Exit, log::log_event};
+use crate::{
+    clock::unix_ms,
+    exit::Exit,
+    log::{EventContext, log_event_in},
+};
 
 /// The loop's side of the events.
 pub(crate) struct Observer {
@@ -40,8 +44,8 @@ pub(crate) struct Observer {
     state_dir: PathBuf,
     /// The nodes that have names.
     names: BTreeMap<u32, String>,
-    /// The parts of the state directory that cannot be written, with the error and when it was logged.
-    unwritten: BTreeMap<StoredFiles, (String, std::time::Instant)>,
+    /// The parts of the state directory that cannot be written.
+    unwritten: BTreeMap<StoredFiles, DiskError>,
     /// Clients that were disconnected for misbehaving.
     cut_off_count: u64,
     cut_offs: Throttle<std::time::Instant>,
@@ -55,8 +59,21 @@ pub(crate) struct Observer {
 pub(crate) struct EventCounts {
     /// Their number, by kind.
     pub(crate) events: BTreeMap<EventKind, u64>,
-    /// When one last occurred, as Unix time in milliseconds, by kind, node and cause.
-    pub(crate) latest: BTreeMap<(EventKind, u32, Option<Cause>), u64>,
+    /// When one last occurred, as Unix time in milliseconds.
+    pub(crate) latest: BTreeMap<EventLabels, u64>,
+}
+
+/// What tells the timestamps of events apart.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct EventLabels {
+    pub(crate) kind: EventKind,
+    pub(crate) node: u32,
+    pub(crate) cause: Option<&'static str>,
+}
+
+struct DiskError {
+    text: String,
+    logged: std::time::Instant,
 }
 
 /// The maximum number of event timestamps. Forged packets can contain any node id.
@@ -78,11 +95,10 @@ impl Observer {
     ///
     /// If a thread cannot be started.
     pub(crate) fn start(config: &Config, run: BootId) -> io::Result<Self> {
-        let (node, at) = (config.cluster.local.node.get(), Instant::ZERO + uptime());
         let position = EventPosition {
-            node,
+            node: config.cluster.local.node.get(),
             run: run.0,
-            at,
+            at: Instant::ZERO + uptime(),
             ..EventPosition::default()
         };
         let history = HistoryFiles::new(
@@ -132,10 +148,10 @@ impl Observer {
     /// Logs and counts an event, and adds it to the history.
     pub(crate) fn note(&mut self, position: EventPosition, event: &NodeEvent) {
         self.position = position;
-        let facts = event.facts();
-        let row = facts.row(position, unix_ms());
+        let row = position.row(event, unix_ms());
         self.writer.keep(row.clone());
-        self.log_and_count(facts, row);
+        self.log(event);
+        self.count(row);
     }
 
     /// Like [`Self::note`], for an event of the daemon itself.
@@ -143,50 +159,46 @@ impl Observer {
         self.note(self.position, event);
     }
 
-    fn log_and_count(&mut self, mut facts: EventFacts, row: Event) {
-        let names: Option<_> = row
-            .nodes
-            .iter()
-            .map(|node| self.names.get(node).cloned())
-            .collect();
-        facts.names = names.unwrap_or_default();
-        let suppressed = match row.kind {
+    fn log(&mut self, event: &NodeEvent) {
+        let suppressed = match event.kind() {
             // With a short token timeout, an overloaded machine has many pauses per second.
             EventKind::Paused => self.pauses.admit(std::time::Instant::now(), ()),
             EventKind::ClientCutOff => Some(std::mem::take(&mut self.cut_offs_suppressed)),
             _ => Some(0),
         };
-        if let Some(suppressed) = suppressed {
-            log_event(&facts, self.position.ring, suppressed);
-        }
-        self.count(row);
+        let Some(suppressed) = suppressed else { return };
+        // The names stand beside the ids, so they are given for all nodes or for none.
+        let name = |node| self.names.get(&node).cloned();
+        let names: Option<_> = event.nodes().into_iter().map(name).collect();
+        let context = EventContext {
+            ring: self.position.ring,
+            names: names.unwrap_or_default(),
+            suppressed,
+        };
+        log_event_in(event, &context);
     }
 
     fn count(&mut self, row: Event) {
         let EventCounts { events, latest } = &mut self.counts;
-        *events.entry(row.kind).or_default() += 1;
-        for &node in if row.nodes.is_empty() {
-            std::slice::from_ref(&row.node)
-        } else {
-            &row.nodes
-        } {
-            latest.insert((row.kind, node, row.cause), row.time_ms);
+        let kind = row.kind();
+        let cause = row.what.cause_label();
+        *events.entry(kind).or_default() += 1;
+        for node in row.subjects() {
+            latest.insert(EventLabels { kind, node, cause }, row.time_ms);
         }
         while latest.len() > LATEST_MAX
-            && let Some(oldest) = latest
-                .iter()
-                .min_by_key(|(_, time)| **time)
-                .map(|(event, _)| *event)
+            && let Some((&oldest, _)) = latest.iter().min_by_key(|(_, time)| **time)
         {
             latest.remove(&oldest);
         }
         // The events of the history thread come late.
-        self.recent.insert(
-            self.recent
-                .partition_point(|earlier| earlier.monotonic_ms <= row.monotonic_ms),
-            row,
-        );
-        self.has_dropped |= self.recent.len() > RECENT_MAX && self.recent.pop_front().is_some();
+        let is_earlier = |other: &Event| other.monotonic_ms <= row.monotonic_ms;
+        let index = self.recent.partition_point(is_earlier);
+        self.recent.insert(index, row);
+        if self.recent.len() > RECENT_MAX {
+            self.recent.pop_front();
+            self.has_dropped = true;
+        }
     }
 
     /// A client was disconnected for misbehaving. It can repeat that forever, so the events are rate-limited.
@@ -199,13 +211,11 @@ impl Observer {
         self.cut_off_count += 1;
         if let Some(suppressed) = self.cut_offs.admit(std::time::Instant::now(), ()) {
             self.cut_offs_suppressed = suppressed;
-            let (Credentials { pid, uid, .. }, program, cause) =
-                (client, name.clone(), cause.to_string());
             self.note_own(&NodeEvent::ClientCutOff {
-                program,
-                pid,
-                uid,
-                cause,
+                program: name.to_string(),
+                pid: client.pid,
+                uid: client.uid,
+                rule: cause.to_string(),
             });
         }
     }
@@ -216,31 +226,33 @@ impl Observer {
     pub(crate) fn note_disk(&mut self, files: StoredFiles, error: Option<&str>) {
         let Some(error) = error else {
             if self.unwritten.remove(&files).is_some() {
-                self.note_own(&NodeEvent::DiskWorks(files));
+                self.note_own(&NodeEvent::DiskWorks { files });
             }
             return;
         };
         let known = self.unwritten.get(&files);
-        if known.is_some_and(|(known, logged)| known == error && logged.elapsed() < DISK_REMINDER) {
+        if known.is_some_and(|it| it.text == error && it.logged.elapsed() < DISK_REMINDER) {
             return;
         }
         let event = NodeEvent::DiskFailed {
             files,
-            directory: self.state_dir.clone(),
+            directory: self.state_dir.display().to_string(),
             error: error.to_owned(),
         };
-        match self
-            .unwritten
-            .insert(files, (error.to_owned(), std::time::Instant::now()))
-        {
+        let error = DiskError {
+            text: error.to_owned(),
+            logged: std::time::Instant::now(),
+        };
+        match self.unwritten.insert(files, error) {
             None => self.note_own(&event),
-            Some(_) => log_event(&event.facts(), self.position.ring, 0),
+            Some(_) => self.log(&event),
         }
     }
 
     /// Adds the daemon's exit to the history, and waits briefly until that is on disk. The caller logs it.
     pub(crate) fn end(&mut self, exit: Exit) {
-        self.writer.keep(exit.event().row(self.position, unix_ms()));
+        self.writer
+            .keep(self.position.row(&exit.event(), unix_ms()));
         self.writer.end();
     }
 
@@ -252,23 +264,22 @@ impl Observer {
         match news {
             News::Disk(error) => self.note_disk(StoredFiles::History, error.as_deref()),
             // The start was logged before the history was read.
-            News::Kept(NodeEvent::Started { .. }, row) => self.count(*row),
-            News::Kept(event, row) => self.log_and_count(event.facts(), *row),
+            News::Kept(row) if row.kind() == EventKind::Started => self.count(*row),
+            News::Kept(row) => {
+                self.log(&row.what);
+                self.count(*row);
+            }
         }
         true
     }
 
     /// Adds the latest events, and what is known of the state directory.
     pub(crate) fn describe(&self, state: &mut NodeState) {
-        (state.events, state.events_omitted) =
-            (self.recent.iter().cloned().collect(), self.has_dropped);
-        (state.host.events_lost, state.host.clients_cut_off) =
-            (self.writer.lost(), self.cut_off_count);
-        state.host.state_error = self
-            .unwritten
-            .values()
-            .next()
-            .map(|(error, _)| error.clone());
+        state.events = self.recent.iter().cloned().collect();
+        state.events_omitted = self.has_dropped;
+        state.host.events_lost = self.writer.lost();
+        state.host.clients_cut_off = self.cut_off_count;
+        state.host.state_error = self.unwritten.values().next().map(|it| it.text.clone());
     }
 
     pub(crate) fn counts(&self) -> EventCounts {

@@ -7,14 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use api::{NodeEvent, PreviousRun};
 use config::{Config, Diagnostics, FileChoice, Severity};
 use protocol::{BootId, RingSeq, ring::Boot};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
-use services::{
-    Executive,
-    event::{NodeEvent, PreviousRun},
-    executive::ConfigureReason,
-};
+use services::{Executive, executive::ConfigureReason};
 use tracing::{info, warn};
 
 use crate::{
@@ -76,11 +73,11 @@ fn run_node(file: &Path, choice: FileChoice, launch: &mut Launch) -> Exit {
     };
     // The history thread finds out later how the previous run ended, and must not delay this line.
     let started = NodeEvent::Started {
-        version: env!("CARGO_PKG_VERSION"),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         previous: PreviousRun::None,
         last_seen_ms: None,
     };
-    log::log_event(&started.facts(), None, 0);
+    log::log_event(&started);
     info!(
         node = %config.cluster.local.node,
         cluster = config.cluster.name,
@@ -104,7 +101,7 @@ fn run_node(file: &Path, choice: FileChoice, launch: &mut Launch) -> Exit {
     }
     let exit = start(file, config, launch, &log, signals, locked.is_ok())
         .unwrap_or_else(|failed| failed.exit(launch));
-    log::log_event(&exit.event().facts(), None, 0);
+    log::log_event(&exit.event());
     exit
 }
 

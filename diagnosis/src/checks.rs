@@ -1,155 +1,92 @@
 //! The checks of the present state that need no history.
 
 mod config;
+mod found;
 mod host;
+mod pacemaker;
 mod ring;
 mod timeouts;
 
-use api::NodeState;
-
-pub(crate) use self::timeouts::{INTERRUPTION_MAX_MS, set_timeout};
+use self::found::Found;
+pub(crate) use self::timeouts::{INTERRUPTION_MAX, set_timeout};
 use crate::{
-    Action::{Configure, Investigate, StartDaemon, Wait},
-    Cause, Facts, Finding, Incident, Problem,
-    Severity::{Critical, Note},
+    cause::Cause,
+    facts::NoDaemon,
+    problem::{Action::*, Finding, Incident, Problem, Severity::*},
     timeline::Timeline,
+    words::printable,
 };
 
 /// More errors in a file are often consequences of the first ones.
 const FILE_ERRORS_MAX: usize = 4;
 
-/// Adds the results of all checks to the findings about symptoms.
-pub(crate) fn add(
+/// The results of all checks. `known`: the findings about symptoms, which they do not repeat.
+pub(crate) fn all(
     timeline: &Timeline<'_>,
-    local: &NodeState,
     incidents: &[Incident],
-    findings: &mut Vec<Finding>,
-) {
-    let mut checked = ring::members(timeline, local, findings);
-    checked.extend(ring::quorum(timeline, local, findings));
-    checked.extend(ring::pacemaker(timeline, local));
-    for hazard in &timeline.facts.sbd_hazards {
-        let problem = Problem::new(Cause::SbdSettings, [], hazard);
-        checked.push(
-            problem
-                .remedy(
-                    Configure,
-                    "see \"Fence with sbd\" in /usr/share/doc/corosync-rs/pacemaker.md",
-                )
-                .is(Critical),
-        );
-    }
-    checked.extend(
-        [
-            config::files,
-            config::keys,
-            config::versions,
-            host::machines,
-            host::clocks,
-        ]
-        .iter()
-        .flat_map(|check| check(timeline)),
-    );
-    checked.extend(timeouts::check(timeline, local, incidents));
-    // The checks write their texts without a subject, so that a fault of many nodes can be listed once.
-    let mut merged: Vec<Finding> = Vec::new();
-    for mut finding in checked {
-        let claim = |Finding { problem, .. }: &Finding| {
-            (
-                problem.text.clone(),
-                problem.measure,
-                problem.remedy.as_ref().map(|remedy| remedy.text.clone()),
-            )
-        };
-        match merged
-            .iter_mut()
-            .find(|known| claim(known) == claim(&finding))
-        {
-            Some(Finding { problem: known, .. }) => {
-                known.nodes.append(&mut finding.problem.nodes);
-                known
-                    .remedy
-                    .iter_mut()
-                    .zip(finding.problem.remedy)
-                    .for_each(|(known, more)| known.on.extend(more.on));
-            }
-            None => merged.push(finding),
-        }
-    }
-    for Finding { problem, .. } in merged
-        .iter_mut()
-        .filter(|finding| !finding.problem.nodes.is_empty())
-    {
-        problem.text = format!("{}: {}", timeline.names.list(&problem.nodes), problem.text);
-    }
-    findings.append(&mut merged);
+    known: &[Finding],
+) -> Vec<Finding> {
+    let ongoing = known.iter().filter(|finding| finding.end_ms.is_none());
+    let ongoing: Vec<&Problem> = ongoing.map(|finding| &finding.problem).collect();
+    let mut found = Found::default();
+    ring::check(timeline, &ongoing, &mut found);
+    pacemaker::check(timeline.facts, &mut found);
+    config::check(timeline, &mut found);
+    host::check(timeline, &mut found);
+    timeouts::check(timeline, incidents, &mut found);
+    found.finish(&timeline.names)
 }
 
 /// Why this node's daemon does not answer.
-pub(crate) fn no_daemon(facts: &Facts) -> Vec<Finding> {
-    let Some(daemon) = &facts.no_daemon else {
-        return Vec::new();
-    };
+pub(crate) fn no_daemon(timeline: &Timeline<'_>, daemon: &NoDaemon) -> Vec<Finding> {
+    let mut found = Found::default();
     if let Some(version) = &daemon.original {
-        let version = if version.is_empty() {
-            String::new()
-        } else {
-            format!(" {version}")
-        };
+        let space = if version.is_empty() { "" } else { " " };
         let text = format!(
-            "the original corosync{version} runs here: this cluster has not been taken over yet"
+            "the original corosync{space}{version} runs here: this cluster has not been taken \
+             over yet"
         );
-        let remedy = "corosyncctl takeover --check; do not restart corosync on single nodes, because the two cannot form a ring";
-        return vec![
-            Problem::new(Cause::NotTakenOver, [], text)
-                .remedy(Configure, remedy)
-                .is(Note),
-        ];
+        found.add(Note, Cause::NotTakenOver, [], text).remedy(
+            Configure,
+            "corosyncctl takeover --check; do not restart corosync on single nodes, because the \
+             two cannot form a ring",
+        );
+        return found.0;
     }
-    let error = |error: &String| {
+    for error in daemon.file_errors.iter().take(FILE_ERRORS_MAX) {
         if daemon.may_wait {
-            Problem::new(Cause::Waits, [], format!("a name or address is not available yet: {error}")).remedy(
+            let text = format!("a name or address is not available yet: {error}");
+            found.add(Critical, Cause::Waits, [], text).remedy(
                 Wait,
-                "provide the name or the address, or correct the file: the daemon retries every second",
-            )
+                "provide the name or the address, or correct the file: the daemon retries every \
+                 second",
+            );
         } else {
-            Problem::new(
-                Cause::BadFile,
-                [],
-                format!("invalid configuration on this node: {error}"),
-            )
-            .remedy(
+            let text = format!("invalid configuration on this node: {error}");
+            found.add(Critical, Cause::BadFile, [], text).remedy(
                 Configure,
                 "corosync -t shows the line: fix it, then: systemctl start corosync",
-            )
+            );
         }
-    };
-    let (text, action, remedy) = match &daemon.error {
-        Some(error) => (
-            error.as_str(),
-            Investigate,
-            "journalctl -u corosync -n 30; if it hangs: systemctl restart corosync",
-        ),
+    }
+    let problem = found.add(Critical, Cause::NoDaemon, [], "");
+    if let Some(error) = &daemon.error {
+        problem.text += error;
+        let check = "journalctl -u corosync -n 30; if it hangs: systemctl restart corosync";
+        problem.remedy(Investigate, check);
+    } else if daemon.may_wait {
         // The daemon accepts clients only after it has found itself in the node list.
-        None if daemon.may_wait => (
-            "the daemon is not running, or is waiting for DNS or for a local address",
-            Investigate,
-            "systemctl status corosync shows which; if it is not running: systemctl start corosync",
-        ),
-        None => (
-            "the daemon is not running on this node",
-            StartDaemon,
-            "systemctl start corosync; journalctl -u corosync -n 30 shows why it exited",
-        ),
-    };
-    let mut problem = Problem::new(Cause::NoDaemon, [], text).remedy(action, remedy);
-    let last = facts.members.local.events.last();
-    problem
-        .evidence
-        .extend(last.map(|event| format!("its last event: {}", crate::printable(&event.text))));
-    let errors = daemon.file_errors.iter().take(FILE_ERRORS_MAX).map(error);
-    errors
-        .chain([problem])
-        .map(|problem| problem.is(Critical))
-        .collect()
+        problem.text += "the daemon is not running, or is waiting for DNS or for a local address";
+        let check =
+            "systemctl status corosync shows which; if it is not running: systemctl start corosync";
+        problem.remedy(Investigate, check);
+    } else {
+        problem.text += "the daemon is not running on this node";
+        let fix = "systemctl start corosync; journalctl -u corosync -n 30 shows why it exited";
+        problem.remedy(StartDaemon, fix);
+    }
+    if let Some(event) = timeline.local.events.last() {
+        problem.evidence = vec![format!("its last event: {}", printable(&event.text))];
+    }
+    found.0
 }

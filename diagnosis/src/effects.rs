@@ -2,242 +2,249 @@
 
 use std::collections::BTreeMap;
 
-use api::EventKind as Kind;
+use api::{EventKind as Kind, NodeEvent};
 
 use crate::{
-    Action, Cause, Effect, EffectKind, Incident, Nodes, Problem, duration,
-    incidents::Group,
-    symptom::{RECONNECT_MS, SLACK_MS},
-    timeline::{OPEN, Span, Timeline, ms},
+    cause::{Cause, Class},
+    group::Group,
+    problem::{Action, Effect, EffectKind, Incident, Nodes, Problem},
+    time::{Delta, End, RECONNECT, SLACK, Time},
+    timeline::{Span, Timeline},
 };
 
-/// A daemon marks this often that it runs.
-const ALIVE_MS: i64 = 5_000;
+/// An [`Effect`] while its parts are added up.
+struct Impact {
+    kind: EffectKind,
+    nodes: Nodes,
+    start: Time,
+    lasted: Delta,
+    is_ongoing: bool,
+}
 
-/// Adds the effects to the incidents of the groups, and an incident for those that have no known cause.
+/// How well a symptom explains an effect. The fields are compared in this order.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+struct Fit {
+    involves_its_nodes: bool,
+    costs_votes: bool,
+    is_dated: bool,
+    is_between_its_nodes: bool,
+    start: Time,
+    group: usize,
+}
+
+/// Effects without a known cause are one incident if they follow each other within this time.
+const UNEXPLAINED_GAP: Delta = Delta::seconds(30);
+
+/// Adds the effects to the incidents, one for each of the groups, and further incidents for those that have no known cause.
 pub(crate) fn add(timeline: &Timeline<'_>, groups: &[Group<'_>], incidents: &mut Vec<Incident>) {
-    let mut spans = timeline.spans(Kind::Ring, |span, event| {
-        event.kind == Kind::Ring && event.members.contains(&span.about)
-    });
+    let mut caused = BTreeMap::<usize, Vec<Span<'_>>>::new();
+    for span in interruptions(timeline, groups) {
+        let index = cause(timeline, groups, &span).unwrap_or_else(|| unexplained(&span, incidents));
+        caused.entry(index).or_default().push(span);
+    }
+    let mut impacts = Vec::new();
+    for (index, incident) in incidents.iter().enumerate() {
+        let spans = caused.remove(&index).unwrap_or_default();
+        impacts.push(add_up(timeline, &incident.problem, &spans));
+    }
+    add_damping(timeline, incidents, &mut impacts);
+    for (group, impacts) in groups.iter().zip(&mut impacts) {
+        impacts.extend(outage(timeline, group));
+    }
+    for (incident, impacts) in incidents.iter_mut().zip(impacts) {
+        for impact in join_nodes(impacts) {
+            incident.effects.push(word(timeline, incident, impact));
+        }
+    }
+}
+
+/// The times in which a ring lacked a member, or a node had no quorum, by their start.
+fn interruptions<'a>(timeline: &Timeline<'a>, groups: &[Group<'_>]) -> Vec<Span<'a>> {
+    let mut spans = timeline.spans(Kind::Ring);
     spans.retain(|span| span.about != span.row.node);
-    for mut span in timeline.spans(Kind::QuorumLost, |_, event| {
-        event.kind == Kind::QuorumGained
-    }) {
+    for mut span in timeline.spans(Kind::QuorumLost) {
         // A paused node records the loss when it resumes, but its lease has expired long before.
-        let pauses = groups
-            .iter()
-            .flat_map(|group| &group.symptoms)
-            .filter(|symptom| symptom.cause == Cause::Paused);
-        let mut own = pauses.filter(|pause| pause.from == span.about);
-        if let Some(pause) = own.find(|pause| (span.row.at - pause.end).abs() < SLACK_MS) {
+        let is_then = |end: Time| (span.row.at - end).abs() < SLACK;
+        let pause = groups.iter().flat_map(|group| &group.symptoms).find(|it| {
+            it.cause == Cause::Paused && it.from == span.about && it.end.time().is_some_and(is_then)
+        });
+        if let Some(pause) = pause {
             span.row.at = span.row.at.min(pause.start + timeline.timeout);
         }
         spans.push(span);
     }
     spans.sort_by_key(|span| span.row.at);
-    let mut caused = BTreeMap::<usize, Vec<Span<'_>>>::new();
-    for span in spans {
-        let index = cause(timeline, groups, &span).unwrap_or_else(|| unexplained(&span, incidents));
-        caused.entry(index).or_default().push(span);
-    }
-    for (index, spans) in caused {
-        let incident = &mut incidents[index];
-        // The node that has kept the largest ring tells who was missing. The others have seen the same from outside.
-        let rings = || spans.iter().filter(|span| span.row.kind == Kind::Ring);
-        let smallest = |node| {
-            rings()
-                .filter(|span| span.row.node == node)
-                .map(|span| span.row.members.len())
-                .min()
-        };
-        let witnesses: Nodes = rings().map(|span| span.row.node).collect();
-        let is_fit = |node: &u32| {
-            !incident.problem.peers.is_empty() || !incident.problem.nodes.contains(node)
-        };
-        let witness = witnesses
-            .into_iter()
-            .filter(is_fit)
-            .rev()
-            .max_by_key(|node| smallest(*node));
-        for span in &spans {
-            let kind = match span.row.kind {
-                Kind::QuorumLost => EffectKind::NoQuorum,
-                _ if Some(span.row.node) == witness => EffectKind::OutOfRing(span.row.node),
-                _ => continue,
-            };
-            let effect = Effect::new(
-                kind,
-                span.about,
-                span.row.at,
-                span.end.min(timeline.now) - span.row.at,
-            );
-            match incident
-                .effects
-                .iter_mut()
-                .find(|known| known.kind == kind && known.nodes == effect.nodes)
-            {
-                Some(known) => {
-                    (known.lasted_ms, known.is_ongoing) =
-                        (known.lasted_ms + effect.lasted_ms, span.end == OPEN);
-                }
-                None => incident.effects.push(Effect {
-                    is_ongoing: span.end == OPEN,
-                    ..effect
-                }),
-            }
-        }
-    }
-    for row in timeline.rows(Kind::Damped) {
-        let node = row.nodes.first().copied().unwrap_or(row.node);
-        let is_cause = |incident: &&mut Incident| {
-            let is_out =
-                |effect: &Effect| effect.kind != EffectKind::Damped && effect.nodes.contains(&node);
-            incident.start_ms <= row.at && incident.effects.iter().any(is_out)
-        };
-        let Some(incident) = incidents
-            .iter_mut()
-            .filter(is_cause)
-            .max_by_key(|incident| incident.start_ms)
-        else {
-            continue;
-        };
-        let effect = Effect::new(
-            EffectKind::Damped,
-            node,
-            row.at,
-            row.lasted_ms.map_or(0, ms),
-        );
-        match incident
-            .effects
-            .iter_mut()
-            .find(|known| known.kind == effect.kind && known.nodes == effect.nodes)
-        {
-            Some(known) => known.lasted_ms = known.lasted_ms.max(effect.lasted_ms),
-            None => incident.effects.push(effect),
-        }
-    }
-    for (group, incident) in groups.iter().zip(incidents.iter_mut()) {
-        incident.effects.extend(outage(timeline, group));
-    }
-    incidents
-        .iter_mut()
-        .for_each(|incident| finish(timeline, incident));
+    spans
 }
 
-/// The group that had begun last when the span began. Those that separate its own nodes come first.
+/// The index of the group that explains a span best.
 fn cause(timeline: &Timeline<'_>, groups: &[Group<'_>], span: &Span<'_>) -> Option<usize> {
-    let (at, is_ring) = (span.row.at, span.row.kind == Kind::Ring);
-    let candidates = groups.iter().enumerate().flat_map(|(index, group)| {
-        let is_device = matches!(
-            group.symptoms[0].cause,
-            Cause::ArbiterLost | Cause::DeviceClient | Cause::DeviceNoVote
-        );
-        let can_cause = group.symptoms[0].cause < Cause::Unexplained || is_device && !is_ring;
-        let active = group.symptoms.iter().filter(move |symptom| {
-            can_cause && symptom.covers(at, RECONNECT_MS + timeline.timeout)
-        });
-        // What a daemon has recorded came before its own end, and may have come before any end that nobody saw.
-        let active = active.filter(move |symptom| {
-            let latest = (symptom.start + ALIVE_MS).min(symptom.end - SLACK_MS);
-            !symptom.is_vague || symptom.from != span.row.node && at >= latest
-        });
-        let is_concerned = !is_ring || group.involves(span.about) || group.involves(span.row.node);
-        active.map(move |symptom| {
-            let is_direct = is_ring && symptom.is_between([span.about, span.row.node]);
-            (
-                (
-                    is_concerned,
-                    symptom.separates() || is_device,
-                    !symptom.is_vague,
-                    is_direct,
-                    symptom.start,
-                ),
-                index,
-            )
-        })
-    });
-    candidates.max().map(|(_, index)| index)
+    let Span { row, about, .. } = *span;
+    let is_ring = row.kind() == Kind::Ring;
+    let mut best = None;
+    for (index, group) in groups.iter().enumerate() {
+        let is_device_vote = !is_ring && group.cause().class() == Class::Device;
+        if !group.cause().can_break_ring() && !is_device_vote {
+            continue;
+        }
+        for symptom in &group.symptoms {
+            // What a daemon has recorded came before its own end, and may have come before any end that nobody saw.
+            let has_surely_begun = row.at >= symptom.start + Delta::of(api::ALIVE_INTERVAL)
+                || End::At(row.at + SLACK) >= symptom.end;
+            let may_be_later = symptom.is_vague && (symptom.from == row.node || !has_surely_begun);
+            if may_be_later || !symptom.covers(row.at, RECONNECT + timeline.timeout) {
+                continue;
+            }
+            best = best.max(Some(Fit {
+                involves_its_nodes: !is_ring || group.involves(about) || group.involves(row.node),
+                costs_votes: symptom.separates() || is_device_vote,
+                is_dated: !symptom.is_vague,
+                is_between_its_nodes: is_ring && symptom.is_between(about, row.node),
+                start: symptom.start,
+                group: index,
+            }));
+        }
+    }
+    best.map(|fit| fit.group)
 }
 
 /// The index of the incident for a span without a known cause.
 fn unexplained(span: &Span<'_>, incidents: &mut Vec<Incident>) -> usize {
     let at = span.row.at;
-    let is_near = |last: &Incident| {
-        last.problem.cause == Cause::Unexplained && last.end_ms >= Some(at - 10 * RECONNECT_MS)
-    };
-    if !incidents.last().is_some_and(is_near) {
+    if let Some(last) = incidents.last_mut()
+        && last.problem.cause == Cause::Unexplained
+        && End::At(at) <= last.end() + UNEXPLAINED_GAP
+    {
+        last.end_ms = Some(at.0);
+    } else {
         let text = "the ring or quorum was lost, and the available events do not show why";
-        let problem = Problem::new(Cause::Unexplained, [], text).remedy(
+        let mut problem = Problem::new(Cause::Unexplained, [], text);
+        problem.remedy(
             Action::Investigate,
             "journalctl -u corosync on each node; look for packet loss and CPU load at that time",
         );
-        incidents.push(Incident {
-            start_ms: at,
-            unnoticed_ms: 0,
-            end_ms: None,
-            count: 1,
-            problem,
-            effects: Vec::new(),
+        incidents.push(Incident::new(problem, at, End::At(at)));
+    }
+    incidents.len() - 1
+}
+
+/// The total of the spans that a problem has caused, for each node.
+fn add_up(timeline: &Timeline<'_>, problem: &Problem, spans: &[Span<'_>]) -> Vec<Impact> {
+    // The node that has kept the largest ring tells who was missing. The others have seen the same from outside.
+    let mut smallest_ring = BTreeMap::new();
+    for Span { row, .. } in spans {
+        let is_at_fault = problem.peers.is_empty() && problem.nodes.contains(&row.node);
+        if row.kind() == Kind::Ring && !is_at_fault {
+            let size = smallest_ring.entry(row.node).or_insert(usize::MAX);
+            *size = row.what.members().len().min(*size);
+        }
+    }
+    let witnesses = smallest_ring.keys().rev();
+    let witness = witnesses.max_by_key(|node| smallest_ring[node]);
+    let mut impacts = Vec::new();
+    for span in spans {
+        let kind = match span.row.kind() {
+            Kind::QuorumLost => EffectKind::NoQuorum,
+            _ if Some(&span.row.node) == witness => EffectKind::OutOfRing(span.row.node),
+            _ => continue,
+        };
+        let impact = entry(&mut impacts, kind, span.about, span.row.at);
+        impact.lasted = impact.lasted + timeline.lasted(span.row.at, span.end);
+        impact.is_ongoing = span.end.is_open();
+    }
+    impacts
+}
+
+/// Adds each wait of flap damping to the last incident that had cost the node its ring or quorum.
+fn add_damping(timeline: &Timeline<'_>, incidents: &[Incident], impacts: &mut [Vec<Impact>]) {
+    for row in timeline.rows() {
+        let NodeEvent::Damped { target, wait, .. } = row.what else {
+            continue;
+        };
+        let last = (0..incidents.len())
+            .filter(|&index| incidents[index].start() <= row.at)
+            .filter(|&index| impacts[index].iter().any(|it| it.nodes.contains(&target)))
+            .max_by_key(|&index| incidents[index].start());
+        if let Some(index) = last {
+            let impact = entry(&mut impacts[index], EffectKind::Damped, target, row.at);
+            impact.lasted = impact.lasted.max(Delta::of(wait));
+        }
+    }
+}
+
+/// The impact of this kind on a node. If there is none yet, it begins at `start`.
+fn entry(impacts: &mut Vec<Impact>, kind: EffectKind, node: u32, start: Time) -> &mut Impact {
+    let is_it = |known: &Impact| known.kind == kind && known.nodes.contains(&node);
+    let index = impacts.iter().position(is_it).unwrap_or(impacts.len());
+    if index == impacts.len() {
+        impacts.push(Impact {
+            kind,
+            nodes: [node].into(),
+            start,
+            lasted: Delta::ZERO,
+            is_ongoing: false,
         });
     }
-    let index = incidents.len() - 1;
-    incidents[index].end_ms = Some(at);
-    index
+    &mut impacts[index]
 }
 
 /// The time in which no node was running, if all have ended.
-fn outage(timeline: &Timeline<'_>, group: &Group<'_>) -> Option<Effect> {
-    let all: Nodes = timeline.facts.members.local.nodes.keys().copied().collect();
+fn outage(timeline: &Timeline<'_>, group: &Group<'_>) -> Option<Impact> {
+    let all: Nodes = timeline.local.nodes.keys().copied().collect();
     let is_total = group.nodes == all && all.len() > 1 && group.symptoms.len() == all.len();
-    let start = group.symptoms.iter().map(|symptom| symptom.start).max()?;
-    let end = group.symptoms.iter().map(|symptom| symptom.end).min()?;
-    let has_ended = (Cause::Stopped..=Cause::Rebooted).contains(&group.symptoms[0].cause);
-    (is_total && has_ended && start < end).then(|| Effect {
+    let start = group.symptoms.iter().map(|it| it.start).max()?;
+    let end = group.symptoms.iter().map(|it| it.end).min()?.time()?;
+    // Of a restart that only others have noticed, it is not known when the daemon ended.
+    let has_ended = group.cause().class() == Class::Exit && group.cause() != Cause::Restarted;
+    (is_total && has_ended && start < end).then(|| Impact {
+        kind: EffectKind::Outage,
         nodes: all,
-        ..Effect::new(EffectKind::Outage, 0, start, end - start)
+        start,
+        lasted: end - start,
+        is_ongoing: false,
     })
 }
 
-/// Joins the effects that are the same for several nodes, and words them.
-fn finish(timeline: &Timeline<'_>, incident: &mut Incident) {
-    incident
-        .effects
-        .sort_by_key(|effect| (effect.kind, effect.start_ms));
-    incident.effects.dedup_by(|next, first| {
-        let is_near = (next.start_ms - first.start_ms)
-            .abs()
-            .max((next.lasted_ms - first.lasted_ms).abs())
-            < SLACK_MS;
-        let is_same = is_near && (next.kind, next.is_ongoing) == (first.kind, first.is_ongoing);
+/// Joins the impacts that are the same for several nodes.
+fn join_nodes(mut impacts: Vec<Impact>) -> Vec<Impact> {
+    impacts.sort_by_key(|impact| (impact.kind, impact.start));
+    impacts.dedup_by(|next, first| {
+        let is_same = next.kind == first.kind
+            && next.is_ongoing == first.is_ongoing
+            && (next.start - first.start).abs() < SLACK
+            && (next.lasted - first.lasted).abs() < SLACK;
         if is_same {
             first.nodes.append(&mut next.nodes);
         }
         is_same
     });
+    impacts
+}
+
+fn word(timeline: &Timeline<'_>, incident: &Incident, impact: Impact) -> Effect {
+    let Impact { kind, lasted, .. } = impact;
+    let nodes = timeline.names.list(&impact.nodes);
     let total = if incident.count > 1 { " in total" } else { "" };
-    for effect in &mut incident.effects {
-        // The times of two nodes are not exact.
-        effect.start_ms = effect.start_ms.max(incident.start_ms);
-        let (nodes, lasted) = (
-            timeline.names.list(&effect.nodes),
-            duration(effect.lasted_ms),
-        );
-        let time = format!(
-            "for {lasted}{total}{}",
-            if effect.is_ongoing { " so far" } else { "" }
-        );
-        effect.text = match effect.kind {
-            EffectKind::Outage => format!("no node was running for about {lasted}"),
-            EffectKind::OutOfRing(of) => {
-                format!(
-                    "the ring of {} was without {nodes} {time}",
-                    timeline.names.label(of)
-                )
-            }
-            EffectKind::NoQuorum => format!("{nodes} had no quorum {time}"),
-            EffectKind::Damped => format!(
-                "flap damping set a wait of up to {lasted} for {nodes}, after repeated losses or a stall"
-            ),
-        };
+    let so_far = if impact.is_ongoing { " so far" } else { "" };
+    let text = match kind {
+        EffectKind::Outage => format!("no node was running for about {lasted}"),
+        EffectKind::OutOfRing(of) => format!(
+            "the ring of {} was without {nodes} for {lasted}{total}{so_far}",
+            timeline.names.label(of)
+        ),
+        EffectKind::NoQuorum => format!("{nodes} had no quorum for {lasted}{total}{so_far}"),
+        EffectKind::Damped => format!(
+            "flap damping set a wait of up to {lasted} for {nodes}, after repeated losses or a \
+             stall"
+        ),
+    };
+    Effect {
+        kind,
+        nodes: impact.nodes,
+        // The times of two nodes are not exact, but an effect never precedes its cause.
+        start_ms: impact.start.max(incident.start()).0,
+        lasted_ms: lasted.as_millis(),
+        is_ongoing: impact.is_ongoing,
+        text,
     }
 }

@@ -1,23 +1,28 @@
 //! Finds out what is wrong with a cluster, and what was: one pure function from [`Facts`] to a [`Diagnosis`].
 //!
-//! `timeline` puts the events of all nodes on one clock. `machines` and `network` turn them into symptoms, and drop those that
-//! another one explains. `incidents` joins the symptoms that belong together, `describe` words them, and `effects` adds what
-//! followed. The findings are the symptoms that continue, and the results of the `checks` of the present state.
+//! `timeline` puts the events of all nodes on one clock. `machines`, `network` and `losses` turn them into symptoms, and `rules`
+//! drops those that another one explains. `group` joins the symptoms that belong together, `describe` words them, and `effects`
+//! adds what followed. The findings are the symptoms that continue, and the results of the `checks` of the present state.
 //! `docs/internals/diagnosis.md` has the rules.
 
 #![forbid(unsafe_code)]
 
+mod cause;
 mod checks;
 mod describe;
 mod effects;
 mod facts;
+mod group;
 mod incidents;
+mod losses;
 mod machines;
 mod network;
 mod problem;
+mod rules;
 mod symptom;
 #[cfg(test)]
 mod tests;
+mod time;
 mod timeline;
 mod words;
 
@@ -26,15 +31,15 @@ use std::cmp::Reverse;
 use api::Event;
 use serde::Serialize;
 
-use crate::timeline::Timeline;
 pub use crate::{
+    cause::Cause,
     facts::{Facts, NoDaemon, Pacemaker, PacemakerNode},
     problem::{
-        Action, Cause, Effect, EffectKind, Finding, Incident, Measure, Nodes, Problem, Remedy,
-        Severity,
+        Action, Effect, EffectKind, Finding, Incident, Measure, Nodes, Problem, Remedy, Severity,
     },
-    words::{Names, duration, printable},
+    words::{Names, printable},
 };
+use crate::{cause::Class, symptom::Symptom, timeline::Timeline};
 
 /// The result of [`diagnose`]. All times are on one clock, that of most nodes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -59,72 +64,69 @@ pub struct Diagnosis {
 /// Judges the facts.
 pub fn diagnose(facts: &Facts) -> Diagnosis {
     let timeline = Timeline::new(facts);
-    let losses = network::losses(&timeline);
-    let mut symptoms = machines::symptoms(&timeline, &losses);
-    let present = machines::present(&timeline)
-        .into_iter()
-        .chain(network::present(&timeline))
-        .collect::<Vec<_>>();
-    network::add_symptoms(&timeline, &losses, &present, &mut symptoms);
-    let mut incidents = incidents::incidents(&timeline, &symptoms);
+    let mut present = machines::present(&timeline);
+    present.extend(network::present(&timeline));
+    let past = past_symptoms(&timeline, &present);
+    let mut incidents = incidents::incidents(&timeline, &past);
     incidents.sort_by_key(|incident| (Reverse(incident.start_ms), incident.problem.cause));
 
-    let mut findings = checks::no_daemon(facts);
-    if let Some(local) = timeline.states().next() {
-        findings = incidents::findings(&timeline, &symptoms, &present, &incidents);
-        checks::add(&timeline, local, &incidents, &mut findings);
+    let mut findings = if let Some(daemon) = &facts.no_daemon {
+        checks::no_daemon(&timeline, daemon)
+    } else {
+        let mut findings = incidents::findings(&timeline, &past, &present, &incidents);
+        findings.extend(checks::all(&timeline, &incidents, &findings));
+        findings.sort_by_key(|finding| rank(finding, timeline.local.node));
+        findings
+    };
+    let problems = findings.iter_mut().map(|finding| &mut finding.problem);
+    for problem in problems.chain(incidents.iter_mut().map(|it| &mut it.problem)) {
+        finish_texts(&timeline, problem);
     }
-    // What is wrong on this node may explain all the rest.
-    let own = facts.members.local.node;
-    findings.sort_by_key(
-        |Finding {
-             severity,
-             problem,
-             end_ms,
-             ..
-         }| {
-            let is_own = problem.cause <= Cause::NoSocket && problem.nodes.contains(&own);
-            let is_own = is_own || facts.no_daemon.is_some() && problem.cause != Cause::NoDaemon;
-            // What has always been so comes after what has just happened.
-            let is_standing = matches!(
-                problem.cause,
-                Cause::NoRealTime
-                    | Cause::NotLocked
-                    | Cause::NoKey
-                    | Cause::NoProvider
-                    | Cause::NoFencing
-                    | Cause::OldVersion
-            );
-            (
-                Reverse(*severity),
-                is_standing,
-                end_ms.is_some(),
-                !is_own,
-                problem.cause,
-            )
-        },
-    );
-    let all = findings.iter_mut().map(|finding| &mut finding.problem);
-    all.chain(incidents.iter_mut().map(|incident| &mut incident.problem))
-        .for_each(|problem| {
-            problem.text = printable(&problem.text);
-            let Some(Remedy { on, text, .. }) = &mut problem.remedy else {
-                return;
-            };
-            let is_here = on.iter().all(|node| *node == own);
-            *text = printable(&if is_here {
-                text.clone()
-            } else {
-                format!("on {}: {text}", timeline.names.list(&*on))
-            });
-        });
     Diagnosis {
-        now_ms: timeline.now,
+        now_ms: timeline.now.0,
         findings,
         incidents,
         events: timeline.events(),
-        unconfirmed_before_ms: timeline.unconfirmed_before,
+        unconfirmed_before_ms: timeline.unconfirmed_before.map(|time| time.0),
         notes: timeline.notes(),
         names: timeline.names,
+    }
+}
+
+/// The symptoms in the events that no other one explains.
+fn past_symptoms<'a>(timeline: &Timeline<'a>, present: &[Symptom<'a>]) -> Vec<Symptom<'a>> {
+    let losses = losses::find(timeline);
+    let mut symptoms = machines::symptoms(timeline, &losses);
+    symptoms.extend(network::symptoms(timeline));
+    rules::end_at_pauses(timeline, &mut symptoms);
+    symptoms.extend(losses::symptoms(timeline, &losses, &symptoms, present));
+    let all = symptoms.clone();
+    symptoms.retain(|symptom| !rules::is_explained(timeline, symptom, &all));
+    symptoms
+}
+
+/// The place of a finding in the list that node `own` shows.
+fn rank(finding: &Finding, own: u32) -> impl Ord + use<> {
+    let Problem { cause, nodes, .. } = &finding.problem;
+    let isolates = matches!(cause.class(), Class::NotStarted | Class::HostNetwork);
+    (
+        Reverse(finding.severity),
+        // What has always been so comes after what has just happened.
+        cause.class() == Class::Setup,
+        finding.end_ms.is_some(),
+        // What isolates this node may explain all the rest.
+        Reverse(isolates && nodes.contains(&own)),
+        *cause,
+    )
+}
+
+/// Says where a remedy has to be applied, and makes the texts safe to print.
+fn finish_texts(timeline: &Timeline<'_>, problem: &mut Problem) {
+    problem.text = printable(&problem.text);
+    if let Some(Remedy { on, text, .. }) = &mut problem.remedy {
+        if on.iter().any(|node| *node != timeline.local.node) {
+            *text = format!("on {}: {text}", timeline.names.list(&*on));
+        }
+        *text = printable(text);
     }
 }

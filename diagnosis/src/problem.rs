@@ -2,7 +2,12 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use serde::{Serialize, Serializer};
+use serde::Serialize;
+
+use crate::{
+    cause::Cause,
+    time::{Delta, End, Time},
+};
 
 /// Node ids.
 pub type Nodes = BTreeSet<u32>;
@@ -155,186 +160,6 @@ pub enum Action {
     Configure,
 }
 
-macro_rules! causes {
-    ($($(#[$doc:meta])* $cause:ident $code:literal)*) => {
-        /// What is wrong. Causes come before their possible effects.
-        #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-        pub enum Cause {
-            $($(#[$doc])* $cause,)*
-        }
-
-        impl Cause {
-            /// All causes.
-            pub const ALL: &'static [Self] = &[$(Self::$cause),*];
-
-            /// The name in JSON and in metrics. It never changes, because scripts and alert rules contain it.
-            pub const fn code(self) -> &'static str {
-                match self {
-                    $(Self::$cause => $code,)*
-                }
-            }
-        }
-    };
-}
-
-causes! {
-    /// The local daemon is not running, or does not answer.
-    NoDaemon "no_daemon"
-    /// The original corosync runs here.
-    NotTakenOver "not_taken_over"
-    /// A daemon waits for something before it looks for a ring.
-    Waits "waits"
-    /// An interface is down, or lacks its carrier, address or route.
-    Interface "interface"
-    /// A node's own packet filter blocks what it sends.
-    PacketFilter "packet_filter"
-    /// A daemon cannot bind its socket.
-    NoSocket "no_socket"
-    /// A daemon was stopped or restarted on request.
-    Stopped "stopped"
-    /// A daemon has exited for a reason that it has recorded.
-    Exited "exited"
-    /// A daemon has crashed or was killed.
-    Crashed "crash"
-    /// A machine has rebooted or lost power.
-    Rebooted "machine_restart"
-    /// A daemon has restarted, and it is not known why.
-    Restarted "restarted"
-    /// A daemon was not scheduled.
-    Paused "paused"
-    /// The ring waits for a node whose pause was announced.
-    Awaited "awaited"
-    /// A daemon is often scheduled late.
-    SlowMachine "slow_machine"
-    /// `peers` reject the packets of `nodes`.
-    Rejected "rejected"
-    /// Two machines use one node id.
-    Duplicate "duplicate_node"
-    /// Another machine answers at the address of `peers`, or a firewall rejects packets to it.
-    AddressTaken "address_taken"
-    /// Packets from `nodes` do not reach `peers`, while packets in the other direction arrive.
-    OneWay "one_way"
-    /// Large packets are dropped.
-    PathMtu "path_mtu"
-    /// Some packets are lost.
-    PacketLoss "packet_loss"
-    /// Running nodes have no connection.
-    Disconnected "disconnected"
-    /// One of several links is down.
-    LinkDown "link_down"
-    /// Answers are late or missing.
-    Latency "latency"
-    /// Certain frames do not arrive, although the links are up.
-    SelectiveLoss "selective_loss"
-    /// The machines of `nodes` reject packets: no daemon runs there, or a firewall blocks it.
-    PortClosed "port_closed"
-    /// `peers` receive nothing from `nodes`. The evidence does not decide between power, a hang and the network.
-    Silent "silent"
-    /// The ring or quorum was lost, and the evidence does not say why.
-    Unexplained "unexplained"
-    /// Flap damping keeps a node out of the ring.
-    Damped "damped"
-    /// A node is reachable, and not in the ring.
-    Outside "outside"
-    /// The ring is being formed, or waits for a member.
-    RingWaits "ring_waits"
-    /// A member has not answered the query.
-    NoAnswer "no_answer"
-    /// An arbiter does not answer, or two machines answer for it.
-    ArbiterLost "arbiter_lost"
-    /// corosync-qdevice is not running on a node, or has hung.
-    DeviceClient "device_client"
-    /// corosync-qdevice runs, and casts no vote.
-    DeviceNoVote "device_no_vote"
-    /// There is no quorum.
-    NoQuorum "no_quorum"
-    /// One more failure would end quorum.
-    FragileQuorum "fragile_quorum"
-    /// An administrator has forced quorum.
-    QuorumForced "quorum_forced"
-    /// No quorum provider is configured.
-    NoProvider "no_provider"
-    /// A change of the voters is waiting.
-    VotesWait "votes_wait"
-    /// A client was disconnected.
-    ClientDropped "client_dropped"
-    /// A clock was stepped.
-    ClockSet "clock_set"
-    /// Clocks differ.
-    Clocks "clocks"
-    /// The state directory cannot be written.
-    StateDir "state_dir"
-    /// The state directory is nearly full.
-    StateDirSpace "state_dir_space"
-    /// The state directory is slow.
-    StateDirSlow "state_dir_slow"
-    /// A daemon has no real-time priority.
-    NoRealTime "no_real_time"
-    /// A daemon's memory is not locked.
-    NotLocked "not_locked"
-    /// A configuration file cannot be used.
-    BadFile "bad_file"
-    /// A configuration file could not be checked in time.
-    FileUnchecked "file_unchecked"
-    /// Configuration files differ.
-    FileDiffers "file_differs"
-    /// The configuration files have changes that are not in use.
-    NotApplied "not_applied"
-    /// A change needs a restart.
-    RestartNeeded "restart_needed"
-    /// The next start reads another file.
-    NextFile "next_file"
-    /// The configurations in use differ.
-    ConfigDiffers "config_differs"
-    /// A reload was refused.
-    ReloadRefused "reload_refused"
-    /// The cluster keys in use differ.
-    KeyDiffers "key_differs"
-    /// A key file differs from the key in use.
-    KeyFileDiffers "key_file_differs"
-    /// Packets are not protected.
-    NoKey "no_key"
-    /// The cluster key is old.
-    OldKey "old_key"
-    /// An invitation was used twice.
-    InvitationReused "invitation_reused"
-    /// A node runs an older release than others.
-    OldVersion "old_version"
-    /// The token timeout is too short for the network.
-    TokenTimeout "token_timeout"
-    /// A shorter failure timeout would have been safe.
-    FasterFailover "faster_failover"
-    /// Pacemaker has not fenced a lost node.
-    Unclean "unclean"
-    /// Pacemaker is not running on a member.
-    WithoutPacemaker "without_pacemaker"
-    /// A node is in standby or maintenance.
-    SetAside "set_aside"
-    /// Pacemaker has not noticed quorum.
-    PacemakerQuorum "pacemaker_quorum"
-    /// Fencing is disabled.
-    NoFencing "no_fencing"
-    /// Pacemaker is in maintenance mode.
-    Maintenance "maintenance"
-    /// Resource actions have failed.
-    FailedActions "failed_actions"
-    /// sbd would reset a healthy node, or reset a failed one too late.
-    SbdSettings "sbd_settings"
-}
-
-impl Cause {
-    /// Whether an administrator has asked for it.
-    pub const fn is_planned(self) -> bool {
-        matches!(self, Self::Stopped | Self::Awaited)
-    }
-}
-
-impl Serialize for Cause {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.code())
-    }
-}
-
 impl Problem {
     /// A problem of these nodes, without evidence or remedy.
     pub(crate) fn new(
@@ -355,28 +180,23 @@ impl Problem {
         }
     }
 
-    /// Adds a remedy that works on any node.
-    pub(crate) fn remedy(self, action: Action, text: impl Into<String>) -> Self {
-        Self {
-            remedy: Some(Remedy {
-                action,
-                on: Nodes::new(),
-                text: text.into(),
-            }),
-            ..self
-        }
+    pub(crate) fn involves(&self, node: u32) -> bool {
+        self.nodes.contains(&node) || self.peers.contains(&node)
     }
 
-    /// Adds a remedy for the nodes that have the problem.
-    pub(crate) fn remedy_there(self, action: Action, text: impl Into<String>) -> Self {
-        Self {
-            remedy: Some(Remedy {
-                action,
-                on: self.nodes.clone(),
-                text: text.into(),
-            }),
-            ..self
-        }
+    /// Sets a remedy that works on any node.
+    pub(crate) fn remedy(&mut self, action: Action, text: impl Into<String>) {
+        self.remedy_on(Nodes::new(), action, text);
+    }
+
+    /// Sets a remedy for the nodes that have the problem.
+    pub(crate) fn remedy_there(&mut self, action: Action, text: impl Into<String>) {
+        self.remedy_on(self.nodes.clone(), action, text);
+    }
+
+    pub(crate) fn remedy_on(&mut self, on: Nodes, action: Action, text: impl Into<String>) {
+        let text = text.into();
+        self.remedy = Some(Remedy { action, on, text });
     }
 
     pub(crate) const fn is(self, severity: Severity) -> Finding {
@@ -389,17 +209,31 @@ impl Problem {
     }
 }
 
-impl Effect {
-    /// An effect on one node that is over, without its text.
-    pub(crate) fn new(kind: EffectKind, node: u32, start_ms: i64, lasted_ms: i64) -> Self {
+impl Incident {
+    /// A problem that has occurred once, without effects.
+    pub(crate) fn new(problem: Problem, start: Time, end: End) -> Self {
         Self {
-            kind,
-            nodes: [node].into(),
-            start_ms,
-            lasted_ms,
-            is_ongoing: false,
-            text: String::new(),
+            start_ms: start.0,
+            unnoticed_ms: 0,
+            end_ms: end.time().map(|end| end.0),
+            count: 1,
+            problem,
+            effects: Vec::new(),
         }
+    }
+
+    pub(crate) const fn start(&self) -> Time {
+        Time(self.start_ms)
+    }
+
+    pub(crate) fn end(&self) -> End {
+        self.end_ms.map(Time).map_or(End::Open, End::At)
+    }
+}
+
+impl Measure {
+    pub(crate) const fn time(time: Delta) -> Self {
+        Self::Milliseconds(time.as_millis())
     }
 }
 

@@ -2,25 +2,25 @@
 
 use std::net::SocketAddr;
 
-use api::Event;
+use api::{ArbiterLoss, DeviceLoss, Event, NetworkFaultKind, RejectCause, StopCause};
 
 use crate::{
-    Cause, Measure,
-    timeline::{OPEN, Row},
+    cause::{Cause, Class},
+    problem::Measure,
+    time::{Delta, End, SLACK, Time},
+    timeline::{Row, Span},
 };
 
 /// A fault of a node, if `from` and `to` are the same, or else of the path between them.
 #[derive(Clone, Debug)]
 pub(crate) struct Symptom<'a> {
     pub(crate) cause: Cause,
-    /// The daemon's word for it, where that changes the text.
-    pub(crate) detail: Option<api::Cause>,
+    pub(crate) detail: Detail,
     pub(crate) from: u32,
     pub(crate) to: u32,
     pub(crate) link: Option<u8>,
-    pub(crate) arbiter: Option<SocketAddr>,
-    pub(crate) start: i64,
-    pub(crate) end: i64,
+    pub(crate) start: Time,
+    pub(crate) end: End,
     /// It may have begun some seconds after `start`.
     pub(crate) is_vague: bool,
     pub(crate) measure: Option<Measure>,
@@ -30,21 +30,27 @@ pub(crate) struct Symptom<'a> {
     pub(crate) remark: Option<String>,
 }
 
-/// Nodes connect within this time after an obstacle has gone.
-pub(crate) const RECONNECT_MS: i64 = 3_000;
-
-/// The corrected times of two nodes may differ by this much.
-pub(crate) const SLACK_MS: i64 = 400;
+/// What the daemon has said about a cause, where that changes the text.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Detail {
+    None,
+    Stop(StopCause),
+    Network(NetworkFaultKind),
+    Rejected(RejectCause),
+    Device(DeviceLoss),
+    Arbiter(Option<SocketAddr>, ArbiterLoss),
+    LongerThanAnnounced,
+}
 
 impl<'a> Symptom<'a> {
-    pub(crate) const fn new(cause: Cause, [from, to]: [u32; 2], start: i64, end: i64) -> Self {
+    /// A fault of one node.
+    pub(crate) const fn new(cause: Cause, node: u32, start: Time, end: End) -> Self {
         Self {
             cause,
-            detail: None,
-            from,
-            to,
+            detail: Detail::None,
+            from: node,
+            to: node,
             link: None,
-            arbiter: None,
             start,
             end,
             is_vague: false,
@@ -54,37 +60,42 @@ impl<'a> Symptom<'a> {
         }
     }
 
-    /// A symptom that begins with this event.
-    pub(crate) fn of(cause: Cause, path: [u32; 2], row: Row<'a>, end: i64) -> Self {
+    /// A fault of the node that has recorded an event, at that moment.
+    pub(crate) fn at(cause: Cause, row: Row<'a>) -> Self {
         Self {
-            link: row.link,
-            arbiter: row.arbiter,
+            link: row.what.link(),
             event: Some(row.event),
-            ..Self::new(cause, path, row.at, end)
+            ..Self::new(cause, row.node, row.at, End::At(row.at))
         }
     }
 
-    /// Symptoms of the same kind get the same text.
-    pub(crate) const fn kind(
-        &self,
-    ) -> (
-        Cause,
-        Option<api::Cause>,
-        Option<u8>,
-        Option<SocketAddr>,
-        bool,
-    ) {
-        (
-            self.cause,
-            self.detail,
-            self.link,
-            self.arbiter,
-            self.from == self.to,
-        )
+    /// A fault on the path from the node that has recorded a span to the one that it is about.
+    pub(crate) fn during(cause: Cause, span: &Span<'a>) -> Self {
+        Self {
+            to: span.about,
+            end: span.end,
+            ..Self::at(cause, span.row)
+        }
     }
 
-    pub(crate) const fn is_open(&self) -> bool {
-        self.end == OPEN
+    pub(crate) fn on_path(self, from: u32, to: u32) -> Self {
+        Self { from, to, ..self }
+    }
+
+    pub(crate) fn since(self, start: Time) -> Self {
+        Self { start, ..self }
+    }
+
+    pub(crate) fn with(self, detail: Detail) -> Self {
+        Self { detail, ..self }
+    }
+
+    /// Symptoms that are alike get the same text.
+    pub(crate) fn is_like(&self, other: &Symptom<'_>) -> bool {
+        self.cause == other.cause
+            && self.detail == other.detail
+            && self.link == other.link
+            && (self.from == self.to) == (other.from == other.to)
     }
 
     pub(crate) const fn involves(&self, node: u32) -> bool {
@@ -92,30 +103,27 @@ impl<'a> Symptom<'a> {
     }
 
     /// Whether it is a fault of one of these nodes, or of the path between them.
-    pub(crate) const fn is_between(&self, [one, other]: [u32; 2]) -> bool {
+    pub(crate) const fn is_between(&self, one: u32, other: u32) -> bool {
         (self.from == one || self.from == other) && (self.to == one || self.to == other)
     }
 
     /// Whether it was there at this time, or at most `after` before.
-    pub(crate) const fn covers(&self, time: i64, after: i64) -> bool {
-        self.start - SLACK_MS <= time && time <= self.end + after
+    pub(crate) fn covers(&self, time: Time, after: Delta) -> bool {
+        self.start - SLACK <= time && End::At(time) <= self.end + after
     }
 
     /// Whether a daemon was not running, or not scheduled.
-    pub(crate) fn is_outage(&self) -> bool {
-        (Cause::Stopped..=Cause::Awaited).contains(&self.cause)
+    pub(crate) const fn is_outage(&self) -> bool {
+        matches!(self.cause.class(), Class::Exit | Class::Pause)
     }
 
     /// Whether no connection is possible meanwhile, at least on its link.
     pub(crate) fn separates(&self) -> bool {
-        use Cause::{
-            AddressTaken, Disconnected, Interface, OneWay, PathMtu, PortClosed, Rejected, Silent,
-        };
-        matches!(
-            self.cause,
-            Rejected | AddressTaken | OneWay | Disconnected | PortClosed | Silent
-        ) && self.link.is_none()
-            || (Interface..=Cause::Awaited).contains(&self.cause)
-            || self.cause == PathMtu && self.measure.is_none()
+        match self.cause.class() {
+            Class::HostNetwork | Class::Exit | Class::Pause => true,
+            Class::Cut => self.link.is_none(),
+            // If not even packets of the base size pass, there is no MTU to report.
+            _ => self.cause == Cause::PathMtu && self.measure.is_none(),
+        }
     }
 }

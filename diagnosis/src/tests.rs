@@ -3,7 +3,11 @@
 mod history;
 mod present;
 
-use api::{Event, EventKind as Kind, Link, Members, Node, NodeState, Quorum, RingId};
+use std::time::Duration;
+
+use api::{
+    Event, Link, Members, Node, NodeEvent, NodeState, PeerLoss, PreviousRun, Quorum, RingId,
+};
 
 use crate::{Cause, Diagnosis, Facts, Problem, Severity, diagnose};
 
@@ -16,7 +20,7 @@ const HOUR_MS: u64 = 3_600_000;
 struct Cluster(Vec<NodeState>);
 
 fn ms(seconds: f64) -> u64 {
-    u64::try_from(std::time::Duration::from_secs_f64(seconds).as_millis()).unwrap()
+    u64::try_from(Duration::from_secs_f64(seconds).as_millis()).unwrap()
 }
 
 impl Cluster {
@@ -90,30 +94,21 @@ impl Cluster {
     }
 
     /// Adds an event to the present run of a node.
-    fn add(
-        &mut self,
-        node: u32,
-        at: f64,
-        kind: Kind,
-        nodes: &[u32],
-        cause: Option<api::Cause>,
-    ) -> &mut Event {
+    fn add(&mut self, node: u32, at: f64, what: NodeEvent) -> &mut Event {
         let state = self.on(node);
         let (time_ms, ring) = (
             state.host.time_ms - ms(NOW) + ms(at),
             Some(RingId { nodeid: 1, seq: 0 }),
         );
-        let (nodes, text) = (nodes.to_vec(), "what".to_owned());
+
         state.events.push(Event {
             time_ms,
             node,
             run: state.run,
             monotonic_ms: ms(at),
             ring,
-            kind,
-            cause,
-            nodes,
-            text,
+            what,
+            text: "what".to_owned(),
             ..Event::default()
         });
         state.events.last_mut().unwrap()
@@ -122,25 +117,36 @@ impl Cluster {
     /// All members install a ring.
     fn ring(&mut self, at: f64, members: &[u32], lost: &[u32]) {
         for &node in members {
-            let event = self.add(node, at, Kind::Ring, lost, None);
-            (event.members, event.ring) = (
-                members.to_vec(),
-                Some(RingId {
-                    nodeid: members[0],
-                    seq: ms(at),
-                }),
-            );
+            let ring = NodeEvent::Ring {
+                members: members.to_vec(),
+                joined: Vec::new(),
+                lost: lost.to_vec(),
+                cause: None,
+                by: None,
+            };
+            self.add(node, at, ring).ring = Some(RingId {
+                nodeid: members[0],
+                seq: ms(at),
+            });
         }
     }
 
     /// These nodes lose those, and form a ring.
-    fn lose(&mut self, at: f64, nodes: &[u32], lost: &[u32], cause: api::Cause) {
+    fn lose(&mut self, at: f64, nodes: &[u32], lost: &[u32], cause: PeerLoss) {
         for (&node, &peer) in nodes
             .iter()
             .flat_map(|node| lost.iter().map(move |peer| (node, peer)))
         {
-            self.add(node, at, Kind::PeerDown, &[peer], Some(cause))
-                .lasted_ms = (cause == api::Cause::Silent).then_some(1_000);
+            let waited = Duration::from_secs((cause == PeerLoss::Silent).into());
+            self.add(
+                node,
+                at,
+                NodeEvent::PeerDown {
+                    peer,
+                    cause,
+                    waited,
+                },
+            );
             (
                 self.peer(node, peer).run,
                 self.peer(node, peer).links[0].is_up,
@@ -153,8 +159,8 @@ impl Cluster {
 
     /// Both sides lose each other.
     fn cut(&mut self, at: f64, one: &[u32], other: &[u32]) {
-        self.lose(at, one, other, api::Cause::Silent);
-        self.lose(at, other, one, api::Cause::Silent);
+        self.lose(at, one, other, PeerLoss::Silent);
+        self.lose(at, other, one, PeerLoss::Silent);
     }
 
     /// All nodes connect and form a ring.
@@ -166,7 +172,14 @@ impl Cluster {
         {
             if self.peer(node, peer).run.replace(0).is_none() {
                 self.peer(node, peer).links[0].is_up = true;
-                self.add(node, at, Kind::PeerUp, &[peer], None);
+                self.add(
+                    node,
+                    at,
+                    NodeEvent::PeerUp {
+                        peer,
+                        address: None,
+                    },
+                );
             }
             (self.on(node).view.members, self.on(node).ring.members) = (all.clone(), all.clone());
         }
@@ -174,21 +187,24 @@ impl Cluster {
     }
 
     /// A daemon starts again.
-    fn start(&mut self, node: u32, at: f64, previous: Option<api::Cause>) -> &mut Event {
+    fn start(&mut self, node: u32, at: f64, previous: PreviousRun, last_seen: Option<f64>) {
         self.on(node).run += 1;
         self.on(node)
             .nodes
             .values_mut()
             .filter(|peer| !peer.links.is_empty())
             .for_each(|peer| peer.run = None);
-        let event = self.add(node, at, Kind::Started, &[], previous);
-        event.ring = None;
-        event
+        let started = NodeEvent::Started {
+            version: String::new(),
+            previous,
+            last_seen_ms: last_seen.map(|at| EPOCH_MS + ms(at)),
+        };
+        self.add(node, at, started).ring = None;
     }
 
     fn pause(&mut self, node: u32, at: f64, lasts: f64) {
-        self.add(node, at + lasts, Kind::Paused, &[], None)
-            .lasted_ms = Some(ms(lasts));
+        let late = Duration::from_secs_f64(lasts);
+        self.add(node, at + lasts, NodeEvent::Paused { late });
     }
 
     /// What a node can collect: the states of the members of its ring.

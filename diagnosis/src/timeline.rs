@@ -4,118 +4,108 @@ mod clocks;
 
 use std::{collections::BTreeMap, ops::Deref};
 
-use api::{Cause, Event, EventKind, Node, NodeState};
+use api::{Event, EventKind, NodeEvent, NodeState, PEER_TIMEOUT_DEFAULT, PeerLoss};
 
-use self::clocks::Freeze;
-use crate::{Facts, Names, Nodes, duration, symptom::SLACK_MS};
-
-/// The end of what continues.
-pub(crate) const OPEN: i64 = 1 << 60;
-
-/// The peer timeout if no daemon tells it.
-const TIMEOUT_DEFAULT_MS: i64 = 1_000;
+use self::clocks::UndatedFreeze;
+use crate::{
+    facts::Facts,
+    problem::Nodes,
+    time::{Delta, End, SLACK, Time},
+    words::Names,
+};
 
 /// Smaller errors of a clock make logs no harder to compare.
-pub(crate) const CLOCK_ERROR_MS: i64 = 1_000;
+pub(crate) const CLOCK_ERROR: Delta = Delta::seconds(1);
 
 /// All facts on one clock.
 #[derive(Debug)]
 pub(crate) struct Timeline<'a> {
     pub(crate) facts: &'a Facts,
+    /// The state of the node that has collected the facts.
+    pub(crate) local: &'a NodeState,
     pub(crate) names: Names,
-    pub(crate) now: i64,
+    pub(crate) now: Time,
     /// The silence after which a peer is down.
-    pub(crate) timeout: i64,
+    pub(crate) timeout: Delta,
     pub(crate) logs: BTreeMap<u32, Vec<Row<'a>>>,
-    /// The pauses that a node's clocks have missed: the node, the start and the length.
-    pub(crate) freezes: Vec<(u32, i64, i64)>,
-    /// Those whose start is not known.
-    undated: Vec<Freeze>,
-    pub(crate) unconfirmed_before: Option<i64>,
+    pub(crate) freezes: Vec<Freeze>,
+    undated: Vec<UndatedFreeze>,
+    pub(crate) unconfirmed_before: Option<Time>,
 }
 
 /// An event with its corrected time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Row<'a> {
-    pub(crate) at: i64,
+    pub(crate) at: Time,
     pub(crate) event: &'a Event,
 }
 
-/// The time from an event until another one, or else until the end of its run.
+/// The time from an event until the one that ends it, or else until the end of its run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span<'a> {
     pub(crate) row: Row<'a>,
     /// One of the nodes that the event concerns, or else its own.
     pub(crate) about: u32,
-    pub(crate) end: i64,
+    pub(crate) end: End,
+}
+
+/// The events of one run of a daemon.
+pub(crate) struct Run<'t, 'a> {
+    /// Never empty.
+    pub(crate) rows: &'t [Row<'a>],
+    /// It is known to have lasted from `start` to `end`.
+    pub(crate) start: Time,
+    pub(crate) end: End,
+    /// Its first events are missing, so it has begun before `start`.
+    pub(crate) is_truncated: bool,
+}
+
+/// A pause that the clocks of a node have missed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Freeze {
+    pub(crate) node: u32,
+    pub(crate) start: Time,
+    pub(crate) end: Time,
 }
 
 impl<'a> Timeline<'a> {
     pub(crate) fn new(facts: &'a Facts) -> Self {
-        let (local, is_live) = (&facts.members.local, facts.no_daemon.is_none());
-        let states: BTreeMap<u32, &NodeState> = facts
-            .members
-            .states()
-            .map(|state| (state.node, state))
-            .collect();
-        let clocks: Vec<i64> = facts
-            .members
-            .states()
-            .map(|state| ms(state.host.time_ms))
-            .collect();
-        let friends = |own: &i64| {
-            clocks
-                .iter()
-                .filter(|other| (*other - own).abs() <= CLOCK_ERROR_MS)
-                .count()
-        };
-        // In a tie, this node's clock wins.
-        let now = clocks
-            .iter()
-            .copied()
-            .rev()
-            .max_by_key(friends)
-            .filter(|_| is_live);
+        let local = &facts.members.local;
+        let states: BTreeMap<_, _> = facts.members.states().map(|it| (it.node, it)).collect();
+        let now = present(facts);
         let mut corrected = clocks::correct(states.values().copied(), now);
-        let log = |(node, state): (u32, &'a NodeState)| {
-            let rows = corrected
-                .times
-                .remove(&node)
-                .unwrap_or_default()
-                .into_iter()
-                .zip(&state.events);
-            (node, rows.map(|(at, event)| Row { at, event }).collect())
-        };
-        let mut logs: BTreeMap<u32, Vec<Row<'a>>> = states.into_iter().map(log).collect();
-        let (mut freezes, mut undated) = (Vec::new(), Vec::new());
+        let mut logs = BTreeMap::<u32, Vec<Row<'a>>>::new();
+        for (node, state) in states {
+            let times = corrected.times.remove(&node).unwrap_or_default();
+            let rows = times.into_iter().zip(&state.events);
+            logs.insert(node, rows.map(|(at, event)| Row { at, event }).collect());
+        }
+        let mut freezes = Vec::new();
+        let mut undated = Vec::new();
         for freeze in corrected.freezes {
-            match locate(&freeze, &mut logs) {
-                Some(located) => freezes.push(located),
-                None => undated.extend((freeze.lasted > TIMEOUT_DEFAULT_MS).then_some(freeze)),
+            if let Some(dated) = date(freeze, &mut logs) {
+                freezes.push(dated);
+            } else if freeze.lasted > Delta::of(PEER_TIMEOUT_DEFAULT) {
+                undated.push(freeze);
             }
         }
         // A log that begins with a start knows the time before it from the system clock only.
-        let restarts = logs
-            .values()
-            .filter_map(|log| log.first())
-            .filter(|row| row.last_seen_ms.is_some());
-        let unconfirmed_before = restarts
-            .map(|row| row.at)
-            .max()
-            .max(corrected.unconfirmed_before);
-        let names = local
-            .nodes
-            .iter()
-            .filter_map(|(id, node)| Some((*id, node.name.clone()?)));
+        let mut unconfirmed_before = corrected.unconfirmed_before;
+        for first in logs.values().filter_map(|log| log.first()) {
+            if first.last_seen().is_some() {
+                unconfirmed_before = unconfirmed_before.max(Some(first.at));
+            }
+        }
+        let last_event = logs.values().flatten().map(|row| row.at).max();
         Self {
             facts,
-            names: Names(names.collect()),
-            now: now
-                .or_else(|| logs.values().flatten().map(|row| row.at).max())
-                .unwrap_or_default(),
-            timeout: Some(ms(local.ring.peer_timeout_ms))
-                .filter(|ms| *ms > 0)
-                .unwrap_or(TIMEOUT_DEFAULT_MS),
+            local,
+            names: Names::of(local),
+            now: now.or(last_event).unwrap_or_default(),
+            timeout: match local.ring.peer_timeout_ms {
+                0 => Delta::of(PEER_TIMEOUT_DEFAULT),
+                ms => Delta::millis(ms),
+            },
             logs,
             freezes,
             undated,
@@ -124,83 +114,88 @@ impl<'a> Timeline<'a> {
     }
 
     /// The present states, this node's first. None if its daemon has not answered.
-    pub(crate) fn states(&self) -> impl Iterator<Item = &'a NodeState> + Clone + use<'a> {
-        let facts = self.facts;
-        facts.members.states().filter(|_| facts.no_daemon.is_none())
+    pub(crate) fn states(&self) -> impl Iterator<Item = &'a NodeState> + use<'a> {
+        let has_answered = self.facts.no_daemon.is_none();
+        let states = has_answered.then(|| self.facts.members.states());
+        states.into_iter().flatten()
     }
 
     pub(crate) fn state(&self, node: u32) -> Option<&'a NodeState> {
         self.states().find(|state| state.node == node)
     }
 
+    /// What `node` knows of `peer` at present.
+    pub(crate) fn peer(&self, node: u32, peer: u32) -> Option<&'a api::Node> {
+        self.state(node)?.nodes.get(&peer)
+    }
+
+    /// The interface of a node on a link, or else on its only link, if the node has told it.
+    pub(crate) fn interface(&self, node: u32, link: Option<u8>) -> Option<&'a str> {
+        let own = match (link, &self.state(node)?.host.network[..]) {
+            (None, [only]) => only,
+            (_, all) => all.iter().find(|own| Some(own.link) == link)?,
+        };
+        own.interface.as_deref()
+    }
+
+    /// The length of something so far.
+    pub(crate) fn lasted(&self, start: Time, end: End) -> Delta {
+        end.at_most(self.now) - start
+    }
+
     /// Whether a node may have been frozen in this time. It is then not known to have run, nor when its events happened.
-    pub(crate) fn may_be_frozen(&self, node: u32, start: i64, end: i64) -> bool {
-        self.undated
-            .iter()
-            .any(|it| it.node == node && it.after < end && start < it.before - SLACK_MS)
+    pub(crate) fn may_be_frozen(&self, node: u32, start: Time, end: Time) -> bool {
+        let mut own = self.undated.iter().filter(|freeze| freeze.node == node);
+        own.any(|freeze| freeze.after < end && End::At(start + SLACK) < freeze.before)
     }
 
     /// Whether it is known on which side of each freeze of its node an event has happened.
     pub(crate) fn is_dated(&self, row: Row<'_>) -> bool {
-        let is_near = |&(node, start, lasted): &(u32, i64, i64)| {
-            node == row.node && (start + lasted - row.at).abs() <= SLACK_MS
-        };
+        let is_near = |it: &Freeze| it.node == row.node && (it.end - row.at).abs() <= SLACK;
         !self.may_be_frozen(row.node, row.at, row.at) && !self.freezes.iter().any(is_near)
     }
 
-    /// The events of one kind, node by node.
-    pub(crate) fn rows(&self, kind: EventKind) -> impl Iterator<Item = Row<'a>> {
-        self.logs
-            .values()
-            .flatten()
-            .copied()
-            .filter(move |row| row.kind == kind)
+    /// All events, node by node.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = Row<'a>> {
+        self.logs.values().flatten().copied()
     }
 
-    /// The events of each run, with the time until which the run is known to have lasted.
-    pub(crate) fn runs(&self, node: u32) -> impl Iterator<Item = (&[Row<'a>], i64)> {
+    /// The events of one node and kind.
+    pub(crate) fn rows_of(&self, node: u32, kind: EventKind) -> impl Iterator<Item = Row<'a>> {
+        let rows = self.logs.get(&node).into_iter().flatten();
+        rows.filter(move |row| row.kind() == kind).copied()
+    }
+
+    /// The runs of a node's daemon, the oldest first.
+    pub(crate) fn runs(&self, node: u32) -> impl Iterator<Item = Run<'_, 'a>> {
         let present = self.state(node).map(|state| state.run);
-        let runs = self
-            .logs
-            .get(&node)
-            .into_iter()
-            .flat_map(|log| log.chunk_by(|one, next| one.run == next.run));
-        runs.map(move |rows| {
-            (
-                rows,
-                if Some(rows[0].run) == present {
-                    OPEN
-                } else {
-                    rows[rows.len() - 1].at
-                },
-            )
+        let log = self.logs.get(&node).map_or(&[][..], Vec::as_slice);
+        let runs = log.chunk_by(|one, next| one.run == next.run);
+        runs.map(move |rows| Run {
+            rows,
+            start: rows[0].at,
+            end: if Some(rows[0].run) == present {
+                End::Open
+            } else {
+                End::At(rows[rows.len() - 1].at)
+            },
+            is_truncated: rows[0].ring.is_some(),
         })
     }
 
-    /// A span for each event of this kind and each node that it concerns. `ends` says whether a later event ends it.
-    pub(crate) fn spans(
-        &self,
-        kind: EventKind,
-        ends: impl Fn(&Span<'a>, &Event) -> bool,
-    ) -> Vec<Span<'a>> {
+    /// A span for each event of this kind and each node that it concerns.
+    pub(crate) fn spans(&self, kind: EventKind) -> Vec<Span<'a>> {
         let mut spans = Vec::new();
-        for (rows, end) in self.logs.keys().flat_map(|node| self.runs(*node)) {
+        for Run { rows, end, .. } in self.logs.keys().flat_map(|node| self.runs(*node)) {
             let mut open: Vec<Span<'a>> = Vec::new();
             for &row in rows {
-                spans.extend(
-                    open.extract_if(.., |span| ends(span, &row))
-                        .map(|span| Span {
-                            end: row.at,
-                            ..span
-                        }),
-                );
-                if row.kind == kind && !self.may_be_frozen(row.node, row.at, row.at) {
-                    let nodes = row
-                        .nodes
-                        .iter()
-                        .copied()
-                        .chain(row.nodes.is_empty().then_some(row.node));
-                    open.extend(nodes.map(|about| Span { row, about, end }));
+                for mut span in open.extract_if(.., |span| span.is_ended_by(&row)) {
+                    span.end = End::At(row.at);
+                    spans.push(span);
+                }
+                if row.kind() == kind && !self.may_be_frozen(row.node, row.at, row.at) {
+                    let subjects = row.subjects().into_iter();
+                    open.extend(subjects.map(|about| Span { row, about, end }));
                 }
             }
             spans.append(&mut open);
@@ -210,58 +205,50 @@ impl<'a> Timeline<'a> {
 
     /// All events in one order.
     pub(crate) fn events(&self) -> Vec<Event> {
-        let corrected = |row: &Row<'_>| Event {
-            time_ms: row.at.try_into().unwrap_or(0),
+        let corrected = |row: Row<'_>| Event {
+            time_ms: row.at.0.try_into().unwrap_or(0),
             ..row.event.clone()
         };
-        let mut events: Vec<Event> = self.logs.values().flatten().map(corrected).collect();
+        let mut events: Vec<Event> = self.rows().map(corrected).collect();
         events.sort_by_key(|event| event.time_ms);
         events
     }
 
     /// What a reader must know about these events.
     pub(crate) fn notes(&self) -> Vec<String> {
-        let (members, names) = (&self.facts.members, &self.names);
+        let names = &self.names;
         let mut notes = vec![if self.facts.no_daemon.is_some() {
             "Corosync does not answer here: showing this node's event log only.".to_owned()
         } else {
             format!("Event logs from {}.", names.list(self.logs.keys()))
         }];
-        let absent: Nodes = members
-            .local
-            .nodes
-            .keys()
-            .copied()
-            .filter(|node| !self.logs.contains_key(node))
-            .collect();
+        let mut absent: Nodes = self.local.nodes.keys().copied().collect();
+        absent.retain(|node| !self.logs.contains_key(node));
         if !absent.is_empty() {
             notes.push(format!(
                 "No event log from {}: showing only what the others observed.",
                 names.list(&absent)
             ));
         }
-        let cut: Nodes = members
-            .states()
-            .filter(|state| state.events_omitted)
-            .map(|state| state.node)
-            .collect();
+        let cut = self.facts.members.states().filter(|it| it.events_omitted);
+        let cut: Nodes = cut.map(|state| state.node).collect();
         if !cut.is_empty() {
             notes.push(format!(
-                "Earlier events of {} are omitted because of the size limit. `corosyncctl history` there may go back \
-                 further; system.history_bytes limits what it keeps.",
+                "Earlier events of {} are omitted because of the size limit. `corosyncctl \
+                 history` there may go back further; system.history_bytes limits what it keeps.",
                 names.list(&cut)
             ));
         }
         for (&node, log) in &self.logs {
-            let error = log
-                .iter()
-                .map(|row| ms(row.time_ms) - row.at)
-                .max_by_key(|error| error.abs());
-            if let Some(error) = error.filter(|error| error.abs() > CLOCK_ERROR_MS) {
-                let (node, by) = (names.label(node), duration(error.abs()));
-                let way = if error > 0 { "later" } else { "earlier" };
+            let errors = log.iter().map(Row::clock_error);
+            let error = errors.max_by_key(|error| error.abs()).unwrap_or_default();
+            if error.abs() > CLOCK_ERROR {
+                let is_ahead = error > Delta::ZERO;
                 notes.push(format!(
-                    "Times are corrected here: those in the log of {node} are up to {by} {way}."
+                    "Times are corrected here: those in the log of {} are up to {} {}.",
+                    names.label(node),
+                    error.abs(),
+                    if is_ahead { "later" } else { "earlier" }
                 ));
             }
         }
@@ -269,44 +256,82 @@ impl<'a> Timeline<'a> {
     }
 }
 
+/// The present, by the clock that most others agree with. `None`: no daemon has answered.
+fn present(facts: &Facts) -> Option<Time> {
+    if facts.no_daemon.is_some() {
+        return None;
+    }
+    let states = facts.members.states();
+    let clocks: Vec<Time> = states.map(|state| Time::unix(state.host.time_ms)).collect();
+    // The last one wins a tie, which after `rev` is this node's.
+    clocks.iter().copied().rev().max_by_key(|&own| {
+        let errors = clocks.iter().map(|&other| (other - own).abs());
+        errors.filter(|error| *error <= CLOCK_ERROR).count()
+    })
+}
+
 /// Finds the start of a freeze in the silence that another node has seen, and moves the events from before it back.
-fn locate(freeze: &Freeze, logs: &mut BTreeMap<u32, Vec<Row<'_>>>) -> Option<(u32, i64, i64)> {
-    let &Freeze {
-        node,
-        after,
-        before,
-        lasted,
-    } = freeze;
-    let is_silence = |row: &&Row<'_>| {
-        row.kind == EventKind::PeerDown && row.cause == Some(Cause::Silent) && row.nodes == [node]
+fn date(freeze: UndatedFreeze, logs: &mut BTreeMap<u32, Vec<Row<'_>>>) -> Option<Freeze> {
+    let UndatedFreeze { node, lasted, .. } = freeze;
+    let is_its_silence = |down: &&Row<'_>| {
+        if down.peer_loss() != Some(PeerLoss::Silent) || !down.is(EventKind::PeerDown, node) {
+            return false;
+        }
+        let end = down.began() + lasted;
+        let mut log = logs[&down.node].iter();
+        let back = log.find(|row| row.is(EventKind::PeerUp, node) && row.at > down.at);
+        // In a silence that is longer than the freeze, something else has happened too, perhaps first.
+        back.is_none_or(|up| up.at < end + SLACK * 3)
+            && freeze.after < down.at
+            && down.at < end + SLACK
+            && End::At(end) < freeze.before + SLACK
     };
-    let start = |row: &Row<'_>| row.at - row.lasted_ms.map_or(0, ms);
-    // In a silence that is longer than the freeze, something else has happened too, perhaps first.
-    let is_no_longer = |down: &&Row<'_>| {
-        let is_back = |row: &&Row<'_>| {
-            row.kind == EventKind::PeerUp && row.nodes == [node] && row.at > down.at
-        };
-        logs[&down.node]
-            .iter()
-            .find(is_back)
-            .is_none_or(|up| up.at < start(down) + lasted + 3 * SLACK_MS)
-    };
-    let starts = logs
-        .values()
-        .flatten()
-        .filter(is_silence)
-        .filter(is_no_longer)
-        .map(|row| (start(row), row.at));
-    let fits = |(start, seen): &(i64, i64)| {
-        after < *seen && *seen < start + lasted + SLACK_MS && start + lasted < before + SLACK_MS
-    };
-    let (start, _) = starts.filter(fits).max()?;
-    let earlier = logs
-        .get_mut(&node)?
-        .iter_mut()
-        .filter(|row| (after + lasted..start + lasted - SLACK_MS).contains(&row.at));
-    earlier.for_each(|row| row.at -= lasted);
-    Some((node, start, lasted))
+    let silences = logs.values().flatten().filter(is_its_silence);
+    let start = silences.map(Row::began).max()?;
+    let end = start + lasted;
+    for row in logs.get_mut(&node)? {
+        if (freeze.after + lasted..end - SLACK).contains(&row.at) {
+            row.at = row.at - lasted;
+        }
+    }
+    Some(Freeze { node, start, end })
+}
+
+impl Row<'_> {
+    /// Whether it has this kind, and is about this node.
+    pub(crate) fn is(&self, kind: EventKind, about: u32) -> bool {
+        self.kind() == kind && self.subjects().contains(&about)
+    }
+
+    /// When the reported fault began. A silence and a pause are recorded only after they have lasted.
+    pub(crate) fn began(&self) -> Time {
+        match self.what {
+            NodeEvent::PeerDown { waited, .. } => self.at - Delta::of(waited),
+            NodeEvent::Paused { late } => self.at - Delta::of(late),
+            _ => self.at,
+        }
+    }
+
+    /// If a peer was lost: why.
+    pub(crate) fn peer_loss(&self) -> Option<PeerLoss> {
+        match self.what {
+            NodeEvent::PeerDown { cause, .. } => Some(cause),
+            _ => None,
+        }
+    }
+
+    /// If a daemon has started: the last sign of life of its previous run, by the clock of that run.
+    pub(crate) fn last_seen(&self) -> Option<Time> {
+        match self.what {
+            NodeEvent::Started { last_seen_ms, .. } => last_seen_ms.map(Time::unix),
+            _ => None,
+        }
+    }
+
+    /// How far the system clock of its node was ahead.
+    pub(crate) fn clock_error(&self) -> Delta {
+        Time::unix(self.time_ms) - self.at
+    }
 }
 
 impl Deref for Row<'_> {
@@ -318,53 +343,61 @@ impl Deref for Row<'_> {
 }
 
 impl Span<'_> {
-    /// Whether an event of one of these kinds concerns the same node, and no other link.
-    pub(crate) fn is_ended_by(&self, kinds: &[EventKind], event: &Event) -> bool {
-        let is_same_link = event.link.is_none() || event.link == self.row.link;
-        kinds.contains(&event.kind)
-            && is_same_link
-            && (event.nodes.is_empty() || event.nodes.contains(&self.about))
+    /// Which later event of the same run ends which.
+    fn is_ended_by(&self, later: &Row<'_>) -> bool {
+        use EventKind::*;
+        let own_link = self.row.what.link();
+        let is_same_link = later.what.link().is_none_or(|link| Some(link) == own_link);
+        let is = |kind| is_same_link && later.is(kind, self.about);
+        let arbiter = |event: &Event| match event.what {
+            NodeEvent::ArbiterLost { arbiter, .. } => Some(arbiter),
+            NodeEvent::ArbiterAnswers { arbiter } => Some(arbiter),
+            _ => None,
+        };
+        match self.row.kind() {
+            PeerDown => is(PeerUp) || is(PeerDown),
+            Rejected => is(PeerUp) || is(Rejected),
+            AddressTaken => is(PeerUp),
+            LinkDown => is(LinkUp) || is(PeerDown),
+            Losses => is(LossesOver) || is(PeerDown),
+            PathMtu => is(PathMtu),
+            PauseExpected => is(PauseOver),
+            QuorumLost => is(QuorumGained),
+            DeviceLost => is(DeviceVotes),
+            DiskFailed => is(DiskWorks),
+            // The next report on the host's end of a link replaces this one, whichever peers it names.
+            Network => later.kind() == Network && is_same_link,
+            NoSocket => later.kind() == LinkUp && is_same_link,
+            ArbiterLost => arbiter(later) == arbiter(&self.row),
+            // The span of a ring is the absence of a member that it has lost.
+            Ring => later.what.members().contains(&self.about),
+            _ => true,
+        }
     }
 }
 
 /// Kernels answer "port unreachable" about once a second, so several times in this interval.
-const REFUSED_MAX_MS: i64 = 4_000;
+const REFUSED_MAX: Delta = Delta::seconds(4);
 
 /// How long ago the last packet of a peer arrived.
-pub(crate) fn heard(state: &NodeState, peer: u32) -> Option<i64> {
-    state
-        .nodes
-        .get(&peer)?
-        .links
-        .iter()
-        .filter_map(|link| link.heard_ms_ago)
-        .min()
-        .map(ms)
+pub(crate) fn heard(state: &NodeState, peer: u32) -> Option<Delta> {
+    let links = state.nodes.get(&peer)?.links.iter();
+    let ago_ms = links.filter_map(|link| link.heard_ms_ago).min()?;
+    Some(Delta::millis(ago_ms))
 }
 
 /// Whether the machine of a peer answers "port unreachable", and no daemon there has sent anything since.
 pub(crate) fn is_refused(state: &NodeState, peer: u32) -> bool {
-    // Rejected packets show only after the session has ended, so an earlier answer may be outdated.
-    let is_gone = |node: &&Node| node.run.is_none() && node.rejected.is_none();
+    let is_gone = |node: &&api::Node| node.run.is_none() && node.rejected.is_none();
     let Some(node) = state.nodes.get(&peer).filter(is_gone) else {
         return false;
     };
-    let refused = node
-        .links
-        .iter()
-        .filter_map(|link| link.refused_ms_ago)
-        .min()
-        .map(ms);
-    let limit = [
-        heard(state, peer),
-        node.changed_ms_ago.map(|ago| ms(ago) + 1),
-    ]
-    .into_iter()
-    .flatten();
-    refused.is_some_and(|ago| ago < limit.fold(REFUSED_MAX_MS, i64::min))
-}
-
-/// A number of another node, limited so that sums of such numbers cannot overflow.
-pub(crate) fn ms(number: u64) -> i64 {
-    number.min(1 << 44).cast_signed()
+    let refusals = node.links.iter().filter_map(|link| link.refused_ms_ago);
+    refusals.map(Delta::millis).any(|ago| {
+        // Rejected packets show only after the session has ended, so an earlier answer may be outdated.
+        let lost = node.changed_ms_ago.map(Delta::millis);
+        ago < REFUSED_MAX
+            && heard(state, peer).is_none_or(|heard| ago < heard)
+            && lost.is_none_or(|lost| ago <= lost)
+    })
 }

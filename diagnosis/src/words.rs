@@ -1,4 +1,4 @@
-//! How nodes and times are written.
+//! How nodes are written.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +9,11 @@ use serde::Serialize;
 pub struct Names(pub BTreeMap<u32, String>);
 
 impl Names {
+    pub(crate) fn of(state: &api::NodeState) -> Self {
+        let named = |&node: &u32| Some((node, state.name(node)?.to_owned()));
+        Self(state.nodes.keys().filter_map(named).collect())
+    }
+
     /// `node 3 (gamma)`.
     pub fn label(&self, node: u32) -> String {
         self.list(&[node])
@@ -16,16 +21,7 @@ impl Names {
 
     /// `node 3 (gamma)`, `nodes 1 (alpha) and 2 (beta)`.
     pub fn list<'a>(&self, nodes: impl IntoIterator<Item = &'a u32>) -> String {
-        match nodes
-            .into_iter()
-            .map(|&node| self.short(node))
-            .collect::<Vec<_>>()
-            .as_slice()
-        {
-            [] => "no node".to_owned(),
-            [node] => format!("node {node}"),
-            [others @ .., last] => format!("nodes {} and {last}", others.join(", ")),
-        }
+        api::list_nodes(nodes.into_iter().map(|&node| self.short(node)))
     }
 
     /// Adds the names to a sentence of a daemon, which mentions nodes by id.
@@ -51,18 +47,6 @@ impl Names {
     }
 }
 
-/// A time span in the two largest units that matter.
-pub fn duration(milliseconds: i64) -> String {
-    let seconds = milliseconds / 1_000;
-    match seconds {
-        ..10 => format!("{seconds}.{} s", milliseconds % 1_000 / 100),
-        10..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min {} s", seconds / 60, seconds % 60),
-        7_200..172_800 => format!("{} h {} min", seconds / 3_600, seconds / 60 % 60),
-        _ => format!("{} days", seconds / 86_400),
-    }
-}
-
 /// Removes control characters: texts come from other nodes, and must not inject terminal escapes.
 pub fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
@@ -82,15 +66,6 @@ mod tests {
         assert_eq!(
             names.complete("the node 3\x1b, a node id"),
             "the node 3 (gamma) , a node id"
-        );
-    }
-
-    #[test]
-    fn durations_have_units_that_fit() {
-        let shown = [700, 12_345, 303_000, 7_800_000, 400_000_000].map(duration);
-        assert_eq!(
-            shown,
-            ["0.7 s", "12 s", "5 min 3 s", "2 h 10 min", "4 days"]
         );
     }
 }

@@ -19,7 +19,7 @@ mod tests;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use api::{Command, Error, ErrorKind, Invitation, PAUSE_SECONDS_MAX};
+use api::{Command, Error, ErrorKind, Invitation, NodeEvent, PAUSE_SECONDS_MAX};
 use bytes::Bytes;
 use ipc::message::{ClientId, CsError, Reply, cfg};
 use protocol::{
@@ -40,7 +40,6 @@ use self::{
 pub(crate) use self::{restart::Dependents, settlement::VoteFacts};
 use crate::{
     cmap::Map,
-    event::NodeEvent,
     node::{
         effect::{CheckId, Checked, CommandId, Effect, FileProposal, KeyProposal, Proposal},
         installed_file::InstalledFile,
@@ -457,7 +456,10 @@ impl Admin {
             }
             AdminMessage::Admit(node) => {
                 out.push(Action::Admit(node));
-                out.event(NodeEvent::Admitted { node, by: sender });
+                out.event(NodeEvent::Admitted {
+                    target: node.get(),
+                    by: sender.get(),
+                });
                 None
             }
             AdminMessage::Reload { number, proposal } => {
@@ -573,11 +575,11 @@ impl Admin {
         let error = cs_error(&result);
         match outcome {
             ReloadOutcome::Applied(settings) => {
-                out.event(NodeEvent::ReloadApplied { by });
+                out.event(NodeEvent::Reloaded { by: by.get() });
                 let key = settings.links.cluster_key();
                 out.events(
                     (key != self.settlement.own.key).then_some(NodeEvent::KeyChanged {
-                        fingerprint: key,
+                        fingerprint: key.to_string(),
                         is_adopted: false,
                     }),
                 );
@@ -671,8 +673,8 @@ fn refuse(
         .cloned()
         .unwrap_or_default();
     out.event(NodeEvent::ReloadRefused {
-        by,
-        nodes: reasons.keys().copied().collect(),
+        by: by.get(),
+        nodes: reasons.keys().map(|node| node.get()).collect(),
         reason,
     });
     published::refused(map, error, reasons);

@@ -21,7 +21,7 @@ mod user_window;
 
 use std::{collections::VecDeque, time::Duration};
 
-use api::{Command, Error, ErrorKind};
+use api::{Command, Error, ErrorKind, NodeEvent};
 pub use ipc::message::ClientId;
 use ipc::message::{
     CsError, Reply, Request, ServerStats,
@@ -57,7 +57,7 @@ use crate::{
     },
     cmap::{NodeStats, well_known::QUORUM_PENDING},
     dispatch::{Services, has_reply, ring_need},
-    event::{EventPosition, NodeEvent, Reporter},
+    event::{self, EventPosition, Reporter},
     node::outbox::{Action, Outbox},
     votequorum::{InstalledRing, inquiry},
 };
@@ -895,17 +895,13 @@ impl Executive {
                 self.links.compare(now, node);
                 self.announce_transmits();
             }
-            Output::Remedied(remedy) => self.out.event(NodeEvent::Remedied(remedy)),
+            Output::Remedied(remedy) => self.out.event(event::selective_loss(remedy)),
             Output::Stalled {
                 seq,
                 lacking,
                 holders,
             } => {
-                self.out.event(NodeEvent::Stalled {
-                    seq,
-                    lacking,
-                    holders,
-                });
+                self.out.event(event::stalled(seq, &lacking, &holders));
             }
             Output::Deliver(delivery) => self.on_delivery(now, delivery),
             Output::Configure(configuration) => self.on_configuration(now, configuration),

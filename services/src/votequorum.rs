@@ -24,6 +24,7 @@ mod tests;
 
 use std::{collections::BTreeMap, time::Duration};
 
+use api::NodeEvent;
 use bytes::Bytes;
 use ipc::message::{
     ClientId, CsError, Reply as AnyReply,
@@ -47,16 +48,13 @@ pub(crate) use self::{
     exchange::{VoteExchange, VoteOutcome},
     gate::{InstalledRing, inquiry},
 };
-use crate::{
-    event::NodeEvent,
-    node::{
-        effect::RecordId,
-        outbox::{Outbox, RingNeed},
-        settings::ExecutiveSettings,
-        sync::Completion,
-        time_limits::earlier,
-        view::{QuorumView, View},
-    },
+use crate::node::{
+    effect::RecordId,
+    outbox::{Outbox, RingNeed},
+    settings::ExecutiveSettings,
+    sync::Completion,
+    time_limits::earlier,
+    view::{QuorumView, View},
 };
 
 /// The service of one node.
@@ -467,9 +465,13 @@ impl Votequorum {
         let reason = self.votes.node().verdict().map(|verdict| verdict.reason);
         let reason = reason.filter(|reason| reason.is_quorate() == view.is_quorate);
         out.events(match event {
-            LeaseEvent::Gained => reason.map(NodeEvent::QuorumGained),
-            LeaseEvent::Lost => Some(NodeEvent::QuorumLost { reason }),
-            LeaseEvent::Denied if reason != self.reported => reason.map(NodeEvent::QuorumMissing),
+            LeaseEvent::Gained => reason.map(Into::into).map(NodeEvent::QuorumGained),
+            LeaseEvent::Lost => Some(NodeEvent::QuorumLost(
+                reason.map_or_else(api::QuorumReason::no_ring, Into::into),
+            )),
+            LeaseEvent::Denied if reason != self.reported => {
+                reason.map(Into::into).map(NodeEvent::QuorumMissing)
+            }
             LeaseEvent::Denied | LeaseEvent::Kept => None,
         });
         self.reported = reason;

@@ -66,7 +66,30 @@ pub enum Reason {
     Nobody,
 }
 
+impl From<Reason> for api::QuorumReason {
+    fn from(reason: Reason) -> Self {
+        Self {
+            cause: reason.cause(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
 impl Reason {
+    /// Its word in the admin API.
+    pub const fn cause(self) -> api::QuorumCause {
+        match self {
+            Self::Majority => api::QuorumCause::Majority,
+            Self::TwoNode => api::QuorumCause::TwoNode,
+            Self::TieWon { .. } => api::QuorumCause::TieWon,
+            Self::Master => api::QuorumCause::Device,
+            Self::TooFew { .. } => api::QuorumCause::VotesMissing,
+            Self::TieLost { .. } => api::QuorumCause::TieLost,
+            Self::WaitingForAll { .. } => api::QuorumCause::WaitsForAll,
+            Self::Nobody => api::QuorumCause::NoVotes,
+        }
+    }
+
     /// Whether this reason means that there is quorum.
     pub const fn is_quorate(self) -> bool {
         matches!(

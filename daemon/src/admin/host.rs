@@ -2,13 +2,12 @@
 
 use std::{collections::BTreeMap, path::Path, time::Instant};
 
-use api::{Disk, Files, LocalClient, NodeState, Socket};
+use api::{Disk, Files, LocalClient, NodeState, Socket, milliseconds};
 use config::{Config, TypedValue};
 use ipc::message::ServerStats;
 use protocol::crypto::Fingerprint;
 use rustix::time::{ClockId, clock_gettime};
 use services::{
-    event::milliseconds,
     executive::{Checked, SocketStats},
     text::cut,
 };

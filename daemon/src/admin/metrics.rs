@@ -132,7 +132,8 @@ impl Metrics {
             "Events on this node, by kind.",
             by("kind", &counts.events),
         );
-        let latest = counts.latest.iter().map(|((kind, node, cause), time_ms)| {
+        let latest = counts.latest.iter().map(|(event, time_ms)| {
+            let crate::observe::EventLabels { kind, node, cause } = event;
             let mut labels = vec![("kind", kind.to_string()), ("node", node.to_string())];
             labels.extend(cause.map(|cause| ("cause", cause.to_string())));
             (labels, *time_ms as f64 / 1e3)

@@ -13,12 +13,12 @@ use std::{
     thread,
 };
 
+use api::{DeviceLoss, NodeEvent, StoredFiles};
 use corosync_client::admin::{Check, Client, EventKind};
 use ipc::message::ServerStats;
-use protocol::{BootId, Instant, NodeId, RingSeq, links::DownCause, ring::Boot};
+use protocol::{BootId, Instant, RingSeq, ring::Boot};
 use services::{
     Executive,
-    event::{DeviceLoss, NodeEvent, SocketObstacle, StoredFiles},
     executive::{Done, Effect, SocketStats},
 };
 
@@ -246,7 +246,7 @@ fn a_query_has_the_history_and_does_not_wait_for_checks_that_hang() {
         local
             .events
             .first()
-            .map(|event| (event.kind, event.node, event.run)),
+            .map(|event| (event.kind(), event.node, event.run)),
         Some((EventKind::Started, 1, 7))
     );
 }
@@ -340,33 +340,32 @@ fn a_node_alone_has_its_ring_and_its_quorum_among_the_metrics() {
 
 #[test]
 fn each_fault_moves_a_metric_that_names_its_cause_and_its_node() {
-    let node = |number| NodeId::new(number).expect("not zero");
-    let link = protocol::links::LinkId::default();
+    let link = 0;
     let source = "192.0.2.9:5405".parse().expect("an address");
     let faults = [
         (
             NodeEvent::PeerDown {
-                node: node(3),
-                cause: DownCause::Silent,
+                peer: 3,
+                cause: api::PeerLoss::Silent,
                 waited: std::time::Duration::ZERO,
             },
             ["peer_down", "3", "silent"],
         ),
         (
             NodeEvent::PeerDown {
-                node: node(3),
-                cause: DownCause::OneWay,
+                peer: 3,
+                cause: api::PeerLoss::OneWay,
                 waited: std::time::Duration::ZERO,
             },
             ["peer_down", "3", "one_way"],
         ),
         (
-            NodeEvent::AddressTaken(node(2)),
+            NodeEvent::AddressTaken { peer: 2 },
             ["address_taken", "2", "address_taken"],
         ),
         (
             NodeEvent::PathMtu {
-                node: node(2),
+                peer: 2,
                 link,
                 mtu: 1_400,
                 before: 1_500,
@@ -375,9 +374,9 @@ fn each_fault_moves_a_metric_that_names_its_cause_and_its_node() {
         ),
         (
             NodeEvent::Losses {
-                node: node(2),
+                peer: 2,
                 link,
-                percent: [30, 0],
+                loss: api::LostPercent { from: 30, to: 0 },
             },
             ["losses", "2", "losses"],
         ),
@@ -392,14 +391,13 @@ fn each_fault_moves_a_metric_that_names_its_cause_and_its_node() {
             ["slow", "1", "slow_machine"],
         ),
         (
-            NodeEvent::DuplicateNode {
-                node: node(3),
-                source,
-            },
+            NodeEvent::DuplicateNode { target: 3, source },
             ["duplicate_node", "3", "duplicate_node"],
         ),
         (
-            NodeEvent::DeviceLost(DeviceLoss::Silent),
+            NodeEvent::DeviceLost {
+                cause: DeviceLoss::Silent,
+            },
             ["device_lost", "1", "silent"],
         ),
         (
@@ -410,7 +408,8 @@ fn each_fault_moves_a_metric_that_names_its_cause_and_its_node() {
             NodeEvent::NoSocket {
                 link,
                 address: source,
-                cause: SocketObstacle::PortTaken { uid: None },
+                cause: api::SocketFault::PortTaken,
+                reason: "why".to_owned(),
                 has_other_links: true,
             },
             ["no_socket", "1", "port_taken"],
@@ -423,7 +422,7 @@ fn each_fault_moves_a_metric_that_names_its_cause_and_its_node() {
             },
             ["disk_failed", "1", "disk"],
         ),
-        (NodeEvent::Cloned, ["copied", "1", "copied"]),
+        (NodeEvent::Copied, ["copied", "1", "copied"]),
     ];
     let events: Vec<NodeEvent> = faults.iter().map(|(event, _)| event.clone()).collect();
     let text = metrics_after(3, &events);

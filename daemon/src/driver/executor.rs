@@ -5,12 +5,11 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use api::NodeState;
+use api::{NodeEvent, NodeState, StoredFiles};
 use config::{LogLevel, LoggingSettings};
 use protocol::Instant;
 use services::{
     Executive,
-    event::{NodeEvent, StoredFiles},
     executive::{CheckId, Checked, ConfigureReason, Done, Effect, Verbosity},
 };
 use tracing::{debug, error, info, warn};

@@ -5,12 +5,12 @@
 
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::mpsc, time::Duration};
 
+use api::{NodeEvent, SocketFault};
 use protocol::{
     Instant,
     links::{Addresses, LinkAddress, LinkId},
 };
 use rustix::process::geteuid;
-use services::event::{NodeEvent, SocketObstacle};
 use tracing::{info, warn};
 
 use super::port;
@@ -244,23 +244,34 @@ impl Sockets {
         };
         for (&link, unbound) in &mut self.lacking {
             let address = unbound.address;
-            let cause = match &unbound.failure {
-                BindFailure::Missing => SocketObstacle::NoAddress,
+            let taken = |user: &str| {
+                format!("its UDP port is in use by another process{user} (see `ss -ulnp`)")
+            };
+            let (cause, reason) = match &unbound.failure {
+                BindFailure::Missing => (
+                    SocketFault::NoAddress,
+                    "no interface has its address".to_owned(),
+                ),
                 BindFailure::InUse(_) => continue,
-                BindFailure::Taken { uid } => SocketObstacle::PortTaken { uid: Some(*uid) },
-                BindFailure::Other(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                    SocketObstacle::PortTaken { uid: None }
+                BindFailure::Taken { uid } => {
+                    (SocketFault::PortTaken, taken(&format!(" of user {uid}")))
                 }
-                BindFailure::Other(error) => SocketObstacle::Refused(error.to_string()),
+                BindFailure::Other(error) if error.kind() == io::ErrorKind::AddrInUse => {
+                    (SocketFault::PortTaken, taken(""))
+                }
+                BindFailure::Other(error) => {
+                    (SocketFault::Refused, format!("cannot bind: {error}"))
+                }
             };
             let waited = unbound.logged_at.map(|logged_at| now.since(logged_at));
             // An address often appears a few seconds after the daemon starts, which is not worth an event.
-            let is_early = cause == SocketObstacle::NoAddress
-                && waited.is_none_or(|waited| waited < ADDRESS_MAX);
+            let is_early =
+                cause == SocketFault::NoAddress && waited.is_none_or(|waited| waited < ADDRESS_MAX);
             let event = NodeEvent::NoSocket {
-                link,
+                link: link.get(),
                 address,
                 cause,
+                reason,
                 has_other_links,
             };
             if is_early && waited.is_none() {
@@ -269,7 +280,7 @@ impl Sockets {
                 unbound.is_reported = true;
                 events.push(event);
             } else if waited.is_some_and(|waited| waited >= reminder) {
-                log_event(&event.facts(), None, 0);
+                log_event(&event);
             } else {
                 continue;
             }

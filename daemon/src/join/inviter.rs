@@ -17,9 +17,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::{Error, ErrorKind, Invitation};
+use api::{Error, ErrorKind, Invitation, NodeEvent};
 use config::Config;
-use services::{event::NodeEvent, executive::CommandId};
+use services::executive::CommandId;
 use throttle::Throttle;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -269,7 +269,7 @@ impl Inviter {
                 time: first.time,
                 second: from,
             };
-            let text = alarm.facts().text.clone();
+            let text = alarm.to_string();
             if is_due {
                 let _ = self.done.blocking_send(InvitationOutcome::Alarm(alarm));
             }

@@ -231,7 +231,7 @@ impl HistoryFiles {
         file.take(ROW_BYTES_MAX).read_to_string(&mut text).ok()?;
         Some((
             text.strip_prefix(&format!("{run:020} "))?.parse().ok()?,
-            services::event::milliseconds(time),
+            api::milliseconds(time),
         ))
     }
 

@@ -11,8 +11,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::Event;
-use services::event::{EventKind, EventPosition, NodeEvent, PreviousRun, milliseconds};
+use api::{ALIVE_INTERVAL, Event, EventKind, NodeEvent, PreviousRun, milliseconds};
+use services::event::EventPosition;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
@@ -33,8 +33,8 @@ pub(crate) struct HistoryWriter {
 pub(super) enum News {
     /// Writing has failed, or has recovered.
     Disk(Option<String>),
-    /// The thread has detected this event, and has recorded this row.
-    Kept(NodeEvent, Box<Event>),
+    /// The thread has detected and recorded this event.
+    Kept(Box<Event>),
 }
 
 enum Request {
@@ -59,9 +59,6 @@ const SYNC_DELAY: Duration = Duration::from_secs(1);
 
 /// The retry interval after a failed write.
 const RETRY: Duration = Duration::from_secs(10);
-
-/// Interval between checks of the wall clock, and marks that the daemon runs. The length of an outage is known to within this.
-const ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long the daemon waits for the disk when it exits.
 const END_MAX: Duration = Duration::from_millis(300);
@@ -180,41 +177,29 @@ impl WriterThread {
         };
         let previous = match &last {
             None => PreviousRun::None,
-            Some(row) if row.kind == EventKind::Stopped => PreviousRun::Stopped,
+            Some(row) if row.kind() == EventKind::Stopped => PreviousRun::Stopped,
             Some(row) if has_rebooted(row) => PreviousRun::MachineRestarted,
             Some(_) => PreviousRun::Crashed,
         };
-        let (version, last_seen_ms) =
-            (env!("CARGO_PKG_VERSION"), alive.map(|(_, time_ms)| time_ms));
-        self.add_at(
-            NodeEvent::Started {
-                version,
-                previous,
-                last_seen_ms,
-            },
-            self.position,
-            self.started_ms,
-        );
+        let started = NodeEvent::Started {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            previous,
+            last_seen_ms: alive.map(|(_, time_ms)| time_ms),
+        };
+        self.add_row(self.position.row(&started, self.started_ms));
         self.has_begun = true;
     }
 
     /// Records an event that this thread has detected just now.
-    fn add(&mut self, event: NodeEvent) {
-        let at = protocol::Instant::ZERO + uptime() + self.ahead;
-        self.add_at(
-            event,
-            EventPosition {
-                at,
-                ..self.position
-            },
-            unix_ms(),
-        );
+    fn add(&mut self, event: &NodeEvent) {
+        let mut position = self.position;
+        position.at = protocol::Instant::ZERO + uptime() + self.ahead;
+        self.add_row(position.row(event, unix_ms()));
     }
 
-    fn add_at(&mut self, event: NodeEvent, position: EventPosition, time_ms: u64) {
-        let row = event.row(position, time_ms);
+    fn add_row(&mut self, row: Event) {
         self.unwritten += &line(&row);
-        let _ = self.tell.try_send(News::Kept(event, Box::new(row)));
+        let _ = self.tell.try_send(News::Kept(Box::new(row)));
         self.write();
     }
 
@@ -230,7 +215,7 @@ impl WriterThread {
             let request = requests.recv_timeout(self.wait());
             // Before the next row, so that readers know where the shifted timestamps start.
             if let Some(by_ms) = self.time.look() {
-                self.add(NodeEvent::ClockSet { by_ms });
+                self.add(&NodeEvent::ClockSet { by_ms });
             }
             match request {
                 Ok(Request::Begin) => self.begin(),
@@ -241,7 +226,7 @@ impl WriterThread {
                     let row = line(&row);
                     let lost = self.lost.load(Ordering::Relaxed);
                     if lost > told && self.unwritten.is_empty() {
-                        self.add(NodeEvent::EventsMissing(lost - told));
+                        self.add(&NodeEvent::EventsMissing { count: lost - told });
                         told = lost;
                     }
                     if self.unwritten.len() + row.len() <= UNWRITTEN_MAX {
@@ -353,21 +338,23 @@ mod tests {
     }
 
     fn stopped() -> Event {
-        crate::exit::Exit::Done
-            .event()
-            .row(EventPosition::default(), unix_ms())
+        EventPosition::default().row(&crate::exit::Exit::Done.event(), unix_ms())
     }
 
     #[test]
     fn a_start_says_how_the_last_run_has_ended() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let first = start(&directory);
-        assert!(!rows(&first)[0].contains("cause"), "{:?}", rows(&first));
+        assert!(
+            rows(&first)[0].contains(r#""previous":"none""#),
+            "{:?}",
+            rows(&first)
+        );
         // It exits without recording that.
         first.end();
         let second = start(&directory);
         assert!(
-            rows(&second)[1].contains("\"cause\":\"crash\""),
+            rows(&second)[1].contains(r#""previous":"crash""#),
             "{:?}",
             rows(&second)
         );
@@ -377,7 +364,7 @@ mod tests {
         let told = rows(&third);
         assert_eq!(told.len(), 4);
         assert!(
-            told[3].contains("\"started\"") && !told[3].contains("cause"),
+            told[3].contains("\"started\"") && told[3].contains(r#""previous":"stopped""#),
             "{told:?}"
         );
     }
@@ -386,21 +373,25 @@ mod tests {
     fn a_reboot_is_recognised_by_the_uptime_although_the_clock_has_gone_back() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let history = HistoryFiles::new(directory.path().join("state/history"), 1 << 20);
-        let last = NodeEvent::DeviceVotes.row(
-            EventPosition {
-                run: 7,
-                ..EventPosition::default()
-            },
-            unix_ms(),
-        );
+        let position = EventPosition {
+            run: 7,
+            ..EventPosition::default()
+        };
+        let last = position.row(&NodeEvent::DeviceVotes, unix_ms());
         history.append(&line(&last)).1.expect("written");
         history.mark_alive(7, u64::MAX).expect("written");
         let started: Event = serde_json::from_str(&rows(&start(&directory))[1]).expect("a row");
-        assert_eq!(started.cause, Some(api::Cause::MachineRestart));
+        let NodeEvent::Started {
+            previous,
+            last_seen_ms,
+            ..
+        } = started.what
+        else {
+            panic!("{started:?}")
+        };
+        assert_eq!(previous, PreviousRun::MachineRestarted);
         assert!(
-            started
-                .last_seen_ms
-                .is_some_and(|time| time + 1_000 >= last.time_ms),
+            last_seen_ms.is_some_and(|time| time + 1_000 >= last.time_ms),
             "{started:?}"
         );
     }

@@ -2,12 +2,7 @@
 
 use std::{fs, path::Path};
 
-use protocol::{
-    NodeId,
-    crypto::Fingerprint,
-    links::{DatagramError, DownCause},
-};
-use services::event::{DeviceLoss, PeerLink, PreviousRun, SocketObstacle, WaitEnd};
+use api::{DeviceLoss, PeerLink, PreviousRun, WaitEnd};
 
 use super::*;
 
@@ -29,17 +24,15 @@ pub(crate) fn configure(directory: &Path, nodes: u32) -> Config {
 
 /// One event of each kind, in the order of [`EventKind::ALL`].
 fn one_of_each_kind() -> Vec<NodeEvent> {
-    let (node, link) = (
-        NodeId::new(2).expect("not zero"),
-        protocol::links::LinkId::default(),
-    );
+    let node = 2;
+    let link = 0;
     let (address, time) = (
         "192.0.2.9:5405".parse().expect("an address"),
         Duration::from_secs(1),
     );
     let (peer_link, files) = (
         PeerLink {
-            node,
+            peer: node,
             link,
             address: Some(address),
         },
@@ -47,7 +40,7 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
     );
     vec![
         NodeEvent::Started {
-            version: "1.0",
+            version: "1.0".to_owned(),
             previous: PreviousRun::Crashed,
             last_seen_ms: None,
         },
@@ -57,28 +50,32 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
             joined: Vec::new(),
             lost: Vec::new(),
             cause: None,
+            by: None,
         },
-        NodeEvent::QuorumLost { reason: None },
-        NodeEvent::QuorumMissing(votes::Reason::Nobody),
-        NodeEvent::QuorumGained(votes::Reason::Majority),
+        NodeEvent::QuorumLost(api::QuorumReason::no_ring()),
+        NodeEvent::QuorumMissing(votes::Reason::Nobody.into()),
+        NodeEvent::QuorumGained(votes::Reason::Majority.into()),
         NodeEvent::QuorumForced {
             by: node,
             absent: vec![node],
         },
-        NodeEvent::VotesWait(votes::Obstacle::NoQuorum),
+        NodeEvent::VotesWait {
+            reason: "why".to_owned(),
+            awaits_join: false,
+        },
         NodeEvent::PeerUp {
-            node,
+            peer: node,
             address: Some(address),
         },
         NodeEvent::PeerDown {
-            node,
-            cause: DownCause::Silent,
+            peer: node,
+            cause: api::PeerLoss::Silent,
             waited: std::time::Duration::ZERO,
         },
         NodeEvent::LinkUp(peer_link),
         NodeEvent::LinkDown(peer_link),
         NodeEvent::PathMtu {
-            node,
+            peer: node,
             link,
             mtu: 1_420,
             before: 1_500,
@@ -86,7 +83,8 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::NoSocket {
             link,
             address,
-            cause: SocketObstacle::NoAddress,
+            cause: api::SocketFault::NoAddress,
+            reason: "why".to_owned(),
             has_other_links: false,
         },
         NodeEvent::Network(api::LocalLink {
@@ -96,33 +94,43 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
             fault: Some(api::NetworkFault::NoCarrier),
         }),
         NodeEvent::Losses {
-            node,
+            peer: node,
             link,
-            percent: [30, 0],
+            loss: api::LostPercent { from: 30, to: 0 },
         },
-        NodeEvent::LossesOver(node, link),
+        NodeEvent::LossesOver { peer: node, link },
         NodeEvent::PeerPoor {
-            node,
-            percent: [80, 0],
+            peer: node,
+            loss: api::LostPercent { from: 80, to: 0 },
             rtt: time,
         },
-        NodeEvent::PeerGood(node),
-        NodeEvent::Remedied(protocol::wire::Remedy {
-            sender: node,
-            receiver: node,
-            way: protocol::wire::Way::Alone,
-        }),
+        NodeEvent::PeerGood { peer: node },
+        NodeEvent::SelectiveLoss {
+            from: node,
+            to: node,
+            way: api::Workaround::NoOffload,
+        },
         NodeEvent::Stalled {
-            seq: Some(protocol::wire::Seq(7)),
+            seq: Some(7),
             lacking: vec![node],
             holders: vec![node],
         },
-        NodeEvent::Damped { node, wait: time },
-        NodeEvent::Admitted { node, by: node },
+        NodeEvent::Damped {
+            target: node,
+            by: None,
+            wait: time,
+        },
+        NodeEvent::Admitted {
+            target: node,
+            by: node,
+        },
         NodeEvent::Paused { late: time },
-        NodeEvent::PauseExpected { node, lasts: time },
+        NodeEvent::PauseExpected {
+            target: node,
+            lasts: time,
+        },
         NodeEvent::PauseOver {
-            node,
+            target: node,
             cause: WaitEnd::Returned,
         },
         NodeEvent::Slow { percent: 40 },
@@ -131,58 +139,59 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
             limit: time,
             slowest: Some(node),
         },
-        NodeEvent::DeviceLost(DeviceLoss::Silent),
+        NodeEvent::DeviceLost {
+            cause: DeviceLoss::Silent,
+        },
         NodeEvent::DeviceVotes,
-        NodeEvent::Arbiter {
-            address,
-            status: api::ArbiterStatus::Silent,
+        NodeEvent::ArbiterLost {
+            arbiter: address,
+            cause: api::ArbiterLoss::Silent,
         },
-        NodeEvent::Arbiter {
-            address,
-            status: api::ArbiterStatus::Votes,
-        },
+        NodeEvent::ArbiterAnswers { arbiter: address },
         // A client chooses its name, and must not be able to choose the id.
         NodeEvent::ClientCutOff {
-            program: ProcessName::new(b"\nMESSAGE_ID=0"),
+            program: ProcessName::new(b"\nMESSAGE_ID=0").to_string(),
             pid: 7,
             uid: 0,
-            cause: "x".to_owned(),
+            rule: "x".to_owned(),
         },
         NodeEvent::ClockSet { by_ms: -5_000 },
-        NodeEvent::ReloadApplied { by: node },
+        NodeEvent::Reloaded { by: node },
         NodeEvent::ReloadRefused {
             by: node,
             nodes: vec![node],
             reason: "a typo".to_owned(),
         },
         NodeEvent::KeyChanged {
-            fingerprint: Fingerprint(7),
+            fingerprint: "07".to_owned(),
             is_adopted: true,
         },
         NodeEvent::Rejected {
-            node,
+            peer: node,
             source: address,
-            cause: DatagramError::UnknownSender { node },
+            cause: api::RejectCause::NotListed,
+            reason: "why".to_owned(),
+            error: "what".to_owned(),
         },
         NodeEvent::DuplicateNode {
-            node,
+            target: node,
             source: address,
         },
-        NodeEvent::AddressTaken(node),
+        NodeEvent::AddressTaken { peer: node },
         NodeEvent::InvitationReused {
             name: "delta".to_owned(),
             first: address.ip(),
             time: "2026-11-20T12:03:18Z".to_owned(),
             second: address.ip(),
         },
-        NodeEvent::Cloned,
+        NodeEvent::Copied,
         NodeEvent::DiskFailed {
             files,
             directory: "/state".into(),
             error: "full".to_owned(),
         },
-        NodeEvent::DiskWorks(files),
-        NodeEvent::EventsMissing(3),
+        NodeEvent::DiskWorks { files },
+        NodeEvent::EventsMissing { count: 3 },
     ]
 }
 
@@ -213,9 +222,44 @@ fn each_kind_of_event_is_one_journal_entry_with_its_message_id() {
             "{kind}"
         );
         assert!(
-            entry.contains(&format!("\nMESSAGE=event: {}", event.facts().text)),
+            entry.contains(&format!("\nMESSAGE=event: {event}")),
             "{entry}"
         );
+    }
+}
+
+#[test]
+fn each_kind_of_event_is_read_as_this_or_an_earlier_release_has_stored_it() {
+    let mut rows = String::new();
+    for event in one_of_each_kind() {
+        let row = EventPosition::default().row(&event, 1);
+        let line = serde_json::to_string(&row).expect("JSON");
+        assert_eq!(serde_json::from_str(&line).ok(), Some(row), "{line}");
+        rows += &(line + "\n");
+    }
+    for (_, sample) in samples::files("api/events.jsonl", rows.as_bytes()) {
+        for line in String::from_utf8_lossy(&sample).lines() {
+            let row: Event = serde_json::from_str(line).expect("a row");
+            let again = serde_json::to_value(row).expect("JSON");
+            let fields: serde_json::Map<_, _> = serde_json::from_str(line).expect("an object");
+            for (name, value) in &fields {
+                assert_eq!(again.get(name), Some(value), "{name} in {line}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_event_that_cannot_be_understood_keeps_its_time_and_its_text() {
+    for what in [r#""kind":"later""#, r#""kind":"peer_down","peer":[]"#] {
+        let line = format!(r#"{{"time_ms":7,{what},"is_warning":true,"text":"news"}}"#);
+        let expected = Event {
+            time_ms: 7,
+            is_warning: true,
+            text: "news".to_owned(),
+            ..Event::default()
+        };
+        assert_eq!(serde_json::from_str(&line).ok(), Some(expected));
     }
 }
 

@@ -46,7 +46,7 @@ fn run(before: &[(&str, Vec<u8>)]) -> (NodeState, String, Vec<(String, Vec<u8>)>
         let has_begun = local
             .events
             .iter()
-            .any(|event| event.kind == EventKind::Started && event.run == local.run);
+            .any(|event| event.kind() == EventKind::Started && event.run == local.run);
         if local.view.is_quorate && is_stored && has_begun {
             break local;
         }
@@ -109,7 +109,7 @@ fn state_directories_of_earlier_releases_are_used() {
             .events
             .iter()
             .filter(|event| event.run != state.run)
-            .map(|event| event.kind);
+            .map(|event| event.kind());
         let kinds: Vec<EventKind> = kinds.collect();
         assert!(
             kinds.contains(&EventKind::Ring) && !kinds.contains(&EventKind::Unknown),

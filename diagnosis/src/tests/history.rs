@@ -1,9 +1,39 @@
 //! Incidents, their effects, and the clocks.
 
-use api::Cause::{Asked, Crash, Crashed, MachineRestart, OneWay, Silent, Unreachable};
+use api::{
+    EventKind as Kind,
+    PeerLoss::{Crashed, Silent, Unreachable},
+    PreviousRun::MachineRestarted,
+};
+use serde_json::{Value, json};
 
 use super::*;
 use crate::NoDaemon;
+
+/// An event with these fields, and with harmless values in those that a test does not care about.
+fn event(kind: Kind, fields: Value) -> NodeEvent {
+    let mut all = json!({ "kind": kind });
+    let mut set = |names: &str, value: Value| {
+        for name in names.split(' ') {
+            all[name] = value.clone();
+        }
+    };
+    set("by by_ms count link percent pid status uid", json!(0));
+    set("mtu_bytes waited_ms", json!(0));
+    set("cause directory error files fingerprint name", json!(""));
+    set("program reason rule time version way", json!(""));
+    set("absent joined", json!([]));
+    set("awaits_join has_other_links is_adopted", json!(false));
+    set("address arbiter source", json!("192.0.2.1:5405"));
+    set("first second", json!("192.0.2.1"));
+    if kind == Kind::Network {
+        set("address", json!("192.0.2.1"));
+    }
+    for (name, value) in fields.as_object().unwrap() {
+        set(name, value.clone());
+    }
+    serde_json::from_value(all).unwrap()
+}
 
 fn at(cause: Cause, nodes: &[u32], peers: &[u32]) -> (Cause, Vec<u32>, Vec<u32>) {
     (cause, nodes.to_vec(), peers.to_vec())
@@ -30,9 +60,12 @@ fn a_silence_has_no_cause_until_the_node_is_back_and_tells_it() {
         );
         cluster
     };
-    for (previous, cause) in [(Crash, Cause::Crashed), (MachineRestart, Cause::Rebooted)] {
+    for (previous, cause) in [
+        (PreviousRun::Crashed, Cause::Crashed),
+        (MachineRestarted, Cause::Rebooted),
+    ] {
         let mut cluster = silent();
-        cluster.start(3, 300.0, Some(previous));
+        cluster.start(3, 300.0, previous, None);
         cluster.heal(301.0);
         assert_eq!(cluster.incidents(), [at(cause, &[3], &[])]);
     }
@@ -51,10 +84,10 @@ fn a_paused_node_has_had_no_quorum_since_its_lease_expired() {
     let mut cluster = Cluster::new(3);
     cluster.lose(10.0, &[1, 2], &[3], Silent);
     cluster.pause(3, 9.0, 14.0);
-    cluster.add(3, 23.0, Kind::QuorumLost, &[], None);
+    cluster.add(3, 23.0, event(Kind::QuorumLost, json!({})));
     cluster.lose(23.0, &[3], &[1, 2], Silent);
     cluster.heal(23.03);
-    cluster.add(3, 23.04, Kind::QuorumGained, &[], None);
+    cluster.add(3, 23.04, event(Kind::QuorumGained, json!({})));
     assert_eq!(cluster.incidents(), [at(Cause::Paused, &[3], &[])]);
     assert_eq!(cluster.story()[2], "node 3 had no quorum for 13 s");
 }
@@ -62,15 +95,15 @@ fn a_paused_node_has_had_no_quorum_since_its_lease_expired() {
 #[test]
 fn an_effect_belongs_to_what_came_before_it() {
     let mut cluster = Cluster::new(2);
-    cluster.add(2, 10.0, Kind::Stopped, &[], Some(Asked));
+    cluster.add(2, 10.0, event(Kind::Stopped, json!({ "cause": "asked" })));
     cluster.lose(10.0, &[1], &[2], Unreachable);
-    cluster.add(1, 10.0, Kind::QuorumLost, &[], None);
-    cluster.add(1, 11.0, Kind::ClientCutOff, &[], None);
-    cluster.start(2, 12.5, None);
+    cluster.add(1, 10.0, event(Kind::QuorumLost, json!({})));
+    cluster.add(1, 11.0, event(Kind::ClientCutOff, json!({})));
+    cluster.start(2, 12.5, PreviousRun::Stopped, None);
     cluster.heal(12.6);
-    cluster.add(1, 12.6, Kind::QuorumGained, &[], None);
-    cluster.add(1, 14.0, Kind::Stopped, &[], Some(api::Cause::Restart));
-    cluster.start(1, 14.2, None);
+    cluster.add(1, 12.6, event(Kind::QuorumGained, json!({})));
+    cluster.add(1, 14.0, event(Kind::Stopped, json!({ "cause": "restart" })));
+    cluster.start(1, 14.2, PreviousRun::Stopped, None);
     cluster.heal(14.3);
     let incidents = cluster.diagnose().incidents;
     let told: Vec<_> = incidents
@@ -102,8 +135,16 @@ fn an_effect_belongs_to_what_came_before_it() {
 #[test]
 fn a_one_way_cut_names_only_its_own_path() {
     let mut cluster = Cluster::new(3);
-    cluster.add(3, 10.0, Kind::PeerDown, &[1], Some(Silent));
-    cluster.add(1, 11.0, Kind::PeerDown, &[3], Some(OneWay));
+    cluster.add(
+        3,
+        10.0,
+        event(Kind::PeerDown, json!({ "peer": 1, "cause": "silent" })),
+    );
+    cluster.add(
+        1,
+        11.0,
+        event(Kind::PeerDown, json!({ "peer": 3, "cause": "one_way" })),
+    );
     cluster.ring(10.1, &[2], &[]);
     (cluster.peer(1, 3).run, cluster.peer(3, 1).run) = (None, None);
     cluster.peer(1, 3).links[0].heard_ms_ago = Some(100);
@@ -121,7 +162,11 @@ fn a_one_way_cut_names_only_its_own_path() {
 #[test]
 fn a_node_that_another_one_still_reaches_is_running() {
     let mut cluster = Cluster::new(3);
-    cluster.add(1, 10.0, Kind::PeerDown, &[3], Some(Silent));
+    cluster.add(
+        1,
+        10.0,
+        event(Kind::PeerDown, json!({ "peer": 3, "cause": "silent" })),
+    );
     (cluster.peer(1, 3).run, cluster.on(1).view.members) = (None, vec![1, 2]);
     assert_eq!(cluster.incidents(), [at(Cause::Disconnected, &[3], &[1])]);
 }
@@ -130,7 +175,7 @@ fn a_node_that_another_one_still_reaches_is_running() {
 fn a_node_that_was_fenced_after_a_cut_has_two_incidents_and_the_cut_has_the_effects() {
     let mut cluster = Cluster::new(3);
     cluster.cut(10.0, &[3], &[1, 2]);
-    cluster.start(3, 70.0, Some(MachineRestart)).last_seen_ms = Some(EPOCH_MS + ms(10.0));
+    cluster.start(3, 70.0, MachineRestarted, Some(10.0));
     cluster.heal(71.0);
     assert_eq!(
         cluster.incidents(),
@@ -145,7 +190,14 @@ fn a_node_that_was_fenced_after_a_cut_has_two_incidents_and_the_cut_has_the_effe
 #[test]
 fn packets_of_another_machine_do_not_explain_the_loss_of_a_node() {
     let mut cluster = Cluster::new(2);
-    cluster.add(1, 8.0, Kind::Rejected, &[2], Some(api::Cause::OtherAddress));
+    cluster.add(
+        1,
+        8.0,
+        event(
+            Kind::Rejected,
+            json!({ "peer": 2, "cause": "other_address" }),
+        ),
+    );
     cluster.cut(10.0, &[1], &[2]);
     cluster.heal(20.0);
     assert_eq!(cluster.incidents()[0].0, Cause::Disconnected);
@@ -158,7 +210,15 @@ fn a_flapping_cable_is_one_incident_and_other_cables_are_others() {
         cluster.cut(start, &[3], &[1, 2]);
         cluster.heal(start + 2.0);
     }
-    cluster.add(1, 30.0, Kind::Damped, &[3], None).lasted_ms = Some(19_000);
+    cluster.add(
+        1,
+        30.0,
+        NodeEvent::Damped {
+            target: 3,
+            by: None,
+            wait: Duration::from_secs(19),
+        },
+    );
     let story = cluster.story();
     assert!(story[0].ends_with("(4 times in 21 s)"), "{story:?}");
     assert_eq!(
@@ -204,11 +264,20 @@ fn pauses_of_all_nodes_at_once_point_at_their_host_and_the_timeout_fits_those_th
 fn an_announced_pause_is_no_fault_unless_it_lasts_longer() {
     let paused = |lasts| {
         let mut cluster = Cluster::new(3);
-        cluster
-            .add(3, 5.0, Kind::PauseExpected, &[3], None)
-            .lasted_ms = Some(30_000);
+        cluster.add(
+            3,
+            5.0,
+            NodeEvent::PauseExpected {
+                target: 3,
+                lasts: Duration::from_secs(30),
+            },
+        );
         cluster.pause(3, 6.0, lasts);
-        cluster.add(3, 6.0 + lasts, Kind::PauseOver, &[3], None);
+        cluster.add(
+            3,
+            6.0 + lasts,
+            event(Kind::PauseOver, json!({ "target": 3 })),
+        );
         cluster
     };
     assert_eq!(
@@ -226,7 +295,7 @@ fn a_loss_of_power_of_all_is_one_outage_with_its_length_although_a_clock_jumps()
     let mut cluster = Cluster::new(3);
     cluster.on(1).host.time_ms += HOUR_MS;
     for (node, at) in [(1, 700.0), (2, 702.0), (3, 701.0)] {
-        cluster.start(node, at, Some(MachineRestart)).last_seen_ms = Some(EPOCH_MS + ms(100.0));
+        cluster.start(node, at, MachineRestarted, Some(100.0));
     }
     cluster.heal(702.5);
     assert_eq!(
@@ -249,10 +318,10 @@ fn a_loss_of_power_of_all_is_one_outage_with_its_length_although_a_clock_jumps()
 fn a_clock_that_goes_back_and_is_right_after_a_restart_moves_no_event() {
     let mut cluster = Cluster::new(3);
     cluster.on(3).host.time_ms -= HOUR_MS;
-    cluster.add(3, 20.0, Kind::ClockSet, &[], None);
-    cluster.add(3, 30.0, Kind::Stopped, &[], Some(Asked));
+    cluster.add(3, 20.0, event(Kind::ClockSet, json!({})));
+    cluster.add(3, 30.0, event(Kind::Stopped, json!({ "cause": "asked" })));
     cluster.on(3).host.time_ms += HOUR_MS;
-    cluster.start(3, 40.0, None);
+    cluster.start(3, 40.0, PreviousRun::Stopped, None);
     cluster.heal(41.0);
     let diagnosis = cluster.diagnose();
     let times: Vec<u64> = diagnosis
@@ -276,9 +345,9 @@ fn a_clock_that_goes_back_and_is_right_after_a_restart_moves_no_event() {
 fn a_recent_crash_or_dropped_client_is_a_finding_for_a_while() {
     for (at, is_recent) in [(NOW - 60.0, true), (20.0, false)] {
         let mut cluster = Cluster::new(3);
-        cluster.add(2, at, Kind::ClientCutOff, &[], None);
+        cluster.add(2, at, event(Kind::ClientCutOff, json!({})));
         cluster.lose(at, &[1, 2], &[3], Crashed);
-        cluster.start(3, at + 1.0, Some(Crash));
+        cluster.start(3, at + 1.0, PreviousRun::Crashed, None);
         cluster.heal(at + 1.2);
         let expected = [
             (Cause::Crashed, Severity::Warning, vec![3]),
@@ -305,7 +374,11 @@ fn a_bad_link_is_named_with_the_node_that_its_paths_have_in_common() {
     for (paths, place) in cases {
         let mut cluster = Cluster::new(3);
         paths.iter().for_each(|&(node, peer)| {
-            cluster.add(node, 10.0, Kind::LinkDown, &[peer], None).link = Some(1)
+            cluster.add(
+                node,
+                10.0,
+                event(Kind::LinkDown, json!({ "peer": peer, "link": 1 })),
+            );
         });
         assert_eq!(
             cluster.story(),
@@ -318,51 +391,57 @@ fn a_bad_link_is_named_with_the_node_that_its_paths_have_in_common() {
 
 #[test]
 fn other_reports_are_named_once_with_their_node() {
-    for (kind, detail, about, cause) in [
-        (Kind::ClockSet, None, &[][..], Cause::ClockSet),
-        (Kind::Slow, None, &[], Cause::SlowMachine),
-        (
-            Kind::DiskFailed,
-            Some(api::Cause::Disk),
-            &[],
-            Cause::StateDir,
-        ),
-        (Kind::NoSocket, None, &[], Cause::NoSocket),
+    for (kind, fields, cause) in [
+        (Kind::ClockSet, json!({}), Cause::ClockSet),
+        (Kind::Slow, json!({}), Cause::SlowMachine),
+        (Kind::DiskFailed, json!({}), Cause::StateDir),
+        (Kind::NoSocket, json!({}), Cause::NoSocket),
         (
             Kind::DeviceLost,
-            Some(api::Cause::NoVote),
-            &[],
+            json!({ "cause": "no_vote" }),
             Cause::DeviceNoVote,
         ),
         (
             Kind::Stopped,
-            Some(api::Cause::PortTaken),
-            &[],
+            json!({ "cause": "port_taken" }),
             Cause::Exited,
         ),
-        (Kind::InvitationReused, None, &[], Cause::InvitationReused),
-        (Kind::ReloadRefused, None, &[2], Cause::ReloadRefused),
+        (Kind::InvitationReused, json!({}), Cause::InvitationReused),
+        (
+            Kind::ReloadRefused,
+            json!({ "nodes": [2] }),
+            Cause::ReloadRefused,
+        ),
     ] {
         let mut cluster = Cluster::new(3);
-        cluster.add(2, 10.0, kind, about, detail);
+        cluster.add(2, 10.0, event(kind, fields));
         assert_eq!(cluster.incidents(), [at(cause, &[2], &[])]);
     }
     let mut twins = Cluster::new(3);
     twins.add(
         1,
         10.0,
-        Kind::Rejected,
-        &[3],
-        Some(api::Cause::OtherAddress),
+        event(
+            Kind::Rejected,
+            json!({ "peer": 3, "cause": "other_address" }),
+        ),
     );
     (1..=2).for_each(|node| {
-        twins
-            .add(node, 10.3, Kind::DuplicateNode, &[3], None)
-            .is_warning = true
+        twins.add(
+            node,
+            10.3,
+            event(Kind::DuplicateNode, json!({ "target": 3 })),
+        );
     });
     assert_eq!(twins.incidents(), [at(Cause::Duplicate, &[3], &[])]);
     let mut stall = Cluster::new(3);
-    (1..=3).for_each(|node| stall.add(node, 10.0, Kind::Stalled, &[3], None).members = vec![1]);
+    (1..=3).for_each(|node| {
+        stall.add(
+            node,
+            10.0,
+            event(Kind::Stalled, json!({ "lacking": [3], "holders": [1] })),
+        );
+    });
     stall.ring(10.1, &[1, 2], &[3]);
     assert_eq!(stall.incidents(), [at(Cause::SelectiveLoss, &[1], &[3])]);
 }
@@ -371,7 +450,7 @@ fn other_reports_are_named_once_with_their_node() {
 fn without_a_daemon_the_own_log_is_judged() {
     let mut cluster = Cluster::new(3);
     cluster.cut(10.0, &[1], &[2, 3]);
-    cluster.add(1, 50.0, Kind::Stopped, &[], Some(Asked));
+    cluster.add(1, 50.0, event(Kind::Stopped, json!({ "cause": "asked" })));
     let local = NodeState {
         node: 1,
         events: cluster.on(1).events.clone(),
@@ -398,30 +477,52 @@ fn without_a_daemon_the_own_log_is_judged() {
 }
 
 #[test]
+fn a_freeze_is_dated_before_the_node_has_installed_another_ring() {
+    let mut cluster = Cluster::new(3);
+    cluster.lose(10.0, &[1, 2], &[3], Silent);
+    cluster.on(3).monotonic_ms -= ms(5.0);
+    cluster.on(1).view.members.push(3);
+    assert!(cluster.incidents().contains(&at(Cause::Paused, &[3], &[])));
+}
+
+#[test]
 fn events_that_make_no_sense_cause_no_panic() {
     let mut seed = 1_u64;
     let mut draw = |end: usize| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         usize::try_from(seed >> 40).unwrap() % end
     };
+    let mut causes = vec![
+        "crash",
+        "machine_restart",
+        "left",
+        "no_vote",
+        "filtered",
+        "later",
+    ];
+    causes.extend(PeerLoss::ALL.iter().map(|cause| cause.name()));
+    causes.extend(api::StopCause::ALL.iter().map(|cause| cause.name()));
     for _ in 0..200 {
         let mut cluster = Cluster::new(3);
         for _ in 0..60 {
-            let (kind, cause) = (
-                Kind::ALL[draw(Kind::ALL.len())],
-                api::Cause::ALL.get(draw(40)).copied(),
-            );
+            let kind = Kind::ALL[draw(Kind::ALL.len())];
+            let cause = causes[draw(causes.len())];
             let [node, about, other] = [(); 3].map(|()| [1, 2, 3][draw(3)]);
             let [time, lasted, run] = [(); 3].map(|()| [0, 1, 5_000, 900_000, u64::MAX][draw(5)]);
-            let event = cluster.add(node, 0.0, kind, &[about, other][..draw(3)], cause);
-            (
-                event.monotonic_ms,
-                event.time_ms,
-                event.run,
-                event.lasted_ms,
-            ) = (time, lasted, run % 2, Some(lasted));
-            (event.members, event.by, event.last_seen_ms) = (vec![other], Some(about), Some(time));
-            (event.lost_percent, event.mtu_bytes) = (Some([u32::MAX, 0]), Some([usize::MAX, 0]));
+            let nodes = &[about, other][..draw(3)];
+            let fields = json!({
+                "cause": cause, "previous": cause, "peer": about, "target": about, "by": about,
+                "from": about, "to": other, "members": [other], "holders": [other],
+                "nodes": nodes, "lost": nodes, "lacking": nodes, "last_seen_ms": time,
+                "waited_ms": lasted, "lasted_ms": lasted, "limit_ms": lasted, "rtt_ms": lasted,
+                "wait_ms": lasted, "rotation_ms": lasted, "slowest": other,
+                "lost_percent": { "from": u32::MAX, "to": 0 }, "before_bytes": usize::MAX,
+                "fault": { "kind": cause, "nodes": nodes },
+            });
+            let row = cluster.add(node, 0.0, event(kind, fields));
+            row.monotonic_ms = time;
+            row.time_ms = lasted;
+            row.run = run % 2;
         }
         cluster.diagnose();
     }

@@ -287,10 +287,10 @@ fn a_node_begins_with_its_own_network_and_blames_no_other() {
 #[test]
 fn only_a_daemon_that_is_known_to_be_down_is_to_be_started() {
     for (seen, is_refused, cause, is_started) in [
-        (api::Cause::Silent, false, Cause::Silent, false),
-        (api::Cause::Unreachable, true, Cause::PortClosed, false),
-        (api::Cause::Crashed, false, Cause::Crashed, false),
-        (api::Cause::Crashed, true, Cause::Crashed, true),
+        (PeerLoss::Silent, false, Cause::Silent, false),
+        (PeerLoss::Unreachable, true, Cause::PortClosed, false),
+        (PeerLoss::Crashed, false, Cause::Crashed, false),
+        (PeerLoss::Crashed, true, Cause::Crashed, true),
     ] {
         let mut cluster = Cluster::new(3);
         cluster.lose(10.0, &[1, 2], &[3], seen);
@@ -313,7 +313,7 @@ fn only_a_daemon_that_is_known_to_be_down_is_to_be_started() {
 
 #[test]
 fn each_reason_for_rejected_packets_has_its_remedy() {
-    use api::Cause::{
+    use api::RejectCause::{
         FormerKey, NotListed, OtherAddress, OtherCipher, OtherCluster, OtherKey, OtherVersion,
     };
     for (cause, word) in [
@@ -326,7 +326,7 @@ fn each_reason_for_rejected_packets_has_its_remedy() {
         (NotListed, "node add"),
     ] {
         let mut cluster = Cluster::new(3);
-        cluster.lose(10.0, &[1, 2], &[3], api::Cause::Silent);
+        cluster.lose(10.0, &[1, 2], &[3], PeerLoss::Silent);
         (1..=2).for_each(|node| {
             cluster.peer(node, 3).rejected = Some(Rejection {
                 cause,
@@ -393,8 +393,14 @@ fn each_bad_state_of_the_quorum_device_is_a_warning_and_none_asks_for_another_de
     }
     let mut looping = Cluster::new(2);
     for at in [NOW - 30.0, NOW - 20.0, NOW - 10.0] {
-        looping.add(2, at, Kind::DeviceLost, &[], Some(api::Cause::Stopped));
-        looping.add(2, at + 5.0, Kind::DeviceVotes, &[], None);
+        looping.add(
+            2,
+            at,
+            NodeEvent::DeviceLost {
+                cause: api::DeviceLoss::Stopped,
+            },
+        );
+        looping.add(2, at + 5.0, NodeEvent::DeviceVotes);
     }
     assert_eq!(
         looping.findings(),

@@ -7,215 +7,234 @@ use std::collections::BTreeMap;
 
 use api::{Event, EventKind, NodeState, RingId};
 
-use super::ms;
+use crate::time::{Delta, End, Time};
 
 /// The corrected times of all events.
 #[derive(Debug, Default)]
 pub(super) struct Corrected {
     /// By node, in the order of its events.
-    pub(super) times: BTreeMap<u32, Vec<i64>>,
-    pub(super) freezes: Vec<Freeze>,
-    pub(super) unconfirmed_before: Option<i64>,
+    pub(super) times: BTreeMap<u32, Vec<Time>>,
+    pub(super) freezes: Vec<UndatedFreeze>,
+    pub(super) unconfirmed_before: Option<Time>,
 }
 
 /// Between two rings, a node's monotonic clock has counted less time than those of others: its virtual machine was stopped.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Freeze {
-    pub(crate) node: u32,
-    pub(crate) after: i64,
-    pub(crate) before: i64,
-    pub(crate) lasted: i64,
+pub(super) struct UndatedFreeze {
+    pub(super) node: u32,
+    pub(super) after: Time,
+    pub(super) before: End,
+    pub(super) lasted: Delta,
 }
 
-/// The events of one run of a daemon.
-struct Run<'a> {
+/// The monotonic clock of one run of a daemon.
+#[derive(Default)]
+struct RunClock<'a> {
     node: u32,
     events: &'a [Event],
-    /// The common clock minus its monotonic one at its end, if that does not follow from its rings.
-    offset: Option<i64>,
+    /// When it showed zero, counted back from the end of the run. `None`: that follows from its rings.
+    origin: Option<Time>,
     /// Empty until the run is tied to the others.
-    times: Vec<i64>,
-    freezes: Vec<Freeze>,
+    times: Vec<Time>,
+    freezes: Vec<UndatedFreeze>,
+}
+
+/// Where the system clock of its node puts a run.
+struct Estimate {
+    /// The index of the run.
+    run: usize,
+    origin: Time,
+    /// The start of the node's next run.
+    restart: Option<Time>,
 }
 
 /// The members of a ring install it within this time.
-const SKEW_MS: i64 = 300;
+const SKEW: Delta = Delta::millis(300);
 
 /// System clocks agree if they differ by less.
-const AGREE_MS: i64 = 1_500;
+const AGREE: Delta = Delta::millis(1_500);
+
+/// A ring that is installed this soon after a pause may have been formed during it.
+const RESUMED: Delta = Delta::millis(20);
+
+/// Rounds without a newly placed run only refine times. They are limited, because events may contradict each other.
+const REFINEMENTS_MAX: u32 = 16;
 
 /// `now`: the present, to which the monotonic times in the states belong. `None`: no daemon has answered.
 pub(super) fn correct<'a>(
     states: impl Iterator<Item = &'a NodeState>,
-    now: Option<i64>,
+    now: Option<Time>,
 ) -> Corrected {
+    // The latest run of each node comes first.
     let mut runs = Vec::new();
     for state in states {
         for events in state.events.chunk_by(|one, next| one.run == next.run).rev() {
-            let offset = now
-                .filter(|_| events[0].run == state.run)
-                .map(|now| now - ms(state.monotonic_ms));
-            runs.push(Run {
+            let mut run = RunClock {
                 node: state.node,
                 events,
-                offset,
-                times: Vec::new(),
-                freezes: Vec::new(),
-            });
+                ..RunClock::default()
+            };
+            if events[0].run == state.run {
+                run.origin = now.map(|now| now - Delta::millis(state.monotonic_ms));
+            }
+            runs.push(run);
         }
     }
-    let (mut rings, mut corrected, mut placed) = (BTreeMap::new(), Corrected::default(), 0);
-    // Rounds without a newly placed run only refine times. They are limited, because events may contradict each other.
+    let mut corrected = Corrected::default();
+    let mut rings = BTreeMap::new();
     let mut refinements = 0;
     loop {
-        let has_changed = runs.iter_mut().fold(false, |has_changed, run| {
-            run.place(&mut rings) | has_changed
-        });
-        let count = runs.iter().filter(|run| !run.times.is_empty()).count();
-        refinements = if std::mem::replace(&mut placed, count) == count {
-            refinements + 1
-        } else {
-            0
-        };
-        if (!has_changed || refinements > 16)
-            && !bridge(&mut runs, &mut corrected.unconfirmed_before)
-        {
+        let mut has_changed = false;
+        refinements += 1;
+        for run in &mut runs {
+            let was_placed = run.is_placed();
+            has_changed |= run.place(&mut rings);
+            if run.is_placed() && !was_placed {
+                refinements = 0;
+            }
+        }
+        let is_stuck = !has_changed || refinements > REFINEMENTS_MAX;
+        if is_stuck && !bridge(&mut runs, &mut corrected.unconfirmed_before) {
             break;
         }
     }
     for run in runs.into_iter().rev() {
-        corrected
-            .times
-            .entry(run.node)
-            .or_default()
-            .extend(run.times);
+        let times = corrected.times.entry(run.node).or_default();
+        times.extend(run.times);
         corrected.freezes.extend(run.freezes);
     }
     // A node's own order is certain.
     for times in corrected.times.values_mut() {
-        (1..times.len())
-            .rev()
-            .for_each(|next| times[next - 1] = times[next - 1].min(times[next]));
+        for next in (1..times.len()).rev() {
+            times[next - 1] = times[next - 1].min(times[next]);
+        }
     }
     corrected
 }
 
 /// Ties one more run to the next one of its node, by its system clock. Of several, it takes one that most others agree with.
 /// Returns whether there was one.
-fn bridge(runs: &mut [Run<'_>], unconfirmed_before: &mut Option<i64>) -> bool {
-    let candidate = |(index, run): (usize, &Run<'_>)| {
-        let last = run.events.last().filter(|_| run.times.is_empty())?;
-        let next = index
-            .checked_sub(1)
-            .map(|next| &runs[next])
-            .filter(|next| next.node == run.node);
-        let (restart, end) = match next {
-            Some(next) => {
-                let start = *next.times.first()?;
-                (
-                    Some(start),
-                    start - (ms(next.events[0].time_ms) - ms(last.time_ms)).max(0),
-                )
-            }
-            None => (None, ms(last.time_ms)),
-        };
-        let offset = end - ms(last.monotonic_ms);
-        let ring = run
-            .rings()
-            .next_back()
-            .map(|(_, ring, monotonic)| (ring, monotonic + offset));
-        Some((index, offset, restart, ring))
-    };
-    let candidates: Vec<_> = runs.iter().enumerate().filter_map(candidate).collect();
+fn bridge(runs: &mut [RunClock<'_>], unconfirmed_before: &mut Option<Time>) -> bool {
+    let unplaced = (0..runs.len()).filter(|run| !runs[*run].is_placed());
+    let estimates: Vec<_> = unplaced.filter_map(|run| estimate(runs, run)).collect();
     // A run that has outlived another one also knows when that one's last ring was formed.
-    let mut times = BTreeMap::<RingId, Vec<i64>>::new();
-    for &(index, offset, ..) in &candidates {
-        for (_, ring, monotonic) in runs[index].rings() {
-            times.entry(ring).or_default().push(monotonic + offset);
+    let mut formed = BTreeMap::<Option<RingId>, Vec<Time>>::new();
+    for estimate in &estimates {
+        for event in runs[estimate.run].rings() {
+            let time = estimate.origin + uptime(event);
+            formed.entry(event.ring).or_default().push(time);
         }
     }
-    let votes = |ring: Option<(RingId, i64)>| {
-        let agree: Vec<bool> = ring
-            .into_iter()
-            .flat_map(|(ring, own)| {
-                times[&ring]
-                    .iter()
-                    .map(move |other| (other - own).abs() < AGREE_MS)
-            })
-            .collect();
-        (agree.iter().filter(|agrees| **agrees).count(), agree.len())
+    let support = |estimate: &Estimate| {
+        let last = runs[estimate.run].rings().next_back()?;
+        let time = estimate.origin + uptime(last);
+        let all = &formed[&last.ring];
+        let clocks = all.iter().filter(|&&it| (it - time).abs() < AGREE).count();
+        Some(Support {
+            clocks,
+            time,
+            is_majority: clocks >= 2 && clocks * 2 > all.len(),
+        })
     };
-    let best = candidates
-        .iter()
-        .max_by_key(|(_, offset, _, ring)| (votes(*ring).0, ring.map(|ring| ring.1), *offset));
-    let Some(&(index, offset, restart, ring)) = best else {
+    let rank = |it: &&Estimate| (support(it).map(|ring| (ring.clocks, ring.time)), it.origin);
+    let Some(best) = estimates.iter().max_by_key(rank) else {
         return false;
     };
-    let (agree, all) = votes(ring);
-    if agree < 2 || agree * 2 <= all {
-        *unconfirmed_before = restart.max(*unconfirmed_before);
+    if !support(best).is_some_and(|support| support.is_majority) {
+        *unconfirmed_before = best.restart.max(*unconfirmed_before);
     }
-    runs[index].offset = Some(offset);
+    runs[best.run].origin = Some(best.origin);
     true
 }
 
-impl Run<'_> {
-    /// The index and the monotonic time of each ring. A node that was paused may have installed its next one late.
-    fn rings(&self) -> impl DoubleEndedIterator<Item = (usize, RingId, i64)> {
-        self.events.iter().enumerate().filter_map(|(index, event)| {
-            let ring = event.ring.filter(|_| event.kind == EventKind::Ring)?;
-            let at = ms(event.monotonic_ms);
-            let mut earlier = self.events[..index]
-                .iter()
-                .rev()
-                .take_while(|other| at - ms(other.monotonic_ms) < 20);
-            (!earlier.any(|other| other.kind == EventKind::Paused)).then_some((index, ring, at))
-        })
+/// How many system clocks agree on the time of a run's last ring, including its own.
+struct Support {
+    clocks: usize,
+    time: Time,
+    is_majority: bool,
+}
+
+/// `None`: the next run of its node has to be placed first.
+fn estimate(runs: &[RunClock<'_>], run: usize) -> Option<Estimate> {
+    let last = runs[run].events.last()?;
+    let mut end = Time::unix(last.time_ms);
+    let mut restart = None;
+    if let Some(next) = runs[..run].last().filter(|it| it.node == runs[run].node) {
+        restart = next.times.first().copied();
+        let downtime = Time::unix(next.events[0].time_ms) - end;
+        end = restart? - downtime.max(Delta::ZERO);
+    }
+    Some(Estimate {
+        run,
+        origin: end - uptime(last),
+        restart,
+    })
+}
+
+fn uptime(event: &Event) -> Delta {
+    Delta::millis(event.monotonic_ms)
+}
+
+impl RunClock<'_> {
+    fn is_placed(&self) -> bool {
+        !self.times.is_empty()
+    }
+
+    /// The ring that an event has installed, if the other members did so at the same moment.
+    fn ring_at(&self, index: usize) -> Option<RingId> {
+        let event = &self.events[index];
+        let earlier = self.events[..index].iter().rev();
+        let mut recent = earlier.take_while(|other| uptime(event) - uptime(other) < RESUMED);
+        if event.kind() != EventKind::Ring || recent.any(|it| it.kind() == EventKind::Paused) {
+            return None;
+        }
+        event.ring
+    }
+
+    /// The events of those rings.
+    fn rings(&self) -> impl DoubleEndedIterator<Item = &Event> {
+        (0..self.events.len())
+            .filter(|index| self.ring_at(*index).is_some())
+            .map(|index| &self.events[index])
     }
 
     /// Computes the times of the events from the end backwards. A monotonic clock can miss time but not invent it, so the
     /// earliest time for a ring is right. Returns whether the time of a ring has changed.
-    fn place(&mut self, known: &mut BTreeMap<RingId, i64>) -> bool {
-        let by_ring = || {
-            self.rings()
-                .rev()
-                .find_map(|(_, ring, monotonic)| Some(known.get(&ring)? - monotonic))
-        };
-        let Some(mut offset) = self.offset.or_else(by_ring) else {
+    fn place(&mut self, known: &mut BTreeMap<RingId, Time>) -> bool {
+        let by_ring = |event: &Event| Some(*known.get(&event.ring?)? - uptime(event));
+        let Some(mut origin) = self.origin.or_else(|| self.rings().rev().find_map(by_ring)) else {
             return false;
         };
-        let mut times: Vec<i64> = self
-            .events
-            .iter()
-            .map(|event| ms(event.monotonic_ms))
-            .collect();
-        let (mut has_changed, mut freezes, mut end, mut before) =
-            (false, Vec::new(), times.len(), i64::MAX);
-        for (index, ring, monotonic) in self.rings().rev() {
-            times[index + 1..end]
-                .iter_mut()
-                .for_each(|time| *time += offset);
-            end = index + 1;
-            let time = known.entry(ring).or_insert(i64::MAX);
-            let lasted = (monotonic + offset).saturating_sub(*time);
-            if lasted < -SKEW_MS {
-                (*time, has_changed) = (monotonic + offset, true);
-            } else if lasted > SKEW_MS {
-                offset -= lasted;
-                freezes.push(Freeze {
-                    node: self.node,
-                    after: *time,
-                    before,
-                    lasted,
-                });
+        self.times.clear();
+        self.freezes.clear();
+        let mut has_changed = false;
+        let mut before = End::Open;
+        for (index, event) in self.events.iter().enumerate().rev() {
+            if let Some(ring) = self.ring_at(index) {
+                let own = origin + uptime(event);
+                if known.get(&ring).is_none_or(|&formed| own + SKEW < formed) {
+                    known.insert(ring, own);
+                    has_changed = true;
+                }
+                let formed = known[&ring];
+                let missed = own - formed;
+                if missed > SKEW {
+                    origin = origin - missed;
+                    self.freezes.push(UndatedFreeze {
+                        node: self.node,
+                        after: formed,
+                        before,
+                        lasted: missed,
+                    });
+                }
+                // No other clock has dated a ring of one node, so it may be from before the freeze.
+                if event.what.members().len() > 1 {
+                    before = End::At(formed);
+                }
             }
-            // No other clock has dated a ring of one node, so it may be from before the freeze.
-            if self.events[index].members.len() > 1 {
-                before = *time;
-            }
+            self.times.push(origin + uptime(event));
         }
-        times[..end].iter_mut().for_each(|time| *time += offset);
-        (self.times, self.freezes) = (times, freezes);
+        self.times.reverse();
         has_changed
     }
 }

@@ -11,18 +11,15 @@
 //! [`protocol::ring::Ring::expect_pause`]. The members wait only if nobody else can have quorum meanwhile
 //! ([`votes::VoteState::stands_without`]). Only the last announcement applies.
 
-use api::{Error, ErrorKind, PAUSE_SECONDS_MAX};
+use api::{Error, ErrorKind, NodeEvent, PAUSE_SECONDS_MAX};
 use protocol::{Instant, Member, NodeId};
 use tracing::warn;
 
 use super::message::AdminMessage;
-use crate::{
-    event::NodeEvent,
-    node::{
-        effect::CommandId,
-        outbox::{ExpectedPause, Outbox},
-        time_limits::ANSWER_MAX,
-    },
+use crate::node::{
+    effect::CommandId,
+    outbox::{ExpectedPause, Outbox},
+    time_limits::ANSWER_MAX,
 };
 
 /// One member's record of announced pauses.
@@ -110,7 +107,10 @@ impl PauseAnnouncements {
         } else if !lasts.is_zero() {
             // An announcement can be renewed repeatedly. That is one event.
             if self.awaited.replace(pause.member) != Some(pause.member) {
-                out.event(NodeEvent::PauseExpected { node, lasts });
+                out.event(NodeEvent::PauseExpected {
+                    target: node.get(),
+                    lasts,
+                });
             }
         }
         if pause.by == me {

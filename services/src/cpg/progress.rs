@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, hash::Hasher as _};
 
+use api::{milliseconds};
 use ipc::message::{
     RingId,
     cpg::{GroupName, GroupStatus},
@@ -11,7 +12,7 @@ use ipc::message::{
 use protocol::Instant;
 use votes::{NodeVotes, VoterSet};
 
-use crate::{event::milliseconds, node::view::QuorumView};
+use crate::node::view::QuorumView;
 
 /// How far this node's ring and its quorum have come.
 #[derive(Debug, Default)]

@@ -2,19 +2,19 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    mem::{Discriminant, discriminant},
+    mem::discriminant,
     net::SocketAddr,
     time::Duration,
 };
 
-use api::Cause;
+use api::{LostPercent, NodeEvent, PeerLink, PeerLoss, Rejection};
 use protocol::{
     Instant, Member, NodeId, RingId,
-    links::{DatagramError, DownCause, LinkEvent, LinkId, Links, Quality},
+    links::{DatagramError, LinkEvent, LinkId, Links, Quality},
     ring::{DampedNode, GatherCause},
 };
 
-use super::{EventPosition, NodeEvent, PeerLink, lateness::Lateness, words::refusal};
+use super::{causes, lateness::Lateness, position::EventPosition};
 
 /// The state needed to tell a change from a continuing condition.
 #[derive(Debug, Default)]
@@ -22,19 +22,33 @@ pub(crate) struct Reporter {
     position: EventPosition,
     /// The members of the last ring.
     members: Vec<Member>,
-    /// When each peer last came up or went down, and why it is down.
-    peers: BTreeMap<NodeId, (Instant, Option<DownCause>)>,
+    peers: BTreeMap<NodeId, Reachability>,
     /// The connected links.
     links: BTreeSet<(NodeId, LinkId)>,
     /// The peers with only poor links.
     poor: BTreeSet<NodeId>,
-    /// The recent reports of refused packets: when, of which node, and why.
-    rejected: Vec<(Instant, NodeId, Discriminant<DatagramError>)>,
-    /// When packets of a node were last refused, and why, as readable text.
-    refusals: BTreeMap<NodeId, (Instant, (Cause, &'static str))>,
+    /// The recent reports of refused packets.
+    rejected: Vec<RefusedPacket>,
+    /// The last packet of each node that was refused.
+    refusals: BTreeMap<NodeId, RefusedPacket>,
     /// The nodes that were reported as damped, with the reported ends of their waits.
     damped: BTreeMap<NodeId, Instant>,
     lateness: Lateness,
+}
+
+/// When a peer last came up or went down.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reachability {
+    pub(crate) since: Instant,
+    /// Why it is down. `None`: it is up.
+    pub(crate) down: Option<PeerLoss>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct RefusedPacket {
+    at: Instant,
+    node: NodeId,
+    error: DatagramError,
 }
 
 /// Time between two reports that the packets of a node are refused for the same reason. A node with a wrong key keeps
@@ -80,7 +94,7 @@ impl Reporter {
     }
 
     /// When a peer last came up or went down, and why it is down.
-    pub(crate) fn last_change(&self, node: NodeId) -> Option<(Instant, Option<DownCause>)> {
+    pub(crate) fn last_change(&self, node: NodeId) -> Option<Reachability> {
         self.peers.get(&node).copied()
     }
 
@@ -96,24 +110,26 @@ impl Reporter {
         members: &[Member],
         cause: Option<GatherCause>,
     ) -> NodeEvent {
-        (self.position.ring, self.position.message) = (Some(ring), 0);
+        self.position.ring = Some(ring);
+        self.position.message = 0;
         let before = std::mem::replace(&mut self.members, members.to_vec());
-        let is_here = |node: NodeId| members.iter().any(|member| member.node == node);
+        let is_here = |node| members.iter().any(|member| member.node.get() == node);
         let lost = before
             .iter()
-            .map(|member| member.node)
+            .map(|member| member.node.get())
             .filter(|&node| !is_here(node))
             .collect();
         let is_new = |member: &&Member| !before.is_empty() && !before.contains(member);
         NodeEvent::Ring {
-            members: members.iter().map(|member| member.node).collect(),
+            members: members.iter().map(|member| member.node.get()).collect(),
             joined: members
                 .iter()
                 .filter(is_new)
-                .map(|member| member.node)
+                .map(|member| member.node.get())
                 .collect(),
             lost,
-            cause,
+            cause: cause.map(causes::ring_end),
+            by: cause.and_then(causes::ended_by),
         }
     }
 
@@ -127,34 +143,41 @@ impl Reporter {
         let to = |node: NodeId| links.links().filter(move |status| status.node == node);
         match *event {
             LinkEvent::PeerUp(Member { node, .. }) => {
-                self.peers.insert(node, (now, None));
+                self.peers.insert(
+                    node,
+                    Reachability {
+                        since: now,
+                        down: None,
+                    },
+                );
                 self.refusals.remove(&node);
                 let address = to(node)
                     .find(|status| status.is_connected)
                     .map(|status| status.address);
-                Some(NodeEvent::PeerUp { node, address })
+                Some(NodeEvent::PeerUp {
+                    peer: node.get(),
+                    address,
+                })
             }
             LinkEvent::PeerDown {
                 member: Member { node, .. },
                 cause,
             }
             | LinkEvent::Unanswered { node, cause } => {
-                if self
-                    .peers
-                    .get(&node)
-                    .is_some_and(|(_, known)| *known == Some(cause))
-                {
+                let cause = causes::peer_loss(cause);
+                let down = Some(cause);
+                if self.last_change(node).is_some_and(|last| last.down == down) {
                     return None;
                 }
-                self.peers.insert(node, (now, Some(cause)));
+                self.peers.insert(node, Reachability { since: now, down });
                 // Packets that were refused while the node was reachable came from another machine.
                 self.refusals.remove(&node);
                 let is_sudden = matches!(
                     cause,
-                    DownCause::Crashed | DownCause::Replaced | DownCause::Reconfigured
+                    PeerLoss::Crashed | PeerLoss::Restarted | PeerLoss::Reconfigured
                 );
                 Some(NodeEvent::PeerDown {
-                    node,
+                    peer: node.get(),
                     cause,
                     waited: if is_sudden {
                         Duration::ZERO
@@ -174,8 +197,8 @@ impl Reporter {
                     .find(|status| status.link == link)
                     .map(|status| status.address);
                 let changed = PeerLink {
-                    node,
-                    link,
+                    peer: node.get(),
+                    link: link.get(),
                     address,
                 };
                 if frame_bytes.is_some() {
@@ -191,12 +214,15 @@ impl Reporter {
                 link,
                 percent,
             } => Some(match percent {
-                Some(percent) => NodeEvent::Losses {
-                    node,
-                    link,
-                    percent,
+                Some([from, to]) => NodeEvent::Losses {
+                    peer: node.get(),
+                    link: link.get(),
+                    loss: LostPercent { from, to },
                 },
-                None => NodeEvent::LossesOver(node, link),
+                None => NodeEvent::LossesOver {
+                    peer: node.get(),
+                    link: link.get(),
+                },
             }),
             LinkEvent::QualityChanged {
                 node,
@@ -208,43 +234,45 @@ impl Reporter {
                         status.lost_from_percent + status.lost_to_percent,
                     )
                 });
-                let (percent, rtt) = best.map_or_else(Default::default, |best| {
-                    (
-                        [best.lost_from_percent, best.lost_to_percent],
-                        best.srtt.unwrap_or_default(),
-                    )
-                });
-                self.poor
-                    .insert(node)
-                    .then_some(NodeEvent::PeerPoor { node, percent, rtt })
+                self.poor.insert(node).then(|| NodeEvent::PeerPoor {
+                    peer: node.get(),
+                    loss: LostPercent {
+                        from: best.as_ref().map_or(0, |best| best.lost_from_percent),
+                        to: best.as_ref().map_or(0, |best| best.lost_to_percent),
+                    },
+                    rtt: best.and_then(|best| best.srtt).unwrap_or_default(),
+                })
             }
             LinkEvent::QualityChanged {
                 node,
                 quality: Quality::Good,
-            } => self.poor.remove(&node).then_some(NodeEvent::PeerGood(node)),
+            } => self
+                .poor
+                .remove(&node)
+                .then_some(NodeEvent::PeerGood { peer: node.get() }),
             LinkEvent::DuplicateNode {
                 incumbent, source, ..
             } => Some(NodeEvent::DuplicateNode {
-                node: incumbent.node,
+                target: incumbent.node.get(),
                 source,
             }),
-            LinkEvent::AddressTaken { node } => Some(NodeEvent::AddressTaken(node)),
+            LinkEvent::AddressTaken { node } => Some(NodeEvent::AddressTaken { peer: node.get() }),
             LinkEvent::PathMtu {
                 node,
                 link,
                 mtu,
                 before,
             } => Some(NodeEvent::PathMtu {
-                node,
-                link,
+                peer: node.get(),
+                link: link.get(),
                 mtu,
                 before,
             }),
             LinkEvent::KeyAdopted => Some(NodeEvent::KeyChanged {
-                fingerprint: links.cluster_key(),
+                fingerprint: links.cluster_key().to_string(),
                 is_adopted: true,
             }),
-            LinkEvent::Cloned => Some(NodeEvent::Cloned),
+            LinkEvent::Cloned => Some(NodeEvent::Copied),
             LinkEvent::QualityChanged { .. }
             | LinkEvent::Path { .. }
             | LinkEvent::Refused { .. } => None,
@@ -254,8 +282,8 @@ impl Reporter {
     /// Adds an event for each unreachable peer whose packets were still arriving, and have stopped. Otherwise a one-way
     /// fault would seem to last until the peer is back.
     pub(crate) fn on_timeout(&mut self, now: Instant, links: &Links, events: &mut Vec<NodeEvent>) {
-        for (&node, (_, cause)) in &mut self.peers {
-            if !matches!(cause, Some(DownCause::OneWay | DownCause::BaseSizeLost)) {
+        for (&node, peer) in &mut self.peers {
+            if !matches!(peer.down, Some(PeerLoss::OneWay | PeerLoss::BaseSizeLost)) {
                 continue;
             }
             let heard = links
@@ -265,10 +293,10 @@ impl Reporter {
                 .max();
             let waited = heard.map_or(Duration::ZERO, |heard| now.since(heard));
             if waited > HELLO_MAX.max(2 * links.peer_timeout()) {
-                *cause = Some(DownCause::Silent);
+                peer.down = Some(PeerLoss::Silent);
                 events.push(NodeEvent::PeerDown {
-                    node,
-                    cause: DownCause::Silent,
+                    peer: node.get(),
+                    cause: PeerLoss::Silent,
                     waited,
                 });
             }
@@ -298,11 +326,10 @@ impl Reporter {
                 .is_none_or(|&reported| until >= reported + token_timeout)
             {
                 self.damped.insert(node, until);
-                let wait = until.since(now);
-                events.push(if node == me {
-                    NodeEvent::DampedHere { node, by, wait }
-                } else {
-                    NodeEvent::Damped { node, wait }
+                events.push(NodeEvent::Damped {
+                    target: node.get(),
+                    by: (node == me).then_some(by.get()),
+                    wait: until.since(now),
                 });
             }
         }
@@ -323,7 +350,7 @@ impl Reporter {
         let slowest = answers
             .max()
             .filter(|(srtt, _)| *srtt >= rotation / 4)
-            .map(|(_, node)| node);
+            .map(|(_, node)| node.get());
         NodeEvent::SlowToken {
             rotation,
             limit,
@@ -351,35 +378,40 @@ impl Reporter {
             // The others happen on every network, and when nodes restart.
             _ => return None,
         };
+        let packet = RefusedPacket {
+            at: now,
+            node,
+            error: cause,
+        };
         self.refusals
-            .retain(|_, (at, _)| now.since(*at) < REFUSAL_MAX);
+            .retain(|_, last| now.since(last.at) < REFUSAL_MAX);
         if self.refusals.len() < REJECTED_MAX || self.refusals.contains_key(&node) {
-            self.refusals.insert(node, (now, refusal(&cause)));
+            self.refusals.insert(node, packet);
         }
-        let kind = discriminant(&cause);
         self.rejected
-            .retain(|(at, ..)| now.since(*at) < REJECTED_INTERVAL);
-        let mut alike = self.rejected.iter().filter(|(.., known)| *known == kind);
+            .retain(|reported| now.since(reported.at) < REJECTED_INTERVAL);
+        let is_alike = |other: &&RefusedPacket| discriminant(&other.error) == discriminant(&cause);
+        let mut alike = self.rejected.iter().filter(is_alike);
         let is_full =
             self.rejected.len() >= REJECTED_MAX || alike.clone().count() >= REJECTED_ALIKE_MAX;
-        if is_full || alike.any(|(_, known, _)| *known == node) {
+        if is_full || alike.any(|reported| reported.node == node) {
             return None;
         }
-        self.rejected.push((now, node, kind));
+        self.rejected.push(packet);
+        let rejection = causes::rejection(&cause);
         Some(NodeEvent::Rejected {
-            node,
+            peer: node.get(),
             source,
-            cause,
+            cause: rejection.cause,
+            reason: rejection.text,
+            error: cause.to_string(),
         })
     }
 
-    /// Why packets of a node are refused at present: a word for programs, and a clause.
-    pub(crate) fn refusal(&self, now: Instant, node: NodeId) -> Option<(Cause, &'static str)> {
-        let recent = self
-            .refusals
-            .get(&node)
-            .filter(|(at, _)| now.since(*at) < REFUSAL_MAX);
-        recent.map(|(_, why)| *why)
+    /// Why packets of a node are refused at present.
+    pub(crate) fn refusal(&self, now: Instant, node: NodeId) -> Option<Rejection> {
+        let last = self.refusals.get(&node)?;
+        (now.since(last.at) < REFUSAL_MAX).then(|| causes::rejection(&last.error))
     }
 
     /// Records a scheduling delay. Call this with zero if the node was on time.

@@ -5,6 +5,7 @@ use std::{
     mem::{Discriminant, discriminant},
 };
 
+use api::NodeEvent;
 use protocol::{
     Instant, NodeId,
     crypto::OpenError,
@@ -15,7 +16,7 @@ use throttle::Throttle;
 use tracing::{debug, trace, warn};
 
 use super::address_book::AddressBook;
-use crate::event::{NodeEvent, Reporter};
+use crate::event::Reporter;
 
 /// Logs each kind of error at most once a second.
 #[derive(Debug, Default)]

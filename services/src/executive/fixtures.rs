@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
+use api::NodeEvent;
 use ipc::message::{ClientId, Reply, Request, cpg};
 use protocol::{
     Instant, NodeId,
@@ -11,10 +12,7 @@ use protocol::{
 };
 
 use super::{Accounts, Effect, Executive, ExecutiveSettings};
-use crate::{
-    MESSAGE_BYTES_MAX,
-    event::{NodeEvent, Reporter},
-};
+use crate::{MESSAGE_BYTES_MAX, event::Reporter};
 
 /// The address of a node.
 pub fn address(node: u32) -> SocketAddr {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use api::{NodeEvent, WaitEnd};
 use protocol::{Instant, NodeId, ring::Ring};
 
 use crate::{
     dispatch::Services,
-    event::{NodeEvent, WaitEnd},
     node::outbox::{ExpectedPause, Outbox},
 };
 
@@ -99,7 +99,7 @@ impl PauseWait {
         if let Some(Awaited { pause, .. }) = self.awaited.take() {
             services.admin.end_pause();
             out.event(NodeEvent::PauseOver {
-                node: pause.member.node,
+                target: pause.member.node.get(),
                 cause,
             });
         }

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use api::{Cause, Counters, Damping, Link, Node, NodeState, Pause, Rejection, Traffic, Wait};
+use api::{
+    Counters, Damping, Link, Node, NodeState, Pause, RejectCause, Rejection, Traffic, Wait,
+    milliseconds,
+};
 use protocol::{
     Instant, NodeId,
     links::{self, LinkStatus, PeerStatus, Quality},
@@ -10,7 +13,7 @@ use protocol::{
 };
 
 use super::Executive;
-use crate::event::{self, REFUSAL_MAX, Reporter, client_ring, milliseconds};
+use crate::event::{REFUSAL_MAX, Reporter, client_ring};
 
 /// `outside`: what the node needs before it looks for a ring.
 pub(super) fn of(
@@ -106,21 +109,16 @@ fn peer(now: Instant, status: &PeerStatus, links: &links::Links, reporter: &Repo
                 "it speaks {theirs} of the protocol between nodes, and this node {ours}; upgrade the older of the two"
             );
             Some(Rejection {
-                cause: Cause::OtherVersion,
+                cause: RejectCause::OtherVersion,
                 text,
             })
         }
-        None => reporter
-            .refusal(now, status.node)
-            .map(|(cause, text)| Rejection {
-                cause,
-                text: text.to_owned(),
-            }),
+        None => reporter.refusal(now, status.node),
     };
     Node {
         run: status.session.map(|boot| boot.0),
-        changed_ms_ago: change.map(|(at, _)| milliseconds(now.since(at))),
-        down: change.and_then(|(_, cause)| Some(event::down(cause?).0)),
+        changed_ms_ago: change.map(|change| milliseconds(now.since(change.since))),
+        down: change.and_then(|change| change.down),
         rejected: rejected.filter(|_| status.session.is_none()),
         is_poor: status.quality == Quality::Poor,
         ..Node::default()

@@ -1,6 +1,6 @@
 //! The interface to the daemon: the effects that a node emits, and the inputs that it takes.
 
-use api::Invitation;
+use api::{Invitation, NodeEvent};
 use bytes::Bytes;
 use ipc::message::{ClientId, Event, Reply, Service};
 use protocol::{NodeId, RingSeq, links::LinkAddress};
@@ -8,7 +8,7 @@ use protocol::{NodeId, RingSeq, links::LinkAddress};
 pub use crate::node::rights::{Access, Accounts, ClientProcess, Denial, Right};
 use crate::{
     admin::query::{Answers, Asked},
-    event::{EventPosition, NodeEvent},
+    event::EventPosition,
     node::{
         installed_file::{Agreement, InstalledFile},
         settings::ExecutiveSettings,

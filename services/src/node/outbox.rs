@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use api::{Error, ErrorKind};
+use api::{Error, ErrorKind, NodeEvent};
 use bytes::Bytes;
 use ipc::message::{ClientId, CsError, Reply, cfg};
 use protocol::{
@@ -14,13 +14,10 @@ use protocol::{
     ring::{Class, Guarantee},
 };
 
-use crate::{
-    event::NodeEvent,
-    node::{
-        effect::{CommandId, DisconnectCause, Effect},
-        installed_file::InstalledFile,
-        settings::ExecutiveSettings,
-    },
+use crate::node::{
+    effect::{CommandId, DisconnectCause, Effect},
+    installed_file::InstalledFile,
+    settings::ExecutiveSettings,
 };
 
 /// The service to which an ordered message belongs: its first byte.

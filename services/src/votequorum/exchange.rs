@@ -8,6 +8,7 @@ mod wait_report;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use api::NodeEvent;
 use ipc::message::CsError;
 use protocol::{Instant, NodeId, mutant, wire::Stake};
 use tracing::{info, warn};
@@ -21,12 +22,9 @@ use super::{
     message::{VoteMessage, VoterAddresses},
     route::Route,
 };
-use crate::{
-    event::NodeEvent,
-    node::{
-        effect::RecordId, outbox::Outbox, settings::ExecutiveSettings, sync::Completion,
-        time_limits::earlier,
-    },
+use crate::node::{
+    effect::RecordId, outbox::Outbox, settings::ExecutiveSettings, sync::Completion,
+    time_limits::earlier,
 };
 
 /// One node's votes, and those of the members.
@@ -162,9 +160,12 @@ impl VoteExchange {
                 .seats()
                 .iter()
                 .filter(|seat| members.iter().all(|member| member.node != seat.node))
-                .filter_map(|seat| NodeId::new(seat.node))
+                .map(|seat| seat.node)
                 .collect();
-            out.event(NodeEvent::QuorumForced { by: sender, absent });
+            out.event(NodeEvent::QuorumForced {
+                by: sender.get(),
+                absent,
+            });
         }
         Ok(())
     }

@@ -1,17 +1,14 @@
 //! What votequorum publishes in cmap and in the admin API.
 
-use api::{Device, NodeState, Quorum, QuorumOption, Wait};
+use api::{Device, NodeState, Quorum, QuorumOption, Wait, milliseconds};
 use ipc::message::cmap::Key;
 use protocol::{Instant, NodeId};
 use votes::VoteState;
 
 use super::{device::QuorumDevice, exchange::VoteExchange, gate::ViewGate};
-use crate::{
-    cmap::{
-        Map,
-        well_known::{QUORATE, QUORUM_PENDING},
-    },
-    event::{self, milliseconds},
+use crate::cmap::{
+    Map,
+    well_known::{QUORATE, QUORUM_PENDING},
 };
 
 /// The parts of votequorum, to be read.
@@ -90,7 +87,7 @@ impl Published<'_> {
             total: count.total,
             expected: count.expected,
             needed: count.quorum,
-            cause: verdict.map(|verdict| event::verdict(verdict.reason)),
+            cause: verdict.map(|verdict| verdict.reason.cause()),
             reason: verdict.map(|verdict| verdict.reason.to_string()),
             decisive: state
                 .ring

@@ -127,7 +127,7 @@ impl World {
         if self
             .repairs
             .iter()
-            .any(|(_, event)| matches!(event, services::event::NodeEvent::Stalled { .. }))
+            .any(|(_, event)| matches!(event, api::NodeEvent::Stalled { .. }))
         {
             return HELD_OFF_MOST * 10;
         }

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use api::NodeEvent;
 use ipc::message::{ClientId, Reply, cpg::GroupName};
 use protocol::{
     BootId, Instant, NodeId,
@@ -18,7 +19,7 @@ use protocol::{
     ring::{Boot, TraceEvent},
 };
 use services::{
-    event::{EventPosition, NodeEvent},
+    event::EventPosition,
     executive::{Done, Executive},
 };
 

@@ -9,7 +9,7 @@ use std::{
 
 use clap::Subcommand;
 use config::keyfile;
-use corosync_client::admin::{Cause, ClientError, Command, ErrorKind, NodeState};
+use corosync_client::admin::{ClientError, Command, ErrorKind, NodeState, RejectCause};
 use serde::Serialize;
 
 use super::{
@@ -139,8 +139,8 @@ impl Status {
                 .find(|state| state.node == nodeid)
                 .and_then(key),
             rejected_key: match node.rejected.as_ref().map(|rejection| rejection.cause) {
-                Some(Cause::FormerKey) => Some("former"),
-                Some(Cause::OtherKey) => Some("unknown"),
+                Some(RejectCause::FormerKey) => Some("former"),
+                Some(RejectCause::OtherKey) => Some("unknown"),
                 _ => None,
             },
         });

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt::Write};
 
-use corosync_client::admin::{Cause, NodeState, Quorum, Wait};
+use corosync_client::admin::{NodeState, Quorum, QuorumCause, Wait};
 use serde::Serialize;
 use votes::Verdict;
 
@@ -44,7 +44,7 @@ struct Counted<'a> {
     total: u32,
     expected: u32,
     needed: u32,
-    cause: Cause,
+    cause: QuorumCause,
     reason: String,
     device_decides: bool,
 }
@@ -57,7 +57,7 @@ impl<'a> From<&'a Part> for Counted<'a> {
             total: verdict.total,
             expected: verdict.expected,
             needed: verdict.quorum,
-            cause: services::event::verdict(verdict.reason),
+            cause: verdict.reason.cause(),
             reason: verdict.reason.to_string(),
             device_decides: verdict.device_decides,
         }

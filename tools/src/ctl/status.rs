@@ -114,7 +114,7 @@ fn ring(state: &NodeState) -> Span {
     let formed = state
         .events
         .iter()
-        .rfind(|event| event.kind == EventKind::Ring && event.ring == state.view.ring);
+        .rfind(|event| event.kind() == EventKind::Ring && event.ring == state.view.ring);
     let formed = formed.map(|event| {
         format!(
             ", formed {} ago",

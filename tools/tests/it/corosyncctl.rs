@@ -36,7 +36,7 @@ fn a_status_names_ring_votes_and_links() {
     ) = (true, Some(240), 8_000_000);
     (node.links[1].lost_from_percent, node.links[1].quality) = (12, api::Quality::Poor);
     let rejected = api::Rejection {
-        cause: api::Cause::OtherKey,
+        cause: api::RejectCause::OtherKey,
         text: "the node has another cluster key".into(),
     };
     state.nodes.get_mut(&3).expect("it is listed").rejected = Some(rejected);

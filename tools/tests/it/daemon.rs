@@ -384,7 +384,7 @@ fn state(own: u32) -> NodeState {
             total: 2,
             expected: 3,
             needed: 2,
-            cause: Some(api::Cause::Majority),
+            cause: Some(api::QuorumCause::Majority),
             reason: Some("a majority of the votes is present".to_owned()),
             decisive: vec![1, 2],
             ..api::Quorum::default()

@@ -163,9 +163,8 @@ fn full_state() -> Value {
         "disk": { "free_bytes": 1, "write_us": 2, "error": "text" }, "files": files, "late": ["disk"],
     });
     let event = json!({
-        "ring": ring, "kind": "ring", "cause": "merge", "is_warning": true, "nodes": [1], "by": 2, "link": 3,
-        "arbiter": address, "members": [4], "joined": [5], "lasted_ms": 6, "lost_percent": [7, 8], "mtu_bytes": [9, 10],
-        "clock_moved_ms": -11, "last_seen_ms": 12,
+        "ring": ring, "kind": "ring", "cause": "merge", "is_warning": true, "lost": [1], "by": 2,
+        "members": [4], "joined": [5],
     });
     json!({
         "cluster_name": "sample", "view": { "ring": ring, "members": [1] },
@@ -220,7 +219,18 @@ fn answers_of_earlier_releases_are_read() {
     check_type::<Vec<api::ArbiterStatus>>("arbiter-statuses", statuses);
 
     check_words("api/event-kinds", EventKind::ALL);
-    check_words("api/causes", api::Cause::ALL);
+    check_words("api/causes/arbiter-loss", api::ArbiterLoss::ALL);
+    check_words("api/causes/socket-fault", api::SocketFault::ALL);
+    check_words("api/causes/device-loss", api::DeviceLoss::ALL);
+    check_words("api/causes/network-fault-kind", api::NetworkFaultKind::ALL);
+    check_words("api/causes/peer-loss", api::PeerLoss::ALL);
+    check_words("api/causes/previous-run", api::PreviousRun::ALL);
+    check_words("api/causes/quorum-cause", api::QuorumCause::ALL);
+    check_words("api/causes/reject-cause", api::RejectCause::ALL);
+    check_words("api/causes/ring-end", api::RingEnd::ALL);
+    check_words("api/causes/stop-cause", api::StopCause::ALL);
+    check_words("api/causes/wait-end", api::WaitEnd::ALL);
+    check_words("api/causes/workaround", api::Workaround::ALL);
     check_words("api/error-kinds", ErrorKind::ALL);
     check_words("api/quorum-options", api::QuorumOption::ALL);
     check_words("api/qualities", api::Quality::ALL);
@@ -303,26 +313,28 @@ fn add_troubles(daemon: &mut Daemon) {
     let Members { local, others, .. } = &mut daemon.admin;
     for state in std::iter::once(local).chain(others) {
         let (node, run, ring) = (state.node, state.run, state.view.ring);
-        let event = |ago: u64, kind, cause| Event {
+        let event = |ago: u64, what| Event {
             time_ms: time_ms - ago,
             monotonic_ms: 100_000 - ago,
             node,
             run,
             ring,
-            kind,
-            cause: Some(cause),
-            nodes: vec![3],
-            lasted_ms: Some(1_000),
+            what,
             ..Event::default()
         };
-        let formed = Event {
-            members: vec![1, 2],
-            ..event(9_900, EventKind::Ring, api::Cause::Unreachable)
+        let down = api::NodeEvent::PeerDown {
+            peer: 3,
+            cause: api::PeerLoss::Silent,
+            waited: std::time::Duration::from_secs(1),
         };
-        state.events = vec![
-            event(10_000, EventKind::PeerDown, api::Cause::Silent),
-            formed,
-        ];
+        let formed = api::NodeEvent::Ring {
+            members: vec![1, 2],
+            joined: Vec::new(),
+            lost: vec![3],
+            cause: Some(api::RingEnd::Unreachable),
+            by: Some(3),
+        };
+        state.events = vec![event(10_000, down), event(9_900, formed)];
         (state.host.time_ms, state.monotonic_ms) = (time_ms, 100_000);
         state.host.state_error = Some("No space left on device".into());
         state.host.disk = Some(api::Disk {

@@ -239,7 +239,7 @@ async fn the_second_of_two_simultaneous_users_raises_an_alarm_that_names_the_fir
     let Ok(InvitationOutcome::Alarm(alarm)) = host.outcomes.try_recv() else {
         panic!("no alarm")
     };
-    assert_eq!(alarm.facts().text, told);
+    assert_eq!(alarm.to_string(), told);
     assert!(host.begun.is_empty());
 
     // Neither a revocation nor a new invitation hides the first use.

@@ -90,10 +90,7 @@ fn a_client_is_answered_when_all_members_have_the_announcement() {
     let lasts = Duration::from_secs(30);
     assert_eq!(
         outcome.events,
-        [NodeEvent::PauseExpected {
-            node: node(3),
-            lasts
-        }]
+        [NodeEvent::PauseExpected { target: 3, lasts }]
     );
 
     let renewed = member.deliver(1, &announcement(3, 60), true);

@@ -4,17 +4,14 @@
 
 use std::time::Duration;
 
-use api::ArbiterStatus;
+use api::{ArbiterStatus, NodeEvent, milliseconds};
 use protocol::{
     Instant, Member, NodeId,
     arbiter::{Answer, ArbiterSettings, Claimant, Grant, LEASE, Ruling, Side},
     random,
 };
 
-use crate::{
-    event::{NodeEvent, milliseconds},
-    node::{effect::Effect, outbox::Outbox},
-};
+use crate::node::{effect::Effect, outbox::Outbox};
 
 /// The arbiters that vote together as one quorum device.
 #[derive(Debug)]
@@ -327,9 +324,11 @@ impl Contact {
     fn news(&mut self, now: Instant) -> Option<NodeEvent> {
         let status = self.status(now);
         let before = std::mem::replace(&mut self.reported, status);
-        let address = *self.settings.addresses.first()?;
-        (status != before && !(answers(status) && answers(before)))
-            .then_some(NodeEvent::Arbiter { address, status })
+        let arbiter = *self.settings.addresses.first()?;
+        (status != before && !(answers(status) && answers(before))).then_some(match status.loss() {
+            Some(cause) => NodeEvent::ArbiterLost { arbiter, cause },
+            None => NodeEvent::ArbiterAnswers { arbiter },
+        })
     }
 }
 

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use api::{DeviceLoss, NodeEvent};
 use ipc::message::{ClientId, CsError, votequorum::DeviceName};
 use protocol::Instant;
 use votes::{Device, DeviceSettings};
-
-use crate::event::{DeviceLoss, NodeEvent};
 
 /// This node's record of its device. The vote reports contain what the other nodes know of it.
 #[derive(Debug, Default)]
@@ -225,12 +224,13 @@ impl LocalDevice {
         {
             return None;
         }
-        Some(match (registered, alive, casts) {
-            (false, ..) => NodeEvent::DeviceLost(DeviceLoss::Stopped),
-            (true, false, _) => NodeEvent::DeviceLost(DeviceLoss::Silent),
-            (true, true, false) => NodeEvent::DeviceLost(DeviceLoss::NoVote),
-            (true, true, true) => NodeEvent::DeviceVotes,
-        })
+        let cause = match (registered, alive, casts) {
+            (false, ..) => DeviceLoss::Stopped,
+            (true, false, _) => DeviceLoss::Silent,
+            (true, true, false) => DeviceLoss::NoVote,
+            (true, true, true) => return Some(NodeEvent::DeviceVotes),
+        };
+        Some(NodeEvent::DeviceLost { cause })
     }
 
     /// Marks the device as dead if it has not polled in time. Returns whether it was alive before.
@@ -290,21 +290,27 @@ mod tests {
         device.poll(now, false, timeout);
         assert_eq!(
             device.news(),
-            Some(NodeEvent::DeviceLost(DeviceLoss::NoVote))
+            Some(NodeEvent::DeviceLost {
+                cause: DeviceLoss::NoVote
+            })
         );
         device.poll(now, true, timeout);
         assert_eq!(device.news(), Some(NodeEvent::DeviceVotes));
         assert!(device.handle_timeout(now + timeout));
         assert_eq!(
             device.news(),
-            Some(NodeEvent::DeviceLost(DeviceLoss::Silent))
+            Some(NodeEvent::DeviceLost {
+                cause: DeviceLoss::Silent
+            })
         );
         device.poll(now, true, timeout);
         device.news();
         device.unregister();
         assert_eq!(
             device.news(),
-            Some(NodeEvent::DeviceLost(DeviceLoss::Stopped))
+            Some(NodeEvent::DeviceLost {
+                cause: DeviceLoss::Stopped
+            })
         );
     }
 }

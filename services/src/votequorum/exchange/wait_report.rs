@@ -1,9 +1,10 @@
 //! Tells administrators why the votes of this node's file are not in force.
 
+use api::NodeEvent;
 use protocol::Instant;
 use votes::Obstacle;
 
-use crate::{event::NodeEvent, node::time_limits::INSTALL_MAX};
+use crate::node::time_limits::INSTALL_MAX;
 
 /// The present obstacle.
 #[derive(Debug, Default)]
@@ -35,7 +36,10 @@ impl WaitReport {
         self.due
             .take_if(|due| *due <= now)
             .and(self.obstacle.clone())
-            .map(NodeEvent::VotesWait)
+            .map(|obstacle| NodeEvent::VotesWait {
+                reason: obstacle.to_string(),
+                awaits_join: matches!(obstacle, Obstacle::NotJoined(_)),
+            })
     }
 
     /// When to call [`Self::handle_timeout`]. `Some` while a change is on its way.

@@ -9,19 +9,16 @@ mod removal;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
-use api::{Command, ErrorKind};
+use api::{Command, ErrorKind, NodeEvent};
 use ipc::message::{
     ClientId, CsError, Event, Reply, Request, Service, cfg,
     cmap::{Key, Value},
     cpg,
 };
-use protocol::{Instant, NodeId, RingSeq, links::DatagramError, ring::Boot};
-use services::{
-    event::NodeEvent,
-    executive::{
-        fixtures::{self, address, join, replies, settings, voting},
-        *,
-    },
+use protocol::{Instant, NodeId, RingSeq, ring::Boot};
+use services::executive::{
+    fixtures::{self, address, join, replies, settings, voting},
+    *,
 };
 use sim::{
     history::End,

@@ -2,6 +2,7 @@
 
 use std::{rc::Rc, time::Duration};
 
+use api::NodeEvent;
 use ipc::message::{
     ClientId, Request, Service,
     cpg::GroupName,
@@ -9,7 +10,6 @@ use ipc::message::{
     votequorum,
 };
 use protocol::{Instant, crypto::Salt, links::LinkAddress};
-use services::event::NodeEvent;
 use services::executive::{
     Checked, ClientChange, ClientProcess, Done, Effect, Executive, ExecutiveSettings, FlowControl,
     InstalledFile, KeyProposal, Received,
@@ -287,8 +287,11 @@ impl World {
                 if let Some(events) = &mut self.node_events {
                     events.push((index, self.now, *position, (**event).clone()));
                 }
-                self.log(index, || event.facts().text.clone());
-                if matches!(**event, NodeEvent::Remedied(_) | NodeEvent::Stalled { .. }) {
+                self.log(index, || event.to_string());
+                if matches!(
+                    **event,
+                    NodeEvent::SelectiveLoss { .. } | NodeEvent::Stalled { .. }
+                ) {
                     self.repairs.push((index, (**event).clone()));
                 }
                 continue;

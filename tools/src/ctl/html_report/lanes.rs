@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corosync_client::admin::{Cause, Event, EventKind};
+use api::{Event, EventKind, NodeEvent};
 use diagnosis::{Diagnosis, Facts};
 
 /// What a bar shows. Later ones are drawn over earlier ones, so that a short outage stays visible.
@@ -48,7 +48,7 @@ pub(super) fn lanes(facts: &Facts, diagnosis: &Diagnosis, begin: i64) -> BTreeMa
     let events = &diagnosis.events;
     let named = events
         .iter()
-        .flat_map(|event| event.members.iter().chain([&event.node]));
+        .flat_map(|event| event.what.members().iter().chain([&event.node]));
     let configured = facts.members.local.nodes.keys();
     let nodes: BTreeSet<u32> = named.chain(configured).copied().collect();
     let accounts: BTreeMap<u32, Account> = nodes
@@ -79,20 +79,14 @@ pub(super) fn lanes(facts: &Facts, diagnosis: &Diagnosis, begin: i64) -> BTreeMa
             }
         }
         for event in events.iter().filter(|event| event.node == node) {
-            let (to, lasted) = (time(event), event.lasted_ms.unwrap_or(0).cast_signed());
-            match event.kind {
-                EventKind::Paused => {
-                    bars.push(Bar {
-                        state: State::Paused,
-                        from: to.saturating_sub(lasted),
-                        to,
-                    });
-                }
-                EventKind::Ring => bars.push(Bar {
-                    state: State::NewRing,
-                    from: to,
-                    to,
-                }),
+            let to = time(event);
+            let mut add = |state, from| bars.push(Bar { state, from, to });
+            match event.what {
+                NodeEvent::Paused { late } => add(
+                    State::Paused,
+                    to.saturating_sub_unsigned(api::milliseconds(late)),
+                ),
+                NodeEvent::Ring { .. } => add(State::NewRing, to),
                 _ => {}
             }
         }
@@ -144,7 +138,7 @@ impl Account {
             }
         };
         // The first change shows what was before it. Without any, it was as it is now.
-        let first = own.iter().find_map(|event| match event.kind {
+        let first = own.iter().find_map(|event| match event.kind() {
             EventKind::QuorumLost => Some(State::Quorate),
             EventKind::QuorumGained | EventKind::QuorumMissing => Some(State::NoQuorum),
             EventKind::Started | EventKind::Stopped => Some(State::Unknown),
@@ -155,46 +149,36 @@ impl Account {
             .unwrap_or(State::Unknown);
         let members = own
             .iter()
-            .find(|event| event.kind == EventKind::Ring)
-            .map(|ring| {
-                ring.members
-                    .iter()
-                    .filter(|member| !ring.joined.contains(member))
-                    .chain(&ring.nodes)
-                    .copied()
-                    .collect()
-            });
-        let members = members
-            .or_else(|| now.map(|now| now.view.members.clone()))
-            .unwrap_or_default();
-        let (mut states, mut rings) = (
-            BTreeMap::from([(i64::MIN, first)]),
-            BTreeMap::from([(i64::MIN, members)]),
-        );
+            .find_map(|event| members_before(&event.what))
+            .or_else(|| now.map(|now| now.view.members.clone()));
+        let mut states = BTreeMap::from([(i64::MIN, first)]);
+        let mut rings = BTreeMap::from([(i64::MIN, members.unwrap_or_default())]);
         let mut last = i64::MIN;
         for event in own {
-            let state = match (event.kind, event.cause) {
-                (EventKind::Started, cause) => {
-                    if cause.is_some() {
+            let state = match &event.what {
+                NodeEvent::Started { previous, .. } => {
+                    if previous.is_unclean() {
                         // It has recorded no end. The others have, unless they were down, too.
                         let is_loss = |other: &&Event| {
-                            other.kind == EventKind::Ring && other.nodes.contains(&node)
+                            other.kind() == EventKind::Ring && other.what.nodes().contains(&node)
                         };
                         let mut losses = events.iter().filter(is_loss).map(time);
-                        let lost = losses.find(|lost| (last..=time(event)).contains(lost));
-                        states.insert(
-                            lost.unwrap_or(last),
-                            lost.map_or(State::Unknown, |_| State::Lost),
-                        );
+                        match losses.find(|lost| (last..=time(event)).contains(lost)) {
+                            Some(lost) => states.insert(lost, State::Lost),
+                            None => states.insert(last, State::Unknown),
+                        };
                     }
                     rings.insert(time(event), vec![node]);
                     Some(running(now.is_some_and(|now| now.quorum.is_none())))
                 }
-                (EventKind::Stopped, Some(Cause::Asked | Cause::Restart)) => Some(State::Stopped),
-                (EventKind::Stopped, _) => Some(State::Lost),
-                (EventKind::QuorumGained, _) => Some(State::Quorate),
-                (EventKind::QuorumLost | EventKind::QuorumMissing, _) => Some(State::NoQuorum),
-                (EventKind::Ring, _) => rings.insert(time(event), event.members.clone()).and(None),
+                NodeEvent::Stopped { cause, .. } if cause.is_planned() => Some(State::Stopped),
+                NodeEvent::Stopped { .. } => Some(State::Lost),
+                NodeEvent::QuorumGained(_) => Some(State::Quorate),
+                NodeEvent::QuorumLost(_) | NodeEvent::QuorumMissing(_) => Some(State::NoQuorum),
+                NodeEvent::Ring { members, .. } => {
+                    rings.insert(time(event), members.clone());
+                    None
+                }
                 _ => None,
             };
             last = time(event);
@@ -211,6 +195,15 @@ impl Account {
     }
 }
 
+/// The members of the ring that an event has replaced.
+fn members_before(event: &NodeEvent) -> Option<Vec<u32>> {
+    let NodeEvent::Ring { joined, lost, .. } = event else {
+        return None;
+    };
+    let stayed = event.members().iter().filter(|it| !joined.contains(it));
+    Some(stayed.chain(lost).copied().collect())
+}
+
 fn time(event: &Event) -> i64 {
     event.time_ms.cast_signed()
 }
@@ -221,12 +214,11 @@ mod tests {
 
     use super::{State::*, *};
 
-    fn event(node: u32, time_ms: u64, kind: EventKind, cause: Option<Cause>) -> Event {
+    fn event(node: u32, time_ms: u64, what: NodeEvent) -> Event {
         Event {
             time_ms,
             node,
-            kind,
-            cause,
+            what,
             ..Event::default()
         }
     }
@@ -290,25 +282,37 @@ mod tests {
 
     #[test]
     fn a_crash_begins_when_the_others_lose_the_node_and_a_stop_looks_different() {
-        let lost = Event {
+        let lost = NodeEvent::Ring {
             members: vec![1, 3],
-            nodes: vec![2],
-            ..event(1, 500, EventKind::Ring, None)
+            joined: Vec::new(),
+            lost: vec![2],
+            cause: None,
+            by: None,
         };
-        let back = |cause| {
+        let lost = event(1, 500, lost);
+        let stopped = NodeEvent::Stopped {
+            cause: api::StopCause::Asked,
+            status: 0,
+        };
+        let back = |previous| {
+            let started = NodeEvent::Started {
+                version: String::new(),
+                previous,
+                last_seen_ms: None,
+            };
             [
-                event(2, 800, EventKind::Started, cause),
-                event(2, 900, EventKind::QuorumGained, None),
+                event(2, 800, started),
+                event(2, 900, NodeEvent::QuorumGained(Default::default())),
             ]
         };
-        let crash = [vec![lost.clone()], back(Some(Cause::Crash)).into()].concat();
+        let crash = [vec![lost.clone()], back(api::PreviousRun::Crashed).into()].concat();
         assert_eq!(
             states(2, crash),
             [(0, Quorate), (500, Lost), (800, NoQuorum), (900, Quorate)]
         );
         let stop = [
-            vec![event(2, 490, EventKind::Stopped, Some(Cause::Asked)), lost],
-            back(None).into(),
+            vec![event(2, 490, stopped), lost],
+            back(api::PreviousRun::Stopped).into(),
         ]
         .concat();
         assert_eq!(

@@ -144,10 +144,10 @@ console.error("the page was used");
 "#;
 
 /// Node 3 is paused for a minute. Texts of nodes cannot add anything to the page.
-const HISTORY: &str = r#"{"time_ms":1800000000000,"node":1,"run":1,"monotonic_ms":1000,"ring":{"nodeid":1,"seq":4},"message":0,"kind":"ring","members":[1,2,3],"text":"new ring of nodes 1, 2 and 3"}
-{"time_ms":1800000000100,"node":1,"run":1,"monotonic_ms":1100,"ring":{"nodeid":1,"seq":4},"message":3,"kind":"quorum_gained","cause":"majority","text":"there is quorum: a majority"}
-{"time_ms":1800000100000,"node":1,"run":1,"monotonic_ms":101000,"ring":{"nodeid":1,"seq":8},"message":0,"kind":"ring","is_warning":true,"nodes":[3],"cause":"unreachable","members":[1,2],"text":"new ring of nodes 1 and 2, without node 3"}
-{"time_ms":1800000159000,"node":3,"run":3,"monotonic_ms":160000,"ring":{"nodeid":1,"seq":4},"message":9,"kind":"paused","is_warning":true,"cause":"paused","lasted_ms":60000,"text":"corosync did not run for 60000 ms <img src=x onerror=alert(1)>"}
-{"time_ms":1800000160000,"node":1,"run":1,"monotonic_ms":161000,"ring":{"nodeid":1,"seq":12},"message":0,"kind":"ring","members":[1,2,3],"text":"new ring of nodes 1, 2 and 3, joined by node 3"}
-{"time_ms":1800000300000,"node":2,"run":2,"monotonic_ms":301000,"ring":{"nodeid":1,"seq":12},"message":4,"kind":"reloaded","text":"the configuration was reloaded, as node 1 has requested"}
+const HISTORY: &str = r#"{"time_ms":1800000000000,"node":1,"run":1,"monotonic_ms":1000,"ring":{"nodeid":1,"seq":4},"message":0,"kind":"ring","joined":[],"lost":[],"members":[1,2,3],"text":"new ring of nodes 1, 2 and 3"}
+{"time_ms":1800000000100,"node":1,"run":1,"monotonic_ms":1100,"ring":{"nodeid":1,"seq":4},"message":3,"kind":"quorum_gained","cause":"majority","reason":"a majority","text":"there is quorum: a majority"}
+{"time_ms":1800000100000,"node":1,"run":1,"monotonic_ms":101000,"ring":{"nodeid":1,"seq":8},"message":0,"kind":"ring","is_warning":true,"joined":[],"lost":[3],"cause":"unreachable","members":[1,2],"text":"new ring of nodes 1 and 2, without node 3"}
+{"time_ms":1800000159000,"node":3,"run":3,"monotonic_ms":160000,"ring":{"nodeid":1,"seq":4},"message":9,"kind":"paused","is_warning":true,"lasted_ms":60000,"text":"corosync did not run for 60000 ms <img src=x onerror=alert(1)>"}
+{"time_ms":1800000160000,"node":1,"run":1,"monotonic_ms":161000,"ring":{"nodeid":1,"seq":12},"message":0,"kind":"ring","joined":[],"lost":[],"members":[1,2,3],"text":"new ring of nodes 1, 2 and 3, joined by node 3"}
+{"time_ms":1800000300000,"node":2,"run":2,"monotonic_ms":301000,"ring":{"nodeid":1,"seq":12},"message":4,"kind":"reloaded","by":1,"text":"the configuration was reloaded, as node 1 has requested"}
 "#;

@@ -1,7 +1,7 @@
 //! Commands to whole nodes: reloads, shutdowns, kills.
 
+use api::WaitEnd;
 use bytes::Bytes;
-use services::event::WaitEnd;
 
 use services::executive::{Agreement, InstalledFile};
 
@@ -517,7 +517,7 @@ fn an_announced_pause_costs_no_membership_change_and_the_others_keep_quorum() {
             .map(|(_, event)| event)
             .collect();
         let over = NodeEvent::PauseOver {
-            node: node_3,
+            target: node_3.get(),
             cause: WaitEnd::Returned,
         };
         assert!(events.contains(&&over), "node {node}: {events:?}");

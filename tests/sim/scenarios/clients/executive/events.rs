@@ -1,7 +1,6 @@
 //! What nodes report of faults.
 
 use api::Wait;
-use protocol::links::DownCause;
 
 use super::*;
 
@@ -34,7 +33,16 @@ fn a_node_that_is_cut_off_is_named_by_the_others_and_reports_its_loss_of_quorum_
     net.run_for(Duration::from_secs(10));
     for node in [1, 2] {
         let down = net.reported(node, |event| matches!(event, NodeEvent::PeerDown { .. }));
-        let is_silent = |event: &NodeEvent| matches!(event, NodeEvent::PeerDown { node, cause: DownCause::Silent, .. } if *node == id(3));
+        let is_silent = |event: &NodeEvent| {
+            matches!(
+                event,
+                NodeEvent::PeerDown {
+                    peer: 3,
+                    cause: api::PeerLoss::Silent,
+                    ..
+                }
+            )
+        };
         assert!(down.len() == 1 && is_silent(&down[0]), "{down:?}");
         let rings = net.reported(node, |event| matches!(event, NodeEvent::Ring { .. }));
         let [
@@ -50,7 +58,7 @@ fn a_node_that_is_cut_off_is_named_by_the_others_and_reports_its_loss_of_quorum_
         };
         assert_eq!(
             (&members[..], &joined[..], &lost[..]),
-            (&[id(1), id(2)][..], &[][..], &[id(3)][..])
+            (&[1, 2][..], &[][..], &[3][..])
         );
         assert!(
             net.reported(node, |event| matches!(event, NodeEvent::QuorumLost { .. }))
@@ -63,12 +71,15 @@ fn a_node_that_is_cut_off_is_named_by_the_others_and_reports_its_loss_of_quorum_
     net.world.heal();
     net.run_for(Duration::from_secs(20));
     let gained = net.reported(3, |event| matches!(event, NodeEvent::QuorumGained(_)));
-    assert_eq!(gained, [NodeEvent::QuorumGained(votes::Reason::Majority)]);
+    assert_eq!(
+        gained,
+        [NodeEvent::QuorumGained(votes::Reason::Majority.into())]
+    );
     assert!(
-        net.reported(
-            1,
-            |event| matches!(event, NodeEvent::PeerUp { node, .. } if *node == id(3))
-        )
+        net.reported(1, |event| matches!(
+            event,
+            NodeEvent::PeerUp { peer: 3, .. }
+        ))
         .len()
             == 1
     );
@@ -128,7 +139,7 @@ fn the_node_that_answers_last_is_named_if_that_explains_a_slow_token() {
         slowest
     };
     // All others answer within two hops.
-    assert_eq!(slowest(8 * HOP), Some(id(2)));
+    assert_eq!(slowest(8 * HOP), Some(2));
     assert_eq!(
         slowest(Duration::from_secs(10)),
         None,
@@ -146,15 +157,15 @@ fn the_packets_of_a_node_with_another_key_are_reported_with_its_number() {
     let refused = net.reported(1, |event| matches!(event, NodeEvent::Rejected { .. }));
     let [
         NodeEvent::Rejected {
-            node,
-            cause: DatagramError::OtherCluster { .. },
+            peer: node,
+            cause: api::RejectCause::OtherCluster,
             ..
         },
     ] = refused[..]
     else {
         panic!("{refused:?}")
     };
-    assert_eq!(node, id(2));
+    assert_eq!(node, 2);
 }
 
 #[test]

@@ -3,14 +3,14 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use api::{Event, EventKind, LocalLink, Members, NodeState};
+use api::{Event, EventKind, LocalLink, Members, NodeEvent, NodeState, PreviousRun, StopCause};
 use diagnosis::{Diagnosis, Facts, Nodes};
 use ipc::message::{Request, RingId, votequorum};
 use protocol::{
     Instant,
     crypto::{ClusterKey, Protection},
 };
-use services::event::{EventPosition, NodeEvent, PreviousRun, StopCause};
+use services::event::EventPosition;
 
 use super::plan::{Fault, FaultKind, Plan, TICK};
 use crate::{
@@ -60,7 +60,7 @@ pub(super) struct Sample {
 const EPOCH_MS: i64 = 1_800_000_000_000;
 
 /// As in the daemon: how often it marks that it runs, and how many events it keeps in memory.
-pub(super) const ALIVE_MS: i64 = 5_000;
+pub(super) const ALIVE_MS: i64 = api::ALIVE_INTERVAL.as_millis() as i64;
 const RECENT_EVENTS: usize = 128;
 
 /// After this time without a poll, corosync-qdevice counts as dead.
@@ -334,7 +334,7 @@ impl Trial {
     }
 
     fn record(&mut self, index: usize, at: i64, position: EventPosition, event: &NodeEvent) {
-        let row = event.row(position, self.clock(index, at));
+        let row = position.row(event, self.clock(index, at));
         self.hosts[index].history.push(row);
     }
 
@@ -364,7 +364,7 @@ impl Trial {
         self.record_now(
             index,
             &NodeEvent::Started {
-                version: "1.0",
+                version: "1.0".to_owned(),
                 previous,
                 last_seen_ms,
             },
@@ -418,17 +418,13 @@ impl Trial {
                         self.end(index, PreviousRun::Stopped);
                     }
                     FaultKind::ClientDropped if begins && self.world.nodes()[index].is_up() => {
-                        let (program, cause) = (
-                            ipc::message::ProcessName::default(),
-                            "it does not read".to_owned(),
-                        );
                         self.record_now(
                             index,
                             &NodeEvent::ClientCutOff {
-                                program,
+                                program: String::new(),
                                 pid: 7,
                                 uid: 0,
-                                cause,
+                                rule: "it does not read".to_owned(),
                             },
                         );
                     }
@@ -486,7 +482,7 @@ impl Trial {
         if self.world.nodes()[index].executive.is_none() {
             let host = &mut self.hosts[index];
             let last = host.history.last().cloned().expect("it has started");
-            if host.previous == Some(PreviousRun::Stopped) && last.kind != EventKind::Stopped {
+            if host.previous == Some(PreviousRun::Stopped) && last.kind() != EventKind::Stopped {
                 let at = self.world.nodes()[index].latest;
                 let position = EventPosition {
                     node: id,

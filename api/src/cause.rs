@@ -1,0 +1,202 @@
+//! The causes in events and states: a stable word for programs, and often a clause for people.
+
+use serde::{Deserialize, Serialize};
+
+/// Like `words!`, with a clause after each word.
+macro_rules! causes {
+    ($(#[$meta:meta])* $name:ident { $($variant:ident $word:literal => $clause:literal)* }) => {
+        words! { $(#[$meta])* $name { $(#[doc = concat!("\"", $clause, "\"")] $variant $word)* } }
+
+        impl $name {
+            /// The cause as a part of a sentence.
+            pub const fn clause(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $clause,)*
+                    Self::Unknown => "the cause is unknown",
+                }
+            }
+        }
+    };
+}
+
+words! {
+    /// How the previous run of the daemon ended, according to its history.
+    PreviousRun {
+        /// There is no history, or it has not been read yet.
+        None "none"
+        /// A clean shutdown.
+        Stopped "stopped"
+        /// A crash or SIGKILL.
+        Crashed "crash"
+        /// The machine rebooted while the daemon was running.
+        MachineRestarted "machine_restart"
+    }
+}
+
+impl PreviousRun {
+    /// Whether it has ended without recording that.
+    pub const fn is_unclean(self) -> bool {
+        !matches!(self, Self::None | Self::Stopped)
+    }
+}
+
+causes! {
+    /// Why the daemon exits.
+    StopCause {
+        Asked "asked" => "shutdown requested"
+        Killed "killed" => "a client killed this node (corosync-cfgtool -k)"
+        Restarts "restart" => "restart requested (corosyncctl restart)"
+        DuplicateNode "duplicate_node" => "another live node uses this node id"
+        Cloned "copied" => "the machine must rejoin after a snapshot restore or cloning"
+        PortTaken "port_taken" =>
+            "its UDP port or IPC sockets are in use; `ss -ulxnp` shows the process"
+        Failed "failed" => "it failed; see the log for the reason"
+    }
+}
+
+impl StopCause {
+    /// Whether an administrator has asked for an orderly stop.
+    pub const fn is_planned(self) -> bool {
+        matches!(self, Self::Asked | Self::Restarts)
+    }
+}
+
+causes! {
+    /// Why a ring ended. `{by}` stands for the node in that field of the event.
+    RingEnd {
+        Started "started" => "this node started"
+        TokenLost "token_lost" => "the token was lost"
+        Join "join" => "node {by} proposed another ring"
+        Refused "refused" => "node {by} abandoned the proposed ring"
+        Merge "merge" => "merging with the ring of node {by}"
+        Left "left" => "node {by} left"
+        Unreachable "unreachable" => "node {by} is unreachable"
+        Restarted "restarted" => "node {by} restarted"
+        CommitTokenLost "commit_token_lost" => "the commit token was lost"
+        RecoveryTokenLost "recovery_token_lost" => "the token was lost during recovery"
+        Paused "paused" => "this node was paused for too long"
+        Stalled "stalled" => "a frame did not arrive in any way"
+        Asked "asked" => "a client requested it"
+        PoorLink "poor_link" => "the link to node {by} is poor"
+    }
+}
+
+words! {
+    /// Why there is quorum, or none.
+    QuorumCause {
+        Majority "majority"
+        TwoNode "two_node"
+        TieWon "tie_won"
+        Device "device"
+        VotesMissing "votes_missing"
+        TieLost "tie_lost"
+        WaitsForAll "waits_for_all"
+        NoVotes "no_votes"
+        NoRing "no_ring"
+    }
+}
+
+/// Why a node has gained or lost quorum.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct QuorumReason {
+    /// For programs.
+    pub cause: QuorumCause,
+    /// The same as a clause, with the numbers.
+    pub reason: String,
+}
+
+impl QuorumReason {
+    /// The lease has expired before the votes of a new ring were counted.
+    pub fn no_ring() -> Self {
+        Self {
+            cause: QuorumCause::NoRing,
+            reason: "the ring broke, and no new one formed in time".to_owned(),
+        }
+    }
+}
+
+causes! {
+    /// Why a peer is unreachable.
+    PeerLoss {
+        Silent "silent" => "no packets arrive from it"
+        OneWay "one_way" => "packets pass in one direction only"
+        Unreachable "unreachable" =>
+            "its machine rejects packets: corosync is not running there, or a firewall blocks it"
+        Crashed "crashed" => "its daemon crashed or was killed"
+        BaseSizeLost "base_size_lost" =>
+            "only packets below 576 bytes (IPv6: 1280) pass; check the MTU of all interfaces and \
+             firewalls on the path"
+        Restarted "restarted" => "it restarted"
+        Reconfigured "reconfigured" => "the configuration changed"
+    }
+}
+
+causes! {
+    /// Why the packets of a node are rejected.
+    RejectCause {
+        OtherVersion "other_version" => "the two releases have no protocol version in common"
+        OtherCluster "other_cluster" => "the node has a different totem.cluster_name"
+        OtherCipher "other_cipher" => "the node has a different totem.crypto_cipher"
+        OtherKey "other_key" =>
+            "the node has a different cluster key; if that lasts, copy the key file of the \
+             quorate nodes to the others"
+        FormerKey "former_key" =>
+            "the node still has the previous cluster key; if that lasts, copy this node's key \
+             file to it"
+        OtherAddress "other_address" => "they come from an address that is not in the node list"
+        NotListed "not_listed" =>
+            "it is not in the node list; if it was removed, stop corosync there and run \
+             `corosyncctl key rotate` here"
+    }
+}
+
+causes! {
+    /// The way in which frames arrive that are lost when they are sent as usual.
+    Workaround {
+        NoOffload "offload" => "without UDP segmentation offload"
+        AllLinks "all_links" => "over all links at once"
+        SmallPackets "small_packets" => "in small packets"
+        OtherMembers "other_members" => "through other members"
+    }
+}
+
+causes! {
+    /// Why a ring has stopped waiting for a member whose pause was announced.
+    WaitEnd {
+        Returned "returned" => "it is back"
+        Revoked "revoked" => "the announcement was revoked"
+        TimeOver "time_over" => "the announced time expired"
+        Needed "needed" => "votes changed, and there is no majority without it"
+        RingEnded "ring_ended" => "the ring broke first"
+    }
+}
+
+causes! {
+    /// Why a quorum device does not vote for this node.
+    DeviceLoss {
+        Stopped "stopped" => "corosync-qdevice was stopped on this node"
+        Silent "silent" => "corosync-qdevice on this node is not responding"
+        NoVote "no_vote" => "it votes for other nodes, or corosync-qdevice cannot reach it"
+    }
+}
+
+words! {
+    /// Why the vote of an arbiter cannot be had.
+    ArbiterLoss {
+        Silent "silent"
+        /// Two machines answer with its key.
+        Duplicate "duplicate"
+    }
+}
+
+words! {
+    /// Why a node has no socket on a link.
+    SocketFault {
+        /// Another process uses the UDP port.
+        PortTaken "port_taken"
+        /// No interface has the address.
+        NoAddress "no_address"
+        /// Another error of the operating system.
+        Refused "refused"
+    }
+}

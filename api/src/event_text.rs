@@ -1,0 +1,226 @@
+//! The sentence for each event, as the log and the history have it.
+
+use std::fmt;
+
+use crate::{
+    cause::{ArbiterLoss, PreviousRun},
+    event::{LostPercent, NodeEvent, PeerLink, StoredFiles},
+};
+
+impl fmt::Display for NodeEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&sentence(self))
+    }
+}
+
+fn sentence(event: &NodeEvent) -> String {
+    use NodeEvent::*;
+    match event {
+        Started {
+            version, previous, ..
+        } => {
+            let after = match previous {
+                PreviousRun::Crashed => "; the previous run crashed or was killed",
+                PreviousRun::MachineRestarted => {
+                    "; the machine rebooted while corosync was running"
+                }
+                _ => "",
+            };
+            format!("corosync {version} started{after}")
+        }
+        Stopped { cause, .. } => format!("corosync stopped: {}", cause.clause()),
+        Ring {
+            members,
+            joined,
+            lost,
+            cause,
+            by,
+        } => {
+            let mut text = format!("new ring of {}", list_nodes(members));
+            if !lost.is_empty() {
+                text += &format!(", without {}", list_nodes(lost));
+            }
+            if !joined.is_empty() {
+                text += &format!(", joined by {}", list_nodes(joined));
+            }
+            if let Some(cause) = cause {
+                let by = by.unwrap_or_default().to_string();
+                text += &format!(": {}", cause.clause().replace("{by}", &by));
+            }
+            text
+        }
+        QuorumLost(why) => format!("quorum lost: {}", why.reason),
+        QuorumMissing(why) => format!("no quorum: {}", why.reason),
+        QuorumGained(why) => format!("quorum gained: {}", why.reason),
+        QuorumForced { by, absent } => {
+            let mut text = format!("an administrator on node {by} forced the members to continue");
+            if !absent.is_empty() {
+                text += &format!(" without {}", list_nodes(absent));
+            }
+            text
+        }
+        VotesWait { reason, .. } => format!("a change of the voters is waiting: {reason}"),
+        PeerUp { peer, .. } => format!("node {peer} is reachable"),
+        PeerDown { peer, cause, .. } => format!("node {peer} is unreachable: {}", cause.clause()),
+        LinkUp(PeerLink { peer, link, .. }) => format!("link {link} to node {peer} is up"),
+        LinkDown(PeerLink { peer, link, .. }) => format!("link {link} to node {peer} is down"),
+        PathMtu {
+            peer,
+            link,
+            mtu,
+            before,
+        } => format!("path MTU to node {peer} on link {link} changed from {before} to {mtu} bytes"),
+        NoSocket { link, reason, .. } => format!("corosync has no socket on link {link}: {reason}"),
+        Network(local) => {
+            let mut place = local.address.to_string();
+            if let Some(name) = &local.interface {
+                place += &format!(" on {}", name.escape_debug());
+            }
+            let end = format!("this node's end of link {} ({place})", local.link);
+            match &local.fault {
+                Some(fault) => format!("{end} cannot send: {fault}"),
+                None => format!("{end} can send again"),
+            }
+        }
+        Losses { peer, link, loss } => {
+            let LostPercent { from, to } = loss;
+            format!("packet loss on link {link}: {from} % from node {peer} and {to} % to it")
+        }
+        LossesOver { peer, link } => {
+            format!("packet loss on link {link} to node {peer} has stopped")
+        }
+        PeerPoor { peer, loss, .. } if loss.is_high() => {
+            format!("node {peer} loses many packets, so the ring avoids it")
+        }
+        PeerPoor { peer, .. } => {
+            format!("node {peer} answers late or not at all, so the ring avoids it")
+        }
+        PeerGood { peer } => format!("the connection to node {peer} is good again"),
+        SelectiveLoss { from, to, way } => format!(
+            "frames from node {from} reach node {to} only {}, so they are now sent that way",
+            way.clause()
+        ),
+        Stalled {
+            seq,
+            lacking,
+            holders,
+        } => format!(
+            "{} does not get from {} to {}, however it is sent",
+            seq.map_or("the token".to_owned(), |seq| format!("frame {seq}")),
+            list_nodes(holders),
+            list_nodes(lacking)
+        ),
+        Damped { target, by, wait } => {
+            let how = "was lost repeatedly or in a stall, so flap damping keeps it out of the ring";
+            let seconds = wait.as_secs_f64();
+            match by {
+                Some(by) => format!("this node {how} of node {by} for {seconds:.1} s"),
+                None => format!("node {target} {how} for {seconds:.1} s"),
+            }
+        }
+        Admitted { target, by } => {
+            format!("an administrator on node {by} ended flap damping for node {target}")
+        }
+        // corosync's phrase, which administrators search for.
+        Paused { late } => format!(
+            "corosync main process was not scheduled for {} ms: it was stopped, or the machine \
+             was paused or overloaded",
+            late.as_millis()
+        ),
+        PauseExpected { target, lasts } => format!(
+            "pause of node {target} announced: the ring waits for it for up to {} s",
+            lasts.as_secs()
+        ),
+        PauseOver { target, cause } => format!(
+            "the ring stopped waiting for node {target}: {}",
+            cause.clause()
+        ),
+        Slow { percent } => format!(
+            "corosync was delayed for {percent} % of the last few seconds: the machine is \
+             overloaded or gets too little CPU time"
+        ),
+        SlowToken {
+            rotation,
+            limit,
+            slowest,
+        } => {
+            let mut text = format!(
+                "token rotation takes {} ms, more than half of the token timeout of {} ms",
+                rotation.as_millis(),
+                limit.as_millis()
+            );
+            if let Some(node) = slowest {
+                text += &format!("; node {node} has the highest latency");
+            }
+            text
+        }
+        DeviceLost { cause } => format!(
+            "the quorum device no longer votes for this node: {}",
+            cause.clause()
+        ),
+        DeviceVotes => "the quorum device votes for this node".to_owned(),
+        ArbiterLost { arbiter, cause } if *cause == ArbiterLoss::Duplicate => {
+            format!("two machines answer as the arbiter at {arbiter}, so its vote does not count")
+        }
+        ArbiterLost { arbiter, .. } => format!("the arbiter at {arbiter} does not answer"),
+        ArbiterAnswers { arbiter } => format!("the arbiter at {arbiter} answers"),
+        ClientCutOff {
+            program, pid, rule, ..
+        } => format!("client \"{program}\" (process {pid}) was disconnected: {rule}"),
+        ClockSet { by_ms } => {
+            let way = if *by_ms < 0 { "back" } else { "forward" };
+            let tenths = by_ms.unsigned_abs() / 100;
+            format!(
+                "the clock was set {way} by {}.{} s",
+                tenths / 10,
+                tenths % 10
+            )
+        }
+        Reloaded { by } => format!("configuration reloaded, requested by node {by}"),
+        ReloadRefused { nodes, reason, .. } => format!(
+            "a reload was refused because of {}: {reason}",
+            list_nodes(nodes)
+        ),
+        KeyChanged { .. } => "the cluster key changed".to_owned(),
+        Rejected { peer, reason, .. } => format!("packets from node {peer} are rejected: {reason}"),
+        DuplicateNode { target, source } => format!(
+            "duplicate node id: another machine, {}, claims to be node {target} and is refused",
+            source.ip()
+        ),
+        AddressTaken { peer } => format!(
+            "packets arrive from node {peer}, but another machine answers at its address, or a \
+             firewall rejects packets to it"
+        ),
+        InvitationReused {
+            name,
+            first,
+            time,
+            second,
+        } => format!(
+            "the invitation for {name} was used from {first} at {time}, and now again from \
+             {second}. Unless you ran both joins yourself, consider the cluster key known: \
+             disconnect that machine, run `corosyncctl node remove {name}`, copy a new key from \
+             corosync-keygen to all nodes over SSH, and run `corosyncctl reload`"
+        ),
+        Copied => "this machine was restored from a memory snapshot, or cloned".to_owned(),
+        DiskFailed { error, .. } => error.clone(),
+        DiskWorks { files } => match files {
+            StoredFiles::History => "the event history can be written again".to_owned(),
+            _ => "the state directory can be written again".to_owned(),
+        },
+        EventsMissing { count } => {
+            format!("{count} events are missing from the history because the disk was too slow")
+        }
+        Unknown => "an event of another release".to_owned(),
+    }
+}
+
+/// `node 3`, `nodes 1 and 2`, `nodes 1, 2 and 3`.
+pub fn list_nodes(nodes: impl IntoIterator<Item = impl ToString>) -> String {
+    let nodes: Vec<String> = nodes.into_iter().map(|node| node.to_string()).collect();
+    match &nodes[..] {
+        [] => "no node".to_owned(),
+        [node] => format!("node {node}"),
+        [others @ .., last] => format!("nodes {} and {last}", others.join(", ")),
+    }
+}

@@ -1,0 +1,38 @@
+//! Times in JSON, and the intervals of a daemon that a reader of its events has to allow for.
+
+use std::time::Duration;
+
+/// A daemon marks this often that it runs. The time of a crash is known to within this.
+pub const ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A daemon measures packet loss for this long before it reports it.
+pub const LOSS_WINDOW: Duration = Duration::from_secs(5);
+
+/// A daemon tries this often to raise a path MTU.
+pub const MTU_RAISE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A path without traffic is probed once in this time for each link of a node to a peer.
+pub const PROBE_SPACING: Duration = Duration::from_millis(500);
+
+/// The silence after which a peer is down, unless the configuration says otherwise.
+pub const PEER_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
+
+/// A time as the admin API has it.
+pub fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// For `#[serde(with)]`.
+pub(crate) mod as_milliseconds {
+    use std::time::Duration;
+
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(time: &Duration, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_u64(super::milliseconds(*time))
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+        u64::deserialize(from).map(Duration::from_millis)
+    }
+}

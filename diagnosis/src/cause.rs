@@ -1,0 +1,220 @@
+//! The table of what can be wrong: each cause with its code and its class.
+
+use serde::{Serialize, Serializer};
+
+/// Causes that the rules treat alike.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Class {
+    /// The local daemon does not look for a ring.
+    NotStarted,
+    /// A host knows that it cannot send on a link.
+    HostNetwork,
+    /// A daemon has ended.
+    Exit,
+    /// A daemon was not scheduled.
+    Pause,
+    /// Two nodes cannot connect.
+    Cut,
+    /// A node or a path works badly.
+    Degraded,
+    /// A state of the ring, which something else has caused.
+    Membership,
+    /// The quorum device does not vote.
+    Device,
+    /// A weakness that the installation has had all along.
+    Setup,
+    /// Anything else. It disturbs neither the ring nor the votes.
+    Other,
+}
+
+macro_rules! causes {
+    ($($(#[$doc:meta])* $cause:ident $code:literal => $class:ident)*) => {
+        /// What is wrong. Lists are sorted in this order, which has causes before their possible effects.
+        #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+        pub enum Cause {
+            $($(#[$doc])* $cause,)*
+        }
+
+        impl Cause {
+            /// All causes.
+            pub const ALL: &'static [Self] = &[$(Self::$cause),*];
+
+            pub(crate) const fn class(self) -> Class {
+                match self {
+                    $(Self::$cause => Class::$class,)*
+                }
+            }
+
+            /// The name in JSON and in metrics. It never changes, because scripts and alert rules contain it.
+            pub const fn code(self) -> &'static str {
+                match self {
+                    $(Self::$cause => $code,)*
+                }
+            }
+        }
+    };
+}
+
+causes! {
+    /// The local daemon is not running, or does not answer.
+    NoDaemon "no_daemon" => NotStarted
+    /// The original corosync runs here.
+    NotTakenOver "not_taken_over" => NotStarted
+    /// A daemon waits for something before it looks for a ring.
+    Waits "waits" => NotStarted
+    /// An interface is down, or lacks its carrier, address or route.
+    Interface "interface" => HostNetwork
+    /// A node's own packet filter blocks what it sends.
+    PacketFilter "packet_filter" => HostNetwork
+    /// A daemon cannot bind its socket.
+    NoSocket "no_socket" => HostNetwork
+    /// A daemon was stopped or restarted on request.
+    Stopped "stopped" => Exit
+    /// A daemon has exited for a reason that it has recorded.
+    Exited "exited" => Exit
+    /// A daemon has crashed or was killed.
+    Crashed "crash" => Exit
+    /// A machine has rebooted or lost power.
+    Rebooted "machine_restart" => Exit
+    /// A daemon has restarted, and it is not known why.
+    Restarted "restarted" => Exit
+    /// A daemon was not scheduled.
+    Paused "paused" => Pause
+    /// The ring waits for a node whose pause was announced.
+    Awaited "awaited" => Pause
+    /// A daemon is often scheduled late.
+    SlowMachine "slow_machine" => Degraded
+    /// `peers` reject the packets of `nodes`.
+    Rejected "rejected" => Cut
+    /// Two machines use one node id.
+    Duplicate "duplicate_node" => Degraded
+    /// Another machine answers at the address of `peers`, or a firewall rejects packets to it.
+    AddressTaken "address_taken" => Cut
+    /// Packets from `nodes` do not reach `peers`, while packets in the other direction arrive.
+    OneWay "one_way" => Cut
+    /// Large packets are dropped.
+    PathMtu "path_mtu" => Degraded
+    /// Some packets are lost.
+    PacketLoss "packet_loss" => Degraded
+    /// Running nodes have no connection.
+    Disconnected "disconnected" => Cut
+    /// One of several links is down.
+    LinkDown "link_down" => Degraded
+    /// Answers are late or missing.
+    Latency "latency" => Degraded
+    /// Certain frames do not arrive, although the links are up.
+    SelectiveLoss "selective_loss" => Degraded
+    /// The machines of `nodes` reject packets: no daemon runs there, or a firewall blocks it.
+    PortClosed "port_closed" => Cut
+    /// `peers` receive nothing from `nodes`. The evidence does not decide between power, a hang and the network.
+    Silent "silent" => Cut
+    /// The ring or quorum was lost, and the evidence does not say why.
+    Unexplained "unexplained" => Membership
+    /// Flap damping keeps a node out of the ring.
+    Damped "damped" => Membership
+    /// A node is reachable, and not in the ring.
+    Outside "outside" => Membership
+    /// The ring is being formed, or waits for a member.
+    RingWaits "ring_waits" => Membership
+    /// A member has not answered the query.
+    NoAnswer "no_answer" => Membership
+    /// An arbiter does not answer, or two machines answer for it.
+    ArbiterLost "arbiter_lost" => Device
+    /// corosync-qdevice is not running on a node, or has hung.
+    DeviceClient "device_client" => Device
+    /// corosync-qdevice runs, and casts no vote.
+    DeviceNoVote "device_no_vote" => Device
+    /// There is no quorum.
+    NoQuorum "no_quorum" => Other
+    /// One more failure would end quorum.
+    FragileQuorum "fragile_quorum" => Other
+    /// An administrator has forced quorum.
+    QuorumForced "quorum_forced" => Other
+    /// No quorum provider is configured.
+    NoProvider "no_provider" => Setup
+    /// A change of the voters is waiting.
+    VotesWait "votes_wait" => Other
+    /// A client was disconnected.
+    ClientDropped "client_dropped" => Other
+    /// A clock was stepped.
+    ClockSet "clock_set" => Other
+    /// Clocks differ.
+    Clocks "clocks" => Other
+    /// The state directory cannot be written.
+    StateDir "state_dir" => Other
+    /// The state directory is nearly full.
+    StateDirSpace "state_dir_space" => Other
+    /// The state directory is slow.
+    StateDirSlow "state_dir_slow" => Other
+    /// A daemon has no real-time priority.
+    NoRealTime "no_real_time" => Setup
+    /// A daemon's memory is not locked.
+    NotLocked "not_locked" => Setup
+    /// A configuration file cannot be used.
+    BadFile "bad_file" => Other
+    /// A configuration file could not be checked in time.
+    FileUnchecked "file_unchecked" => Other
+    /// Configuration files differ.
+    FileDiffers "file_differs" => Other
+    /// The configuration files have changes that are not in use.
+    NotApplied "not_applied" => Other
+    /// A change needs a restart.
+    RestartNeeded "restart_needed" => Other
+    /// The next start reads another file.
+    NextFile "next_file" => Other
+    /// The configurations in use differ.
+    ConfigDiffers "config_differs" => Other
+    /// A reload was refused.
+    ReloadRefused "reload_refused" => Other
+    /// The cluster keys in use differ.
+    KeyDiffers "key_differs" => Other
+    /// A key file differs from the key in use.
+    KeyFileDiffers "key_file_differs" => Other
+    /// Packets are not protected.
+    NoKey "no_key" => Setup
+    /// The cluster key is old.
+    OldKey "old_key" => Other
+    /// An invitation was used twice.
+    InvitationReused "invitation_reused" => Other
+    /// A node runs an older release than others.
+    OldVersion "old_version" => Setup
+    /// The token timeout is too short for the network.
+    TokenTimeout "token_timeout" => Other
+    /// A shorter failure timeout would have been safe.
+    FasterFailover "faster_failover" => Other
+    /// Pacemaker has not fenced a lost node.
+    Unclean "unclean" => Other
+    /// Pacemaker is not running on a member.
+    WithoutPacemaker "without_pacemaker" => Other
+    /// A node is in standby or maintenance.
+    SetAside "set_aside" => Other
+    /// Pacemaker has not noticed quorum.
+    PacemakerQuorum "pacemaker_quorum" => Other
+    /// Fencing is disabled.
+    NoFencing "no_fencing" => Setup
+    /// Pacemaker is in maintenance mode.
+    Maintenance "maintenance" => Other
+    /// Resource actions have failed.
+    FailedActions "failed_actions" => Other
+    /// sbd would reset a healthy node, or reset a failed one too late.
+    SbdSettings "sbd_settings" => Other
+}
+
+impl Cause {
+    /// Whether it can be the reason why frames or members are lost.
+    pub(crate) const fn can_break_ring(self) -> bool {
+        use Class::{Cut, Degraded, Exit, HostNetwork, Pause};
+        matches!(self.class(), HostNetwork | Exit | Pause | Cut | Degraded)
+    }
+
+    /// Whether an administrator has asked for it.
+    pub const fn is_planned(self) -> bool {
+        matches!(self, Self::Stopped | Self::Awaited)
+    }
+}
+
+impl Serialize for Cause {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.code())
+    }
+}

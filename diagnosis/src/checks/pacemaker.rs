@@ -1,0 +1,78 @@
+//! Finds disagreements between pacemaker and the ring, and anything that blocks failover.
+
+use super::found::Found;
+use crate::{
+    cause::Cause,
+    facts::Facts,
+    problem::{Action::*, Severity::*},
+};
+
+pub(super) fn check(facts: &Facts, found: &mut Found) {
+    for text in &facts.sbd_hazards {
+        found.add(Critical, Cause::SbdSettings, [], text).remedy(
+            Configure,
+            "see \"Fence with sbd\" in /usr/share/doc/corosync-rs/pacemaker.md",
+        );
+    }
+    let Some(pacemaker) = &facts.pacemaker else {
+        return;
+    };
+    let local = &facts.members.local;
+    for (&node, state) in &pacemaker.nodes {
+        // Without fencing, pacemaker recovers the resources of an unclean node at once.
+        if state.is_unclean && pacemaker.fences {
+            let text = "unclean: pacemaker will not fail over its resources until it is fenced";
+            found
+                .add(Critical, Cause::Unclean, [node], text)
+                .remedy(Investigate, "stonith_admin --history '*' --verbose");
+        } else if !state.is_online && local.is_member(node) {
+            let text = "in the ring, but pacemaker is not running there";
+            found
+                .add(Warning, Cause::WithoutPacemaker, [node], text)
+                .remedy_there(FixClient, "systemctl start pacemaker");
+        } else if state.is_set_aside {
+            let text =
+                "pacemaker runs no resources there, because the node is in standby or maintenance";
+            found.add(Note, Cause::SetAside, [node], text).remedy_there(
+                Configure,
+                "crm_standby --delete, or pcs node unstandby; for maintenance: pcs node \
+                 unmaintenance",
+            );
+        }
+    }
+    if local.view.is_quorate && !pacemaker.has_quorum {
+        let text = "pacemaker has not noticed that there is quorum";
+        found
+            .add(Warning, Cause::PacemakerQuorum, [], text)
+            .remedy(Investigate, "journalctl -u pacemaker -n 30");
+    }
+    if !pacemaker.fences {
+        let text = "fencing (STONITH) is disabled: a failed node may still write to shared data";
+        found.add(Warning, Cause::NoFencing, [], text).remedy(
+            Configure,
+            "configure a fence device, then: crm_attribute --name stonith-enabled --update true",
+        );
+    }
+    if pacemaker.is_own_maintenance {
+        // Ending it by hand could start the resources of an absent node a second time.
+        let text =
+            "a restart or takeover keeps pacemaker in maintenance mode, so nothing fails over";
+        found.add(Warning, Cause::Maintenance, [], text).remedy(
+            Investigate,
+            "journalctl -u corosync-restart -u corosync-takeover on each node shows what it waits \
+             for",
+        );
+    } else if pacemaker.is_in_maintenance {
+        let text = "pacemaker is in maintenance mode and does not manage resources";
+        found.add(Note, Cause::Maintenance, [], text).remedy(
+            Configure,
+            "crm_attribute --name maintenance-mode --update false",
+        );
+    }
+    if pacemaker.failures > 0 {
+        let text = "pacemaker has failed resource actions; crm_mon -1 lists them";
+        found
+            .add(Warning, Cause::FailedActions, [], text)
+            .remedy(FixClient, "crm_resource --cleanup");
+    }
+}

@@ -1,0 +1,260 @@
+//! The texts and remedies for faults of single nodes.
+
+use api::{ArbiterLoss, DeviceLoss, NetworkFaultKind, NodeState, StopCause};
+
+use crate::{
+    cause::Cause,
+    checks::{INTERRUPTION_MAX, set_timeout},
+    group::Group,
+    problem::{
+        Action::{Configure, FixClient, FixDevice, FixHost, FixNetwork, Investigate, StartDaemon},
+        Nodes, Problem,
+    },
+    symptom::{Detail, Symptom},
+    timeline::{Timeline, is_refused},
+};
+
+/// Sets the text and the remedy of the group's problem.
+pub(super) fn describe(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut Problem) {
+    let who = timeline.names.list(&group.nodes);
+    match (group.cause(), group.detail()) {
+        (_, Detail::Network(fault)) => host_network(timeline, group, fault, problem),
+        (_, Detail::Device(loss)) => device(&who, group, loss, problem),
+        (_, Detail::Arbiter(address, loss)) => {
+            let address = address.map(|it| it.to_string()).unwrap_or_default();
+            arbiter(&who, group, &address, loss, problem);
+        }
+        (_, Detail::Stop(StopCause::Restarts)) => {
+            problem.text = format!("corosync on {who} was restarted by corosyncctl restart");
+        }
+        (Cause::Stopped | Cause::Crashed | Cause::Restarted | Cause::Exited, _) => {
+            exit(timeline, group, problem);
+        }
+        (Cause::Rebooted, _) => {
+            problem.text = format!("{who} rebooted or lost power");
+            let mut check = String::new();
+            if group.nodes.len() > 1 {
+                check += "check the power supply or the host that they share; ";
+            }
+            check += "journalctl -b -1 -e shows the last messages before it; check for fencing \
+                      and watchdogs";
+            problem.remedy_there(Investigate, check);
+        }
+        (Cause::Paused | Cause::Awaited, _) => paused(timeline, group, problem),
+        _ => as_reported(timeline, group, problem),
+    }
+}
+
+fn host_network(
+    timeline: &Timeline<'_>,
+    group: &Group<'_>,
+    fault: NetworkFaultKind,
+    problem: &mut Problem,
+) {
+    let who = timeline.names.list(&group.nodes);
+    let peers = timeline.names.list(&group.peers);
+    let link = problem.link.unwrap_or_default();
+    let has = group.tense("has", "had");
+    let is = group.tense("is", "was");
+    let state = match group.peers.len() {
+        0 => format!("link {link} of {who} {is} down"),
+        // Other peers may still be reachable over the link.
+        _ => format!("link {link} of {who} {is} faulty"),
+    };
+    let fix = match fault {
+        NetworkFaultKind::Filtered => {
+            let blocks = group.tense("blocks", "blocked");
+            problem.text = format!(
+                "the packet filter of {who} {blocks} its packets to {peers} on link {link}"
+            );
+            "nft list ruleset; allow outgoing UDP to the ports that `ss -ulnp` shows for corosync"
+        }
+        NetworkFaultKind::InterfaceDown => {
+            problem.text = format!("{state}: its interface {is} down");
+            let interface = timeline.interface(group.symptoms[0].from, problem.link);
+            &format!("ip link set {} up", interface.unwrap_or("DEVICE"))
+        }
+        NetworkFaultKind::NoCarrier => {
+            problem.text = format!("{state}: its interface {has} no carrier");
+            "ip -br link; check its cable and its switch port"
+        }
+        NetworkFaultKind::NoRoute => {
+            problem.text = format!("{state}: it {has} no route to {peers}");
+            "ip route; restore the route"
+        }
+        NetworkFaultKind::NoAddress => {
+            problem.text = format!("{state}: no interface {has} its address");
+            "ip -br addr; restore the address, a restart is not needed"
+        }
+        NetworkFaultKind::Unknown => {
+            problem.text = format!("{state}: its interface {is} not usable");
+            "corosyncctl doctor; that node runs a later release"
+        }
+    };
+    problem.remedy_there(FixNetwork, fix);
+}
+
+fn device(who: &str, group: &Group<'_>, loss: DeviceLoss, problem: &mut Problem) {
+    let does = group.tense("does", "did");
+    problem.text = format!("the quorum device {does} not vote for {who}: corosync-qdevice ");
+    match loss {
+        DeviceLoss::Stopped => {
+            problem.text += group.tense("is not running there", "was not running there");
+            let fix = "systemctl start corosync-qdevice; if it exits, journalctl -u \
+                       corosync-qdevice shows why";
+            problem.remedy_there(FixDevice, fix);
+        }
+        DeviceLoss::NoVote => {
+            problem.text += "is registered, but casts no vote";
+            let check = "corosync-qdevice-tool -s shows whether it reaches corosync-qnetd, which \
+                         may also vote for other nodes; check that machine and the network to it";
+            problem.remedy_there(Investigate, check);
+        }
+        DeviceLoss::Silent | DeviceLoss::Unknown => {
+            problem.text += "there has hung or died";
+            let fix = "journalctl -u corosync-qdevice; systemctl restart corosync-qdevice";
+            problem.remedy_there(FixDevice, fix);
+        }
+    }
+}
+
+fn arbiter(who: &str, group: &Group<'_>, address: &str, loss: ArbiterLoss, problem: &mut Problem) {
+    let first = if loss == ArbiterLoss::Duplicate {
+        let answer = group.tense("answer", "answered");
+        problem.text = format!("two machines {answer} {who} as the arbiter {address}");
+        "stop the copy, or give one of them a new key"
+    } else {
+        let does = group.tense("does", "did");
+        problem.text = format!("the arbiter {address} {does} not answer {who}");
+        "on its machine, check `systemctl status corosync-arbiter`, `corosync-arbiter list` and \
+         the firewall; if it is lost"
+    };
+    let fix = format!("{first}: corosyncctl arbiter add --replace {address} ADDRESS");
+    problem.remedy_there(FixDevice, fix);
+}
+
+fn exit(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut Problem) {
+    let who = timeline.names.list(&group.nodes);
+    let symptoms = || group.symptoms.iter();
+    let open = symptoms().filter(|symptom| symptom.end.is_open());
+    let absent: Nodes = open.map(|symptom| symptom.from).collect();
+    let is_startable = symptoms().all(|it| it.end.is_open() && lacks_daemon(timeline, it.from));
+    // Other nodes have seen the end of a daemon, but cannot see a start whose packets do not reach them.
+    let is_witnessed = symptoms().any(|it| it.event.is_some_and(|event| event.node != it.from));
+    let since = if is_startable || !is_witnessed {
+        ""
+    } else if absent.is_empty() {
+        ", and then was down or unreachable"
+    } else if group.nodes.is_subset(&absent) {
+        ", and is still down or unreachable"
+    } else {
+        let absent = timeline.names.list(&absent);
+        &format!(", and is still down or unreachable on {absent}")
+    };
+    match group.cause() {
+        Cause::Stopped => problem.text = format!("corosync on {who} was stopped{since}"),
+        Cause::Crashed => problem.text = format!("corosync on {who} crashed or was killed{since}"),
+        Cause::Restarted => problem.text = format!("corosync on {who} restarted"),
+        _ => as_reported(timeline, group, problem),
+    }
+    let read_log = "journalctl -u corosync shows why";
+    if absent.is_empty() {
+        problem.remedy_there(Investigate, read_log);
+    } else if !is_startable {
+        let check = "check that the machine is up and connected; systemctl status corosync";
+        problem.remedy_there(Investigate, check);
+    } else if group.cause() == Cause::Stopped {
+        problem.remedy_there(StartDaemon, "systemctl start corosync");
+    } else {
+        problem.remedy_there(StartDaemon, format!("{read_log}; systemctl start corosync"));
+    }
+}
+
+/// Only a machine that rejects packets is known to be up without its daemon.
+fn lacks_daemon(timeline: &Timeline<'_>, node: u32) -> bool {
+    // A node whose ring has not answered may just have been frozen, so what it knows may be old.
+    let has_answered = |member: &u32| timeline.state(*member).is_some();
+    let is_current = |state: &&NodeState| state.ring.members.iter().all(has_answered);
+    let mut witnesses = timeline.states().filter(is_current);
+    witnesses.any(|state| is_refused(state, node))
+}
+
+/// The daemon's own sentence says it best.
+fn as_reported(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut Problem) {
+    use Cause::*;
+    let reported = group.symptoms.iter().filter(|it| it.event.is_some());
+    let text = match reported.max_by_key(|it| it.start).and_then(|it| it.event) {
+        Some(event) => timeline.names.complete(&event.text),
+        // Of these faults, only a missing socket is also taken from the present state.
+        None => format!(
+            "no socket on link {}: the address is not configured, or the port is in use",
+            problem.link.unwrap_or_default()
+        ),
+    };
+    problem.evidence.clear();
+    problem.text = match group.cause() {
+        // These sentences name their nodes.
+        Duplicate | ReloadRefused | QuorumForced => text,
+        _ => format!("{}: {text}", timeline.names.list(&group.nodes)),
+    };
+    match group.cause() {
+        NoSocket => problem.remedy_there(
+            Investigate,
+            "ip -br addr; ss -ulnp shows the process that uses the port",
+        ),
+        SlowMachine => {
+            problem.remedy_there(FixHost, "top; look for CPU load, swapping and steal time");
+        }
+        ClientDropped => problem.remedy_there(
+            FixClient,
+            "find out why that process misbehaved, and restart it if it has not reconnected",
+        ),
+        StateDir => problem.remedy_there(
+            FixHost,
+            "df -h; findmnt; free space or repair the disk, a restart is not needed",
+        ),
+        Duplicate => problem.remedy(
+            Configure,
+            "stop corosync on the other machine, or give it its own nodeid",
+        ),
+        _ => {}
+    }
+}
+
+fn paused(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut Problem) {
+    let length = |pause: &Symptom<'_>| pause.end.time().unwrap_or(timeline.now) - pause.start;
+    let pauses = || group.symptoms.iter().copied();
+    let longest = pauses().map(length).max().unwrap_or_default();
+    let mut who = timeline.names.list(&group.nodes);
+    if group.cause() == Cause::Awaited {
+        problem.text = format!("{who} was paused for {longest}, as announced");
+        return;
+    }
+    let mut advice = if group.nodes.len() > 1 {
+        if group.nodes.len() == timeline.local.nodes.len() {
+            who = "all nodes".to_owned();
+        }
+        problem.text = format!("{who} were paused at the same moment, for up to {longest}");
+        "look at what they share: their host, its storage, or a backup job".to_owned()
+    } else if group.detail() == Detail::LongerThanAnnounced {
+        problem.text = format!("{who} was paused for {longest}, longer than announced");
+        "announce more time".to_owned()
+    } else {
+        problem.text = format!("{who} was paused for up to {longest}");
+        "look for CPU load, swapping, snapshots and live migrations at that time".to_owned()
+    };
+    // A longer timeout slows down every failover, so it is proposed only for a length that one node has had twice.
+    let recurs = |one: &&Symptom<'_>| {
+        pauses().any(|it| it.from == one.from && it.start != one.start && length(it) >= length(one))
+    };
+    if let Some(lasted) = pauses().filter(recurs).map(length).max()
+        && (timeline.timeout..INTERRUPTION_MAX).contains(&lasted)
+    {
+        advice += &format!(
+            "; to tolerate the repeated pauses of up to {lasted}, at the cost of a slower \
+             failover: {}",
+            set_timeout(timeline.local, lasted * 3 / 2)
+        );
+    }
+    problem.remedy(FixHost, advice);
+}

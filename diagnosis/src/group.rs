@@ -1,0 +1,239 @@
+//! Joins the symptoms that belong together, and finds the place that they have in common.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    cause::{Cause, Class},
+    problem::Nodes,
+    symptom::{Detail, Symptom},
+    time::{Delta, End, RECONNECT, Time},
+    timeline::Timeline,
+};
+
+/// Symptoms of one kind at one place.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Group<'a> {
+    /// Never empty.
+    pub(crate) symptoms: Vec<&'a Symptom<'a>>,
+    pub(crate) nodes: Nodes,
+    pub(crate) peers: Nodes,
+    pub(crate) is_one_way: bool,
+}
+
+/// Which symptoms of one kind make a group.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum Together {
+    /// Those that began together.
+    AtStart,
+    /// All, because they all continue.
+    AtPresent,
+}
+
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+struct Path {
+    from: u32,
+    to: u32,
+}
+
+/// A fault that returns within this time is the same incident.
+const REPEATED: Delta = Delta::seconds(120);
+
+/// Faults that take a measurement are noticed late, and not by all nodes at once.
+const NOTICED_BY_ALL: Delta = Delta::seconds(10);
+
+/// Divides symptoms into groups.
+pub(crate) fn form<'a>(
+    timeline: &Timeline<'_>,
+    mut symptoms: Vec<&'a Symptom<'a>>,
+    together: Together,
+) -> Vec<Group<'a>> {
+    let is_present = together == Together::AtPresent;
+    let belongs = |first: &Symptom<'_>, next: &Symptom<'_>| {
+        let start = End::At(next.start);
+        let gap = next.start - first.start;
+        // One report of a node can name several peers.
+        if first.from == next.from && (is_present || gap == Delta::ZERO) {
+            return true;
+        }
+        match next.cause {
+            Cause::Paused => gap < timeline.timeout && start < first.end,
+            // Without a witness, the time of a crash is known less exactly.
+            Cause::Crashed | Cause::Rebooted => gap < RECONNECT * 2 && start <= first.end,
+            Cause::PacketLoss | Cause::PathMtu | Cause::Latency | Cause::Rejected => {
+                is_present || start < first.end + NOTICED_BY_ALL
+            }
+            // Each node has its own reason for these.
+            Cause::Exited | Cause::SlowMachine | Cause::Duplicate => false,
+            cause => match cause.class() {
+                Class::HostNetwork | Class::Other => false,
+                Class::Device => is_present || gap < RECONNECT,
+                _ => is_present || gap < timeline.timeout * 2,
+            },
+        }
+    };
+    symptoms.sort_by_key(|symptom| symptom.start);
+    let mut sets: Vec<Vec<&Symptom<'_>>> = Vec::new();
+    for symptom in symptoms {
+        let mut alike = sets.iter_mut().filter(|set| set[0].is_like(symptom));
+        match alike.rfind(|set| belongs(set[0], symptom)) {
+            Some(set) => set.push(symptom),
+            None => sets.push(vec![symptom]),
+        }
+    }
+    sets.into_iter().flat_map(locate).collect()
+}
+
+/// Joins the groups that are the same fault again. The larger place is kept.
+pub(crate) fn join_repetitions(groups: Vec<Group<'_>>) -> Vec<Group<'_>> {
+    let mut joined: Vec<Group<'_>> = Vec::new();
+    for mut group in groups {
+        let start = group.start();
+        while let Some(index) = joined.iter().rposition(|it| it.repeats(&group, start)) {
+            let mut known = joined.remove(index);
+            if known.paths().len() >= group.paths().len() {
+                std::mem::swap(&mut known, &mut group);
+            }
+            group.symptoms.append(&mut known.symptoms);
+        }
+        joined.push(group);
+    }
+    joined
+}
+
+/// Divides symptoms into few places, each with all paths between two sets of nodes.
+fn locate<'a>(mut symptoms: Vec<&'a Symptom<'a>>) -> Vec<Group<'a>> {
+    if symptoms[0].from == symptoms[0].to {
+        return vec![Group {
+            nodes: symptoms.iter().map(|symptom| symptom.from).collect(),
+            symptoms,
+            ..Group::default()
+        }];
+    }
+    let is_one_way = match symptoms[0].cause {
+        Cause::PacketLoss | Cause::Rejected => {
+            let paths: BTreeSet<_> = symptoms.iter().map(|it| (it.from, it.to)).collect();
+            !symptoms.iter().any(|it| paths.contains(&(it.to, it.from)))
+        }
+        Cause::Disconnected | Cause::LinkDown | Cause::PathMtu | Cause::Latency => false,
+        _ => true,
+    };
+    let mut groups = Vec::new();
+    while !symptoms.is_empty() {
+        let mut group = largest_place(&symptoms, is_one_way);
+        let paths = group.paths();
+        let is_here = |&mut &Symptom { from, to, .. }: &mut _| paths.contains(&Path { from, to });
+        group.symptoms = symptoms.extract_if(.., is_here).collect();
+        groups.push(group);
+    }
+    groups
+}
+
+/// The two sets of nodes with the most paths between them that all have a symptom. The group has no symptoms yet.
+fn largest_place<'a>(symptoms: &[&Symptom<'_>], is_one_way: bool) -> Group<'a> {
+    let mut targets = BTreeMap::<u32, Nodes>::new();
+    for symptom in symptoms {
+        targets.entry(symptom.from).or_default().insert(symptom.to);
+        if !is_one_way {
+            targets.entry(symptom.to).or_default().insert(symptom.from);
+        }
+    }
+    let place = |nodes, peers| Group {
+        symptoms: Vec::new(),
+        nodes,
+        peers,
+        is_one_way,
+    };
+    let all: Nodes = targets.keys().copied().collect();
+    let is_mesh = targets.values().all(|peers| peers.len() + 1 == all.len());
+    if is_mesh && !is_one_way && all.len() > 2 {
+        return place(all.clone(), all);
+    }
+    let places = targets.values().map(|peers| {
+        let sources = all.iter().filter(|node| targets[node].is_superset(peers));
+        place(sources.copied().collect(), peers.clone())
+    });
+    places
+        .max_by_key(|it| (it.nodes.len() * it.peers.len(), it.peers.len()))
+        .unwrap_or_default()
+}
+
+impl Group<'_> {
+    pub(crate) fn cause(&self) -> Cause {
+        self.symptoms[0].cause
+    }
+
+    pub(crate) fn detail(&self) -> Detail {
+        self.symptoms[0].detail
+    }
+
+    /// The form of a verb that says whether it continues.
+    pub(crate) fn tense(&self, present: &'static str, past: &'static str) -> &'static str {
+        if self.end().is_open() { present } else { past }
+    }
+
+    pub(crate) fn start(&self) -> Time {
+        let starts = self.symptoms.iter().map(|symptom| symptom.start);
+        starts.min().expect("a group has a symptom")
+    }
+
+    pub(crate) fn end(&self) -> End {
+        let ends = self.symptoms.iter().map(|symptom| symptom.end);
+        ends.max().expect("a group has a symptom")
+    }
+
+    pub(crate) fn involves(&self, node: u32) -> bool {
+        self.nodes.contains(&node) || self.peers.contains(&node)
+    }
+
+    /// How often one node has seen it begin.
+    pub(crate) fn count(&self) -> u32 {
+        use Cause::{Duplicate, Latency, PacketLoss, PathMtu, Rejected, SelectiveLoss, StateDir};
+        // These are reported again and again while one fault lasts.
+        if let PacketLoss | Latency | Rejected | PathMtu | SelectiveLoss | Duplicate | StateDir =
+            self.cause()
+        {
+            return 1;
+        }
+        let mut counts = BTreeMap::<_, u32>::new();
+        for symptom in &self.symptoms {
+            let Some(event) = symptom.event else { continue };
+            let observation = (event.node, symptom.from, symptom.to);
+            *counts.entry(observation).or_default() += 1;
+        }
+        counts.into_values().fold(1, u32::max)
+    }
+
+    /// The paths of the place. For a fault of a node, that is the path to itself.
+    fn paths(&self) -> BTreeSet<Path> {
+        let mut paths = BTreeSet::new();
+        for &from in &self.nodes {
+            if self.peers.is_empty() {
+                paths.insert(Path { from, to: from });
+            }
+            for &to in &self.peers {
+                paths.insert(Path { from, to });
+                if !self.is_one_way {
+                    paths.insert(Path { from: to, to: from });
+                }
+            }
+        }
+        paths
+    }
+
+    /// Whether a later group, which begins at `start`, is the same fault again. A brief one is not seen on all of its paths.
+    fn repeats(&self, later: &Self, start: Time) -> bool {
+        if !self.symptoms[0].is_like(later.symptoms[0]) || self.end() + REPEATED < End::At(start) {
+            return false;
+        }
+        // A node that is cut off is not a part of a fault among all nodes.
+        let is_same_shape = (self.nodes == self.peers) == (later.nodes == later.peers);
+        let may_be_part = match self.cause() {
+            Cause::Paused => true,
+            Cause::Silent | Cause::PortClosed => false,
+            _ => is_same_shape && !self.peers.is_empty(),
+        };
+        let own = self.paths();
+        let other = later.paths();
+        own == other || may_be_part && (own.is_subset(&other) || own.is_superset(&other))
+    }
+}
