@@ -3,6 +3,7 @@
 //! Requests are tasks of a tokio runtime in a normal-priority thread. They send [`Call`]s to the loop, which never waits for
 //! them. The tasks touch no file either: the threads that own a file do that for them.
 
+mod answer;
 mod host;
 mod members;
 mod metrics;

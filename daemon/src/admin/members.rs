@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout, timeout_at},
 };
 
-use super::{Call, Loop, routes::Answer, stalled};
+use super::{Call, Loop, answer::Answer, stalled};
 use crate::observe::{HistoryWriter, Since};
 
 /// What the tasks of all queries share.

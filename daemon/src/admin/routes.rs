@@ -4,13 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use api::{Command, Error, ErrorKind, Health, NodeState, Wait};
 use bytes::Bytes;
-use http_body_util::Full;
-use hyper::{
-    Method, Response, StatusCode,
-    header::{ACCEPT, CONTENT_TYPE, HeaderValue},
-    http::request::Parts,
-};
-use serde::Serialize;
+use hyper::{Method, StatusCode, header::ACCEPT, http::request::Parts};
 use services::executive::Right;
 use tokio::{
     sync::Mutex,
@@ -19,6 +13,7 @@ use tokio::{
 
 use super::{
     Call, Caller, Loop,
+    answer::Answer,
     members::Queries,
     metrics::{Format, Metrics},
 };
@@ -49,14 +44,6 @@ const PUBLIC_AGE_MAX: Duration = Duration::from_millis(500);
 
 /// Taking the state of a large cluster costs the loop a millisecond or two.
 const USER_INTERVAL: Duration = Duration::from_millis(10);
-
-/// A response.
-#[derive(Clone, Debug)]
-pub(super) struct Answer {
-    pub(super) status: StatusCode,
-    content_type: &'static str,
-    pub(super) body: Bytes,
-}
 
 impl Routes {
     pub(super) fn new(main_loop: Loop, history: HistoryWriter) -> Self {
@@ -239,50 +226,4 @@ fn since(request: &Parts) -> Result<Option<u64>, Error> {
         )
     };
     value.map(str::parse).transpose().map_err(malformed)
-}
-
-impl Answer {
-    pub(super) fn json(value: &impl Serialize) -> Self {
-        let mut body = serde_json::to_vec(value)
-            .expect("the types of the API have no keys but numbers and strings");
-        body.push(b'\n');
-        Self {
-            status: StatusCode::OK,
-            content_type: "application/json",
-            body: body.into(),
-        }
-    }
-}
-
-impl From<Error> for Answer {
-    fn from(error: Error) -> Self {
-        let status = match error.kind {
-            ErrorKind::BadRequest => StatusCode::BAD_REQUEST,
-            ErrorKind::Forbidden => StatusCode::FORBIDDEN,
-            ErrorKind::NotFound => StatusCode::NOT_FOUND,
-            ErrorKind::Refused
-            | ErrorKind::Rejected
-            | ErrorKind::NoQuorum
-            | ErrorKind::InProgress => StatusCode::CONFLICT,
-            ErrorKind::Busy => StatusCode::SERVICE_UNAVAILABLE,
-            ErrorKind::Failed | ErrorKind::OutcomeUnknown | ErrorKind::Unknown => {
-                StatusCode::INTERNAL_SERVER_ERROR
-            }
-        };
-        Self {
-            status,
-            ..Self::json(&error)
-        }
-    }
-}
-
-impl From<Answer> for Response<Full<Bytes>> {
-    fn from(answer: Answer) -> Self {
-        let mut response = Self::new(Full::new(answer.body));
-        *response.status_mut() = answer.status;
-        response
-            .headers_mut()
-            .insert(CONTENT_TYPE, HeaderValue::from_static(answer.content_type));
-        response
-    }
 }

@@ -40,10 +40,7 @@ use tokio::{
 };
 use tracing::warn;
 
-use super::{
-    Caller, Tasks,
-    routes::{Answer, Routes},
-};
+use super::{Caller, Tasks, answer::Answer, routes::Routes};
 use crate::net::{Connections, CpuBudget};
 
 /// A client must send the head of its request within this time, and then the body.
