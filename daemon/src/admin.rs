@@ -4,6 +4,7 @@
 //! them. The tasks touch no file either: the threads that own a file do that for them.
 
 mod answer;
+mod exposition;
 mod host;
 mod members;
 mod metrics;

@@ -11,12 +11,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{
-    Call, Caller, Loop,
-    answer::Answer,
-    members::Queries,
-    metrics::{Format, Metrics},
-};
+use super::{Call, Caller, Loop, answer::Answer, exposition::Format, members::Queries, metrics};
 use crate::observe::HistoryWriter;
 
 /// What all requests share.
@@ -161,7 +156,7 @@ impl Routes {
                 ..Answer::json(&health)
             },
             metrics: taken
-                .map(|(state, counts)| Metrics::of(&state, &counts).encode().map(Bytes::from)),
+                .map(|(state, counts)| metrics::of(&state, &counts).encode().map(Bytes::from)),
             taken: Instant::now(),
         }
     }

@@ -22,7 +22,7 @@ use services::{
     executive::{Done, Effect, SocketStats},
 };
 
-use super::{metrics::Format, *};
+use super::{exposition::Format, *};
 use crate::{
     exit::Exit,
     observe::{Observer, tests::configure},
@@ -155,7 +155,7 @@ fn metrics_after(nodes: u32, events: &[NodeEvent]) -> String {
         .iter()
         .for_each(|event| daemon.observer.note_own(event));
     let (state, counts) = daemon.state();
-    metrics::Metrics::of(&state, &counts).encode()[Format::Prometheus as usize].clone()
+    metrics::of(&state, &counts).encode()[Format::Prometheus as usize].clone()
 }
 
 #[test]
