@@ -72,6 +72,8 @@ pub use batch::{Recipient, Recipients, Transmit, TransmitBatch};
 pub use crash_notice::CrashNotice;
 pub use error::DatagramError;
 pub use frame::LinkFrameError;
+pub use path::RAISE_EVERY;
+pub use prober::{RECHECK, WATCHED};
 pub use quality::{Quality, Tally};
 pub use rotation::TokenVisit;
 pub use session::DownCause;

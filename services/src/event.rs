@@ -14,3 +14,20 @@ pub(crate) use self::{
     position::client_ring,
     reporter::{REFUSAL_MAX, Reporter},
 };
+
+#[cfg(test)]
+mod tests {
+    use protocol::links::{LinkSettings, RAISE_EVERY, RECHECK, WATCHED};
+
+    /// Neither crate imports the other, and the diagnosis dates faults by these intervals.
+    #[test]
+    fn the_links_keep_the_intervals_that_the_api_promises() {
+        assert_eq!(api::LOSS_WINDOW, WATCHED);
+        assert_eq!(api::MTU_RAISE_INTERVAL, RAISE_EVERY);
+        assert_eq!(api::PROBE_SPACING, RECHECK / 2);
+        assert_eq!(
+            api::PEER_TIMEOUT_DEFAULT,
+            LinkSettings::PEER_TIMEOUT_DEFAULT
+        );
+    }
+}

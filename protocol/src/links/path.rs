@@ -41,7 +41,7 @@ const LOSSES_SEARCH: u32 = 3;
 const LOSSES_IN_USE: u32 = 7;
 
 /// Time between two attempts to raise the size in use.
-const RAISE_EVERY: Duration = Duration::from_secs(10);
+pub const RAISE_EVERY: Duration = Duration::from_secs(10);
 
 /// State of the search on the path to one peer. Sizes are bytes of IP packets.
 #[derive(Debug, Default)]

@@ -19,10 +19,10 @@ const RETRY: Duration = Duration::from_millis(20);
 
 /// A link that seems to work is not examined more often than this: by a ping while heartbeats are suppressed, by a
 /// comparison with the other links, or by a test of its path MTU because the ring has lost frames.
-pub(super) const RECHECK: Duration = Duration::from_secs(1);
+pub const RECHECK: Duration = Duration::from_secs(1);
 
 /// The time in which the losses of a link can be measured. A link is watched for this long.
-pub(super) const WATCHED: Duration = Duration::from_secs(5);
+pub const WATCHED: Duration = Duration::from_secs(5);
 
 /// Minimum time between two pings over different links. So a node with many peers sends at most 200 pings a second over
 /// each network, and as many over all watched links together.
