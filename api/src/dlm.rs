@@ -30,8 +30,10 @@ impl DlmUse {
             if group == b"dlm:controld" {
                 this.nodes.insert(member);
                 this.runs_here |= member == node;
-            } else if let Some(name) = group.strip_prefix(b"dlm:ls:").filter(|_| member == node) {
-                this.lockspaces.insert(name.escape_ascii().to_string());
+            } else if member == node {
+                let name = group.strip_prefix(b"dlm:ls:");
+                this.lockspaces
+                    .extend(name.map(|name| name.escape_ascii().to_string()));
             }
         }
         this
@@ -47,13 +49,14 @@ impl DlmUse {
     pub fn objection_to_stop(&self) -> Option<String> {
         if self.lockspaces.is_empty() {
             return self.runs_here.then(|| {
-                "dlm_controld runs on that node, and other nodes would fence it: run `systemctl stop dlm` there first"
+                "dlm_controld runs on that node, and other nodes would fence it: run `systemctl \
+                 stop dlm` there first"
                     .to_owned()
             });
         }
         Some(format!(
-            "that node would lose its DLM lockspaces ({}) and be fenced: stop their users there first (unmount GFS2, stop \
-             lvmlockd), then run `systemctl stop dlm`",
+            "that node would lose its DLM lockspaces ({}) and be fenced: stop their users there \
+             first (unmount GFS2, stop lvmlockd), then run `systemctl stop dlm`",
             list(&self.lockspaces)
         ))
     }
@@ -66,9 +69,9 @@ impl DlmUse {
         };
         (!self.nodes.is_empty()).then(|| {
             format!(
-                "the DLM would keep using the address {address}{lockspaces}: on nodes {}, first stop the users of all lockspaces \
-                 (unmount GFS2, stop lvmlockd) and run `systemctl stop dlm`; or change the address while that node is \
-                 shut down",
+                "the DLM would keep using the address {address}{lockspaces}: on nodes {}, first \
+                 stop the users of all lockspaces (unmount GFS2, stop lvmlockd) and run `systemctl \
+                 stop dlm`; or change the address while that node is shut down",
                 list(&self.nodes)
             )
         })

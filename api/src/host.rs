@@ -146,14 +146,11 @@ pub struct Files {
 
 impl Files {
     /// Why the node would not rejoin its ring if its daemon restarted now.
-    pub fn obstacle(&self) -> Option<String> {
-        let error = self
-            .errors
-            .first()
-            .map(|error| format!("its configuration file cannot be used: {error}"));
-        error.or_else(|| {
-            self.has_other_key
-                .then(|| "its key file differs from the key in use".to_owned())
-        })
+    pub fn objection_to_restart(&self) -> Option<String> {
+        match self.errors.first() {
+            Some(error) => Some(format!("its configuration file cannot be used: {error}")),
+            None if self.has_other_key => Some("its key file differs from the key in use".into()),
+            None => None,
+        }
     }
 }

@@ -107,11 +107,9 @@ impl Admin {
     /// If a thread cannot be started. A socket that cannot be bound is tried again.
     pub(crate) fn start(tasks: Tasks, config: &Config, history: HistoryWriter) -> io::Result<Self> {
         let (caller, calls) = mpsc::channel(CALLS_MAX);
-        let (routes, access, handle) = (
-            Routes::new(Loop(caller), history),
-            Arc::default(),
-            tasks.0.handle().clone(),
-        );
+        let routes = Routes::new(Loop(caller), history);
+        let access = Arc::default();
+        let handle = tasks.0.handle().clone();
         server::start_local(
             tasks,
             config.ipc.instance.as_deref(),
@@ -211,6 +209,7 @@ impl Loop {
 }
 
 fn stalled() -> Error {
-    let text = "the daemon's main loop does not respond; check the load of this machine, and `journalctl -u corosync`";
+    let text = "the daemon's main loop does not respond; check the load of this machine, and \
+                `journalctl -u corosync`";
     Error::new(ErrorKind::Busy, text)
 }

@@ -110,7 +110,8 @@ impl Host {
         disk: oneshot::Sender<Disk>,
         files: oneshot::Sender<Files>,
     ) {
-        let (state_dir, preview) = (self.state_dir.clone(), reload.preview());
+        let state_dir = self.state_dir.clone();
+        let preview = reload.preview();
         // That thread may hang without keeping descriptors that the next daemon needs.
         store.run(move || drop(disk.send(check_disk(&state_dir))));
         self.checks
@@ -131,7 +132,8 @@ fn add_names(state: &mut NodeState, running: &Config) {
             .iter()
             .map(|(_, address)| address.ip())
             .collect();
-        (node.is_removed, node.name) = (false, listed.is_named.then(|| listed.name.clone()));
+        node.is_removed = false;
+        node.name = listed.is_named.then(|| listed.name.clone());
     }
     if let Some(device) = state
         .quorum
@@ -166,11 +168,10 @@ fn check_disk(state_dir: &StateDir) -> Disk {
 fn check_files(preview: Preview) -> Files {
     let (running, found) = preview();
     let key = running.executive.links.cluster_key();
-    let key_file = running
-        .key_file
-        .metadata()
-        .ok()
-        .filter(|_| key != Fingerprint(0));
+    let key_file = match key {
+        Fingerprint(0) => None,
+        _ => running.key_file.metadata().ok(),
+    };
     // The service writes its step before it removes the request, and its failure before it removes the step. Reading them in
     // this order misses nothing.
     let request = systemd::restart_file().filter(|path| path.exists());

@@ -23,11 +23,16 @@ pub(super) struct Queries {
     turn: Arc<Mutex<()>>,
     /// When the next query of a user other than root may start. Queries put load on all nodes.
     rest: Arc<Mutex<Instant>>,
-    checked: Arc<Mutex<Option<Checked>>>,
+    checked: Arc<Mutex<Option<CheckResults>>>,
 }
 
 /// When the last checks were started, and their results.
-type Checked = (Instant, Option<Disk>, Option<Files>);
+#[derive(Clone)]
+struct CheckResults {
+    began: Instant,
+    disk: Option<Disk>,
+    files: Option<Files>,
+}
 
 /// The rest after a user's query, as a multiple of its duration, and its maximum. One that writes to all disks has a minimum.
 const REST_FACTOR: u32 = 9;
@@ -74,14 +79,13 @@ impl Queries {
         let query = tokio::spawn(async move {
             let history_ms =
                 since_ms.map(|since_ms| crate::clock::unix_ms().saturating_sub(since_ms));
-            let (began, members) = (
-                Instant::now(),
-                self.collect(Question {
+            let began = Instant::now();
+            let members = self
+                .collect(Question {
                     with_checks,
                     history_ms,
                 })
-                .await,
-            );
+                .await;
             let answer = members.map(|members| Answer::json(&members));
             drop(turn);
             if let Some(rest) = &mut rest {
@@ -103,7 +107,8 @@ impl Queries {
             .call(|reply| Call::Ask(question, reply))
             .await?;
         let (own, _) = self.main_loop.state().await?;
-        let (mut local, mut members) = (None, Members::default());
+        let mut local = None;
+        let mut members = Members::default();
         members
             .missing
             .extend(result.missing.into_iter().map(NodeId::get));
@@ -149,20 +154,19 @@ impl Queries {
             .map(|age_ms| self.history.read(Since::new(&state, age_ms), bytes_max));
         let until = Instant::now() + HISTORY_MAX;
         if question.with_checks {
+            let CheckResults { disk, files, .. } = self.check().await;
             let host = &mut state.host;
-            (_, host.disk, host.files) = self.check().await;
-            let late = [
-                (Check::Disk, host.disk.is_none()),
-                (Check::Files, host.files.is_none()),
-            ];
-            host.late = late
-                .into_iter()
-                .filter_map(|(check, is_late)| is_late.then_some(check))
-                .collect();
+            host.late.extend(disk.is_none().then_some(Check::Disk));
+            host.late.extend(files.is_none().then_some(Check::Files));
+            host.disk = disk;
+            host.files = files;
         }
         if let Some(history) = history {
             match timeout_at(until, history).await {
-                Ok(Ok(log)) => (state.events, state.events_omitted) = (log.events(), log.is_cut),
+                Ok(Ok(log)) => {
+                    state.events = log.events();
+                    state.events_omitted = log.is_cut;
+                }
                 // The latest events are still useful.
                 _ => state.events_omitted = true,
             }
@@ -171,22 +175,23 @@ impl Queries {
     }
 
     /// The results of checks that start after this call. Questions that come during one round share the next.
-    async fn check(&self) -> Checked {
+    async fn check(&self) -> CheckResults {
         let asked = Instant::now();
         let mut last = self.checked.lock().await;
-        if let Some(checked) = last.as_ref().filter(|(began, ..)| *began >= asked) {
+        if let Some(checked) = last.as_ref().filter(|last| last.began >= asked) {
             return checked.clone();
         }
-        let (began, (disk, has_disk), (files, has_files)) =
-            (Instant::now(), oneshot::channel(), oneshot::channel());
+        let began = Instant::now();
+        let (disk, has_disk) = oneshot::channel();
+        let (files, has_files) = oneshot::channel();
         drop(self.main_loop.0.send(Call::Check(disk, files)).await);
         let (disk, files) =
             tokio::join!(timeout(CHECK_MAX, has_disk), timeout(CHECK_MAX, has_files));
-        last.insert((
+        last.insert(CheckResults {
             began,
-            disk.ok().and_then(Result::ok),
-            files.ok().and_then(Result::ok),
-        ))
+            disk: disk.ok().and_then(Result::ok),
+            files: files.ok().and_then(Result::ok),
+        })
         .clone()
     }
 }

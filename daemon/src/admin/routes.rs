@@ -110,8 +110,9 @@ impl Routes {
     /// Answers anybody.
     pub(super) async fn route_public(&self, request: &Parts) -> Result<Answer, Error> {
         let ("GET", path @ ("/metrics" | "/health")) = target(request) else {
-            let text = "no such request: GET /metrics or /health; on the Unix socket also /v1/node, /v1/members, /v1/history or \
-                        /v1/config/KEY, and POST /v1/commands";
+            let text = "no such request: GET /metrics or /health; on the Unix socket also \
+                        /v1/node, /v1/members, /v1/history or /v1/config/KEY, and POST \
+                        /v1/commands";
             return Err(Error::new(ErrorKind::NotFound, text));
         };
         let mut public = self.public.lock().await;

@@ -91,8 +91,10 @@ pub(super) fn start_network(address: SocketAddr, routes: Routes) -> io::Result<(
 }
 
 async fn serve_local(listener: UnixListener, routes: Routes, access: &Mutex<Access>) {
-    let (mut root, mut users) = (Connections::new(ROOT_MAX), Connections::new(USERS_MAX));
-    let (mut budget, mut refused) = (CpuBudget::new(), VecDeque::new());
+    let mut root = Connections::new(ROOT_MAX);
+    let mut users = Connections::new(USERS_MAX);
+    let mut budget = CpuBudget::new();
+    let mut refused = VecDeque::new();
     loop {
         let accepted = listener.accept().await;
         // Responses have their own limits. Unauthorised users can cause only what follows.
@@ -121,7 +123,8 @@ async fn serve_local(listener: UnixListener, routes: Routes, access: &Mutex<Acce
 }
 
 async fn serve_network(listener: TcpListener, routes: Routes) {
-    let (mut machines, mut budget) = (Connections::new(NETWORK_MAX), CpuBudget::new());
+    let mut machines = Connections::new(NETWORK_MAX);
+    let mut budget = CpuBudget::new();
     loop {
         budget.limit().await;
         match listener.accept().await {
@@ -153,8 +156,9 @@ fn identify(stream: &UnixStream, access: &Mutex<Access>) -> Option<Caller> {
 
 /// Refuses a client without reading its request.
 fn forbid(stream: UnixStream) -> Untrusted {
-    let text = "this user may not ask the daemon: run the command as root, or add a uidgid section for the user and reload; \
-                may = \"read\" allows queries, and may = \"manage\" most commands";
+    let text = "this user may not ask the daemon: run the command as root, or add a uidgid \
+                section for the user and reload; may = \"read\" allows queries, and may = \
+                \"manage\" most commands";
     let Answer { status, body, .. } = Error::new(ErrorKind::Forbidden, text).into();
     let head = format!(
         "HTTP/1.1 {status}\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
@@ -179,7 +183,8 @@ async fn serve(
     let answered = Arc::new(Notify::new());
     let has_answer = Arc::clone(&answered);
     let service = service_fn(move |request| {
-        let (routes, has_answer) = (routes.clone(), Arc::clone(&has_answer));
+        let routes = routes.clone();
+        let has_answer = Arc::clone(&has_answer);
         async move {
             let answer = respond(&routes, caller, request)
                 .await
@@ -215,7 +220,8 @@ async fn respond(
     };
     let Ok(Ok(body)) = timeout(REQUEST_MAX, Limited::new(body, bytes_max).collect()).await else {
         let text = format!(
-            "the body of a request must arrive within {REQUEST_MAX:?}, and have at most {bytes_max} bytes"
+            "the body of a request must arrive within {REQUEST_MAX:?}, and have at most \
+             {bytes_max} bytes"
         );
         return Err(Error::new(ErrorKind::BadRequest, text));
     };

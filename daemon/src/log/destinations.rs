@@ -127,7 +127,8 @@ impl Destinations {
         let opened = match Opened::new(settings, Descriptors::Shared) {
             Ok(opened) => opened,
             Err(error) => {
-                warn!(%error, "cannot start a thread: the new log settings take effect after a restart");
+                warn!(%error, "cannot start a thread: the new log settings take effect after a \
+                               restart");
                 return;
             }
         };
@@ -190,14 +191,15 @@ impl OpenFailure {
             Self::Syslog(error) => {
                 warn!(
                     socket = SYSLOG_SOCKET, %error,
-                    "cannot connect to syslog: logging to syslog is disabled; once syslog is running, enable it with \
-                     `corosync-cfgtool -L`"
+                    "cannot connect to syslog: logging to syslog is disabled; once syslog is \
+                     running, enable it with `corosync-cfgtool -L`"
                 );
             }
             Self::File(file, error) => warn!(
                 file = %file.display(), %error,
-                "cannot open the log file: logging to it is disabled; after fixing this, enable it with \
-                 `corosync-cfgtool -L`; under systemd, the unit must allow the directory (BindPaths=)"
+                "cannot open the log file: logging to it is disabled; after fixing this, enable \
+                 it with `corosync-cfgtool -L`; under systemd, the unit must allow the directory \
+                 (BindPaths=)"
             ),
         }
     }
@@ -228,7 +230,8 @@ impl Opened {
             fileline: settings.fileline,
         };
         let stderr = || -> Open { Box::new(|| Ok(Box::new(io::stderr()))) };
-        let (is_journal, syslog_level) = (is_journal(io::stderr()), at_most(settings.syslog_level));
+        let is_journal = is_journal(io::stderr());
+        let syslog_level = at_most(settings.syslog_level);
         let time = Prefix::Time(settings.timestamp);
         let stderr_stamp = if is_journal { Prefix::Priority } else { time };
         // The journal gets everything through standard error.
@@ -333,7 +336,8 @@ struct Syslog {
 
 impl Syslog {
     fn connect(path: impl Into<PathBuf>) -> io::Result<Self> {
-        let (path, socket) = (path.into(), UnixDatagram::unbound()?);
+        let path = path.into();
+        let socket = UnixDatagram::unbound()?;
         socket.connect(&path)?;
         Ok(Self { path, socket })
     }

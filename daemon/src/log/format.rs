@@ -202,9 +202,9 @@ pub(super) mod tests {
         });
         assert_eq!(
             entry,
-            "PRIORITY=6\nSYSLOG_FACILITY=22\nSYSLOG_IDENTIFIER=corosync\n\
-                 MESSAGE=log: peer is down node=3 ring.rep=1 ring.seq=\"4c\" cause=\"a\\nb\"\n\
-                 NODE=3\nCAUSE=\"a\\nb\"\nRING=1.4c\n"
+            "PRIORITY=6\nSYSLOG_FACILITY=22\nSYSLOG_IDENTIFIER=corosync\nMESSAGE=log: peer is \
+             down node=3 ring.rep=1 ring.seq=\"4c\" \
+             cause=\"a\\nb\"\nNODE=3\nCAUSE=\"a\\nb\"\nRING=1.4c\n"
         );
         let prefix = Prefix::Journal { facility: 3 };
         let entry = logged(prefix, || tracing::warn!(event = "quorum_lost", "any text"));
@@ -249,7 +249,8 @@ pub(super) mod tests {
             prefix: Prefix::Priority,
             fileline: true,
         };
-        let (text, number) = (logged_as(line, || tracing::info!("up")), line!());
+        let text = logged_as(line, || tracing::info!("up"));
+        let number = line!();
         assert_eq!(text, format!("<6>{}:{number}: log: up\n", file!()));
     }
 

@@ -21,6 +21,13 @@ use std::{
 
 use api::{Event, NodeState};
 
+/// The last time that a daemon has marked that it runs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AliveMark {
+    pub(super) uptime_ms: u64,
+    pub(super) unix_ms: u64,
+}
+
 /// The directory with the segments.
 #[derive(Debug)]
 pub(super) struct HistoryFiles {
@@ -59,10 +66,8 @@ pub(crate) struct Since {
 impl Since {
     /// So long before a state was taken.
     pub(crate) const fn new(state: &NodeState, age_ms: u64) -> Self {
-        let (time_ms, monotonic_ms) = (
-            state.host.time_ms.saturating_sub(age_ms),
-            state.monotonic_ms.saturating_sub(age_ms),
-        );
+        let time_ms = state.host.time_ms.saturating_sub(age_ms);
+        let monotonic_ms = state.monotonic_ms.saturating_sub(age_ms);
         Self {
             time_ms,
             run: state.run,
@@ -150,11 +155,13 @@ impl HistoryFiles {
 
     /// The rows from `since` on. If there are too many, the oldest are omitted.
     pub(super) fn read(&self, since: Since, bytes_max: usize) -> EventLog {
-        let (mut rows, mut bytes) = (VecDeque::new(), 0);
+        let mut rows = VecDeque::new();
+        let mut bytes = 0;
         let segments = self.segments().unwrap_or_default();
         // If segments were removed, the remaining ones cover the range only if they contain an earlier row.
         let mut is_late = segments.first().is_some_and(|first| *first > 1);
-        let (mut is_long, mut has_begun) = (false, false);
+        let mut is_long = false;
+        let mut has_begun = false;
         for number in segments {
             let Ok(file) = File::open(self.path(number)) else {
                 continue;
@@ -170,9 +177,11 @@ impl HistoryFiles {
                     Ok(1..) => {}
                     Ok(0) | Err(_) => break,
                 }
-                let Some(time) = time_of(&row).filter(|_| row.ends_with(b"}\n")) else {
+                // A crash can leave half a row.
+                if !row.ends_with(b"}\n") {
                     continue;
-                };
+                }
+                let Some(time) = time_of(&row) else { continue };
                 has_begun |= since.includes(time);
                 if !has_begun {
                     is_late = false;
@@ -218,21 +227,15 @@ impl HistoryFiles {
         file.write_all(format!("{run:020} {uptime_ms:020}").as_bytes())
     }
 
-    /// The uptime and the Unix time at the last sign of life of this run, in milliseconds.
-    pub(super) fn last_alive(&self, run: u64) -> Option<(u64, u64)> {
-        let (file, mut text) = (File::open(self.directory.join(ALIVE)).ok()?, String::new());
-        let time = file
-            .metadata()
-            .ok()?
-            .modified()
-            .ok()?
-            .duration_since(std::time::UNIX_EPOCH)
-            .ok()?;
-        file.take(ROW_BYTES_MAX).read_to_string(&mut text).ok()?;
-        Some((
-            text.strip_prefix(&format!("{run:020} "))?.parse().ok()?,
-            api::milliseconds(time),
-        ))
+    /// The last sign of life of this run.
+    pub(super) fn last_alive(&self, run: u64) -> Option<AliveMark> {
+        let file = File::open(self.directory.join(ALIVE)).ok()?;
+        let modified = file.metadata().ok()?.modified().ok()?;
+        let text = io::read_to_string(file.take(ROW_BYTES_MAX)).ok()?;
+        Some(AliveMark {
+            uptime_ms: text.strip_prefix(&format!("{run:020} "))?.parse().ok()?,
+            unix_ms: api::milliseconds(modified.duration_since(std::time::UNIX_EPOCH).ok()?),
+        })
     }
 
     /// The numbers of the segments, ascending.

@@ -171,9 +171,10 @@ impl WriterThread {
             .and_then(|row| self.history.last_alive(row.run));
         // The uptime shows a reboot even if the clock has gone back meanwhile.
         let has_rebooted = |row: &Event| {
-            let ((then, time_ms), now) =
-                (alive.unwrap_or((0, row.time_ms)), milliseconds(uptime()));
-            now < then || time_ms < unix_ms().saturating_sub(now)
+            let now = milliseconds(uptime());
+            let last_seen_ms = alive.map_or(row.time_ms, |mark| mark.unix_ms);
+            alive.is_some_and(|mark| now < mark.uptime_ms)
+                || last_seen_ms < unix_ms().saturating_sub(now)
         };
         let previous = match &last {
             None => PreviousRun::None,
@@ -184,7 +185,7 @@ impl WriterThread {
         let started = NodeEvent::Started {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             previous,
-            last_seen_ms: alive.map(|(_, time_ms)| time_ms),
+            last_seen_ms: alive.map(|mark| mark.unix_ms),
         };
         self.add_row(self.position.row(&started, self.started_ms));
         self.has_begun = true;

@@ -28,7 +28,9 @@ impl TimeOfDay {
 
     /// The step of the wall clock since the last call, in milliseconds. `None` if there was none.
     pub(super) fn look(&mut self) -> Option<i64> {
-        let (before, unix, after) = (uptime(), unix_time(), uptime());
+        let before = uptime();
+        let unix = unix_time();
+        let after = uptime();
         if after.saturating_sub(before) > READ_MAX {
             None
         } else {
@@ -46,7 +48,8 @@ impl TimeOfDay {
 /// The time since boot, including suspend.
 pub(super) fn uptime() -> Duration {
     let up = clock_gettime(ClockId::Boottime);
-    let (seconds, nanoseconds) = (u64::try_from(up.tv_sec), u32::try_from(up.tv_nsec));
+    let seconds = u64::try_from(up.tv_sec);
+    let nanoseconds = u32::try_from(up.tv_nsec);
     Duration::new(seconds.unwrap_or_default(), nanoseconds.unwrap_or_default())
 }
 

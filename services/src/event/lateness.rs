@@ -46,7 +46,9 @@ impl Lateness {
             } else {
                 self.silent = self.silent.saturating_sub(1);
             }
-            (self.since, self.late, self.delays) = (now, Duration::ZERO, 0);
+            self.since = now;
+            self.late = Duration::ZERO;
+            self.delays = 0;
         }
         if late >= DELAY_MIN {
             self.late += late;

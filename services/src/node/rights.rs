@@ -195,7 +195,8 @@ impl Admission {
             Command::ReplaceConfig { .. } => "only root may change the configuration",
             _ if needs == Right::Own => "only root may add nodes",
             _ => {
-                "this user may not do that: set may = \"manage\" in its uidgid section, or run the command as root"
+                "this user may not do that: set may = \"manage\" in its uidgid section, or run \
+                 the command as root"
             }
         };
         let denial = |suppressed| Denial {

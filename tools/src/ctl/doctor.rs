@@ -35,12 +35,10 @@ pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             .map(|finding| finding.severity)
             .max(),
         findings: diagnosis.findings,
-        reported: facts
-            .members
-            .states()
-            .filter(|_| facts.no_daemon.is_none())
-            .map(|state| state.node)
-            .collect(),
+        reported: match facts.no_daemon {
+            Some(_) => Default::default(),
+            None => facts.members.states().map(|state| state.node).collect(),
+        },
         names: diagnosis.names,
     };
     print(
@@ -68,7 +66,8 @@ fn text(findings: &[Finding], facts: &Facts) -> Text {
         )]);
         return text;
     }
-    let (local, states) = (&facts.members.local, facts.members.states());
+    let local = &facts.members.local;
+    let states = facts.members.states();
     let mut summary = format!(
         "{} of {} nodes have reported.",
         states.clone().count(),

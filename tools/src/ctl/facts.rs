@@ -38,9 +38,8 @@ const EVENTS_MS: u64 = 7 * 24 * 3_600 * 1_000;
 const PACEMAKER_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn gather(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure> {
-    let (client, unix_ms) = (daemon.admin(), |time: Timestamp| {
-        u64::try_from(time.as_millisecond()).unwrap_or(0)
-    });
+    let client = daemon.admin();
+    let unix_ms = |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0);
     match scope {
         Scope::Node => Ok(local(client.node()?)),
         Scope::History { since, state_dir } => match client.history(unix_ms(since)) {
@@ -63,7 +62,8 @@ pub(super) fn gather(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure
             }),
         },
         Scope::Everything => {
-            let (until, answer) = (Instant::now() + PACEMAKER_MAX, pacemaker::ask());
+            let until = Instant::now() + PACEMAKER_MAX;
+            let answer = pacemaker::ask();
             match client.members(Some(unix_ms(Timestamp::now()).saturating_sub(EVENTS_MS))) {
                 Ok(members) => {
                     let pacemaker =

@@ -53,7 +53,8 @@ impl Period {
             daemon,
             self.since.checked_sub(LEAD_IN).unwrap_or(self.since),
         )?;
-        let (mut diagnosis, since) = (diagnose(&facts), self.since.as_millisecond());
+        let mut diagnosis = diagnose(&facts);
+        let since = self.since.as_millisecond();
         diagnosis
             .incidents
             .retain(|incident| incident.end_ms.is_none_or(|end| end >= since));
@@ -202,7 +203,8 @@ impl Timeline {
 
     /// Adds all events in order. An event that several nodes saw at the same time is one line.
     fn list_events(&self, text: &mut Text) {
-        let (mut events, mut day) = (self.events.iter().peekable(), String::new());
+        let mut events = self.events.iter().peekable();
+        let mut day = String::new();
         while let Some(event) = events.next() {
             let mut nodes = vec![event.node];
             let is_same = |next: &Event| {
@@ -240,7 +242,8 @@ fn follow(
             event.text.clone(),
         )
     };
-    let (mut known, mut has_failed) = (known.iter().map(identity).collect::<BTreeSet<_>>(), false);
+    let mut known = known.iter().map(identity).collect::<BTreeSet<_>>();
+    let mut has_failed = false;
     loop {
         thread::sleep(FOLLOW_INTERVAL);
         // The daemon may be restarting.
@@ -280,8 +283,10 @@ pub(super) fn sentence(text: &str) -> String {
 
 /// Parses the options `--since` and `--until`.
 fn time(text: &str) -> Result<Timestamp, &'static str> {
-    time_at(text, &ZonedDateTime::now())
-        .ok_or("expected today, yesterday, a span such as 30m, 7d or \"1 hour ago\", or a time such as 05:40 or 2026-11-20 02:00")
+    time_at(text, &ZonedDateTime::now()).ok_or(
+        "expected today, yesterday, a span such as 30m, 7d or \"1 hour ago\", or a time such as \
+         05:40 or 2026-11-20 02:00",
+    )
 }
 
 fn time_at(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {

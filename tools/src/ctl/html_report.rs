@@ -51,10 +51,8 @@ const LANE: usize = 64;
 const TICKS: i64 = 6;
 
 pub(super) fn run(report: &Report, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let ((facts, diagnosis), file) = (
-        report.period.take(daemon)?,
-        report.file.display().to_string(),
-    );
+    let (facts, diagnosis) = report.period.take(daemon)?;
+    let file = report.file.display().to_string();
     let offset = TimeZone::system().to_offset(Timestamp::now());
     let page = Page {
         facts: &facts,
@@ -127,19 +125,18 @@ impl Page<'_> {
     }
 
     fn incident(&self, incident: &Incident) -> String {
-        let (problem, start) = (&incident.problem, incident.start_ms);
+        let problem = &incident.problem;
+        let start = incident.start_ms;
         let class = if problem.cause.is_planned() {
             "stopped"
         } else {
             "unplanned"
         };
-        let (time, end) = (
-            self.time(start, "%Y-%m-%d %H:%M:%S"),
-            incident.end_ms.unwrap_or(self.diagnosis.now_ms),
-        );
+        let time = self.time(start, "%Y-%m-%d %H:%M:%S");
+        let end = incident.end_ms.unwrap_or(self.diagnosis.now_ms);
         let mut html = format!(
-            "<article class=\"{class}\"><p><time>{time}</time> <button data-at=\"{start}\" data-until=\"{end}\">show</button></p>\
-             <p><b>{}</b></p>",
+            "<article class=\"{class}\"><p><time>{time}</time> <button data-at=\"{start}\" \
+             data-until=\"{end}\">show</button></p><p><b>{}</b></p>",
             escaped(&sentence(&problem.text))
         );
         let evidence = problem
@@ -163,10 +160,8 @@ impl Page<'_> {
         let mut html = String::new();
         for event in &self.diagnosis.events {
             let time = self.time(event.time_ms.cast_signed(), "%m-%d %H:%M:%S%.3f");
-            let (node, text) = (
-                escaped(&self.diagnosis.names.label(event.node)),
-                escaped(&event.text),
-            );
+            let node = escaped(&self.diagnosis.names.label(event.node));
+            let text = escaped(&event.text);
             let class = if event.is_warning {
                 " class=\"warning\""
             } else {
@@ -199,20 +194,22 @@ impl Page<'_> {
             .zip(times.max())
             .unwrap_or((self.since_ms, *now_ms));
         let margin = last.saturating_sub(first) / 20 + 1_000;
-        let (begin, end) = (first.saturating_sub(margin), last.saturating_add(margin));
+        let begin = first.saturating_sub(margin);
+        let end = last.saturating_add(margin);
         let lanes = lanes::lanes(self.facts, self.diagnosis, begin);
-        let (height, offset) = (
-            lanes.len() * LANE + 28,
-            i64::from(self.offset.seconds()) * 1_000,
-        );
+        let height = lanes.len() * LANE + 28;
+        let offset = i64::from(self.offset.seconds()) * 1_000;
         let mut svg = format!(
-            "<svg id=\"picture\" height=\"{height}\" data-begin=\"{begin}\" data-end=\"{end}\" data-offset=\"{offset}\">\n"
+            "<svg id=\"picture\" height=\"{height}\" data-begin=\"{begin}\" data-end=\"{end}\" \
+             data-offset=\"{offset}\">\n"
         );
         for tick in 0..TICKS {
-            let (x, y) = (tick * 100 / TICKS, height - 8);
+            let x = tick * 100 / TICKS;
+            let y = height - 8;
             let _ = writeln!(
                 svg,
-                "<line x1=\"{x}%\" x2=\"{x}%\" y2=\"100%\"/><text x=\"{x}%\" dx=\"6\" y=\"{y}\" data-tick=\"{x}\"/>"
+                "<line x1=\"{x}%\" x2=\"{x}%\" y2=\"100%\"/><text x=\"{x}%\" dx=\"6\" y=\"{y}\" \
+                 data-tick=\"{x}\"/>"
             );
         }
         let percent = |time: i64| {
@@ -229,16 +226,20 @@ impl Page<'_> {
                 } else {
                     (26, 26)
                 };
-                let (x, width, y) = (percent(from), percent(to) - percent(from), lane * LANE + y);
+                let x = percent(from);
+                let width = percent(to) - percent(from);
+                let y = lane * LANE + y;
                 let [start, stop] = [from, to].map(|time| self.time(time, "%H:%M:%S%.3f"));
                 let _ = writeln!(
                     svg,
-                    "<rect class=\"{class}\" x=\"{x:.3}%\" width=\"{:.3}%\" y=\"{y}\" height=\"{height}\" data-from=\"{from}\" \
-                     data-to=\"{to}\"><title>{words}: {start} to {stop}</title></rect>",
+                    "<rect class=\"{class}\" x=\"{x:.3}%\" width=\"{:.3}%\" y=\"{y}\" \
+                     height=\"{height}\" data-from=\"{from}\" data-to=\"{to}\"><title>{words}: \
+                     {start} to {stop}</title></rect>",
                     width.max(0.1)
                 );
             }
-            let (y, name) = (lane * LANE + 20, escaped(&names.label(*node)));
+            let y = lane * LANE + 20;
+            let name = escaped(&names.label(*node));
             let _ = writeln!(svg, "<text class=\"name\" x=\"6\" y=\"{y}\">{name}</text>");
         }
         svg + "</svg>"

@@ -141,7 +141,7 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
         let state = state_of(&all, node);
         let why = match state
             .zip(state.and_then(files))
-            .map(|(state, files)| (state, files.obstacle()))
+            .map(|(state, files)| (state, files.objection_to_restart()))
         {
             Some((state, None)) => break state.clone(),
             Some((_, Some(obstacle))) => format!(

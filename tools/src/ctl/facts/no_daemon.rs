@@ -58,7 +58,8 @@ pub(super) fn listener(daemon: &Daemon) -> NoDaemon {
 
 /// The first errors that `corosync -t` prints, and whether a daemon would wait for a name or an address.
 fn check(directory: &Path) -> (Vec<String>, bool) {
-    let ((sender, receiver), directory) = (mpsc::channel(), directory.to_owned());
+    let (sender, receiver) = mpsc::channel();
+    let directory = directory.to_owned();
     thread::spawn(move || sender.send(config::load(&config::find(&directory)).err()));
     match receiver.recv_timeout(CHECK_MAX) {
         Ok(None) => (Vec::new(), false),
@@ -87,8 +88,9 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let may_wait = |more: &str| {
             let text = format!(
-                "[totem]\ncrypto_cipher = \"none\"\ncrypto_hash = \"none\"\ninsecure_cleartext = true\n{more}\n\
-                 [[nodelist.node]]\nnodeid = 1\nname = \"another machine\"\nring0_addr = \"192.0.2.1\"\n"
+                "[totem]\ncrypto_cipher = \"none\"\ncrypto_hash = \"none\"\ninsecure_cleartext = \
+                 true\n{more}\n[[nodelist.node]]\nnodeid = 1\nname = \"another \
+                 machine\"\nring0_addr = \"192.0.2.1\"\n"
             );
             fs::write(directory.path().join("corosync.toml"), text).expect("the directory is ours");
             // A busy machine can miss the time limit.

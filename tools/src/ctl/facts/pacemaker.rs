@@ -41,7 +41,9 @@ fn run() -> Option<Pacemaker> {
         .take(REPORT_BYTES_MAX)
         .read_to_string(&mut report);
     let status = child.wait().ok()?;
-    read.ok().filter(|_| status.success())?;
+    if read.is_err() || !status.success() {
+        return None;
+    }
     let mut pacemaker = parse(&report)?;
     pacemaker.is_own_maintenance =
         pacemaker.is_in_maintenance && Cib::read().is_ok_and(|cib| cib.maintenance.is_some());
