@@ -92,7 +92,8 @@ impl CrashNotifier {
         let Poll::Ready(Some(socket)) = self.started.poll_recv(cx) else {
             return false;
         };
-        (self.socket, self.wants_notice) = (Some(socket), true);
+        self.socket = Some(socket);
+        self.wants_notice = true;
         true
     }
 
@@ -210,7 +211,8 @@ pub(crate) fn run() -> Exit {
 
 /// Waits until the other end of the socket is closed. Returns the last message received.
 fn last_message(socket: impl AsFd) -> Vec<u8> {
-    let (mut buffer, mut last) = (vec![0; MESSAGE_BYTES_MAX], Vec::new());
+    let mut buffer = vec![0; MESSAGE_BYTES_MAX];
+    let mut last = Vec::new();
     loop {
         match rustix::io::read(&socket, buffer.as_mut_slice()) {
             Err(Errno::INTR) => {}

@@ -172,10 +172,8 @@ impl<'a> Driver<'a> {
         let is_behind = self.executor.io.clients.catch_up();
         // Clients' messages are read first, so that they go out with a token that has arrived. If a timer is due,
         // this process may have been paused: then the datagrams that arrived in the meantime are read first.
-        let (due, asked) = (
-            self.is_due(now),
-            woken.clients || self.intake.readiness.wants_poll(),
-        );
+        let due = self.is_due(now);
+        let asked = woken.clients || self.intake.readiness.wants_poll();
         let mut requests = Pending::Drained;
         if asked && !due {
             requests = self.intake.take_requests(now, &mut self.executor);
@@ -236,7 +234,8 @@ impl<'a> Driver<'a> {
             return;
         }
         for report in endpoint.take_reports() {
-            let (node, peer) = (&mut self.executor.node, report.peer);
+            let node = &mut self.executor.node;
+            let peer = report.peer;
             trace!(peer = %peer.address, reason = ?report.reason, "datagram was not delivered");
             match report.reason {
                 Reason::PortClosed => node.handle_unreachable(now, peer, report.quoted()),

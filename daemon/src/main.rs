@@ -82,7 +82,8 @@ fn main() -> ExitCode {
 fn start(cli: Cli, config_file: PathBuf, choice: FileChoice) -> ExitCode {
     // The daemon changes its working directory, and reads the file again later.
     let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
-    let (config_file, pid_file) = (absolute(config_file), cli.pid_file.map(absolute));
+    let config_file = absolute(config_file);
+    let pid_file = cli.pid_file.map(absolute);
     let launch = match (cli.foreground, cli.detached) {
         (true, _) => Launch::in_foreground(pid_file),
         (false, true) => Launch::in_background(pid_file),

@@ -116,7 +116,8 @@ impl Socket {
             debug!(%error, "the kernel has no generic receive offload for UDP");
         }
         // The field has two more bits, for congestion notification.
-        let (class, socket) = (u32::from(dscp << 2), SockRef::from(&self.io));
+        let class = u32::from(dscp << 2);
+        let socket = SockRef::from(&self.io);
         let set = match self.bound.address {
             SocketAddr::V4(_) => socket.set_tos_v4(class),
             SocketAddr::V6(_) => socket.set_tclass_v6(class),
@@ -147,7 +148,8 @@ impl Socket {
     /// Sends these parcels in order, with one system call if none fails.
     fn send_parcels(&mut self, parcels: &[Parcel<'_>]) {
         let messages: PerMessage<_> = parcels.iter().map(Parcel::message).collect();
-        let (mut sent, mut failures) = (0, 0);
+        let mut sent = 0;
+        let mut failures = 0;
         while let Some(parcel) = parcels.get(sent) {
             match sys::send(self.io.as_fd(), &messages[sent..]) {
                 Ok(count) => {
@@ -170,7 +172,8 @@ impl Socket {
 
     /// The kernel has refused this parcel.
     fn on_refused(&mut self, parcel: &Parcel<'_>, error: &io::Error) {
-        let (to, count) = (parcel.to.address, parcel.count());
+        let to = parcel.to.address;
+        let count = parcel.count();
         match SendFailure::of(error) {
             SendFailure::TooLarge | SendFailure::NoAddress | SendFailure::Other if count > 1 => {
                 // The kernel may be refusing only the segmentation: send the datagrams one by one.

@@ -160,7 +160,8 @@ fn start(
     let host = Host::new(state.clone(), is_memory_locked);
     // A thread that hangs on a disk survives even SIGKILL. If its copy of the descriptor table had the crash notifier's socket, the notifier would never see this process end.
     let crash_notifier = CrashNotifier::start();
-    let (network, startup) = (Network::new(&config, monitor), Startup::new(&config, state));
+    let network = Network::new(&config, monitor);
+    let startup = Startup::new(&config, state);
     // The stored ring sequence replaces this one.
     let boot = Boot {
         id,

@@ -112,7 +112,8 @@ impl Daemon {
         if !matches!(error, Error::Service(CsError::TryAgain)) {
             return Failure::new(message);
         }
-        let (seconds, reason) = (self.timeout().as_secs(), self.waits_for());
+        let seconds = self.timeout().as_secs();
+        let reason = self.waits_for();
         Failure::with_code(
             format_args!("{message}\nthe daemon is still busy after {seconds} s: {reason}"),
             BUSY,

@@ -62,7 +62,8 @@ pub(super) struct Executor<'a> {
 
 impl<'a> Executor<'a> {
     pub(super) fn new(node: Executive, io: Handles<'a>, service: ServiceStatus) -> Self {
-        let (invitations, restarts) = (Invitations::new(), Worker::serial("restart"));
+        let invitations = Invitations::new();
+        let restarts = Worker::serial("restart");
         Self {
             node,
             io,
@@ -361,7 +362,8 @@ impl<'a> Executor<'a> {
 
     /// All that the loop knows of this node.
     fn state(&self, now: Instant) -> NodeState {
-        let (mut state, io) = (self.node.state(now), &self.io);
+        let mut state = self.node.state(now);
+        let io = &self.io;
         io.host.describe(
             &mut state,
             io.reload.running(),

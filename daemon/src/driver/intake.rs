@@ -67,7 +67,8 @@ impl Intake {
             // Keeps the allocation.
             self.inputs = inputs;
         } else {
-            (self.inputs, left) = (rest, Pending::More);
+            self.inputs = rest;
+            left = Pending::More;
         }
         self.readiness.polled(left);
         left

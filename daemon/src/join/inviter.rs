@@ -174,7 +174,8 @@ struct Inviter {
 
 impl Inviter {
     fn new(enlist: Enlist, done: mpsc::Sender<InvitationOutcome>) -> Self {
-        let (invited, refusals) = (Connections::new(OPEN_MAX), Throttle::default());
+        let invited = Connections::new(OPEN_MAX);
+        let refusals = Throttle::default();
         let ledger = Ledger {
             issued: BTreeMap::new(),
             invited,
@@ -195,7 +196,8 @@ impl Inviter {
     }
 
     async fn run(self, mut requests: mpsc::Receiver<InvitationRequest>) {
-        let (mut strangers, mut budget) = (Connections::new(STRANGERS_MAX), CpuBudget::new());
+        let mut strangers = Connections::new(STRANGERS_MAX);
+        let mut budget = CpuBudget::new();
         let mut listeners = Vec::new();
         loop {
             let expiry = self
@@ -249,7 +251,8 @@ impl Inviter {
         timeout(MESSAGE_MAX, stream.write_all(&guest.reply)).await??;
         let request = receive::<REQUEST_BYTES>(&mut stream).await?;
         let told = node.read_request(&request).map_err(io::Error::other)?;
-        let (enlist, inviter) = (Arc::clone(&self.enlist).lock_owned().await, self.clone());
+        let enlist = Arc::clone(&self.enlist).lock_owned().await;
+        let inviter = self.clone();
         let answer = spawn_blocking(move || inviter.admit(&enlist, guest.id, told, from)).await?;
         timeout(ANSWER_MAX, stream.write_all(&node.answer(&answer))).await?
     }

@@ -171,9 +171,8 @@ fn printable(text: &str) -> String {
 
 /// Reads one line from standard input. A terminal gets a prompt, and does not echo it.
 fn read_invitation() -> Result<InvitationLine, JoinError> {
-    let (input, failed) = (rustix::stdio::stdin(), |error: rustix::io::Errno| {
-        JoinError::Input(error.into())
-    });
+    let input = rustix::stdio::stdin();
+    let failed = |error: rustix::io::Errno| JoinError::Input(error.into());
     let terminal = tcgetattr(input).ok();
     if let Some(mut silent) = terminal.clone() {
         silent.local_modes = silent.local_modes.difference(LocalModes::ECHO) | LocalModes::ECHONL;
@@ -181,10 +180,8 @@ fn read_invitation() -> Result<InvitationLine, JoinError> {
         let _ = write!(io::stderr(), "Invitation (input is hidden): ");
     }
     // Without the buffer of `io::stdin`, which would keep a copy.
-    let (mut line, mut byte) = (
-        Zeroizing::new(Vec::with_capacity(InvitationLine::TEXT_BYTES_MAX)),
-        [0],
-    );
+    let mut line = Zeroizing::new(Vec::with_capacity(InvitationLine::TEXT_BYTES_MAX));
+    let mut byte = [0];
     let read = loop {
         match rustix::io::read(input, &mut byte) {
             Ok(1) if byte != *b"\n" && line.len() < InvitationLine::TEXT_BYTES_MAX => {
@@ -235,10 +232,8 @@ fn try_to_write(directory: &Path) -> io::Result<()> {
 
 /// Tries the node's addresses in turn, until one of them proves that it knows the invitation.
 async fn ask(line: &InvitationLine) -> Result<Welcome, JoinError> {
-    let (credential, own) = (
-        Credential::new(&line.secret),
-        own_addresses(&line.addresses),
-    );
+    let credential = Credential::new(&line.secret);
+    let own = own_addresses(&line.addresses);
     let mut faults = String::new();
     for &(_, address) in &line.addresses {
         for attempt in 1..=ATTEMPTS {
@@ -410,7 +405,8 @@ fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
         Ok(starting) => starting,
         Err(error) => return failed(&error),
     };
-    let (until, mut lack) = (Instant::now() + START_MAX, Lack::Ring);
+    let until = Instant::now() + START_MAX;
+    let mut lack = Lack::Ring;
     while Instant::now() < until {
         match starting.try_wait() {
             // Until then, the daemon of another cluster may answer.

@@ -74,7 +74,8 @@ pub(super) struct Node(Transport);
 
 impl Credential {
     pub(super) fn new(secret: &[u8; 16]) -> Self {
-        let (mut id, mut psk) = (InvitationId::default(), Key::default());
+        let mut id = InvitationId::default();
+        let mut psk = Key::default();
         let hkdf = Hkdf::<Sha256>::new(None, secret);
         let expanded = hkdf
             .expand(b"corosync join id", &mut id)
@@ -197,16 +198,15 @@ fn encode_answer(answer: &Answer) -> Zeroizing<Vec<u8>> {
 }
 
 pub(super) fn decode_answer(mut data: &[u8]) -> Option<Answer> {
-    let (kind, nodeid) = (data.try_get_u8().ok()?, data.try_get_u32().ok()?);
+    let kind = data.try_get_u8().ok()?;
+    let nodeid = data.try_get_u32().ok()?;
     let mut part = || {
         let bytes = usize::try_from(data.try_get_u32().ok()?).ok()?;
         data.split_off(..bytes).map(<[u8]>::to_vec)
     };
-    let (text, pending_key, key) = (
-        String::from_utf8(part()?).ok()?,
-        part()?,
-        Zeroizing::new(part()?),
-    );
+    let text = String::from_utf8(part()?).ok()?;
+    let pending_key = part()?;
+    let key = Zeroizing::new(part()?);
     let key = (!key.is_empty()).then(|| ClusterKey(key));
     match kind {
         0 => Some(Err(text)),

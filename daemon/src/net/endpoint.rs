@@ -71,7 +71,8 @@ impl Endpoint {
         mut deliver: impl FnMut(&mut [Received<'_>]),
     ) -> io::Result<Pending> {
         let is_known = self.sockets.iter().any(|socket| !socket.ready.is_empty());
-        let (mut left, mut failed) = (Pending::Drained, None);
+        let mut left = Pending::Drained;
+        let mut failed = None;
         for socket in &self.sockets {
             // A socket with an error is tried, too: the error may count as unread until a call has failed with it.
             if is_known && socket.ready.is_empty() {

@@ -157,10 +157,8 @@ fn read_entry(link: LinkId, io: &impl AsRawFd) -> Result<Entry, Errno> {
         .cmsgs()
         .ok()
         .and_then(|mut messages| messages.find_map(|message| reason(&message)));
-    let (peer, len) = (
-        entry.address.and_then(socket_address),
-        entry.bytes.min(QUOTED_BYTES),
-    );
+    let peer = entry.address.and_then(socket_address);
+    let len = entry.bytes.min(QUOTED_BYTES);
     Ok(match (reason, peer) {
         (Some(Reason::Interface { mtu }), _) => Entry::Interface { mtu },
         (Some(reason), Some(address)) => Entry::Remote(Report {

@@ -143,11 +143,14 @@ fn watch(
     found: &mpsc::Sender<Vec<LocalLink>>,
 ) {
     let changes = subscribe().ok();
-    let (mut links, mut refused) = (Vec::<LocalLink>::new(), BTreeSet::new());
-    let (mut is_stale, mut interval_start) = (true, Instant::now());
+    let mut links = Vec::<LocalLink>::new();
+    let mut refused = BTreeSet::new();
+    let mut is_stale = true;
+    let mut interval_start = Instant::now();
     while !found.is_closed() {
         if let Some(latest) = clusters.try_iter().last() {
-            (cluster, is_stale) = (latest, true);
+            cluster = latest;
+            is_stale = true;
         }
         let is_interval_over = interval_start.elapsed() >= INTERVAL;
         if is_interval_over {

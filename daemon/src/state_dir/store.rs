@@ -90,7 +90,8 @@ impl Store {
     ///
     /// If the thread cannot be started.
     pub(crate) fn start(directory: StateDir) -> io::Result<Self> {
-        let (health, reader) = (Health::default(), directory.clone());
+        let health = Health::default();
+        let reader = directory.clone();
         let read = move || reader.read();
         let write = move |write: Write<'_>| {
             match write {

@@ -33,7 +33,8 @@ pub(super) fn run(name: &str, daemon: &Daemon, as_json: bool) -> Result<Exit, Fa
         let text = format!("{label} is in this node's ring already: nothing has changed");
         return Report::new(Outcome::Unchanged, text).print(as_json);
     }
-    let (start, mut is_damped) = (Instant::now(), true);
+    let start = Instant::now();
+    let mut is_damped = true;
     while start.elapsed() < JOIN_MAX {
         if is_damped {
             command::run(daemon, &Command::Admit { node }, "")?;

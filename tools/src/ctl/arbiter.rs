@@ -167,7 +167,8 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
              run `corosyncctl config unset quorum.device` first",
         ));
     }
-    let (mut all, config) = (listed(&file)?, file.config()?);
+    let mut all = listed(&file)?;
+    let config = file.config()?;
     if config.executive.links.protection.key().is_none() {
         return Err(refused(
             "an arbiter's key is derived from the cluster key, and this cluster has none",
@@ -337,7 +338,8 @@ fn resolve(text: &str) -> Result<Vec<SocketAddr>, Failure> {
 }
 
 fn leave_hint(old: &ListedArbiter, config: &config::Config) -> String {
-    let (address, id) = (old.addresses[0].ip(), config.arbiter_key(old).id());
+    let address = old.addresses[0].ip();
+    let id = config.arbiter_key(old).id();
     format!("If {address} still has the former key, delete it there: corosync-arbiter leave {id}")
 }
 

@@ -84,10 +84,8 @@ pub(super) fn failure(daemon: &Daemon, error: ClientError, context: &str) -> Fai
                 .node()
                 .ok()
                 .and_then(|state| state.ring.waits_for);
-            let (seconds, reason) = (
-                daemon.timeout().as_secs(),
-                wait.map_or(message, |wait| wait.to_string()),
-            );
+            let seconds = daemon.timeout().as_secs();
+            let reason = wait.map_or(message, |wait| wait.to_string());
             Failure::with_code(
                 format_args!("the daemon is still busy after {seconds} s: {reason}"),
                 BUSY,
@@ -150,7 +148,8 @@ pub(super) fn tell_applied(
     } else {
         state.quorum.and_then(|quorum| quorum.obstacle)
     };
-    let (waits_for, restart_needed) = (state.removal_waits_for, state.host.config.restart_needed);
+    let waits_for = state.removal_waits_for;
+    let restart_needed = state.host.config.restart_needed;
     let mut message = done.to_owned();
     if !waits_for.is_empty() {
         message = format!("{message}; {}", super::status::waits_for(&waits_for));

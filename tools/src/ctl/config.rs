@@ -159,10 +159,8 @@ impl File {
 
     fn read_only(daemon: &Daemon) -> Result<Self, Failure> {
         let state = daemon.admin().node()?;
-        let (path, version) = (
-            PathBuf::from(&state.host.config.file),
-            state.host.config.version,
-        );
+        let path = PathBuf::from(&state.host.config.file);
+        let version = state.host.config.version;
         let text = config::text_of(&path).map_err(|error| {
             Failure::new(format_args!("cannot read {}: {error}", path.display()))
         })?;

@@ -113,7 +113,8 @@ fn leave_pointer(old: &Path, new: &Path) -> io::Result<PathBuf> {
         PathBuf::from(name)
     };
     // The daemon uses files ending in `.new` for other purposes.
-    let (kept, temporary) = (with(".old"), with(".pointer"));
+    let kept = with(".old");
+    let temporary = with(".pointer");
     write_new(
         &temporary,
         &pointer(&path::absolute(new)?, &path::absolute(&kept)?),

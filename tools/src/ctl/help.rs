@@ -34,7 +34,8 @@ const EXIT_STATUS: &str = "  0 success, 1 failure, 2 invalid command line, 3 no 
 
 /// Gives the command its help text.
 pub(super) fn grouped(command: Command) -> Command {
-    let (title, name) = (Style::new().bold().underline(), Style::new().bold());
+    let title = Style::new().bold().underline();
+    let name = Style::new().bold();
     let mut groups = String::new();
     for (group, names) in GROUPS {
         groups += &format!("{title}{group}:{title:#}\n");

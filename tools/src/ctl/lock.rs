@@ -56,7 +56,8 @@ pub(super) fn run(lock: &Lock, daemon: &Daemon) -> Result<Exit, Failure> {
 
 /// Runs this program again as the holder, and returns its exit status.
 fn start_holder() -> io::Result<u8> {
-    let (mut supervisor, mut arguments) = (Supervisor::new()?, env::args_os());
+    let mut supervisor = Supervisor::new()?;
+    let mut arguments = env::args_os();
     let mut holder = Command::new("/proc/self/exe");
     holder
         .arg0(arguments.next().unwrap_or_default())

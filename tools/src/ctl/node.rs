@@ -148,7 +148,8 @@ fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let mut rows = vec![heading(&["ID", "NAME", "STATE", "VOTES", "ADDRESSES"])];
     let mut listed = Vec::new();
     for (&nodeid, node) in &state.nodes {
-        let (member, name) = (state.is_member(nodeid), node.name.as_deref());
+        let member = state.is_member(nodeid);
+        let name = node.name.as_deref();
         let place = match member {
             _ if nodeid == state.node => plain("this node"),
             true => Tone::Good.of("member"),
@@ -304,10 +305,8 @@ fn revoke(daemon: &Daemon, name: &str, as_json: bool) -> Result<Exit, Failure> {
 fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
     let NodeEntry { index, nodeid } = file.find(name)?;
-    let (own, member) = (
-        file.state.node,
-        nodeid.filter(|nodeid| file.state.is_member(*nodeid)),
-    );
+    let own = file.state.node;
+    let member = nodeid.filter(|nodeid| file.state.is_member(*nodeid));
     if member.is_some() && file.state.view.members.len() == 1 {
         return Err(Failure::new(format_args!(
             "{name} is the only member here: stop its daemon instead, with `systemctl disable --now corosync`"

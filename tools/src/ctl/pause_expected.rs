@@ -30,7 +30,8 @@ pub(super) fn run(pause: &PauseExpected, daemon: &Daemon, as_json: bool) -> Resu
         .as_deref()
         .map(|name| what_if::find(&state, name))
         .transpose()?;
-    let (node, seconds) = (named.unwrap_or(state.node), pause.seconds);
+    let node = named.unwrap_or(state.node);
+    let seconds = pause.seconds;
     let label = state.label(node);
     let context = if seconds == 0 {
         "nothing has changed for"

@@ -93,7 +93,8 @@ pub(super) fn what_if(options: &WhatIf, daemon: &Daemon, as_json: bool) -> Resul
 }
 
 fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
-    let (mut text, mut rows) = (Text::default(), quorum_rows(state));
+    let mut text = Text::default();
+    let mut rows = quorum_rows(state);
     let (Some(quorum), Some(verdict)) = (&state.quorum, explanation.verdict) else {
         rows.push(field(
             "Why",
@@ -157,10 +158,8 @@ fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
         } else {
             Tone::Bad
         };
-        let (label, votes) = (
-            format!("  {}", state.label(number)),
-            count(votes.unwrap_or(0) as usize, "vote"),
-        );
+        let label = format!("  {}", state.label(number));
+        let votes = count(votes.unwrap_or(0) as usize, "vote");
         rows.push(vec![plain(label), plain(votes), tone.of(presence)]);
     }
     if let Some(found) = &quorum.device {

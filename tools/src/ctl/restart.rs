@@ -69,7 +69,8 @@ struct Target {
 
 pub(super) fn run(restart: &Restart, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let all = daemon.admin().members(None)?;
-    let (order, members) = (order(&all.local, &restart.nodes)?, &all.local.view.members);
+    let order = order(&all.local, &restart.nodes)?;
+    let members = &all.local.view.members;
     // Each node refuses by itself, but then others might have restarted already.
     for state in order.iter().filter_map(|node| state_of(&all, *node)) {
         if let Some(objection) = DlmUse::from(state).objection_to_stop() {
@@ -250,11 +251,9 @@ fn without_device(local: &NodeState, label: &str) -> String {
 
 /// Waits until the first node of `rest` has rejoined. Returns its version.
 fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result<String, Failure> {
-    let (admin, start, label) = (
-        daemon.within(ANSWER_SECONDS).admin(),
-        Instant::now(),
-        &target.label,
-    );
+    let admin = daemon.within(ANSWER_SECONDS).admin();
+    let start = Instant::now();
+    let label = &target.label;
     let earlier = files(&target.before).and_then(|files| files.restart_failure.as_ref());
     let is_under_pacemaker = target.before.is_shutdown_tracked;
     if is_under_pacemaker && !as_json {
@@ -327,7 +326,8 @@ fn missing(
         ..
     }: &Target,
 ) -> Option<String> {
-    let (now, members) = (&all.local, &before.view.members);
+    let now = &all.local;
+    let members = &before.view.members;
     // States go through the ring, and only when it is synchronised.
     if !now.view.is_quorate
         || !members

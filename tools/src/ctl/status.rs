@@ -110,7 +110,8 @@ fn ring(state: &NodeState) -> Span {
     if state.view.ring.is_none() {
         return Tone::Bad.of("none yet");
     }
-    let (members, all) = (state.view.members.len(), state.nodes.len());
+    let members = state.view.members.len();
+    let all = state.nodes.len();
     let formed = state
         .events
         .iter()
@@ -276,7 +277,8 @@ fn link_state(link: &Link) -> Span {
     if !link.is_up {
         return Tone::Bad.of(format_args!("not connected, {since}"));
     }
-    let (from, to) = (link.lost_from_percent, link.lost_to_percent);
+    let from = link.lost_from_percent;
+    let to = link.lost_to_percent;
     let parts = [
         Some("connected".to_owned()),
         link.is_in_use.then(|| "in use".to_owned()),

@@ -144,12 +144,16 @@ impl Text {
                 text.line(line.clone());
                 continue;
             };
-            let (indent, mut start, mut words) = (length(before), before.to_vec(), Vec::new());
+            let indent = length(before);
+            let mut start = before.to_vec();
+            let mut words = Vec::new();
             let mut used = indent;
             for word in last.text.split(' ') {
                 if used + word.chars().count() > width && !words.is_empty() {
                     text.line(start.into_iter().chain([last.tone.of(words.join(" "))]));
-                    (start, words, used) = (vec![plain(" ".repeat(indent))], Vec::new(), indent);
+                    start = vec![plain(" ".repeat(indent))];
+                    words = Vec::new();
+                    used = indent;
                 }
                 used += word.chars().count() + 1;
                 words.push(word);

@@ -116,10 +116,8 @@ pub(crate) struct Part {
 impl Change {
     /// Finds the nodes that the options name, and checks that they can be lost or come back.
     pub(crate) fn new(state: &NodeState, options: &WhatIf) -> Result<Self, Failure> {
-        let (lost, back) = (
-            find_all(state, &options.lost)?,
-            find_all(state, &options.back)?,
-        );
+        let lost = find_all(state, &options.lost)?;
+        let back = find_all(state, &options.back)?;
         if let Some(node) = lost.iter().find(|node| !state.is_member(**node)) {
             return Err(Failure::new(format_args!(
                 "{} is already lost",

@@ -54,7 +54,8 @@ impl Guard {
     /// # Errors
     /// If other clients are sending.
     pub(super) fn start(daemon: &Daemon) -> Result<Self, Failure> {
-        let (quorum, cmap) = (daemon.quorum()?, daemon.cmap()?);
+        let quorum = daemon.quorum()?;
+        let cmap = daemon.cmap()?;
         quorum.track_start(TrackFlags::CHANGES_ONLY)?;
         let watch = Watch {
             since: Instant::now(),

@@ -79,7 +79,9 @@ impl Meter {
         streamed: &Streamed,
         share: u32,
     ) -> Result<Limit, Failure> {
-        let (time, sent, members) = (self.at.elapsed(), sent(), members(daemon)?);
+        let time = self.at.elapsed();
+        let sent = sent();
+        let members = members(daemon)?;
         let interfaces = sent.into_iter().filter_map(|(name, bytes)| {
             let mbit = speed(&name)?;
             let bytes = bytes.checked_sub(*self.sent.get(&name)?)?;
@@ -97,7 +99,8 @@ impl Meter {
             let share = now.host.cpu_ms.checked_sub(before.host.cpu_ms)? as f64 / time as f64;
             Some(Usage::of_cpu(now.label(now.node), share))
         });
-        let (before, now) = (&self.members.local.counters, &members.local.counters);
+        let before = &self.members.local.counters;
+        let now = &members.local.counters;
         let [frames_before, frames] =
             [before, now].map(|it| it.sent_frames.get("regular").copied().unwrap_or(0));
         let observed = Observed {

@@ -95,7 +95,8 @@ impl Load {
         let in_flight_max = u64::try_from(self.in_flight_max / bytes)
             .unwrap_or(u64::MAX)
             .max(1);
-        let (start, before) = (Instant::now(), self.received);
+        let start = Instant::now();
+        let before = self.received;
         let mut streamed = Streamed::default();
         while Instant::now() < until {
             guard.check()?;
@@ -117,7 +118,8 @@ impl Load {
             }
         }
         self.confirm(&message, guard)?;
-        (streamed.messages, streamed.time) = (self.received - before, start.elapsed());
+        streamed.messages = self.received - before;
+        streamed.time = start.elapsed();
         Ok(streamed)
     }
 

@@ -69,7 +69,8 @@ fn wait(interval: Duration) -> std::io::Result<Wait> {
 fn draw(frame: &mut Frame<'_>, shown: &Result<View, Failure>) {
     let [main, foot] =
         Layout::vertical([Constraint::Min(0), Constraint::Length(1)]).areas(frame.area());
-    let (width, height) = (main.width.into(), main.height.into());
+    let width = main.width.into();
+    let height = main.height.into();
     let text = match shown {
         Ok(view) => view.text(width, height).clipped(width),
         Err(failure) => style::Text(vec![vec![

@@ -139,7 +139,8 @@ impl View {
         text.gap();
         // At least three events have room, below a gap and their heading.
         let room = height.saturating_sub(text.0.len() + 5);
-        let (mut nodes, clients) = (self.nodes().at_most(room.saturating_sub(3)), self.clients());
+        let mut nodes = self.nodes().at_most(room.saturating_sub(3));
+        let clients = self.clients();
         let left = nodes.width() + 4;
         if left + clients.width() <= width {
             nodes.put_beside(left, clients.at_most(nodes.0.len().max(room / 2)));
