@@ -9,7 +9,8 @@
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "runs before and after the loop, apart from opening /dev/null and writing the pid file at the start"
+    reason = "runs before and after the loop, apart from opening /dev/null and writing the pid \
+              file at the start"
 )]
 
 use std::{

@@ -68,7 +68,8 @@ pub(crate) enum Command {
     /// configuration.
     Demo {
         /// Number of nodes, 2 to 8.
-        #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=8))]
+        #[arg(long, value_name = "N", default_value_t = 3)]
+        #[arg(value_parser = clap::value_parser!(u8).range(2..=8))]
         nodes: u8,
     },
     /// Run a cluster on this machine to develop clients against, or inject a fault into it.
@@ -124,7 +125,8 @@ pub(crate) const CONFIG_DIR: &str = "/etc/corosync";
 
 const EXIT_STATUS: &str = "\
 Exit status:
-  0   the node left the cluster, the daemon started in the background, or the configuration file is valid
+  0   the node left the cluster, the daemon started in the background, or the configuration \
+      file is valid
   1   `demo`, `dev` or `join` failed
   2   invalid command line
   8   invalid configuration file; all errors are printed to standard error

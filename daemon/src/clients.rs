@@ -229,7 +229,10 @@ pub(crate) fn log_denial(denial: Denial, clients: &Clients) {
         .and_then(|client| clients.process(client))
         .map_or("", |(_, name)| name.as_str());
     if needs == Right::Own {
-        warn!(process = ?name, pid, uid, gid, call, suppressed, "request refused: only root may do this");
+        warn!(
+            process = ?name, pid, uid, gid, call, suppressed,
+            "request refused: only root may do this"
+        );
         return;
     }
     let right = needs.name();
@@ -241,7 +244,8 @@ pub(crate) fn log_denial(denial: Denial, clients: &Clients) {
         call,
         may = has.name(),
         suppressed,
-        "request refused: to permit it, set may = \"{right}\" in a uidgid section for this user, and reload"
+        "request refused: to permit it, set may = \"{right}\" in a uidgid section for this user, \
+         and reload"
     );
 }
 

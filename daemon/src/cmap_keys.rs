@@ -13,7 +13,10 @@ pub(crate) fn of(config: &Config) -> Vec<(Key, Value)> {
     let entry = |(name, value): (&str, &TypedValue)| match Key::new(name.to_owned()) {
         Ok(key) => Some((key, typed(value))),
         Err(error) => {
-            warn!(%error, name, "configuration key is not a valid cmap key: clients cannot read it");
+            warn!(
+                %error, name,
+                "configuration key is not a valid cmap key: clients cannot read it"
+            );
             None
         }
     };

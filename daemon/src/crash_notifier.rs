@@ -77,8 +77,11 @@ impl CrashNotifier {
             .name("crash-notifier".to_owned())
             .spawn(supervise)
         {
-            warn!(%error, "cannot start the crash notifier: the other nodes will take longer to detect a crash of this \
-                daemon");
+            warn!(
+                %error,
+                "cannot start the crash notifier: the other nodes will take longer to detect a \
+                 crash of this daemon"
+            );
         }
         Self {
             socket: None,
@@ -138,13 +141,13 @@ fn supervise(start: impl Fn() -> io::Result<(Child, OwnedFd)>, sockets: &mpsc::S
         match started {
             Ok(()) => warn!(
                 pause_ms,
-                "the crash notifier exited and will be restarted: until then, the other nodes would take longer to \
-                 detect a crash of this daemon"
+                "the crash notifier exited and will be restarted: until then, the other nodes \
+                 would take longer to detect a crash of this daemon"
             ),
             Err(error) => warn!(
                 %error, pause_ms,
-                "cannot start the crash notifier, retrying: until then, the other nodes would take longer to detect a \
-                 crash of this daemon"
+                "cannot start the crash notifier, retrying: until then, the other nodes would \
+                 take longer to detect a crash of this daemon"
             ),
         }
         thread::sleep(pause);

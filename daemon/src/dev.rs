@@ -1,8 +1,9 @@
 //! `corosync dev`: a cluster on this machine to develop clients against, with faults on command.
 //!
-//! The [`supervisor`] owns the daemons, and serves one request at a time on a socket. The [`console`] is its client, both at the
-//! prompt and in `corosync dev COMMAND`. It does all the waiting, so the supervisor is always ready for the next command or signal.
-//! The [`demo`] gives the console a script instead of a prompt.
+//! The [`supervisor`] owns the daemons, and serves one request at a time on a socket. The
+//! [`console`] is its client, both at the prompt and in `corosync dev COMMAND`. It does all the
+//! waiting, so the supervisor is always ready for the next command or signal. The [`demo`] gives
+//! the console a script instead of a prompt.
 
 #![allow(
     clippy::disallowed_methods,
@@ -28,7 +29,8 @@ use crate::exit::{Exit, tell};
 #[derive(Args, Debug)]
 pub(crate) struct Options {
     /// Number of nodes, 1 to 9.
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: u8,
 
     /// The name of the cluster, so that several can run at once. Its nodes are the instances NAME1, NAME2, and so on.

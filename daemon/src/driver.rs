@@ -253,14 +253,18 @@ impl<'a> Driver<'a> {
         match request {
             SignalRequest::Reload => {
                 info!(
-                    "SIGHUP received: reopening the log and reloading the configuration on all nodes"
+                    "SIGHUP received: reopening the log and reloading the configuration on all \
+                     nodes"
                 );
                 executor.io.log.reopen();
                 executor.node.reload(now);
                 executor.carry_out(now);
             }
             SignalRequest::Report => {
-                info!(status = %executor.service.node_status, "SIGUSR2 received: reporting the state");
+                info!(
+                    status = %executor.service.node_status,
+                    "SIGUSR2 received: reporting the state"
+                );
             }
             SignalRequest::Terminate => {
                 if executor.shutdown.on_signal() {

@@ -59,8 +59,8 @@ fn main() -> ExitCode {
         // pcs and crmsh parse the quoted version to decide what they may write to the configuration.
         let _ = writeln!(
             io::stdout(),
-            "Corosync Cluster Engine, version '{COROSYNC_VERSION}'\nCompatible with the API and configuration of that \
-             version; this is corosync-rs {}",
+            "Corosync Cluster Engine, version '{COROSYNC_VERSION}'\nCompatible with the API and \
+             configuration of that version; this is corosync-rs {}",
             env!("CARGO_PKG_VERSION")
         );
         return Exit::Done.into();

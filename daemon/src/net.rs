@@ -89,7 +89,10 @@ impl Socket {
         let io = bind_udp(address)?;
         let state = UdpSocketState::new(UdpSockRef::from(&io))?;
         enlarge_buffers(&io);
-        debug!(%link, %address, segments = state.max_gso_segments(), coalesced = state.gro_segments(), "socket is bound");
+        debug!(
+            %link, %address, segments = state.max_gso_segments(), coalesced = state.gro_segments(),
+            "socket is bound"
+        );
         let socket = Self {
             bound: to,
             io,
@@ -123,15 +126,21 @@ impl Socket {
             SocketAddr::V6(_) => socket.set_tclass_v6(class),
         };
         if let Err(error) = set {
-            warn!(dscp, %error, "cannot set totem.ip_dscp: packets are not prioritised in the network");
+            warn!(
+                dscp, %error,
+                "cannot set totem.ip_dscp: packets are not prioritised in the network"
+            );
         }
     }
 
     /// Drops most datagrams without this cluster tag. If the kernel refuses the filter, the daemon drops them itself.
     pub(crate) fn filter(&self, cluster_tag: u16) {
         if let Err(error) = filter::attach(&self.io, cluster_tag) {
-            warn!(%error, "cannot attach the packet filter: packets that do not belong to the cluster will cost more \
-                CPU time");
+            warn!(
+                %error,
+                "cannot attach the packet filter: packets that do not belong to the cluster will \
+                 cost more CPU time"
+            );
         }
     }
 
@@ -286,7 +295,8 @@ fn enlarge_buffers(io: &UdpSocket) {
             receive,
             send,
             wanted = BUFFER_BYTES_WANTED,
-            "socket buffers are too small, bursts may be lost: raise net.core.rmem_max and net.core.wmem_max"
+            "socket buffers are too small, bursts may be lost: raise net.core.rmem_max and \
+             net.core.wmem_max"
         );
     }
 }

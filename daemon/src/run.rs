@@ -49,7 +49,8 @@ pub(crate) fn run(file: &Path, choice: FileChoice, mut launch: Launch) -> Exit {
 }
 
 fn run_node(file: &Path, choice: FileChoice, launch: &mut Launch) -> Exit {
-    // Loading the configuration reads the key. It must not reach a core file, swap space, or another process of the same user.
+    // Loading the configuration reads the key. It must not reach a core file, swap space, or
+    // another process of the same user.
     let dumpable = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     let locked = scheduling::lock_memory();
     let config = match load(file, launch) {
@@ -62,7 +63,8 @@ fn run_node(file: &Path, choice: FileChoice, launch: &mut Launch) -> Exit {
             return Exit::Config;
         }
     };
-    // A signal handler can run in any thread, and writes to a socket. The log thread copies the descriptor table when it starts, and would lack a socket that is opened later.
+    // A signal handler can run in any thread, and writes to a socket. The log thread copies the
+    // descriptor table when it starts, and would lack a socket that is opened later.
     let signals = Signals::new();
     let log = match Log::start(&launch.log_settings(config.logging.clone())) {
         Ok(log) => log,
@@ -85,10 +87,17 @@ fn run_node(file: &Path, choice: FileChoice, launch: &mut Launch) -> Exit {
         "configuration loaded"
     );
     if let Err(error) = dumpable {
-        warn!(%error, "cannot disable core dumps: a core dump of this process may contain the cluster key");
+        warn!(
+            %error,
+            "cannot disable core dumps: a core dump of this process may contain the cluster key"
+        );
     }
     if let Err(cause) = &locked {
-        info!(%cause, "memory is not locked: paging may delay the daemon, and the cluster key may be written to swap");
+        info!(
+            %cause,
+            "memory is not locked: paging may delay the daemon, and the cluster key may be \
+             written to swap"
+        );
     }
     for warning in &config.warnings {
         match warning.severity {
@@ -141,7 +150,8 @@ fn start(
     let failed = |what| move |error| StartError::System(what, error);
     let manager = Manager::from_env();
     let signals = signals.map_err(failed("cannot install signal handlers"))?;
-    // The threads below wake the loop and the admin API through these descriptors, and see only those that exist when they start.
+    // The threads below wake the loop and the admin API through these descriptors, and see only
+    // those that exist when they start.
     let tasks = Tasks::new().map_err(failed("cannot start the admin API"))?;
     let wakeup = Wakeup::new().map_err(failed("cannot create the main loop"))?;
     let local = &config.cluster.local;
@@ -158,7 +168,8 @@ fn start(
     let admin = Admin::start(tasks, &config, observer.begin())
         .map_err(failed("cannot start the admin API"))?;
     let host = Host::new(state.clone(), is_memory_locked);
-    // A thread that hangs on a disk survives even SIGKILL. If its copy of the descriptor table had the crash notifier's socket, the notifier would never see this process end.
+    // A thread that hangs on a disk survives even SIGKILL. If its copy of the descriptor table had
+    // the crash notifier's socket, the notifier would never see this process end.
     let crash_notifier = CrashNotifier::start();
     let network = Network::new(&config, monitor);
     let startup = Startup::new(&config, state);

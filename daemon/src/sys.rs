@@ -3,7 +3,8 @@
 
 #[cfg(not(target_env = "gnu"))]
 compile_error!(
-    "unsupported C library: the corosync-rs daemon needs glibc, because it shares glibc's semaphores with libqb's clients"
+    "unsupported C library: the corosync-rs daemon needs glibc, because it shares glibc's \
+     semaphores with libqb's clients"
 );
 
 mod sendmmsg;
@@ -29,9 +30,9 @@ pub(crate) fn ticks() -> Option<u64> {
 /// SIGKILL terminates the thread that waits for it. With its own table, this thread does not keep sockets open that the
 /// next daemon needs.
 ///
-/// The copy keeps all present descriptors open, including sockets. The thread may use only descriptors that are open now or
-/// that it opens itself: descriptors that other threads open later are not valid in it. If the kernel refuses,
-/// nothing changes.
+/// The copy keeps all present descriptors open, including sockets. The thread may use only
+/// descriptors that are open now or that it opens itself: descriptors that other threads open later
+/// are not valid in it. If the kernel refuses, nothing changes.
 pub(crate) fn separate_descriptors() {
     // SAFETY: the new table has the same entries, so all descriptors that this thread holds remain valid. The
     // documentation above forbids passing it later ones. The call takes no pointers.

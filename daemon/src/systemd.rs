@@ -41,7 +41,10 @@ impl Manager {
         let socket = std::env::var_os("NOTIFY_SOCKET").and_then(|name| match open(&name) {
             Ok(socket) => Some(socket),
             Err(error) => {
-                warn!(%error, "cannot open NOTIFY_SOCKET: the service manager gets no notifications");
+                warn!(
+                    %error,
+                    "cannot open NOTIFY_SOCKET: the service manager gets no notifications"
+                );
                 None
             }
         });
@@ -54,7 +57,8 @@ impl Manager {
         }
     }
 
-    /// What starts the daemon again. Without the agent, the service manager has to do so after [`Exit::Restart`](crate::exit::Exit).
+    /// What starts the daemon again. Without the agent, the service manager has to do so after
+    /// [`Exit::Restart`](crate::exit::Exit).
     pub(crate) fn supervisor(&self) -> Supervisor {
         match (&self.socket, restart_file()) {
             (None, _) => Supervisor::None,

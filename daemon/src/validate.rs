@@ -19,8 +19,9 @@ use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use crate::exit::{Exit, tell};
 
 /// Warning for a cluster of several nodes without a quorum provider.
-pub(crate) const NO_PROVIDER: &str = "no quorum provider is configured: after a network partition, every side counts \
-    as quorate (split brain); set quorum.provider to \"corosync_votequorum\"";
+pub(crate) const NO_PROVIDER: &str = "no quorum provider is configured: after a network \
+    partition, every side counts as quorate (split brain); set quorum.provider to \
+    \"corosync_votequorum\"";
 
 /// Reads and checks a configuration file. Prints all errors and warnings to standard error, and the effective timeouts to
 /// standard output.

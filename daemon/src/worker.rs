@@ -58,7 +58,11 @@ impl Worker {
             .spawn(work)
         {
             lock(&self.state).threads -= 1;
-            error!(thread = self.name, %error, "cannot start a thread: check TasksMax= and the free memory, then run `corosyncctl reload`");
+            error!(
+                thread = self.name, %error,
+                "cannot start a thread: check TasksMax= and the free memory, then run \
+                 `corosyncctl reload`"
+            );
         }
     }
 }

@@ -124,7 +124,8 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum Quorum {
-    /// Explain why this partition is quorate or not, which votes are present and missing, and which node would restore quorum.
+    /// Explain why this partition is quorate or not, which votes are present and missing, and which
+    /// node would restore quorum.
     Explain,
     /// Simulate the loss or return of nodes or the quorum device.
     ///

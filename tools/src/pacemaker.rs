@@ -57,8 +57,9 @@ pub(crate) enum Ending {
 const SET: &str = "corosync-maintenance";
 
 /// What an administrator can do about a maintenance that does not end.
-pub(crate) const HOW_TO_END: &str = "The maintenance ends by itself when that is resolved. To end it anyway, power off any \
-    missing node, and run: cibadmin --delete --xml-text '<cluster_property_set id=\"corosync-maintenance\"/>'";
+pub(crate) const HOW_TO_END: &str = "The maintenance ends by itself when that is resolved. To end \
+    it anyway, power off any missing node, and run: cibadmin --delete --xml-text \
+    '<cluster_property_set id=\"corosync-maintenance\"/>'";
 
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
@@ -104,7 +105,8 @@ impl Maintenance {
         }
         if cib.overrides_maintenance {
             // pcs and crmsh leave this behind. It is the default, but it would take precedence.
-            let path = "//cluster_property_set[@id='cib-bootstrap-options']/nvpair[@name='maintenance-mode']";
+            let path = "//cluster_property_set[@id='cib-bootstrap-options']\
+                        /nvpair[@name='maintenance-mode']";
             run(&["cibadmin", "--delete", "--xpath", path])?;
         }
         idle_cib_soon()?;

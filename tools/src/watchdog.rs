@@ -47,7 +47,8 @@ pub(crate) fn objection_to_leaving(daemon: &Daemon) -> Option<String> {
 
 pub(crate) fn objection_to_two_node(sbd: Sbd) -> String {
     format!(
-        "with quorum.two_node, diskless sbd resets a node {} s after the other one has gone: use an arbiter, or give sbd a disk",
+        "with quorum.two_node, diskless sbd resets a node {} s after the other one has gone: use \
+         an arbiter, or give sbd a disk",
         sbd.watchdog.as_secs()
     )
 }
@@ -58,16 +59,16 @@ pub(crate) fn objection_to_pause(daemon: &Daemon, pause: Duration) -> Option<Str
     // give up on it.
     if let Some(sbd) = diskless_sbd(daemon) {
         return Some(format!(
-            "diskless sbd needs a silent node to reset itself within {} s, also during a pause of {} s: stop corosync on that \
-             node instead",
+            "diskless sbd needs a silent node to reset itself within {} s, also during a pause of \
+             {} s: stop corosync on that node instead",
             sbd.reset_max().as_secs(),
             pause.as_secs()
         ));
     }
     (is_proxmox(daemon) && pause > PROXMOX_PAUSE_MAX).then(|| {
         format!(
-            "no node can renew its HA lock during a pause of {} s, and Proxmox resets a node after 60 s without that: announce \
-             at most {} s",
+            "no node can renew its HA lock during a pause of {} s, and Proxmox resets a node \
+             after 60 s without that: announce at most {} s",
             pause.as_secs(),
             PROXMOX_PAUSE_MAX.as_secs()
         )
@@ -94,8 +95,8 @@ fn short_fencing_timeout(sbd: Sbd, setting: &str) -> Option<String> {
         return None;
     }
     Some(format!(
-        "pacemaker takes a node for fenced after {} s, but with SBD_WATCHDOG_TIMEOUT={} its reset can take {} s: run \
-         crm_attribute --name stonith-watchdog-timeout --update {}",
+        "pacemaker takes a node for fenced after {} s, but with SBD_WATCHDOG_TIMEOUT={} its reset \
+         can take {} s: run crm_attribute --name stonith-watchdog-timeout --update {}",
         timeout.as_secs(),
         sbd.watchdog.as_secs(),
         sbd.reset_max().as_secs(),
@@ -119,8 +120,8 @@ fn automatic_restart(sbd: Sbd) -> Option<String> {
     let delay = parse_time(&property("RestartUSec")?)?.unsigned_abs();
     (property("Restart")?.trim() != "no" && delay <= sbd.reset_max()).then(|| {
         format!(
-            "systemd restarts a failed daemon after {delay:?}, which disarms sbd before its reset after up to {} s: remove \
-             Restart= with systemctl edit corosync",
+            "systemd restarts a failed daemon after {delay:?}, which disarms sbd before its reset \
+             after up to {} s: remove Restart= with systemctl edit corosync",
             sbd.reset_max().as_secs()
         )
     })

@@ -1,7 +1,8 @@
 //! Several daemons on this machine, connected by a [`Relay`] that can partition them.
 //!
-//! They run from this binary on loopback addresses, with a fresh key, and need no privileges. All their files are in one
-//! temporary directory. If this process is killed, the kernel kills the daemons, and the next cluster removes the directory.
+//! They run from this binary on loopback addresses, with a fresh key, and need no privileges. All
+//! their files are in one temporary directory. If this process is killed, the kernel kills the
+//! daemons, and the next cluster removes the directory.
 
 mod relay;
 
@@ -41,7 +42,8 @@ pub(super) struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// Creates a temporary directory with a key and a configuration for each node. No daemon runs yet.
+    /// Creates a temporary directory with a key and a configuration for each node. No daemon runs
+    /// yet.
     pub(super) fn prepare(name: String, size: u8) -> io::Result<Self> {
         let nodes = 1..=u32::from(size);
         let public = nodes.clone().map(relay::public_address);
@@ -112,7 +114,8 @@ impl LocalCluster {
             .append(true)
             .create(true)
             .open(self.log_file(node))?;
-        // A build may have replaced the file since. The link still works then, but gives the process a meaningless name.
+        // A build may have replaced the file since. The link still works then, but gives the
+        // process a meaningless name.
         let binary = env::current_exe().ok().filter(|binary| binary.exists());
         let mut command = Command::new(binary.unwrap_or_else(|| "/proc/self/exe".into()));
         command.arg("-f").arg("-c").arg(self.config_file(node));
@@ -123,7 +126,8 @@ impl LocalCluster {
         for inherited in ["NOTIFY_SOCKET", "WATCHDOG_USEC", "JOURNAL_STREAM"] {
             command.env_remove(inherited);
         }
-        // A separate process group keeps Ctrl-C from reaching the daemon: this process stops the daemons itself.
+        // A separate process group keeps Ctrl-C from reaching the daemon: this process stops the
+        // daemons itself.
         let child = sys::die_with_parent(command.process_group(0)).spawn()?;
         self.daemons.insert(node, child);
         Ok(())
@@ -236,8 +240,8 @@ impl Drop for LocalCluster {
     }
 }
 
-/// Binds one UDP port on all these addresses. After a socket is closed, another process may take the port before the daemon
-/// does, which then logs an error.
+/// Binds one UDP port on all these addresses. After a socket is closed, another process may take
+/// the port before the daemon does, which then logs an error.
 fn bind_all(addresses: &[Ipv4Addr]) -> io::Result<Vec<UdpSocket>> {
     let attempt = || {
         let port = bind_udp((Ipv4Addr::LOCALHOST, 0).into())?
@@ -253,7 +257,8 @@ fn bind_all(addresses: &[Ipv4Addr]) -> io::Result<Vec<UdpSocket>> {
     })
 }
 
-/// Removes this user's directories of clusters whose process was killed. A directory is locked before it gets its first node.
+/// Removes this user's directories of clusters whose process was killed. A directory is locked
+/// before it gets its first node.
 fn remove_abandoned() {
     for entry in fs::read_dir(env::temp_dir())
         .into_iter()

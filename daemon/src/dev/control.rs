@@ -36,7 +36,8 @@ pub(super) enum Action {
     Pause { node: u32 },
     /// Let a paused daemon continue.
     Resume { node: u32 },
-    /// Split the network, as in "partition 3" or "partition 1,2 3,4". The other nodes form one more side.
+    /// Split the network, as in "partition 3" or "partition 1,2 3,4". The other nodes form one more
+    /// side.
     Partition {
         /// The nodes of one side, separated by commas.
         #[arg(required = true, value_name = "NODES", value_parser = parse_side)]

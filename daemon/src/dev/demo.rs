@@ -1,8 +1,8 @@
 //! `corosync demo`: types the commands of `demo.txt` at the prompt of a development cluster.
 //!
 //! The commands check their own results, and the first that fails ends the demo. `wait` and `send`
-//! ignore a daemon that has died by itself. But the script ends each daemon with `--kill` or `stop`,
-//! and those fail if it no longer runs.
+//! ignore a daemon that has died by itself. But the script ends each daemon with `--kill` or
+//! `stop`, and those fail if it no longer runs.
 
 use std::{io, process, time::Instant};
 

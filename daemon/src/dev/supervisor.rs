@@ -226,7 +226,8 @@ impl Supervisor {
             Err(error) => error.to_string(),
         };
         Err(io::Error::other(format!(
-            "`run` needs a C compiler, to redirect corosync's own libraries; for other clients, set COROSYNC_INSTANCE\ncc: {why}"
+            "`run` needs a C compiler, to redirect corosync's own libraries; for other clients, \
+             set COROSYNC_INSTANCE\ncc: {why}"
         )))
     }
 

@@ -1,7 +1,7 @@
 //! `corosync dev send`: a CPG client on each running node sends messages to all of them.
 //!
-//! It checks what a program may rely on: the clients that stay receive all of each other's messages,
-//! and they see all messages and departures in the same order.
+//! It checks what a program may rely on: the clients that stay receive all of each other's
+//! messages, and they see all messages and departures in the same order.
 
 use std::{
     collections::BTreeMap,

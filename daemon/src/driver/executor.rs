@@ -162,7 +162,8 @@ impl<'a> Executor<'a> {
             Effect::RecordAgreement(file) => self.io.reload.record(file),
             Effect::Retire => {
                 info!(
-                    "this node was removed: its configuration file will be renamed after it leaves the ring"
+                    "this node was removed: its configuration file will be renamed after it \
+                     leaves the ring"
                 );
                 self.io.reload.retire();
             }
@@ -200,7 +201,8 @@ impl<'a> Executor<'a> {
             }
             Effect::RestartByAgent => {
                 info!(
-                    "asking corosync-restart.service to restart this daemon, as requested by corosyncctl restart"
+                    "asking corosync-restart.service to restart this daemon, as requested by \
+                     corosyncctl restart"
                 );
                 self.restarts.run(systemd::request_restart);
             }

@@ -76,7 +76,8 @@ impl Shutdown {
     pub(super) fn handle_timeout(&mut self, now: Instant) {
         if self.deadline.is_some_and(|at| at <= now) {
             warn!(
-                "timeout while leaving the ring: exiting; the other nodes will detect the loss by token timeout"
+                "timeout while leaving the ring: exiting; the other nodes will detect the loss by \
+                 token timeout"
             );
             self.on_left();
         }

@@ -144,12 +144,13 @@ fn log_loaded(state: &StateDir, loaded: &Loaded) {
         }
         Origin::Unusable(Unusable::Corosync) => info!(
             %file, ring.seq = %loaded.ring_seq,
-            "the stored ring sequence was written by the original corosync: continuing with a number far above any \
-             that this node has used"
+            "the stored ring sequence was written by the original corosync: continuing with a \
+             number far above any that this node has used"
         ),
         Origin::Unusable(cause) => error!(
             %file, %cause, ring.seq = %loaded.ring_seq,
-            "cannot use the stored ring sequence: continuing with a number far above any that this node has used"
+            "cannot use the stored ring sequence: continuing with a number far above any that \
+             this node has used"
         ),
     }
 }
@@ -165,14 +166,18 @@ fn history(state: &StateDir, votes: LoadedVotes) -> VoteHistory {
             VoteHistory::Stored(votes)
         }
         LoadedVotes::Missing => {
-            info!(%file, "no votes are stored: this node founds a cluster, or gets its vote from a partition with quorum");
+            info!(
+                %file,
+                "no votes are stored: this node founds a cluster, or gets its vote from a \
+                 partition with quorum"
+            );
             VoteHistory::FirstStart
         }
         LoadedVotes::Unusable(cause) => {
             error!(
                 %file, %cause,
-                "cannot use the stored votes: this node's vote counts again when all nodes are present or it joins a \
-                 quorate partition"
+                "cannot use the stored votes: this node's vote counts again when all nodes are \
+                 present or it joins a quorate partition"
             );
             VoteHistory::Unreadable
         }

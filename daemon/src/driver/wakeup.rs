@@ -19,7 +19,8 @@ pub(crate) struct Wakeup(OwnedFd);
 impl Wakeup {
     /// Creates an eventfd that is already readable, so that the first turn polls all channels.
     ///
-    /// A thread with its own descriptor table cannot use an eventfd that is younger than that table, see [`sys::separate_descriptors`](crate::sys::separate_descriptors).
+    /// A thread with its own descriptor table cannot use an eventfd that is younger than that
+    /// table, see [`sys::separate_descriptors`](crate::sys::separate_descriptors).
     ///
     /// # Errors
     ///
@@ -31,7 +32,8 @@ impl Wakeup {
         )?)))
     }
 
-    /// Makes the descriptor unreadable until the next wake-up, and returns the waker for polling the channels. A message that arrives after its channel was polled thus wakes the loop again.
+    /// Makes the descriptor unreadable until the next wake-up, and returns the waker for polling
+    /// the channels. A message that arrives after its channel was polled thus wakes the loop again.
     pub(super) fn reset(self: &Arc<Self>) -> Waker {
         // This fails only if there was no wake-up.
         let _ = read(&self.0, &mut [0; 8]);

@@ -290,8 +290,9 @@ impl Inviter {
             let mut ledger = self.ledger();
             let issued = ledger.issued.get_mut(&id).ok_or_else(|| {
                 format!(
-                    "{ENDED} while the node list was being changed. The list has {node}, but the machine did not get the \
-                     cluster key: run `corosyncctl node add {node}` again, or `corosyncctl node remove {node}`"
+                    "{ENDED} while the node list was being changed. The list has {node}, but the \
+                     machine did not get the cluster key: run `corosyncctl node add {node}` \
+                     again, or `corosyncctl node remove {node}`"
                 )
             })?;
             // It counts as used even if the machine does not get the answer.
@@ -300,7 +301,10 @@ impl Inviter {
         });
         match &answer {
             Ok(_) => {
-                info!(node, address = %from, "invitation used: sending the configuration and the cluster key");
+                info!(
+                    node, address = %from,
+                    "invitation used: sending the configuration and the cluster key"
+                );
             }
             Err(reason) => warn!(node, address = %from, reason, "the new node cannot join"),
         }
@@ -375,15 +379,17 @@ impl Ledger {
             (0, Some(_)) => info!(node = name, "invitation revoked"),
             (0, None) if self.issued.values().any(|issued| issued.name == name) => {
                 return refused(format!(
-                    "the invitation for {name} was already used; \"invitation used\" in this node's log shows when and from \
-                     where. If that was not you, consider the cluster key known: disconnect that machine, run `corosyncctl \
-                     node remove {name}`, copy a new key from corosync-keygen to all nodes over SSH, and run `corosyncctl reload`"
+                    "the invitation for {name} was already used; \"invitation used\" in this \
+                     node's log shows when and from where. If that was not you, consider the \
+                     cluster key known: disconnect that machine, run `corosyncctl node remove \
+                     {name}`, copy a new key from corosync-keygen to all nodes over SSH, and run \
+                     `corosyncctl reload`"
                 ));
             }
             (0, None) => {
                 return refused(format!(
-                    "this node has no open invitation for {name}: it has expired, whether used or not, or was issued by \
-                     another node"
+                    "this node has no open invitation for {name}: it has expired, whether used or \
+                     not, or was issued by another node"
                 ));
             }
             (_, None) if open().count() >= OPEN_MAX => {
@@ -447,8 +453,9 @@ impl Ledger {
 }
 
 fn cannot_listen() -> Error {
-    let message = "the daemon cannot listen for the new machine; `journalctl -u corosync` shows why. Check whether another \
-                   process is using the TCP port with the same number as the cluster's UDP port";
+    let message = "the daemon cannot listen for the new machine; `journalctl -u corosync` shows \
+                   why. Check whether another process is using the TCP port with the same number \
+                   as the cluster's UDP port";
     Error::new(ErrorKind::Failed, message)
 }
 

@@ -73,9 +73,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug, thiserror::Error)]
 enum JoinError {
     #[error(
-        "join takes no arguments, because all users can read a command line, and shells and sudo record it. If that was an \
-         invitation, revoke it now with `corosyncctl node revoke NAME` on the node that issued it, and create a new one. \
-         Then run `corosync-rs join` and paste it, or pass it on standard input"
+        "join takes no arguments, because all users can read a command line, and shells and sudo \
+         record it. If that was an invitation, revoke it now with `corosyncctl node revoke NAME` \
+         on the node that issued it, and create a new one. Then run `corosync-rs join` and paste \
+         it, or pass it on standard input"
     )]
     Argument,
     #[error("cannot read the invitation from standard input: {0}")]
@@ -83,19 +84,22 @@ enum JoinError {
     #[error(transparent)]
     Invitation(#[from] InvitationError),
     #[error(
-        "{} already contains a cluster configuration, and `corosync-rs join` belongs on the new machine. If this is the new \
-         machine and it should leave its cluster, repeat the command with --force; the old files are kept as backups",
+        "{} already contains a cluster configuration, and `corosync-rs join` belongs on the new \
+         machine. If this is the new machine and it should leave its cluster, repeat the command \
+         with --force; the old files are kept as backups",
         .0.display()
     )]
     Occupied(PathBuf),
     #[error(
-        "no node answers or accepts this invitation:{0}\nEither it has expired, or was revoked or replaced, or the daemon was \
-         restarted, or a firewall blocks the TCP port. Make sure that the node's log has no \"invitation used\" that you do not \
-         expect, and create a new one with `corosyncctl node add`"
+        "no node answers or accepts this invitation:{0}\nEither it has expired, or was revoked or \
+         replaced, or the daemon was restarted, or a firewall blocks the TCP port. Make sure that \
+         the node's log has no \"invitation used\" that you do not expect, and create a new one \
+         with `corosyncctl node add`"
     )]
     Unreachable(String),
     #[error(
-        "the connection to {0} failed: {1}. The invitation may be used up: create a new one with `corosyncctl node add`"
+        "the connection to {0} failed: {1}. The invitation may be used up: create a new one with \
+         `corosyncctl node add`"
     )]
     Broken(SocketAddr, io::Error),
     #[error("the cluster refused this machine: {0}")]
@@ -103,14 +107,16 @@ enum JoinError {
     #[error("cannot write {path}: {why}", path = .0.display(), why = .1)]
     File(PathBuf, io::Error),
     #[error(
-        "cannot write to {path}: {why}. The invitation was not used: repeat the command as root, or free disk space",
+        "cannot write to {path}: {why}. The invitation was not used: repeat the command as root, \
+         or free disk space",
         path = .0.display(),
         why = .1
     )]
     Directory(PathBuf, io::Error),
     #[error(
-        "the cluster's configuration cannot be used on this machine:\n{0}\nThis machine is in the node list, but its files are \
-         unchanged. Fix the cause, and join with a new invitation from `corosyncctl node add`"
+        "the cluster's configuration cannot be used on this machine:\n{0}\nThis machine is in the \
+         node list, but its files are unchanged. Fix the cause, and join with a new invitation \
+         from `corosyncctl node add`"
     )]
     Text(String),
 }
@@ -148,8 +154,8 @@ pub(crate) fn run(arguments: &[String], directory: &Path, force: bool) -> Exit {
     ));
     if !left_out.is_empty() {
         tell(format_args!(
-            "These local settings of the other node were not copied, because only root on this machine may set them: {}. If this \
-             node needs them, add them to its file.",
+            "These local settings of the other node were not copied, because only root on this \
+             machine may set them: {}. If this node needs them, add them to its file.",
             left_out.join(", ")
         ));
     }
@@ -388,7 +394,8 @@ fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
     }
     if !Path::new("/run/systemd/system").exists() {
         tell(
-            "To make it a member, start the daemon, for example with `service corosync start` or `corosync`.",
+            "To make it a member, start the daemon, for example with `service corosync start` or \
+             `corosync`.",
         );
         return Exit::Done;
     }
@@ -426,8 +433,9 @@ fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
         thread::sleep(POLL_INTERVAL);
     }
     tell(format_args!(
-        "corosync: after {} s, this machine {}.\nThe daemon keeps trying; see `corosyncctl status`. To undo the join, run \
-         `systemctl stop corosync` here, and `corosyncctl node remove {}` on a member.",
+        "corosync: after {} s, this machine {}.\nThe daemon keeps trying; see `corosyncctl \
+         status`. To undo the join, run `systemctl stop corosync` here, and `corosyncctl node \
+         remove {}` on a member.",
         START_MAX.as_secs(),
         lack.explain(config),
         config.cluster.local.node
@@ -491,8 +499,8 @@ impl Lack {
                     .map(u16::to_string)
                     .collect();
                 format!(
-                    "is not in a ring with the other nodes. Check that no firewall blocks UDP port {} between them, in \
-                     either direction",
+                    "is not in a ring with the other nodes. Check that no firewall blocks UDP \
+                     port {} between them, in either direction",
                     ports.join(" and ")
                 )
             }

@@ -67,7 +67,8 @@ impl NodeList {
         const BUSY_MAX: Duration = Duration::from_secs(10);
         const NO_QUORUM: &str =
             "the cluster has no quorum for this change; run `corosyncctl quorum explain` there";
-        const UNKNOWN: &str = "not all nodes have confirmed the new node list, so it may or may not have this machine: run this command again when the nodes are connected";
+        const UNKNOWN: &str = "not all nodes have confirmed the new node list, so it may or may \
+            not have this machine: run this command again when the nodes are connected";
         let failed = |error: ClientError| format!("the node list cannot be changed: {error}");
         let command = Command::ReplaceConfig {
             text: text.to_owned(),
@@ -106,8 +107,8 @@ fn choose(
             .map(|(_, address)| address.to_string())
             .collect();
         return Err(format!(
-            "the machine has the address {}, but its packets come from {from}, probably through NAT: pass the address \
-             at which the nodes reach it to `corosyncctl node add`",
+            "the machine has the address {}, but its packets come from {from}, probably through \
+             NAT: pass the address at which the nodes reach it to `corosyncctl node add`",
             own.join(" and ")
         ));
     }

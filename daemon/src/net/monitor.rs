@@ -62,7 +62,8 @@ const FILTERED_INTERVALS: u8 = 2;
 const FILTERED_MAX: usize = 1024;
 
 impl Monitor {
-    /// Starts the thread. It keeps the present descriptors open: see [`spawn_with_own_descriptors`].
+    /// Starts the thread. It keeps the present descriptors open: see
+    /// [`spawn_with_own_descriptors`].
     ///
     /// # Errors
     ///

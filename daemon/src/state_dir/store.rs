@@ -84,7 +84,8 @@ enum Write<'a> {
 const RETRY: Duration = Duration::from_secs(1);
 
 impl Store {
-    /// Starts the thread. It keeps the present descriptors open: see [`spawn_with_own_descriptors`].
+    /// Starts the thread. It keeps the present descriptors open: see
+    /// [`spawn_with_own_descriptors`].
     ///
     /// # Errors
     ///

@@ -48,8 +48,8 @@ impl VotesRecord {
             addresses,
         } = &self.votes;
         let mut text = format!(
-            "{MAGIC}{VERSION} node={:08x} disk={:016x} may_found={} name={name:016x} key={key:016x} nodes={nodes:016x} \
-             highest={expected_max} lease={}\n",
+            "{MAGIC}{VERSION} node={:08x} disk={:016x} may_found={} name={name:016x} \
+             key={key:016x} nodes={nodes:016x} highest={expected_max} lease={}\n",
             self.node.get(),
             disk.0,
             u8::from(*may_found),

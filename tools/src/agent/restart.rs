@@ -110,8 +110,8 @@ fn restart() -> Result<(), Failure> {
     // Unlike an exit of the daemon, this stops pacemaker and sbd first, so the node is neither fenced nor reset.
     COROSYNC.job("restart").map_err(|_| {
         Failure::new(
-            "corosync has not started again: see journalctl -u corosync there. Pacemaker stays in maintenance mode until you \
-             have started it",
+            "corosync has not started again: see journalctl -u corosync there. Pacemaker stays in \
+             maintenance mode until you have started it",
         )
     })
 }

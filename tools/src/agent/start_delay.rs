@@ -29,8 +29,8 @@ pub(super) fn run() -> Result<(), Failure> {
     while uptime() < until && (has_outlived(PACEMAKER, ended)? || has_outlived(SBD, ended)?) {
         if !has_explained {
             say(&format!(
-                "the daemon has ended while pacemaker or sbd was running: waiting up to {} s before it starts again, so that \
-                 this node can be fenced",
+                "the daemon has ended while pacemaker or sbd was running: waiting up to {} s \
+                 before it starts again, so that this node can be fenced",
                 until.saturating_sub(uptime()).as_secs()
             ));
             has_explained = true;

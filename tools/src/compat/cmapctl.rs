@@ -226,7 +226,8 @@ fn put(daemon: &Daemon, cmap: &Client, key: &str, value: Value) -> Result<(), Fa
         let message = format!("Failed to set key {key}. Error {}", error.code());
         match error {
             Error::Service(CsError::Access) if is_configured(key) => Failure::new(format_args!(
-                "{message}\nChange the configuration file on all nodes instead, and run `corosyncctl reload`"
+                "{message}\nChange the configuration file on all nodes instead, and run \
+                 `corosyncctl reload`"
             )),
             error => daemon.failure(message, &error),
         }

@@ -30,7 +30,8 @@ struct Options {
     key_file: PathBuf,
 
     /// Length of the key in bytes, from 128 to 4096.
-    #[arg(short, long, value_name = "BYTES", default_value_t = 256, value_parser = clap::value_parser!(u16).range(128..=4096))]
+    #[arg(short, long, value_name = "BYTES", default_value_t = 256)]
+    #[arg(value_parser = clap::value_parser!(u16).range(128..=4096))]
     size: u16,
 
     /// Ignored. Accepted for compatibility with scripts written for corosync.
@@ -48,8 +49,8 @@ enum KeygenError {
     #[error("cannot get random data from the kernel: {0}")]
     Random(getrandom::Error),
     #[error(
-        "{} already exists and is not overwritten. If its nodes run, `corosyncctl key rotate` replaces the key on all of them; \
-             if no node uses it any more, remove it first",
+        "{} already exists and is not overwritten. If its nodes run, `corosyncctl key rotate` \
+         replaces the key on all of them; if no node uses it any more, remove it first",
         .0.display()
     )]
     Exists(PathBuf),

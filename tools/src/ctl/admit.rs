@@ -24,7 +24,8 @@ pub(super) fn run(name: &str, daemon: &Daemon, as_json: bool) -> Result<Exit, Fa
     let is_reachable = |state: &NodeState| state.links().any(|(to, link)| to == node && link.is_up);
     if let Some(wait) = damping(&state, state.node) {
         return Err(Failure::new(format_args!(
-            "nothing has changed: this node itself waits for admission; run `corosyncctl node admit {}` on {}",
+            "nothing has changed: this node itself waits for admission; run `corosyncctl node \
+             admit {}` on {}",
             state.node,
             state.label(wait.by)
         )));

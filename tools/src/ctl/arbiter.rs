@@ -84,7 +84,8 @@ pub(super) fn run(arbiter: &Arbiter, daemon: &Daemon, as_json: bool) -> Result<E
                     && watchdog::diskless_sbd(daemon).is_some()
                 {
                     say(
-                        "warning: if one node stops now, the other one may lose quorum, and diskless sbd then resets it",
+                        "warning: if one node stops now, the other one may lose quorum, and \
+                         diskless sbd then resets it",
                     );
                 }
             }
@@ -163,8 +164,9 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
     if file.text.get("quorum.device.model").is_some() {
         return Err(refused(
-            "this cluster uses corosync-qdevice, and can have only one quorum device: stop corosync-qdevice on all nodes, and \
-             run `corosyncctl config unset quorum.device` first",
+            "this cluster uses corosync-qdevice, and can have only one quorum device: stop \
+             corosync-qdevice on all nodes, and run `corosyncctl config unset quorum.device` \
+             first",
         ));
     }
     let mut all = listed(&file)?;
@@ -224,7 +226,8 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             .sum();
         if !votes.is_multiple_of(2) {
             say(
-                "The nodes have an odd number of votes, so there can be no tie. The arbiter gets a vote when that changes.",
+                "The nodes have an odd number of votes, so there can be no tie. The arbiter gets \
+                 a vote when that changes.",
             );
         }
         warn_if_even(all.len());
@@ -235,8 +238,9 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             .iter()
             .for_each(|old| say(&leave_hint(old, &config)));
         say(&format!(
-            "Run `corosync-arbiter join` as root on {}, and paste this invitation when it asks. All nodes must reach its UDP \
-             port {}.\nThe invitation is a secret, and is for that machine only:",
+            "Run `corosync-arbiter join` as root on {}, and paste this invitation when it asks. \
+             All nodes must reach its UDP port {}.\nThe invitation is a secret, and is for that \
+             machine only:",
             options.addresses[0],
             new.addresses[0].port()
         ));
@@ -256,15 +260,17 @@ fn check_address(
         .any(|other| other.addresses.contains(&address))
     {
         return Err(refused(format!(
-            "{address} is already an arbiter. Its invitation cannot be printed again, because two machines must never share a \
-             key. If the machine or the invitation was lost, repeat this command with `--replace {address}`"
+            "{address} is already an arbiter. Its invitation cannot be printed again, because two \
+             machines must never share a key. If the machine or the invitation was lost, repeat \
+             this command with `--replace {address}`"
         )));
     }
     let is_local =
         |node: &corosync_client::admin::Node| node.addresses.iter().all(|ip| ip.is_loopback());
     if address.ip().is_loopback() && !file.state.nodes.values().all(is_local) {
         return Err(refused(format!(
-            "{address} is another machine on each node, and two arbiters with one key cause split brain"
+            "{address} is another machine on each node, and two arbiters with one key cause split \
+             brain"
         )));
     }
     let mut nodes = file.state.nodes.iter();
@@ -346,7 +352,8 @@ fn leave_hint(old: &ListedArbiter, config: &config::Config) -> String {
 fn warn_if_even(count: usize) {
     if count > 0 && count.is_multiple_of(2) {
         say(&format!(
-            "The vote needs {} of the {count} arbiters, so they tolerate no more failures than {} would. Use an odd number.",
+            "The vote needs {} of the {count} arbiters, so they tolerate no more failures than {} \
+             would. Use an odd number.",
             count / 2 + 1,
             count - 1
         ));

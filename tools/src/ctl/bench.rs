@@ -27,11 +27,13 @@ use crate::{Failure, local_daemon::Daemon};
 #[derive(Args, Debug)]
 pub(crate) struct Bench {
     /// How long to measure.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(5..=60))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    #[arg(value_parser = clap::value_parser!(u32).range(5..=60))]
     seconds: u32,
 
     /// How much of the ring's window to use. The rest remains available to other clients.
-    #[arg(long, value_name = "PERCENT", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100))]
+    #[arg(long, value_name = "PERCENT", default_value_t = 50)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=100))]
     share: u32,
 }
 
@@ -113,7 +115,8 @@ fn in_flight_max(bench: &Bench, state: &NodeState) -> usize {
 fn explain(error: Error) -> Failure {
     match error {
         Error::Service(CsError::Access) => Failure::new(
-            "this user may not send messages: set may = \"use\" in its uidgid section, or run the command as root",
+            "this user may not send messages: set may = \"use\" in its uidgid section, or run the \
+             command as root",
         ),
         error => error.into(),
     }
@@ -133,7 +136,8 @@ impl Results {
         let ms = |time: Duration| format!("{:.2} ms", time.as_secs_f64() * 1_000.0);
         format!(
             "Cluster:         {} nodes; this node sends, and all receive\n\
-             Round trip:      {} (median), {} (p99) until all nodes have confirmed a message; {} samples\n\
+             Round trip:      {} (median), {} (p99) until all nodes have confirmed a message; {} \
+             samples\n\
              Small messages:  {:.0} per second to all nodes, {SMALL} bytes each\n\
              Large messages:  {} per second to all nodes, {} each\n\
              Bottleneck:      {}\n",

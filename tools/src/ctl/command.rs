@@ -222,6 +222,7 @@ pub(super) fn await_quorum(daemon: &Daemon) -> Result<(), Failure> {
     {
         return Ok(());
     }
-    let text = "the change was made, but this partition still has no quorum: see `corosyncctl quorum explain`";
+    let text = "the change was made, but this partition still has no quorum: see `corosyncctl \
+                quorum explain`";
     Err(Failure::with_code(text, Exit::NotQuorate as u8))
 }

@@ -168,9 +168,10 @@ impl File {
         if text.version() < version {
             // Editing this text would revert later changes on all nodes, and remove the nodes that it lacks.
             return Err(refused(format_args!(
-                "{} has config_version {}, but the cluster uses version {version}: the file is outdated, and nothing \
-                     has changed. Retry if another change is in progress, or copy the file from another node. To revert \
-                     to the older file, put it on all nodes and run `corosyncctl reload`",
+                "{} has config_version {}, but the cluster uses version {version}: the file is \
+                 outdated, and nothing has changed. Retry if another change is in progress, or \
+                 copy the file from another node. To revert to the older file, put it on all \
+                 nodes and run `corosyncctl reload`",
                 path.display(),
                 text.version()
             )));
@@ -259,9 +260,10 @@ impl File {
         let state = command::wait(daemon, LEAVE_MAX, |state| member(state).is_none())?;
         Ok(member(&state).map(|nodeid| {
             format!(
-                "the new file does not list {}, which is running: nothing has changed. Put it back into the file, or stop \
-                 corosync there first. `corosyncctl node remove {nodeid}` removes a listed node from the cluster; a nodeid \
-                 cannot change while the node runs",
+                "the new file does not list {}, which is running: nothing has changed. Put it \
+                 back into the file, or stop corosync there first. `corosyncctl node remove \
+                 {nodeid}` removes a listed node from the cluster; a nodeid cannot change while \
+                 the node runs",
                 state.label(nodeid)
             )
         }))
@@ -274,8 +276,8 @@ impl File {
             return None;
         }
         let reason = format!(
-            "only root on each machine can change {}, so it is not distributed: nothing has changed. Edit {} on each \
-             node, then run `corosyncctl reload`",
+            "only root on each machine can change {}, so it is not distributed: nothing has \
+             changed. Edit {} on each node, then run `corosyncctl reload`",
             local.join(", "),
             self.path.display()
         );
@@ -306,7 +308,8 @@ impl File {
         as_json: bool,
     ) -> Result<Option<Exit>, Failure> {
         if self.text == self.before {
-            let text = "the file already has these settings: nothing has changed. To apply it: `corosyncctl reload`";
+            let text = "the file already has these settings: nothing has changed. To apply it: \
+                        `corosyncctl reload`";
             return Report::new(Outcome::Unchanged, text)
                 .print(as_json)
                 .map(Some);
@@ -350,8 +353,8 @@ impl File {
             Ok(()) => Ok(None),
             Err(error) => {
                 let unknown = format!(
-                    "when the nodes are connected again, they settle on one file by themselves: then see whether {} has \
-                     the change, and repeat the command if not",
+                    "when the nodes are connected again, they settle on one file by themselves: \
+                     then see whether {} has the change, and repeat the command if not",
                     self.path.display()
                 );
                 let rejected = "the new configuration was rejected";
@@ -428,7 +431,8 @@ fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
     // The daemon would refuse only after the administrator has made the edits.
     if !force.is_set && !file.state.view.is_quorate {
-        let text = "this partition has no quorum: start the absent nodes, or if they are certainly powered off, retry with --force";
+        let text = "this partition has no quorum: start the absent nodes, or if they are \
+                    certainly powered off, retry with --force";
         return Err(Failure::with_code(text, Exit::NotQuorate as u8));
     }
     let name = file

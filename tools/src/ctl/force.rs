@@ -35,7 +35,8 @@ pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let after = command::wait(daemon, LEASES_MAX, is_over)?;
     if !is_forced(&after) || !after.view.is_quorate {
         return Err(Failure::with_code(
-            "the members changed during the command: see `corosyncctl quorum explain`, and repeat it if necessary",
+            "the members changed during the command: see `corosyncctl quorum explain`, and repeat \
+             it if necessary",
             Exit::NotQuorate as u8,
         ));
     }

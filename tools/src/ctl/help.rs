@@ -52,7 +52,8 @@ pub(super) fn grouped(command: Command) -> Command {
         groups.push('\n');
     }
     command.help_template(format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{groups}{title}Options:{title:#}\n{{options}}\n\n\
+        "{{about}}\n\n{{usage-heading}} \
+         {{usage}}\n\n{groups}{title}Options:{title:#}\n{{options}}\n\n\
          {title}Examples:{title:#}\n{EXAMPLES}\n\n{title}Exit status:{title:#}\n{EXIT_STATUS}\n"
     ))
 }

@@ -21,7 +21,8 @@ pub(crate) struct Init {
     /// The name of the cluster.
     name: String,
 
-    /// The addresses of this node, one for each link. Default: the address of the host name, that of the default route, or the only one.
+    /// The addresses of this node, one for each link. Default: the address of the host name, that
+    /// of the default route, or the only one.
     #[arg(value_name = "ADDRESS")]
     addresses: Vec<String>,
 
@@ -57,21 +58,23 @@ struct Template {
 
 const TOML: Template = Template {
     file_name: "corosync.toml",
-    text: "[totem]\n\n[quorum]\nprovider = \"corosync_votequorum\"\n\n[[nodelist.node]]\nnodeid = 1\n",
+    text: "[totem]\n\n[quorum]\nprovider = \"corosync_votequorum\"\n\n[[nodelist.node]]\nnodeid = \
+           1\n",
 };
 const CONF: Template = Template {
     file_name: "corosync.conf",
-    text: "totem {\n    version: 2\n    transport: knet\n    crypto_cipher: aes256\n    crypto_hash: sha256\n}\n\n\
-     quorum {\n    provider: corosync_votequorum\n}\n\nlogging {\n    to_syslog: yes\n}\n\n\
-     nodelist {\n    node {\n        nodeid: 1\n    }\n}\n",
+    text: "totem {\n    version: 2\n    transport: knet\n    crypto_cipher: aes256\n    \
+           crypto_hash: sha256\n}\n\n\
+           quorum {\n    provider: corosync_votequorum\n}\n\nlogging {\n    to_syslog: yes\n}\n\n\
+           nodelist {\n    node {\n        nodeid: 1\n    }\n}\n",
 };
 
 pub(super) fn run(init: &Init, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let directory = init.directory.as_deref().unwrap_or(Path::new(DIRECTORY));
     if !init.force && !replace::is_vacant(directory) {
         let text = format!(
-            "{} already contains a cluster configuration. To leave that cluster and create a new one, repeat the command with \
-             --force; the old files are kept as backups",
+            "{} already contains a cluster configuration. To leave that cluster and create a new \
+             one, repeat the command with --force; the old files are kept as backups",
             directory.display()
         );
         return Err(refused(text));
@@ -110,7 +113,8 @@ pub(super) fn run(init: &Init, daemon: &Daemon, as_json: bool) -> Result<Exit, F
         )
     };
     let text = format!(
-        "This machine is node 1 {name:?} of the new cluster {:?}, at {}. Its configuration is {}{}.\n{next}\n",
+        "This machine is node 1 {name:?} of the new cluster {:?}, at {}. Its configuration is \
+         {}{}.\n{next}\n",
         init.name,
         addresses.join(" and "),
         file.display(),
@@ -226,7 +230,8 @@ fn choose(
             "this machine has no network address: configure one, or name 127.0.0.1",
         )),
         (None, _) => Err(Failure::new(format_args!(
-            "this machine has several addresses: repeat the command with the one for the cluster after its name ({})",
+            "this machine has several addresses: repeat the command with the one for the cluster \
+             after its name ({})",
             own.iter()
                 .map(IpAddr::to_string)
                 .collect::<Vec<_>>()

@@ -69,8 +69,9 @@ fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> 
         let is_in_progress =
             matches!(&error, ClientError::Daemon(it) if it.kind == ErrorKind::InProgress);
         if !is_in_progress || Instant::now() >= until {
-            let unknown = "when the nodes are connected again, they settle on one key by themselves, so do not copy key \
-                           files: `corosyncctl key status` shows the keys";
+            let unknown = "when the nodes are connected again, they settle on one key by \
+                           themselves, so do not copy key files: `corosyncctl key status` shows \
+                           the keys";
             let rejected = "the cluster key was not rotated";
             return command::tell_failure(daemon, error, rejected, unknown, as_json);
         }
@@ -81,8 +82,9 @@ fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> 
     }
     if is_readable {
         say(
-            "totem.crypto_cipher is none: anyone who has the former key and has recorded the traffic also has the new key. To \
-             shut such a machine out, copy a new key file to all nodes over ssh, and run `corosyncctl reload`.",
+            "totem.crypto_cipher is none: anyone who has the former key and has recorded the \
+             traffic also has the new key. To shut such a machine out, copy a new key file to all \
+             nodes over ssh, and run `corosyncctl reload`.",
         );
     }
     Report::new(
@@ -172,8 +174,8 @@ impl Status {
         let mut problems = Vec::new();
         if self.nodes.iter().any(|node| differs(&node.fingerprint)) {
             problems.push(
-                "The nodes use different keys, and cannot reconnect after a restart: if that lasts, copy one key file to all \
-                 nodes and run `corosyncctl reload`."
+                "The nodes use different keys, and cannot reconnect after a restart: if that \
+                 lasts, copy one key file to all nodes and run `corosyncctl reload`."
                     .to_owned(),
             );
         }
@@ -183,15 +185,16 @@ impl Status {
             };
             let label = &node.label;
             problems.push(format!(
-                "Packets from the address of {label} use {} {key} cluster key, and are rejected. If you trust that node, copy the \
-                 key file of the quorate nodes to the others and run `corosyncctl reload` there; if not, remove it.",
+                "Packets from the address of {label} use {} {key} cluster key, and are rejected. \
+                 If you trust that node, copy the key file of the quorate nodes to the others and \
+                 run `corosyncctl reload` there; if not, remove it.",
                 if key == "former" { "a" } else { "an" },
             ));
         }
         if differs(&self.file.fingerprint) {
             problems.push(format!(
-                "{} differs from the key in use: copy it to all nodes and run `corosyncctl reload`, or copy the \
-                 file of another node to this one.",
+                "{} differs from the key in use: copy it to all nodes and run `corosyncctl \
+                 reload`, or copy the file of another node to this one.",
                 self.file.path.display()
             ));
         }

@@ -236,8 +236,9 @@ fn add(
     // Scripts and `ssh` need the invitation alone.
     if !as_json {
         say(&format!(
-            "Run `corosync-rs join` as root on {name}, and paste this invitation when it asks. It connects to TCP port {} on this \
-             node.\nThe invitation gives access to the cluster key, can be used once, and expires in {}:",
+            "Run `corosync-rs join` as root on {name}, and paste this invitation when it asks. It \
+             connects to TCP port {} on this node.\nThe invitation gives access to the cluster \
+             key, can be used once, and expires in {}:",
             ports.join(" or "),
             words(seconds)
         ));
@@ -309,7 +310,8 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
     let member = nodeid.filter(|nodeid| file.state.is_member(*nodeid));
     if member.is_some() && file.state.view.members.len() == 1 {
         return Err(Failure::new(format_args!(
-            "{name} is the only member here: stop its daemon instead, with `systemctl disable --now corosync`"
+            "{name} is the only member here: stop its daemon instead, with `systemctl disable \
+             --now corosync`"
         )));
     }
     // A removed member's daemon exits by itself, so systemd would leave sbd running there.
@@ -317,8 +319,8 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
         && let Some(sbd) = watchdog::diskless_sbd(daemon)
     {
         return Err(Failure::new(format_args!(
-            "diskless sbd would reset {name} {} s after its daemon has exited: run `systemctl disable --now pacemaker corosync` \
-             there first",
+            "diskless sbd would reset {name} {} s after its daemon has exited: run `systemctl \
+             disable --now pacemaker corosync` there first",
             sbd.watchdog.as_secs()
         )));
     }
@@ -340,13 +342,14 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
         )
     {
         return Err(Failure::new(format_args!(
-            "node {nodeid} is still running: the new list applies when its daemon has stopped; `corosyncctl status` shows this"
+            "node {nodeid} is still running: the new list applies when its daemon has stopped; \
+             `corosyncctl status` shows this"
         )));
     }
     if !as_json {
         say(
-            "The removed node still has the cluster key. Run `corosyncctl key rotate` to invalidate it. If that machine \
-             may be hostile, disconnect it first.",
+            "The removed node still has the cluster key. Run `corosyncctl key rotate` to \
+             invalidate it. If that machine may be hostile, disconnect it first.",
         );
     }
     if member == Some(own) {

@@ -175,8 +175,8 @@ fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
     if !verdict.is_quorate() || !state.view.is_quorate && !is_pending {
         let _ = writeln!(
             out,
-            "\n{}\nIf all other nodes are certainly powered off, this command lets the members continue without them:\n  \
-             corosyncctl quorum force",
+            "\n{}\nIf all other nodes are certainly powered off, this command lets the members \
+             continue without them:\n  corosyncctl quorum force",
             whose_return(state, explanation)
         );
     }
@@ -197,14 +197,16 @@ fn outcome_text(state: &NodeState, outcome: &Outcome) -> String {
         if outcome.rest.verdict.is_quorate() && lost.verdict.is_quorate() {
             let _ = writeln!(
                 out,
-                "\nBoth partitions would have quorum (split brain): only fencing prevents them from running the same services."
+                "\nBoth partitions would have quorum (split brain): only fencing prevents them \
+                 from running the same services."
             );
         }
     }
     if outcome.later.is_some() {
         let _ = writeln!(
             out,
-            "\nlast_man_standing: after its window, expected_votes is reduced to the votes of the remaining nodes."
+            "\nlast_man_standing: after its window, expected_votes is reduced to the votes of the \
+             remaining nodes."
         );
     }
     let _ = writeln!(out, "\nAssumptions:");

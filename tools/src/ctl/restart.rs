@@ -146,8 +146,8 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
         {
             Some((state, None)) => break state.clone(),
             Some((_, Some(obstacle))) => format!(
-                "it could not rejoin: {}. Fix that first. If only the newly installed release accepts the file, run \
-                 `systemctl restart corosync` there",
+                "it could not rejoin: {}. Fix that first. If only the newly installed release \
+                 accepts the file, run `systemctl restart corosync` there",
                 printable(&obstacle)
             ),
             None => {
@@ -201,8 +201,8 @@ fn check(local: &NodeState, members: &[u32]) -> Result<(), Failure> {
         .find(|(_, node)| node.awaited_ms.is_some())
     {
         return Err(Failure::new(format_args!(
-            "a pause of {} was announced, and a restart would cancel it: wait until it is back. If it will not pause, run \
-             `corosyncctl pause-expected --node {awaited} --for 0s`",
+            "a pause of {} was announced, and a restart would cancel it: wait until it is back. \
+             If it will not pause, run `corosyncctl pause-expected --node {awaited} --for 0s`",
             local.label(awaited)
         )));
     }
@@ -222,14 +222,16 @@ fn would_end_quorum(local: &NodeState, node: u32) -> Failure {
     } else if local.nodes.keys().any(|listed| !local.is_member(*listed)) {
         ": start the missing nodes first".to_owned()
     } else if local.nodes.len() == 2 && !has_device {
-        ": one of two nodes needs a quorum device or quorum.two_node for that; see `corosyncctl arbiter add`"
+        ": one of two nodes needs a quorum device or quorum.two_node for that; see `corosyncctl \
+         arbiter add`"
             .to_owned()
     } else {
         String::new()
     };
     let text = format!(
-        "the cluster would have no quorum without {}{remedy}. If downtime is acceptable, run `systemctl restart corosync` \
-         on node {node} instead. Diskless sbd resets nodes that lose quorum",
+        "the cluster would have no quorum without {}{remedy}. If downtime is acceptable, run \
+         `systemctl restart corosync` on node {node} instead. Diskless sbd resets nodes that lose \
+         quorum",
         local.label(node)
     );
     Failure::with_code(text, Exit::NotQuorate as u8)
@@ -353,8 +355,8 @@ fn missing(
 
 fn not_rejoined(label: &str) -> String {
     format!(
-        "{label} has not rejoined a quorate ring with all other nodes: run `systemctl start corosync` there, and see \
-         `corosyncctl doctor`"
+        "{label} has not rejoined a quorate ring with all other nodes: run `systemctl start \
+         corosync` there, and see `corosyncctl doctor`"
     )
 }
 

@@ -114,8 +114,8 @@ impl Cluster {
         let states = self.ask(Request::State);
         if let Some(names) = self.lost() {
             let text = format!(
-                "cannot reach corosync-rs on {names}; its package must be installed on all nodes, and \"ssh root@NODE\" \
-                 must work from here without a prompt"
+                "cannot reach corosync-rs on {names}; its package must be installed on all nodes, \
+                 and \"ssh root@NODE\" must work from here without a prompt"
             );
             return Err(Failure::new(text));
         }
@@ -165,12 +165,14 @@ impl Cluster {
         } else if self.switch(before, RETURN_MAX) {
             before
         } else {
-            let text = "the nodes will finish on their own: all will run the same daemon within a few minutes";
+            let text = "the nodes will finish on their own: all will run the same daemon within a \
+                        few minutes";
             return Ok(Outcome::new(Exit::Unfinished, "unfinished", text));
         };
         if let Err(reason) = self.resume() {
             let text = format!(
-                "the cluster runs {daemon}, but pacemaker stays in maintenance mode, because {reason}.\n{HOW_TO_END}"
+                "the cluster runs {daemon}, but pacemaker stays in maintenance mode, because \
+                 {reason}.\n{HOW_TO_END}"
             );
             return Ok(Outcome::new(Exit::Unfinished, "unfinished", text));
         }

@@ -18,7 +18,8 @@ use crate::{Failure, local_daemon::Daemon};
 
 #[derive(Args, Debug)]
 pub(crate) struct Top {
-    /// Print one sample and exit. This is the default with --json, or if the output is not a terminal.
+    /// Print one sample and exit. This is the default with --json, or if the output is not a
+    /// terminal.
     #[arg(long)]
     once: bool,
 

@@ -97,7 +97,8 @@ impl Assumption {
                 "the remaining nodes can all reach each other, and so can the lost nodes"
             }
             Self::SameConfiguration => {
-                "nodes that are not members have the same configuration as this node, and their state directories"
+                "nodes that are not members have the same configuration as this node, and their \
+                 state directories"
             }
             Self::Settled => "the voters do not change meanwhile",
             Self::DeviceStays => "the quorum device votes for the remaining nodes",

@@ -53,7 +53,8 @@ impl Cib {
     pub(crate) fn objection_to_maintenance(&self) -> Option<String> {
         let node = self.remote.first()?;
         Some(format!(
-            "pacemaker's connection to the remote or guest node {node} would end: restart or migrate such a cluster by hand"
+            "pacemaker's connection to the remote or guest node {node} would end: restart or \
+             migrate such a cluster by hand"
         ))
     }
 

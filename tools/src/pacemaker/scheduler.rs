@@ -128,7 +128,8 @@ fn objection_to_start(resource: &str, before: &Placement, probed: &Placement) ->
             .is_none_or(|nodes| !nodes.contains(*node))
     })?;
     Some(format!(
-        "it may still run on {unprobed}: let enable-startup-probes and resource-discovery allow a probe there"
+        "it may still run on {unprobed}: let enable-startup-probes and resource-discovery allow a \
+         probe there"
     ))
 }
 

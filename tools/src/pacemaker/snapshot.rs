@@ -92,7 +92,8 @@ impl Snapshot {
                 )
             {
                 say(&format!(
-                    "the ticket {} is not granted again: it has expired, or booth does not confirm it",
+                    "the ticket {} is not granted again: it has expired, or booth does not \
+                     confirm it",
                     ticket.name
                 ));
                 missing.remove("granted");

@@ -1,8 +1,9 @@
 //! A network that can be partitioned without privileges.
 //!
-//! To the daemons, the relay is a NAT router in front of each node, so they need no code for injecting faults. A node binds its
-//! private address, and sends to the public addresses of the others. Those belong to the relay, which forwards each datagram
-//! from the sender's public address, or silently drops it.
+//! To the daemons, the relay is a NAT router in front of each node, so they need no code for
+//! injecting faults. A node binds its private address, and sends to the public addresses of the
+//! others. Those belong to the relay, which forwards each datagram from the sender's public
+//! address, or silently drops it.
 
 use std::{
     io,
@@ -42,7 +43,8 @@ impl Relay {
         Ok(relay)
     }
 
-    /// From now on, nodes reach only those of their own side. Nodes that are not named form one more side.
+    /// From now on, nodes reach only those of their own side. Nodes that are not named form one
+    /// more side.
     pub(crate) fn partition(&self, sides: Vec<Vec<u32>>) {
         *lock(&self.sides) = sides;
     }

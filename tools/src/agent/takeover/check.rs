@@ -111,7 +111,8 @@ impl Checks {
             ));
         } else if program::run(&["pidof", "dlm_controld"]).is_ok() {
             self.fault(
-                "dlm_controld is running, and would fence the nodes that stop first; run systemctl stop dlm, or stop its resource",
+                "dlm_controld is running, and would fence the nodes that stop first; run \
+                 systemctl stop dlm, or stop its resource",
             );
         }
         if rustix::fs::statvfs("/var/lib")
@@ -166,7 +167,8 @@ impl Checks {
             }
             Implementation::Corosync => {
                 let note = format!(
-                    "corosync reads corosync.conf: what was changed in {TOML} has to be changed there, too"
+                    "corosync reads corosync.conf: what was changed in {TOML} has to be changed \
+                     there, too"
                 );
                 self.findings.push(Finding::Note(note));
                 self.same_cluster(CONF)
@@ -191,7 +193,8 @@ impl Checks {
         });
         if !is_same {
             self.fault(format!(
-                "{} would read {path}, which does not describe this cluster; it needs the name {} and the addresses {}",
+                "{} would read {path}, which does not describe this cluster; it needs the name {} \
+                 and the addresses {}",
                 self.target,
                 name.unwrap_or_default(),
                 Vec::from_iter(addresses).join(" ")
@@ -211,7 +214,8 @@ impl Checks {
                 .any(|line| line.split(':').next().map(str::trim) == Some("may"));
             if has_may || name.ends_with(".toml") {
                 self.fault(format!(
-                    "corosync cannot read {path}: move it out of that directory; corosync gives a user all rights or none"
+                    "corosync cannot read {path}: move it out of that directory; corosync gives a \
+                     user all rights or none"
                 ));
             }
         }
@@ -224,7 +228,10 @@ impl Checks {
             Implementation::Corosync => program::run(&["corosync-select", "--original"]),
         };
         let Ok(daemon) = daemon else {
-            return self.fault("the distribution's package corosync is not installed; see \"Beside corosync\" in installing.md");
+            return self.fault(
+                "the distribution's package corosync is not installed; see \"Beside corosync\" in \
+                 installing.md",
+            );
         };
         // systemd turns `$$` into `$`.
         let script = format!("{} -t $$COROSYNC_OPTIONS 2>&1; echo $$?", daemon.trim());

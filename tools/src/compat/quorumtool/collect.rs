@@ -80,7 +80,8 @@ impl Services {
         let failed = with_name("Unable to dispatch quorum status:");
         loop {
             let event = self.quorum.dispatch(None).map_err(&failed)?;
-            // After a change of members, the quorum notification comes last. A report at an earlier event would be incomplete.
+            // After a change of members, the quorum notification comes last. A report at an earlier
+            // event would be incomplete.
             if let Some(quorum::Event::Quorum {
                 quorate,
                 ring,

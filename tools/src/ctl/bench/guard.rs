@@ -115,7 +115,8 @@ impl Watch {
         let rate = others(received, sent.load(Ordering::SeqCst), self.since.elapsed());
         Ok(rate.map(|rate| {
             format!(
-                "stopped: other clients send {rate} messages per second; try again when the cluster is idle"
+                "stopped: other clients send {rate} messages per second; try again when the \
+                 cluster is idle"
             )
         }))
     }

@@ -169,7 +169,8 @@ impl fmt::Display for Limit {
             Self::Share(share) => {
                 write!(
                     f,
-                    "probably this benchmark's limit of {share} % of the ring's window; try --share 100"
+                    "probably this benchmark's limit of {share} % of the ring's window; try \
+                     --share 100"
                 )
             }
             Self::Latency => f.write_str("network latency: messages wait for the token"),

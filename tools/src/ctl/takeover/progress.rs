@@ -57,13 +57,11 @@ impl Progress {
             let _ = writeln!(io::stdout(), "{text}");
             return;
         }
-        let steps: Vec<_> = self
-            .steps
-            .iter()
-            .map(
-                |step| json!({ "seconds": step.after.as_secs_f64(), "nodes": step.nodes, "text": step.text }),
-            )
-            .collect();
+        let mut steps = Vec::new();
+        for step in &self.steps {
+            let seconds = step.after.as_secs_f64();
+            steps.push(json!({ "seconds": seconds, "nodes": step.nodes, "text": step.text }));
+        }
         let _ =
             crate::ctl::print_json(&json!({ "outcome": outcome, "message": text, "steps": steps }));
     }

@@ -49,7 +49,8 @@ impl Node {
     /// Starts the agent on another machine, or on this one. It does not wait for the connection.
     pub(super) fn connect(host: Option<&Host>) -> io::Result<Self> {
         let start = format!(
-            "test -x {AGENT} || {{ echo the package corosync-rs is not installed; exit 1; }}; exec {AGENT} serve-takeover 2>&1"
+            "test -x {AGENT} || {{ echo the package corosync-rs is not installed; exit 1; }}; \
+             exec {AGENT} serve-takeover 2>&1"
         );
         let mut command = Command::new(if host.is_some() { "ssh" } else { "sh" });
         match host {
