@@ -23,7 +23,7 @@ use std::{collections::BTreeSet, time::Duration};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::cib::Cib;
-use self::{scheduler::Placement, snapshot::Snapshot};
+use self::{cib::Placement, snapshot::Snapshot};
 use crate::{
     Failure,
     program::{Program, poll, run},

@@ -9,7 +9,7 @@ use std::{
 use corosync_client::admin::{ClientError, Command, Error, ErrorKind, NodeState, list_rejections};
 use serde::Serialize;
 
-use super::{Exit, print};
+use super::{Exit, findings, print};
 use crate::{
     Failure,
     local_daemon::{BUSY, Daemon},
@@ -152,7 +152,7 @@ pub(super) fn tell_applied(
     let restart_needed = state.host.config.restart_needed;
     let mut message = done.to_owned();
     if !waits_for.is_empty() {
-        message = format!("{message}; {}", super::status::waits_for(&waits_for));
+        message = format!("{message}; {}", findings::waits_for(&waits_for));
     }
     if !restart_needed.is_empty() {
         message = format!(

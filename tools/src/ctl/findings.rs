@@ -107,3 +107,12 @@ pub(super) fn age(milliseconds: u64) -> String {
         seconds => format!("{} days", seconds / 86_400),
     }
 }
+
+/// Why a reload has not taken effect yet. `nodes`: the removed nodes that are still running, at least one.
+pub(super) fn waits_for(nodes: &[u32]) -> String {
+    let nodes: Vec<String> = nodes.iter().map(u32::to_string).collect();
+    format!(
+        "the new node list takes effect when corosync has stopped on the removed nodes: {}",
+        nodes.join(", ")
+    )
+}

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::{
     Exit, arbiter, exit,
     facts::{Scope, gather},
-    findings::{age, count, headlines},
+    findings::{age, count, headlines, waits_for},
     print,
     style::{Span, Text, Tone, plain},
 };
@@ -186,15 +186,6 @@ fn configuration(state: &NodeState) -> Vec<Vec<Span>> {
         ));
     }
     rows
-}
-
-/// Why a reload has not taken effect yet. `nodes`: the removed nodes that are still running, at least one.
-pub(super) fn waits_for(nodes: &[u32]) -> String {
-    let nodes: Vec<String> = nodes.iter().map(u32::to_string).collect();
-    format!(
-        "the new node list takes effect when corosync has stopped on the removed nodes: {}",
-        nodes.join(", ")
-    )
 }
 
 /// A node, and the links to it.

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roxmltree::{Document, Node};
 
-use super::{
-    SET,
-    scheduler::{Placement, resource_name},
-};
+use super::SET;
 use crate::{Failure, program::run};
 
 /// Values by name.
 pub(super) type Attributes = BTreeMap<String, String>;
+
+/// Nodes by resource. The instances of a clone count as one resource.
+pub(super) type Placement = BTreeMap<String, BTreeSet<String>>;
 
 /// This node's copy at one moment.
 #[derive(Debug, Default)]
@@ -147,6 +147,11 @@ impl Cib {
 pub(super) fn parse_xml(text: &str) -> Result<Document<'_>, Failure> {
     Document::parse(text)
         .map_err(|error| Failure::new(format_args!("cannot read pacemaker's answer: {error}")))
+}
+
+/// Without the number of a clone's instance.
+pub(super) fn resource_name<'a>(resource: Node<'a, '_>) -> &'a str {
+    value(resource, "id").split(':').next().unwrap_or_default()
 }
 
 /// An XML attribute; empty if it is absent.

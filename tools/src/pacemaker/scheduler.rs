@@ -1,20 +1,14 @@
 //! Asks pacemaker's scheduler what it would do with a CIB.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs,
-};
+use std::{collections::BTreeSet, fs};
 
 use roxmltree::Node;
 
-use super::cib::{Cib, parse_xml, value};
+use super::cib::{Cib, Placement, parse_xml, resource_name, value};
 use crate::{
     Failure,
     program::{Program, run},
 };
-
-/// Nodes by resource. The instances of a clone count as one resource.
-pub(super) type Placement = BTreeMap<String, BTreeSet<String>>;
 
 /// Where resources run without a failure.
 pub(super) fn placement() -> Result<Placement, Failure> {
@@ -34,11 +28,6 @@ pub(super) fn placement() -> Result<Placement, Failure> {
         }
     }
     Ok(placement)
-}
-
-/// Without the number of a clone's instance.
-pub(super) fn resource_name<'a>(resource: Node<'a, '_>) -> &'a str {
-    value(resource, "id").split(':').next().unwrap_or_default()
 }
 
 /// What would interrupt a service or run it twice after the maintenance, such as `stop db on alpha`.
