@@ -68,6 +68,12 @@ pub(crate) struct CrashNotifier {
     started: mpsc::Receiver<OwnedFd>,
 }
 
+/// A new process, and the daemon's end of the socket to it.
+struct Started {
+    process: Child,
+    socket: OwnedFd,
+}
+
 impl CrashNotifier {
     /// Starts the thread that supervises the process. Failures are logged, and the daemon works without it.
     pub(crate) fn start() -> Self {
@@ -125,13 +131,13 @@ impl CrashNotifier {
 }
 
 /// Restarts the crash notifier whenever it exits, until the main loop has finished. The loop gets its sockets.
-fn supervise(start: impl Fn() -> io::Result<(Child, OwnedFd)>, sockets: &mpsc::Sender<OwnedFd>) {
+fn supervise(start: impl Fn() -> io::Result<Started>, sockets: &mpsc::Sender<OwnedFd>) {
     let mut pause = Duration::ZERO;
     loop {
         let began = Instant::now();
-        let started = start().map(|(mut process, socket)| {
-            let _ = sockets.blocking_send(socket);
-            let _ = process.wait();
+        let started = start().map(|mut started| {
+            let _ = sockets.blocking_send(started.socket);
+            let _ = started.process.wait();
         });
         if sockets.is_closed() {
             return;
@@ -163,7 +169,7 @@ fn next_pause(last: Duration, ran: Duration) -> Duration {
     }
 }
 
-fn start() -> io::Result<(Child, OwnedFd)> {
+fn start() -> io::Result<Started> {
     let (ours, theirs) = socketpair(
         AddressFamily::UNIX,
         SocketType::SEQPACKET,
@@ -182,7 +188,10 @@ fn start() -> io::Result<(Child, OwnedFd)> {
         .stdin(theirs)
         .stdout(Stdio::null())
         .stderr(Stdio::null());
-    Ok((command.spawn()?, ours))
+    Ok(Started {
+        process: command.spawn()?,
+        socket: ours,
+    })
 }
 
 /// A notice as one message: its recipients, [`END`], and the datagram.
@@ -206,7 +215,7 @@ pub(crate) fn run() -> Exit {
     // The service manager sends its signals to all processes of the daemon.
     sys::ignore_signals();
     let _ = set_name(c"crash-notifier");
-    if let Some((to, datagram)) = parse(&last_message(stdin())) {
+    if let Some(Notice { to, datagram }) = parse(&last_message(stdin())) {
         deliver(&to, datagram);
     }
     Exit::Done
@@ -225,14 +234,20 @@ fn last_message(socket: impl AsFd) -> Vec<u8> {
     }
 }
 
-/// The recipients of a message, and the datagram.
-fn parse(message: &[u8]) -> Option<(Vec<SocketAddr>, &[u8])> {
+/// A message as the notifier reads it.
+#[derive(Debug, PartialEq)]
+struct Notice<'a> {
+    to: Vec<SocketAddr>,
+    datagram: &'a [u8],
+}
+
+fn parse(message: &[u8]) -> Option<Notice<'_>> {
     let end = message.iter().position(|byte| *byte == END)?;
     let to = str::from_utf8(&message[..end]).ok()?.split_whitespace();
-    Some((
-        to.filter_map(|address| address.parse().ok()).collect(),
-        &message[end + 1..],
-    ))
+    Some(Notice {
+        to: to.filter_map(|address| address.parse().ok()).collect(),
+        datagram: &message[end + 1..],
+    })
 }
 
 /// Sends the datagram several times. Errors do not matter, because nothing else can be done.
@@ -285,7 +300,7 @@ mod tests {
         }
         drop(ours);
         let last = last_message(theirs);
-        let (to, datagram) = parse(&last).expect("a notice");
+        let Notice { to, datagram } = parse(&last).expect("a notice");
         deliver(&to, datagram);
         for peer in &peers {
             for _ in COPIES {
@@ -298,14 +313,17 @@ mod tests {
 
     #[test]
     fn a_crash_notifier_that_ends_is_started_again_and_wants_a_notice() {
-        fn start() -> io::Result<(Child, OwnedFd)> {
+        fn start() -> io::Result<Started> {
             let (ours, _) = socketpair(
                 AddressFamily::UNIX,
                 SocketType::SEQPACKET,
                 SocketFlags::CLOEXEC,
                 None,
             )?;
-            Ok((Command::new("true").spawn()?, ours))
+            Ok(Started {
+                process: Command::new("true").spawn()?,
+                socket: ours,
+            })
         }
         let (sockets, started) = mpsc::channel(1);
         let thread = thread::spawn(move || supervise(start, &sockets));
@@ -348,7 +366,13 @@ mod tests {
 
     #[test]
     fn a_withdrawn_notice_has_no_recipients() {
-        assert_eq!(parse(&[END]), Some((Vec::new(), &[][..])));
+        assert_eq!(
+            parse(&[END]),
+            Some(Notice {
+                to: Vec::new(),
+                datagram: &[]
+            })
+        );
         assert_eq!(parse(b""), None, "the daemon ended before it had a notice");
     }
 

@@ -67,7 +67,7 @@ impl Manager {
         }
     }
 
-    /// The interval at which [`alive`](Self::alive) must be called. `None` if the watchdog is off.
+    /// How often the watchdog expects [`alive`](Self::alive). `None` if the watchdog is off.
     pub(crate) fn alive_interval(&self) -> Option<Duration> {
         self.watchdog.map(|limit| limit / 2)
     }

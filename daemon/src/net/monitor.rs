@@ -214,10 +214,11 @@ fn subscribe() -> io::Result<OwnedFd> {
 
 /// Waits for a change, for one [`INTERVAL`] at most. Without the socket, anything may have changed.
 fn has_changed(changes: Option<&OwnedFd>) -> bool {
-    let (Some(changes), Ok(limit)) = (changes, Timespec::try_from(INTERVAL)) else {
+    let Some(changes) = changes else {
         thread::sleep(INTERVAL);
         return true;
     };
+    let limit = Timespec::try_from(INTERVAL).expect("a second fits");
     if poll(&mut [PollFd::new(changes, PollFlags::IN)], Some(&limit)) == Ok(0) {
         return false;
     }

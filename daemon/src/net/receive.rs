@@ -63,7 +63,10 @@ impl Receiver {
         let mut datagrams = emptied(std::mem::take(&mut self.datagrams));
         for (buffer, meta) in buffers(&mut self.bytes).zip(&self.meta[..count]) {
             // A stride of zero cannot split the buffer; it occurs only with an empty datagram, which is ignored.
-            let (Some(filled), 1..) = (buffer.get_mut(..meta.len), meta.stride) else {
+            if meta.stride == 0 {
+                continue;
+            }
+            let Some(filled) = buffer.get_mut(..meta.len) else {
                 continue;
             };
             let cut = filled.chunks_mut(meta.stride);

@@ -98,7 +98,9 @@ pub(super) fn parcels<'a>(
 ) -> PerMessage<Parcel<'a>> {
     let mut parcels: PerMessage<Parcel<'a>> = PerMessage::new();
     let mut rest = transmits;
-    while let (Some(first), Some(run)) = (rest.first(), Run::first(rest, segments_max)) {
+    while let Some(first) = rest.first()
+        && let Some(run) = Run::first(rest, segments_max)
+    {
         let piece = bytes
             .get(run.start..run.start + run.len)
             .unwrap_or_default();

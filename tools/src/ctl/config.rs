@@ -210,7 +210,9 @@ impl File {
     /// the node would not recognise itself in the new list.
     pub(super) fn numbered(&mut self, name: &str) -> Result<usize, Failure> {
         let NodeEntry { index, nodeid } = self.find(name)?;
-        if let (Some(nodeid), None) = (nodeid, self.text.nodes()[index].nodeid) {
+        if let Some(nodeid) = nodeid
+            && self.text.nodes()[index].nodeid.is_none()
+        {
             self.text
                 .change_node(index, "nodeid", Some(&nodeid.to_string()))
                 .map_err(refused)?;

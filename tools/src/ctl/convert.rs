@@ -139,23 +139,36 @@ fn changes_json(conversion: &Conversion) -> Value {
 }
 
 fn change_json(change: &Change) -> Value {
-    let (what, more) = match &change.fate {
-        Fate::Respelt(value) => ("respelt", json!({ "after": value })),
-        Fate::Renamed { key, value } => ("renamed", json!({ "new_key": key, "after": value })),
-        Fate::Dropped(reason) => ("dropped", json!({ "reason": reason })),
-        Fate::Added => ("added", json!({ "after": change.before })),
-        Fate::OtherDefault(value) => ("default", json!({ "after": value })),
-    };
     let mut value = json!({
         "file": change.location.file.as_ref(),
         "line": change.location.line,
         "column": change.location.column,
         "key": change.key,
         "before": change.before,
-        "change": what,
     });
-    if let (Some(object), Value::Object(more)) = (value.as_object_mut(), more) {
-        object.extend(more);
-    }
+    let what = match &change.fate {
+        Fate::Respelt(after) => {
+            value["after"] = json!(after);
+            "respelt"
+        }
+        Fate::Renamed { key, value: after } => {
+            value["new_key"] = json!(key);
+            value["after"] = json!(after);
+            "renamed"
+        }
+        Fate::Dropped(reason) => {
+            value["reason"] = json!(reason);
+            "dropped"
+        }
+        Fate::Added => {
+            value["after"] = json!(change.before);
+            "added"
+        }
+        Fate::OtherDefault(after) => {
+            value["after"] = json!(after);
+            "default"
+        }
+    };
+    value["change"] = json!(what);
     value
 }

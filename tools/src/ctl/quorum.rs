@@ -95,7 +95,7 @@ pub(super) fn what_if(options: &WhatIf, daemon: &Daemon, as_json: bool) -> Resul
 fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
     let mut text = Text::default();
     let mut rows = quorum_rows(state);
-    let (Some(quorum), Some(verdict)) = (&state.quorum, explanation.verdict) else {
+    let Some((quorum, verdict)) = state.quorum.as_ref().zip(explanation.verdict) else {
         rows.push(field(
             "Why",
             plain("no quorum provider is configured, so every partition counts as quorate"),
