@@ -1,14 +1,17 @@
 //! Mutants: protocol rules that a test can break on purpose, one at a time, to check the simulator's invariants.
 //!
 //! An invariant that never fails proves nothing. So each rule named here can be switched off for the current thread.
-//! Then `tests/run mutants` shows that the simulator detects the fault. The switch is one expression in the code
-//! of the rule:
+//! Then `tests/run mutants` shows that the simulator detects the fault. The switch is an `if` statement of its own beside
+//! the real code, which reads the same without it:
 //!
 //! ```text
-//! let stable = if mutant!(OneVisitStability) { token.aru } else { self.aru_prev.min(token.aru) };
+//! if mutant!(OneVisitStability) {
+//!     return returned;
+//! }
+//! sent.min(returned)
 //! ```
 //!
-//! Without the cargo feature `mutants` the expression is the constant `false`, and the compiler removes it. With the
+//! Without the cargo feature `mutants` the condition is the constant `false`, and the compiler removes it. With the
 //! feature, the switch is a thread-local variable. It is the only exception to the rule that a node's whole state is
 //! in its value.
 
@@ -208,7 +211,7 @@ mutants! {
     ProposalWithoutQuorum,
     /// A new file is accepted although its votes cannot take effect.
     ObstacleIgnored,
-    /// A command whose last verdict came in the transitional configuration is repeated, and may then be refused.
+    /// A command whose last answer came in the transitional configuration is repeated, and may then be refused.
     DoubtForgotten,
     /// A command succeeds before the members have installed its file or key.
     SuccessUnconfirmed,

@@ -63,6 +63,7 @@ pub use crate::groups::{Class, QueueFull};
 use crate::{
     identity::{Member, NodeId},
     links::{Destination, Quality, Routing, TokenVisit},
+    mutant,
     ring_id::{RingId, RingSeq},
     time::Instant,
     wire::{Frame, FrameError, Join, Leave, Stake, Terms, Token, TokenAck},
@@ -617,8 +618,8 @@ impl Ring {
             self.pending = Some(token);
             return;
         }
-        // A repeated token is no visit. Only the mutation `DuplicateTokenCounts` gets past this condition.
-        if rules::is_visit(is_new)
+        // A repeated token is no visit: only a full rotation proves that frames are stable.
+        if mutant!(DuplicateTokenCounts)
             && let State::Operational(operational) = &mut self.state
         {
             operational.learn_stable(&mut self.common, token.aru);
@@ -688,7 +689,7 @@ impl Ring {
     }
 
     fn on_leave(&mut self, from: Member) {
-        if !rules::is_leave_believed() {
+        if mutant!(LeaveIgnored) {
             return;
         }
         self.common.damping.on_left(from);
@@ -745,7 +746,9 @@ impl Ring {
                 } else {
                     cause
                 };
-                if !rules::keeps_old_ring()
+                // The installed ring stays the old one, however many attempts fail: its messages are
+                // recovered under its id (Amir et al. 1995, section 4.4).
+                if mutant!(OldRingForgotten)
                     && let State::Recovery(recovery) = &state
                 {
                     common.installed.ring = recovery.retransmitter.ring();
@@ -754,7 +757,8 @@ impl Ring {
                     members = common.installed.members.len(), ?cause, "entering GATHER");
                 (self.pending, self.roll_call.drain) = (None, None);
                 self.roll_call.end_wait(common);
-                if !rules::completes_visit() {
+                // The outputs stay, so that all frames of the last visit leave before the first join.
+                if mutant!(VisitCutShort) {
                     common
                         .outputs
                         .retain(|output| !matches!(output, Output::Send { .. }));

@@ -48,13 +48,7 @@ impl Claimant {
     pub fn claim(&mut self, now: Instant, side: &Side) -> Claim {
         self.sent_at = now.max(self.sent_at + Duration::from_nanos(1));
         if *side != self.side {
-            (self.side, self.since) = (side.clone(), self.sent_at);
-            if !mutant!(ReplacedGrantKept) {
-                self.grant.take_if(|_| side.is_empty());
-                self.grant
-                    .iter_mut()
-                    .for_each(|grant| grant.side.extend(side));
-            }
+            self.change_side(side);
         }
         let cookie = self
             .latest
@@ -68,6 +62,21 @@ impl Claimant {
         }
     }
 
+    fn change_side(&mut self, side: &Side) {
+        self.side = side.clone();
+        self.since = self.sent_at;
+        if mutant!(ReplacedGrantKept) {
+            return;
+        }
+        // Until the answer comes, the arbiter may hold the old side or the new one. So only a rival
+        // that shares no node with either is surely refused.
+        if side.is_empty() {
+            self.grant = None;
+        } else if let Some(grant) = &mut self.grant {
+            grant.side.extend(side);
+        }
+    }
+
     /// Handles an authentic answer. Returns whether it is news: it is for this claimant, and for a later claim than all before.
     pub fn handle_answer(&mut self, now: Instant, answer: &Answer) -> bool {
         let is_later = self
@@ -77,21 +86,23 @@ impl Claimant {
             return false;
         }
         self.latest = Some(*answer);
-        let is_granted = match answer.ruling {
+        let mut is_granted = match answer.ruling {
             Ruling::Granted => true,
             // The old grant has excluded all rivals until now, so the arbiter cannot have forgotten one.
-            Ruling::Renewed => self.holds(now) || mutant!(LateRenewalCounts),
+            Ruling::Renewed => self.holds(now),
             Ruling::Taken | Ruling::Starting | Ruling::Stale | Ruling::Released => false,
         };
+        if mutant!(LateRenewalCounts) && answer.ruling == Ruling::Renewed {
+            is_granted = true;
+        }
         if is_granted && answer.sent_at >= self.since {
-            let drift = if mutant!(GrantWithoutMargin) {
-                Duration::ZERO
-            } else {
-                DRIFT
-            };
+            let mut until = answer.sent_at + (LEASE - DRIFT);
+            if mutant!(GrantWithoutMargin) {
+                until += DRIFT;
+            }
             self.grant = Some(Grant {
                 side: self.side.clone(),
-                until: answer.sent_at + (LEASE - drift),
+                until,
             });
         }
         true

@@ -31,14 +31,13 @@ const CLAIMANTS_MAX: usize = 256;
 impl Grants {
     /// An arbiter starts to serve a cluster. `instance` must be random, and `now` come from a monotonic clock.
     pub fn new(instance: u64, now: Instant) -> Self {
-        let wait = if mutant!(ArbiterForgets) {
-            Duration::ZERO
-        } else {
-            LEASE
-        };
+        let mut unsure_until = now + LEASE;
+        if mutant!(ArbiterForgets) {
+            unsure_until = now;
+        }
         Self {
             instance,
-            unsure_until: now + wait,
+            unsure_until,
             granted: BTreeMap::new(),
         }
     }
@@ -46,11 +45,14 @@ impl Grants {
     /// Decides an authentic claim. `None`: a later claim of the same node has overtaken it, and it gets no answer.
     pub fn decide(&mut self, now: Instant, claim: &Claim) -> Option<Answer> {
         self.granted.retain(|_, entry| now < entry.until);
-        let is_overtaken = self
+        let mut is_overtaken = self
             .granted
             .get(&claim.from)
             .is_some_and(|entry| claim.sent_at < entry.sent_at);
-        if is_overtaken && !mutant!(LateClaimCounts) {
+        if mutant!(LateClaimCounts) {
+            is_overtaken = false;
+        }
+        if is_overtaken {
             return None;
         }
         let ruling = self.rule(now, claim);

@@ -70,13 +70,19 @@ impl ReplayWindow {
             if number - highest > Self::AHEAD_MAX {
                 return Err(ReplayError::FarAhead { number, highest });
             }
-        } else if number <= self.floor
-            || (highest - number >= Self::WINDOW) != mutant!(WindowBackwards)
-        {
+            return Ok(());
+        }
+        let mut is_in_window = highest - number < Self::WINDOW;
+        if mutant!(WindowBackwards) {
+            is_in_window = !is_in_window;
+        }
+        if number <= self.floor || !is_in_window {
             return Err(ReplayError::TooOld { number, highest });
-        } else if self.words[Self::word(number)] & Self::bit(number) != 0
-            && !mutant!(ReplayAccepted)
-        {
+        }
+        if mutant!(ReplayAccepted) {
+            return Ok(());
+        }
+        if self.words[Self::word(number)] & Self::bit(number) != 0 {
             return Err(ReplayError::Seen { number });
         }
         Ok(())
@@ -85,11 +91,10 @@ impl ReplayWindow {
     /// Records `number`. It must have passed [`check`](Self::check), and its datagram must be authentic.
     pub fn mark(&mut self, number: u64) {
         if number > self.highest {
-            let words_ahead = if mutant!(WindowNotCleared) {
-                0
-            } else {
-                number / 64 - self.highest / 64
-            };
+            let mut words_ahead = number / 64 - self.highest / 64;
+            if mutant!(WindowNotCleared) {
+                words_ahead = 0;
+            }
             let words_ahead = words_ahead.min(Self::WORDS as u64);
             for ahead in 0..words_ahead {
                 self.words[Self::word(number - ahead * 64)] = 0;

@@ -102,11 +102,13 @@ impl Assembler {
             );
         }
         let reassembly = self.begun.get_mut(&key)?;
-        let next = reassembly.message == fragment.message
+        let mut continues = reassembly.message == fragment.message
             && reassembly.len == offset
             && reassembly.total == total;
-        let continues = (next || mutant!(AnyPieceContinues)) && bytes.len() <= total - offset;
-        if !continues {
+        if mutant!(AnyPieceContinues) {
+            continues = true;
+        }
+        if !continues || bytes.len() > total - offset {
             self.begun.remove(&key);
             return None;
         }
@@ -133,6 +135,9 @@ impl Assembler {
     /// Discards all incomplete messages, because a regular configuration was installed. Their senders send them again
     /// from the start.
     pub fn clear(&mut self) {
+        if mutant!(SplitMessageCrosses) {
+            return;
+        }
         self.begun.clear();
     }
 }

@@ -215,11 +215,16 @@ impl Packer {
     /// Handles the installation of a new configuration. All messages except sync messages are held back, and partly sent
     /// messages start again.
     pub fn hold(&mut self) {
-        self.held = !mutant!(ClientsNotHeld);
-        if !mutant!(SplitMessageCrosses) {
-            (self.sync.offset, self.control.offset) = (0, 0);
-            self.clients.restart();
+        self.held = true;
+        if mutant!(ClientsNotHeld) {
+            self.held = false;
         }
+        if mutant!(SplitMessageCrosses) {
+            return;
+        }
+        self.sync.offset = 0;
+        self.control.offset = 0;
+        self.clients.restart();
     }
 
     /// The sync barrier is passed: messages of all classes may be sent.

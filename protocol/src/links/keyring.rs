@@ -221,14 +221,13 @@ impl Keyring {
     /// Changes to the proposed key if this node has missed the decision, and returns whether it did. A peer with a session has
     /// probably only been faster, so the decision gets some time to arrive.
     pub(super) fn adopt(&mut self, now: Instant, has_session: impl Fn(NodeId) -> bool) -> bool {
+        if mutant!(StoredKeyNotAdopted) {
+            return false;
+        }
         let shows = |(node, since): (&NodeId, &Instant)| {
             !has_session(*node) || now.since(*since) >= RECHECK
         };
-        self.change_if(|next| {
-            next.origin == Origin::Proposed
-                && next.users.iter().any(shows)
-                && !mutant!(StoredKeyNotAdopted)
-        })
+        self.change_if(|next| next.origin == Origin::Proposed && next.users.iter().any(shows))
     }
 
     /// Drops a next key that was never applied, and switches to the next sender key when it is time.

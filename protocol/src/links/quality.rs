@@ -88,7 +88,7 @@ struct Direction {
 }
 
 /// A sum of log-likelihood ratios, in thousandths; never below zero.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 struct Evidence(u32);
 
 /// The value of a share of 100 %.
@@ -278,24 +278,17 @@ impl QualityEstimator {
 
     /// Updates the quality. Returns it if it has changed.
     pub(super) fn evaluate(&mut self, now: Instant) -> Option<Quality> {
-        let found = self
-            .from
-            .evidence
+        let losses = self.from.evidence.max(self.to.evidence);
+        let mut found = losses
             .quality(LOSS_LIMIT)
-            .max(self.to.evidence.quality(LOSS_LIMIT));
-        let found = found.max(self.late.quality(LATE_LIMIT));
+            .max(self.late.quality(LATE_LIMIT));
         // The evidence is noisy while it is small.
-        let doubtful = self.loses_many() || self.silent_beats >= DOUBTFUL_BEATS;
-        let found = if doubtful {
-            found.max(Quality::Doubtful)
-        } else {
-            found
-        };
-        let found = if mutant!(PoorLinksIgnored) {
-            Quality::Good
-        } else {
-            found
-        };
+        if self.loses_many() || self.silent_beats >= DOUBTFUL_BEATS {
+            found = found.max(Quality::Doubtful);
+        }
+        if mutant!(PoorLinksIgnored) {
+            found = Quality::Good;
+        }
         let next = if self.is_on_probation {
             self.evaluate_probation(now, found)
         } else {

@@ -24,7 +24,7 @@ use crate::{
     groups::{Assembled, Assembler, Packer},
     identity::{Member, NodeId},
     links::{Destination, Routing},
-    random,
+    mutant, random,
     ring_id::{RingId, RingSeq},
     time::Instant,
     wire::{
@@ -377,6 +377,10 @@ impl Common {
     ///
     /// A remedy that this node keeps does not apply: the receiver concludes from the way that it has asked for.
     pub(crate) fn send_ordered_again(&mut self, way: Way, frame: Bytes) -> u32 {
+        if mutant!(LargeFrameNotResent) {
+            self.send(Destination::All, frame);
+            return 1;
+        }
         let half = if way >= Way::Small {
             frame.len().div_ceil(2) + PART_HEAD_BYTES
         } else {

@@ -2,7 +2,7 @@
 //!
 //! Totem assumes that a node reaches either all members of a ring or none. Where that does not hold, a ring would break
 //! and form again endlessly. So a ring is a clique: all its members reach each other. The best clique is found by these
-//! rules, in this order:
+//! in this order:
 //!
 //! 1. It has quorum, and no link in it is poor.
 //! 2. It has quorum.

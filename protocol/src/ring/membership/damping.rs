@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, time::Duration};
 use super::reach::Reach;
 use crate::{
     identity::{Member, NodeId},
-    ring::rules,
+    mutant,
     time::Instant,
     wire::{FlapRecord, FlapWait, MEMBERS_MAX},
 };
@@ -181,7 +181,10 @@ impl Damping {
             .records
             .get(&peer.node)
             .filter(|record| !record.has_left)?;
-        let up = reach.up_since(peer).filter(|_| rules::damps_flapping())?;
+        if mutant!(FlappingNotDamped) {
+            return None;
+        }
+        let up = reach.up_since(peer)?;
         let age = self.age(record, up);
         if record.is_lost && age >= FORGOTTEN {
             return None;

@@ -8,6 +8,7 @@ use super::clique::{Graph, has_quorum};
 use crate::{
     identity::{Member, NodeId},
     links::Quality,
+    mutant,
     ring::rules,
     ring_id::RingSeq,
     time::Instant,
@@ -146,8 +147,11 @@ impl Reach {
 
     /// `peer` is up and does not participate in forming a ring, or its frames do not arrive.
     pub(crate) fn set_unresponsive(&mut self, peer: Member) {
+        if mutant!(SilentWaitedFor) {
+            return;
+        }
         let is_up = self.peers.contains_key(&peer);
-        if is_up && rules::leaves_out_unresponsive() && self.unresponsive.insert(peer) {
+        if is_up && self.unresponsive.insert(peer) {
             self.renew();
         }
     }
@@ -156,8 +160,9 @@ impl Reach {
     /// peers get another chance.
     pub(crate) fn on_installed(&mut self, members: &[Member]) {
         (self.ring, self.is_installed) = (members.to_vec(), true);
-        if rules::forgives_unresponsive() {
-            self.unresponsive.clear();
+        let forgiven = std::mem::take(&mut self.unresponsive);
+        if mutant!(UnresponsiveForGood) {
+            self.unresponsive = forgiven;
         }
         self.doubtful.clear();
         self.declined.clear();
@@ -539,12 +544,17 @@ impl Reach {
             poor,
             doubtful,
             stakes,
-            incumbents: rules::incumbents(incumbents),
+            incumbents,
             damped,
         };
         graph.distrust_common_ends();
-        let reached = graph.links.get(me).map_or(0, |links| links | 1 << me);
-        let group = rules::members_of_ring(|| graph.group_of(me), reached);
+        if mutant!(MembersDisplaced) {
+            graph.incumbents = 0;
+        }
+        let mut group = graph.group_of(me);
+        if mutant!(CliqueIgnored) {
+            group = graph.links[me] | 1 << me;
+        }
         Grouped {
             members: members.to_vec(),
             graph,

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::{ring_id::RingSeq, time::Instant};
+use crate::{mutant, ring_id::RingSeq, time::Instant};
 
 /// How long a ring waits for the disk, counted from the request; at most a quarter of the token timeout. A healthy disk
 /// needs a few milliseconds; an overdue write does not delay later rings.
@@ -51,6 +51,9 @@ impl Storage {
 
     /// Until when a ring with this sequence number waits. `None` if it need not, because the number is stored.
     pub(crate) fn waits_until(&self, seq: RingSeq) -> Option<Instant> {
+        if mutant!(RingSeqNotStored) {
+            return None;
+        }
         (seq > self.durable).then(|| self.request.map_or(Instant::ZERO, |(_, due)| due))
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::sort_queue::SortQueue;
 use crate::{
     identity::{Member, NodeId},
+    mutant,
     ring::output::Guarantee,
     ring_id::RingId,
     wire::{CommitReport, RegularHead, Seq, Terms},
@@ -75,6 +76,9 @@ impl Installed {
 
     /// Adds those of `nodes` that are members to the obligations; the others have sent nothing in this ring.
     pub(crate) fn oblige(&mut self, nodes: impl Iterator<Item = NodeId>) {
+        if mutant!(ObligationsForgotten) {
+            return;
+        }
         let nodes: Vec<_> = nodes.filter(|&node| self.has_node(node)).collect();
         self.obligations.extend(nodes);
     }

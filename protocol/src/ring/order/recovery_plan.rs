@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::{installed::Installed, sort_queue::SPAN_MAX};
 use crate::{
     identity::{Member, NodeId},
+    mutant,
     ring::rules,
     wire::{CommitReport, CommitToken, Seq},
 };
@@ -37,21 +38,26 @@ impl Plan {
         });
         let (transitional, reports): (Vec<_>, Vec<_>) = survivors.unzip();
         let most = |of: fn(&CommitReport) -> Seq| reports.iter().map(of).max().unwrap_or_default();
-        let (stable, delivered) = (
-            most(|report| report.stable),
-            most(|report| report.delivered),
-        );
-        let united = reports
+        // What one survivor knows or owes counts for all (Moser et al. 1994, section 4). Otherwise
+        // they would deliver different messages in the same configuration.
+        let mut proven = most(|report| report.stable.max(report.delivered));
+        if mutant!(PlanIgnoresOthers) {
+            proven = installed.stable;
+        }
+        let mut obligations = reports
             .iter()
             .flat_map(|report| &report.obligations)
             .copied()
             .collect();
+        if mutant!(ObligationsNotUnited) {
+            obligations = installed.obligations.clone();
+        }
         // No correct member is further ahead than the queues reach.
         let reach = Seq(installed.queue.released().0.saturating_add(SPAN_MAX));
         Self {
             high: most(|report| report.high_seen).min(reach),
-            proven: rules::proven_stable(installed.stable, stable.max(delivered)),
-            obligations: rules::united_obligations(&installed.obligations, united),
+            proven,
+            obligations,
             transitional,
             reports,
         }
@@ -66,7 +72,10 @@ impl Plan {
     /// The sequence numbers of frames that this node lacks and another member holds, ascending.
     pub(crate) fn needs<'a>(&'a self, installed: &'a Installed) -> impl Iterator<Item = Seq> + 'a {
         let queue = &installed.queue;
-        let last = rules::recovered_up_to(self.high, queue.released());
+        let mut last = self.high;
+        if mutant!(RecoveryBringsFew) {
+            last = last.min(Seq(queue.released().0 + 206));
+        }
         (queue.aru().0 + 1..=last.0)
             .map(Seq)
             .filter(|&seq| queue.get(seq).is_none() && self.has(seq))

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use crate::{
-    ring::rules,
+    mutant,
     wire::{Held, RegularHead, Seq},
 };
 
@@ -75,7 +75,7 @@ impl SortQueue {
         }
         while self.get(self.aru.next()).is_some() {
             self.aru = self.aru.next();
-            if !rules::aru_moves_on() {
+            if mutant!(AruGoesOneStep) {
                 break;
             }
         }

@@ -1,14 +1,12 @@
 //! The token's retransmission request list, and its record of the frame that is missing longest.
 
 use crate::{
-    links::Destination,
     ring::{
         cause::{GatherCause, Step},
         common::{Common, FRAME_BYTES_LEAST},
         flow::progress::Action,
         order::sort_queue::SPAN_MAX,
         output::Output,
-        rules,
     },
     ring_id::RingId,
     wire::{Marks, MissingFrame, RTR_MAX, Remedy, RetransmitRange, Seq, Token, Way},
@@ -137,12 +135,7 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
                 if way > Way::Usual && frame.len() > FRAME_BYTES_LEAST {
                     common.repeated_at = common.now;
                 }
-                if rules::splits_large_frames() {
-                    served += common.send_ordered_again(way, frame);
-                } else {
-                    common.send(Destination::All, frame);
-                    served += 1;
-                }
+                served += common.send_ordered_again(way, frame);
             }
             if !is_served || way == Way::AllHolders && !is_back {
                 ask(token, ring, seq);

@@ -18,7 +18,6 @@ use crate::{
         cause::{GatherCause, Step},
         common::Common,
         retransmit::token_retransmitter::TokenRetransmitter,
-        rules,
         timers::Timer,
     },
     ring_id::RingSeq,
@@ -62,10 +61,7 @@ impl Commit {
             return;
         }
         let seq = self.retransmitter.ring().seq;
-        let until = common
-            .storage
-            .waits_until(seq)
-            .filter(|_| rules::waits_for_storage());
+        let until = common.storage.waits_until(seq);
         if let Some(until) = until.filter(|&until| until > common.now) {
             common.timers.arm(Timer::Storage, until);
             return;

@@ -8,6 +8,7 @@ use super::stuck_token;
 use crate::{
     identity::Member,
     links::{Destination, Routing},
+    mutant,
     ring::{
         cause::{GatherCause, Step},
         common::Common,
@@ -274,7 +275,8 @@ impl Gather {
                 .timers
                 .arm(Timer::Consensus, common.now + common.settings.consensus);
         }
-        if rules::answers_every_join() {
+        // Only a change is announced. Otherwise joins would answer joins endlessly.
+        if mutant!(EveryJoinAnswered) {
             self.send_join(common);
         }
         self.update(common)

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use self::{hold_cancel::Requests, merge_detection::Merge};
 use crate::{
     identity::Member,
+    mutant,
     ring::{
         cause::{GatherCause, Step},
         common::{Common, FRAME_BYTES_USUAL, Visits, weight},
@@ -131,7 +132,11 @@ impl Operational {
         self.comes_back = false;
         self.measure_congestion(common, &mut token);
         let sent = self.send(common, &mut token);
-        self.missed_to = rules::requested_up_to(self.seq_prev, token.seq);
+        // Frames that were sequenced since the previous visit may still be in flight.
+        self.missed_to = self.seq_prev;
+        if mutant!(AsksForTheYoungest) {
+            self.missed_to = token.seq;
+        }
         request_list::add(common, &mut token, self.missed_to);
         update_aru(common, &mut token);
         common.note_visit(&token);

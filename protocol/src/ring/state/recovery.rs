@@ -5,6 +5,7 @@ use tracing::debug;
 use super::commit;
 use crate::{
     identity::Member,
+    mutant,
     ring::{
         cause::{GatherCause, Step},
         common::Common,
@@ -103,12 +104,15 @@ impl Recovery {
         let members = u16::try_from(self.members.len()).unwrap_or(u16::MAX);
         if lacking.is_empty() {
             // From here on another member may install the ring, and deliver, because this one has everything.
-            if rules::takes_on_obligations() {
-                common.installed.oblige(self.plan.nodes());
-            }
+            common.installed.oblige(self.plan.nodes());
             token.complete = token.complete.saturating_add(1).min(members);
         } else if token.complete < members {
-            token.complete = rules::complete_after_gap(token.complete);
+            // Members count only in a row. Otherwise the others would be counted again in the next
+            // rotation, and install the ring while this node still lacks frames.
+            let counted = std::mem::take(&mut token.complete);
+            if mutant!(CompletionNotReset) {
+                token.complete = counted;
+            }
         }
         if token.complete >= members {
             return Step::Operational(token);
@@ -199,9 +203,9 @@ impl Recovery {
         common.damping.adopt(common.now, &flaps, !common.formed);
         common.tried.clear();
         common.reach.on_installed(&members);
-        if rules::forgets_split_messages() {
-            common.assembler.clear();
-        }
+        // A split message stays within one configuration: new members lack its first fragments, so
+        // its sender starts again.
+        common.assembler.clear();
         common.packer.hold();
         common.formed = true;
         common.installed = Installed {

@@ -1,4 +1,4 @@
-//! Compares the rules in `protocol/src/ring/rules.rs` with their table in section 9 of `docs/internals/protocol.md`.
+//! Compares the rules of the ring and their switches with the tables in section 9 of `docs/internals/protocol.md`.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -15,14 +15,27 @@ struct Rule {
 #[test]
 fn each_rule_names_its_switches_and_has_a_row_in_the_protocols_table() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let read =
-        |path| fs::read_to_string(top.join(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
+    let read = |path: &str| {
+        fs::read_to_string(top.join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+    };
     let (source, document) = (
         read("protocol/src/ring/rules.rs"),
         read("docs/internals/protocol.md"),
     );
     let rules = rules(&source);
-    assert!(rules.len() > 30, "{rules:?}");
+    let steps = rows(&document, "| file | what holds |");
+    assert!(rules.len() + steps.len() > 30, "{rules:?}");
+    for row in steps {
+        let cells: Vec<_> = row
+            .split('|')
+            .map(|cell| cell.trim_matches([' ', '`']))
+            .collect();
+        let source = read(&format!("protocol/src/{}", cells[1]));
+        assert!(
+            source.contains(&format!("if mutant!({})", cells[4])),
+            "the switch is not in that file: {row}"
+        );
+    }
     for rule in &rules {
         assert_eq!(
             rule.documented, rule.switches,
@@ -41,12 +54,18 @@ fn each_rule_names_its_switches_and_has_a_row_in_the_protocols_table() {
             );
         }
     }
-    let table = document
-        .lines()
-        .skip_while(|line| !line.starts_with("| rule | what holds |"))
-        .skip(2);
-    let rows = table.take_while(|line| line.starts_with('|')).count();
+    let rows = rows(&document, "| rule | what holds |").len();
     assert_eq!(rows, rules.len(), "rows for rules that are no more");
+}
+
+/// The rows of the table with this heading.
+fn rows<'a>(document: &'a str, heading: &str) -> Vec<&'a str> {
+    document
+        .lines()
+        .skip_while(|line| !line.starts_with(heading))
+        .skip(2)
+        .take_while(|line| line.starts_with('|'))
+        .collect()
 }
 
 fn rules(source: &str) -> Vec<Rule> {

@@ -6,6 +6,7 @@ use super::Operational;
 use crate::{
     identity::{Member, NodeId},
     links::{Destination, Routing},
+    mutant,
     ring::{common::Common, rules, timers::Timer},
     wire::HoldCancel,
 };
@@ -51,11 +52,12 @@ impl Operational {
 
     /// The token has not come in the usual time: the request or the token is lost, or a link has failed. All members are asked.
     pub(super) fn repeat_request(&mut self, common: &mut Common) {
-        let sent = self
-            .requests
-            .repeats
-            .saturating_add(self.requests.asked.is_some().into());
-        if !common.packer.has_sendable() || !rules::may_request_token(sent) {
+        if !common.packer.has_sendable() {
+            return;
+        }
+        if mutant!(HoldCancelNotRepeated)
+            && (self.requests.asked.is_some() || self.requests.repeats > 0)
+        {
             return;
         }
         self.requests.repeats = self.requests.repeats.saturating_add(1);
@@ -104,7 +106,10 @@ impl Operational {
         if self.held.is_none() {
             // It may be in flight, or lost.
             self.retransmitter.on_missed(common);
-        } else if self.is_requested() && rules::honours_hold_cancel() {
+        } else if self.is_requested() {
+            if mutant!(HoldCancelIgnored) {
+                return;
+            }
             self.end_hold(common);
         }
     }

@@ -13,10 +13,10 @@ use std::{
 use crate::{
     identity::Member,
     links::{Destination, Routing},
+    mutant,
     ring::{
         cause::{GatherCause, Step},
         common::Common,
-        rules,
         timers::Timer,
     },
     ring_id::RingId,
@@ -310,13 +310,14 @@ impl Merge {
                 .get(m)
                 .is_some_and(|notice| notice.ring.is_none())
         };
-        if !rules::waits_before_merge() {
+        if mutant!(MergeAtOnce) {
             return Instant::ZERO;
         }
         if !foreign_nodes.is_empty() && foreign_nodes.iter().all(gathering) {
             // They have no ring to lose.
             return spaced;
         }
+        // If three partitions meet, the wait lets them merge at once, and not two by two.
         let stable = self.changed + joins(STABLE_JOINS);
         spaced.max(stable.min(met + joins(STABLE_MAX_JOINS)))
     }
