@@ -56,6 +56,7 @@ mod keyring;
 mod link;
 mod path;
 mod peer;
+mod policy;
 mod prober;
 mod quality;
 mod rotation;
@@ -94,8 +95,8 @@ use health::Timeouts;
 use keyring::Origin;
 use link::Link;
 use peer::Peer;
+use policy::Policy;
 use prober::Pace;
-use selection::Policy;
 use session::Claim;
 
 /// The recipients of a frame.

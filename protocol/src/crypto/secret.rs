@@ -21,8 +21,12 @@ use super::{
     ClusterKey, Header, KeyId, Protection, Suite, TAG_BYTES,
     aes_gcm::{Aead, AesGcmCipher, portable::Aes256Gcm},
     noise::Key,
-    sender_keys::GENERATION_SHIFT,
 };
+
+/// One cipher key serves 2^26 packet numbers.
+///
+/// Datagrams are shorter than 64 KiB. So a key protects at most 2^38 blocks, far below the limits of GCM.
+pub(super) const GENERATION_SHIFT: u32 = 26;
 
 /// Returns random bytes from the kernel. A simulation may return a constant: the keys then differ, but are not secret.
 pub type Entropy = fn() -> Key;

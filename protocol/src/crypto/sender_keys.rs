@@ -10,14 +10,12 @@
 use zeroize::Zeroizing;
 
 use super::{
-    Header, KeyId, Salt, Suite, TAG_BYTES, aes_gcm::AesGcmCipher, hmac::HmacCipher, noise::Key,
-    secret::expand,
+    Header, KeyId, Salt, Suite, TAG_BYTES,
+    aes_gcm::AesGcmCipher,
+    hmac::HmacCipher,
+    noise::Key,
+    secret::{GENERATION_SHIFT, expand},
 };
-
-/// One cipher key serves 2^26 packet numbers.
-///
-/// Datagrams are shorter than 64 KiB. So a key protects at most 2^38 blocks, far below the limits of GCM.
-pub(super) const GENERATION_SHIFT: u32 = 26;
 
 /// The current and the next key of one sender.
 #[derive(Debug)]

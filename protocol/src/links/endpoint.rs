@@ -12,9 +12,9 @@ use super::{
     health::Timeouts,
     keyring::Keyring,
     path,
+    policy::Policy,
     prober::Jitter,
     rotation::Rotation,
-    selection::Policy,
 };
 use crate::{
     crypto::{Class, Entropy, Suite},

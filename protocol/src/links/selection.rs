@@ -22,10 +22,11 @@
 use std::{cmp::Reverse, time::Duration};
 
 use super::{
-    LinkEvent, LinkId, LinkMode, LinkSettings, Quality,
+    LinkEvent, LinkId, LinkMode, Quality,
     endpoint::Endpoint,
     frame::Challenge,
     link::Link,
+    policy::Policy,
     prober::{Pace, RECHECK},
 };
 use crate::{identity::NodeId, time::Instant};
@@ -48,31 +49,6 @@ pub(super) struct Selection {
     all_poor_since: Option<Instant>,
     /// The frame size that was reported last, in bytes.
     frame_bytes: usize,
-}
-
-/// How the links to all peers are chosen.
-#[derive(Debug)]
-pub(super) struct Policy {
-    mode: LinkMode,
-    priorities: [u8; LinkId::COUNT],
-    /// With [`LinkMode::RoundRobin`]: the number of the current batch.
-    turn: usize,
-}
-
-impl Policy {
-    pub(super) const fn new(settings: &LinkSettings) -> Self {
-        Self {
-            mode: settings.mode,
-            priorities: settings.priorities,
-            turn: 0,
-        }
-    }
-
-    /// A batch begins. Returns whether it takes other links than the last one.
-    pub(super) fn take_turn(&mut self) -> bool {
-        self.turn = self.turn.wrapping_add(1);
-        self.mode == LinkMode::RoundRobin
-    }
 }
 
 impl Selection {
