@@ -487,7 +487,7 @@ impl Ring {
     /// [`reconfigure`](Self::reconfigure) with them.
     pub fn absence_max(&self, settings: Option<&RingSettings>) -> Duration {
         let with = |settings: RingSettings| {
-            settings.token_timeout * self.common.patience + settings.token_hold
+            settings.token_timeout * self.common.timeout_factor + settings.token_hold
         };
         settings.map_or_else(
             || self.common.absence_max(),

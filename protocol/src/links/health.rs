@@ -174,7 +174,7 @@ impl Health {
             let lives_on =
                 detection == FailureDetection::Fast && poor_since.is_some_and(|poor| last > poor);
             last + if lives_on {
-                limit * PATIENCE_POOR
+                limit * TIMEOUT_FACTOR_POOR
             } else {
                 limit
             }
@@ -193,7 +193,7 @@ impl Health {
     }
 
     /// How long to wait for the answer to a ping.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn answer_timeout(&self) -> Duration {
         self.rtt
             .map_or(Duration::ZERO, |rtt| rtt.smoothed * 2 + rtt.variation * 4)
             .max(SCHEDULING)
@@ -270,7 +270,7 @@ const ASKED_SHARE: u32 = 3;
 
 /// Factor by which the timeouts of a poor link are extended, if any datagram arrived since the link became poor. The
 /// ring uses a poor link only if the cluster needs it for quorum; then its session must last.
-const PATIENCE_POOR: u32 = 4;
+const TIMEOUT_FACTOR_POOR: u32 = 4;
 
 /// Answers are expected within this fraction of the peer timeout (1/4). A slower peer would make one rotation of the
 /// token take a large part of the token timeout.

@@ -66,17 +66,17 @@ impl KeyExchange {
         self.due
     }
 
-    /// The body of a key request, if one is due. `patience`: how long an answer may take.
+    /// The body of a key request, if one is due. `answer_timeout`: how long an answer may take.
     pub(super) fn poll_request(
         &mut self,
         local: &mut Endpoint,
         peer: Member,
-        patience: Duration,
+        answer_timeout: Duration,
     ) -> Option<&[u8]> {
         if self.due > local.now {
             return None;
         }
-        self.due = local.now + patience;
+        self.due = local.now + answer_timeout;
         let cluster_key = local.keyring.for_peer(peer.node).fingerprint();
         if self
             .request

@@ -244,7 +244,7 @@ impl Link {
             self.prober.watch(local.now);
         }
         let tests_sizes = !self.prober.is_silent();
-        let is_wide = tests_sizes && self.prober.take_wide(health.patience());
+        let is_wide = tests_sizes && self.prober.take_wide(health.answer_timeout());
         let is_tested = is_wide && self.path.check(local.now);
         if tests_sizes && lacks_base || is_wide && !is_tested {
             self.ping(local, remote, local.base_bytes(self.to.address));
@@ -274,9 +274,9 @@ impl Link {
         else {
             return;
         };
-        let (sizes, must_follow) = self
-            .path
-            .step(local.now, health.echoed(), health.patience());
+        let (sizes, must_follow) =
+            self.path
+                .step(local.now, health.echoed(), health.answer_timeout());
         for size in sizes {
             self.ping(local, remote, path::frame_bytes(size, self.to.address));
             self.path.on_sent(size, local.challenges.latest());

@@ -232,10 +232,14 @@ impl Peer {
 
     /// Asks the peer for its sender keys over all connected links, if that is due.
     fn request_keys(&mut self, local: &mut Endpoint) {
-        let (Some(peer), patience) = (self.session.member(), self.patience()) else {
+        let (Some(peer), answer_timeout) = (self.session.member(), self.answer_timeout()) else {
             return;
         };
-        let Some(request) = self.session.exchange.poll_request(local, peer, patience) else {
+        let Some(request) = self
+            .session
+            .exchange
+            .poll_request(local, peer, answer_timeout)
+        else {
             return;
         };
         for link in self.links.iter().filter(|link| link.is_connected()) {
@@ -434,7 +438,7 @@ impl Peer {
             self.begin_check(Check::quick(
                 local.now,
                 local.challenges.next(),
-                self.patience(),
+                self.answer_timeout(),
             ));
         }
     }
@@ -459,7 +463,7 @@ impl Peer {
         let may_differ =
             self.connected().count() > 1 && !self.connected().all(|link| link.prober.is_silent());
         if may_differ && !self.is_checking() && self.selection.begin_comparison(local.now, first) {
-            self.begin_check(Check::thorough(local.now, first, self.patience()));
+            self.begin_check(Check::thorough(local.now, first, self.answer_timeout()));
         }
     }
 
@@ -496,11 +500,11 @@ impl Peer {
     }
 
     /// How long an answer over the slowest link may take.
-    fn patience(&self) -> Duration {
+    fn answer_timeout(&self) -> Duration {
         self.links
             .iter()
             .filter_map(|link| link.health.as_ref())
-            .map(Health::patience)
+            .map(Health::answer_timeout)
             .max()
             .unwrap_or_default()
     }

@@ -94,7 +94,7 @@ pub(super) struct Check {
     pings_left: u32,
     interval: Duration,
     /// The wait after the last ping.
-    patience: Duration,
+    answer_timeout: Duration,
 }
 
 impl Pace {
@@ -113,24 +113,24 @@ impl Pace {
 
 impl Check {
     /// For a comparison of links. A path that loses every third datagram rarely loses four pings or their answers.
-    pub(super) const fn thorough(now: Instant, first: Challenge, patience: Duration) -> Self {
+    pub(super) const fn thorough(now: Instant, first: Challenge, answer_timeout: Duration) -> Self {
         Self {
             first,
             due: now,
             pings_left: 4,
             interval: RETRY,
-            patience,
+            answer_timeout,
         }
     }
 
-    /// For a contest of two incarnations, which delays a restart: all of it takes `patience`.
-    pub(super) fn quick(now: Instant, first: Challenge, patience: Duration) -> Self {
+    /// For a contest of two incarnations, which delays a restart: all of it takes `answer_timeout`.
+    pub(super) fn quick(now: Instant, first: Challenge, answer_timeout: Duration) -> Self {
         Self {
             first,
             due: now,
             pings_left: 3,
-            interval: patience / 3,
-            patience: patience / 3,
+            interval: answer_timeout / 3,
+            answer_timeout: answer_timeout / 3,
         }
     }
 }
@@ -210,11 +210,11 @@ impl Prober {
         if is_silent { slow } else { pace.usual }
     }
 
-    /// Whether the last heartbeat tests the packet size in use. `patience`: how long an answer may take. If that is long, the
+    /// Whether the last heartbeat tests the packet size in use. `answer_timeout`: how long an answer may take. If that is long, the
     /// path may be a slow one with a queue, and large pings become rare.
-    pub(super) fn take_wide(&mut self, patience: Duration) -> bool {
+    pub(super) fn take_wide(&mut self, answer_timeout: Duration) -> bool {
         let is_wide = self.count.is_multiple_of(WIDE_EVERY)
-            && self.last.since(self.last_wide) >= patience * WIDE_EVERY;
+            && self.last.since(self.last_wide) >= answer_timeout * WIDE_EVERY;
         if is_wide {
             self.last_wide = self.last;
         }
@@ -280,7 +280,7 @@ impl Prober {
             + if check.pings_left > 0 {
                 check.interval
             } else {
-                check.patience
+                check.answer_timeout
             };
         self.check = Some(check);
         true

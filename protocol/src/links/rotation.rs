@@ -97,7 +97,7 @@ impl Rotation {
             self.hold = visit.hold;
         }
         self.is_saturated = visit.is_some_and(|visit| visit.is_saturated);
-        let is_suppressed = visit.is_some() && now < self.last_visit + self.patience();
+        let is_suppressed = visit.is_some() && now < self.last_visit + self.interval_max();
         std::mem::replace(&mut self.is_suppressed, is_suppressed) && !is_suppressed
     }
 
@@ -146,14 +146,14 @@ impl Rotation {
     /// The time at which the token is overdue.
     pub(super) fn overdue(&self) -> Instant {
         if self.is_suppressed {
-            self.last_visit + self.patience()
+            self.last_visit + self.interval_max()
         } else {
             Instant::NEVER
         }
     }
 
     /// How long the token may be absent.
-    fn patience(&self) -> Duration {
+    fn interval_max(&self) -> Duration {
         (self.interval * 5 / 4 + SCHEDULING).clamp(OVERDUE_MIN, OVERDUE_MAX)
     }
 }

@@ -35,7 +35,7 @@ use crate::{
 
 /// A ring that needs a member with poor links waits this many token timeouts. Then a node that answers two seconds
 /// late, or loses four of five packets, rarely breaks the ring.
-const PATIENCE_POOR: u32 = 4;
+const TIMEOUT_FACTOR_POOR: u32 = 4;
 
 /// Frames are cut from chunks of this size, so that not every frame needs an allocation.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -72,7 +72,7 @@ pub(crate) struct Common {
     /// The ring sequence number on this node's disk.
     pub(crate) storage: Storage,
     /// The installed ring, or the one that is being formed, waits this many token timeouts for its token.
-    pub(crate) patience: u32,
+    pub(crate) timeout_factor: u32,
     /// Which nodes reach each other.
     pub(crate) reach: Reach,
     pub(crate) damping: Damping,
@@ -126,7 +126,7 @@ impl Common {
             formed: false,
             ring_seq: seq,
             storage: Storage::new(boot.ring_seq),
-            patience: 1,
+            timeout_factor: 1,
             reach: Reach::new(me, Stake::equal(settings.peers + 1)),
             damping: Damping::default(),
             paths: Paths::new(),
@@ -161,9 +161,9 @@ impl Common {
     }
 
     /// A ring of `members` is about to be formed. If it needs a member with poor links, its timeouts are longer.
-    pub(crate) fn choose_patience(&mut self, members: &[Member]) {
-        self.patience = if self.reach.has_poor_links(members) {
-            PATIENCE_POOR
+    pub(crate) fn choose_timeout_factor(&mut self, members: &[Member]) {
+        self.timeout_factor = if self.reach.has_poor_links(members) {
+            TIMEOUT_FACTOR_POOR
         } else {
             1
         };
@@ -171,7 +171,7 @@ impl Common {
 
     /// How long the installed ring, or the one that is being formed, waits for its token.
     pub(crate) fn token_timeout(&self) -> Duration {
-        self.settings.token_timeout * self.patience
+        self.settings.token_timeout * self.timeout_factor
     }
 
     /// How long the installed ring waits for its token after a visit. An idle token is held at another member first,
@@ -196,7 +196,7 @@ impl Common {
     }
 
     /// Brings this node's row up to date with the installed ring and the peers that it damps.
-    pub(crate) fn refresh_standing(&mut self) {
+    pub(crate) fn refresh_ring_report(&mut self) {
         let waits = |&peer: &Member| {
             self.damping
                 .until(peer, &self.reach)
@@ -205,7 +205,7 @@ impl Common {
                 && self.reach.has_own_quorum(&self.installed.members)
         };
         let damped = self.reach.peers().filter(waits).collect();
-        self.reach.set_standing(self.installed.ring.seq, damped);
+        self.reach.set_ring_report(self.installed.ring.seq, damped);
     }
 
     /// The peers that this node's row names as damped.

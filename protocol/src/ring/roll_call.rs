@@ -303,10 +303,10 @@ impl RollCall {
 
     /// While the awaited member is away, the token cannot come.
     fn postpone_loss(&self, common: &mut Common, awaited: NodeId) {
-        let (now, patience) = (common.now, common.token_timeout());
+        let (now, timeout) = (common.now, common.token_timeout());
         // The token has shown that all members were in the ring at its second-to-last visit.
         let present = |other: &Other| other.answered.max(common.visits.previous);
-        let is_away = |other: &Other| present(other) + patience / AWAY_DIVISOR <= now;
+        let is_away = |other: &Other| present(other) + timeout / AWAY_DIVISOR <= now;
         let since = if awaited == common.me.node {
             self.others.iter().all(is_away).then_some(now)
         } else {
@@ -323,7 +323,7 @@ impl RollCall {
         };
         common.is_waiting = since.is_some();
         if let Some(since) = since {
-            common.timers.postpone(Timer::TokenLoss, since + patience);
+            common.timers.postpone(Timer::TokenLoss, since + timeout);
         }
     }
 }

@@ -104,7 +104,7 @@ impl Flow {
     }
 
     /// Replaces this node's share of the token's counters.
-    pub(crate) fn settle(&mut self, token: &mut Token, sent: u32, backlog: u32) {
+    pub(crate) fn update_token(&mut self, token: &mut Token, sent: u32, backlog: u32) {
         token.fcc = token.fcc.saturating_sub(self.sent).saturating_add(sent);
         token.backlog = token
             .backlog
@@ -178,7 +178,7 @@ mod tests {
         for _ in 0..10 {
             let allowance = flow.allowance(&token, Seq(0), 1000, LIMITS);
             assert_eq!(allowance, 17);
-            flow.settle(&mut token, allowance, 1000);
+            flow.update_token(&mut token, allowance, 1000);
         }
         assert_eq!(
             token.fcc, 17,

@@ -1,6 +1,6 @@
 //! Reachability: which nodes reach each other, as far as this node knows.
 //!
-//! Each row also carries its owner's [`Standing`], so that all nodes choose the next ring from the same data.
+//! Each row also carries its owner's [`RingReport`], so that all nodes choose the next ring from the same data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ pub(crate) struct Reach {
     unresponsive: BTreeSet<Member>,
     /// Peers in other rings that do not take part while this node gathers. Its row denies them, too.
     declined: BTreeSet<Member>,
-    standing: Option<Standing>,
+    ring_report: Option<RingReport>,
     /// Nodes whose links to this one are not good. The entries outlive restarts of the nodes.
     quality: BTreeMap<NodeId, Quality>,
     /// Members of the last ring whose links were doubtful when this node began to gather: they may be why it broke.
@@ -56,7 +56,7 @@ pub(crate) struct Reach {
 
 /// The decisions of a node's installed ring; none if that has no quorum. They are no facts about links, and change none.
 #[derive(Clone, Debug, Eq, PartialEq)]
-struct Standing {
+struct RingReport {
     seq: RingSeq,
     /// Both are ascending.
     members: Vec<Member>,
@@ -89,7 +89,7 @@ struct Row {
     reaches: Vec<Member>,
     poor: Vec<Member>,
     doubtful: Vec<Member>,
-    standing: Option<Standing>,
+    ring_report: Option<RingReport>,
 }
 
 impl Reach {
@@ -101,7 +101,7 @@ impl Reach {
             incarnations: BTreeMap::new(),
             unresponsive: BTreeSet::new(),
             declined: BTreeSet::new(),
-            standing: None,
+            ring_report: None,
             quality: BTreeMap::new(),
             doubtful: BTreeSet::new(),
             ring: Vec::new(),
@@ -217,12 +217,12 @@ impl Reach {
 
     /// The installed ring has this sequence number, and damps these peers, which are ascending. Once the ring has ended,
     /// whether it had quorum is not judged again: the rows of lost members may be gone.
-    pub(crate) fn set_standing(&mut self, seq: RingSeq, damped: Vec<Member>) {
+    pub(crate) fn set_ring_report(&mut self, seq: RingSeq, damped: Vec<Member>) {
         let stakes = self.ring.iter().map(|member| self.stake_of(*member));
         let was_quorate = self
-            .standing
+            .ring_report
             .as_ref()
-            .is_some_and(|standing| !standing.members.is_empty());
+            .is_some_and(|ring_report| !ring_report.members.is_empty());
         let is_quorate = if self.is_installed {
             has_quorum(stakes, true)
         } else {
@@ -233,28 +233,28 @@ impl Reach {
         } else {
             Default::default()
         };
-        let standing = Some(Standing {
+        let ring_report = Some(RingReport {
             seq,
             members,
             damped,
         });
-        if self.standing != standing {
-            self.standing = standing;
+        if self.ring_report != ring_report {
+            self.ring_report = ring_report;
             self.renew();
         }
     }
 
     /// The peers that `owner` damps, ascending.
     pub(crate) fn damped_by(&self, owner: Member) -> &[Member] {
-        self.standing_of(owner)
-            .map_or(&[], |standing| &standing.damped)
+        self.ring_report_of(owner)
+            .map_or(&[], |ring_report| &ring_report.damped)
     }
 
-    fn standing_of(&self, owner: Member) -> Option<&Standing> {
+    fn ring_report_of(&self, owner: Member) -> Option<&RingReport> {
         if owner == self.me {
-            self.standing.as_ref()
+            self.ring_report.as_ref()
         } else {
-            self.rows.get(&owner)?.standing.as_ref()
+            self.rows.get(&owner)?.ring_report.as_ref()
         }
     }
 
@@ -383,7 +383,7 @@ impl Reach {
                 reaches: members(row.reaches),
                 poor: members(row.poor),
                 doubtful: members(row.doubtful),
-                standing: row.ring.map(|ring| Standing {
+                ring_report: row.ring.map(|ring| RingReport {
                     seq: ring.seq,
                     members: members(ring.members),
                     damped: members(row.damped),
@@ -423,8 +423,8 @@ impl Reach {
                 break;
             };
             let marks = |members: &[Member]| table.marks(members.iter().copied());
-            let standing = self.standing_of(*member);
-            let ring = standing.map(|ring| InstalledRing {
+            let ring_report = self.ring_report_of(*member);
+            let ring = ring_report.map(|ring| InstalledRing {
                 seq: ring.seq,
                 members: marks(&ring.members),
             });
@@ -570,14 +570,14 @@ impl Reach {
     fn incumbents(&self, members: &[Member]) -> u128 {
         let mut rings: Vec<_> = members
             .iter()
-            .filter_map(|owner| self.standing_of(*owner))
+            .filter_map(|owner| self.ring_report_of(*owner))
             .collect();
         rings.sort_by_key(|ring| std::cmp::Reverse(ring.seq));
         rings.dedup_by(|one, other| one.seq == other.seq && one.members == other.members);
         let (mut in_later_ring, mut incumbents) = (0, 0_u128);
         for ring in rings {
             let has_stayed = |member: &&Member| {
-                self.standing_of(**member)
+                self.ring_report_of(**member)
                     .is_none_or(|own| own.seq <= ring.seq)
             };
             let (all, stayed) = (
@@ -672,7 +672,7 @@ impl Row {
             && same(&self.reaches, row.reaches)
             && same(&self.poor, row.poor)
             && same(&self.doubtful, row.doubtful)
-            && match (&self.standing, row.ring) {
+            && match (&self.ring_report, row.ring) {
                 (Some(known), Some(ring)) => {
                     known.seq == ring.seq
                         && same(&known.members, ring.members)
@@ -758,7 +758,7 @@ mod tests {
         let in_ring = |me, peers: &[u32], seq, ring: &[Member], damped: Vec<Member>| {
             let mut reach = reach(me, peers);
             reach.on_installed(ring);
-            reach.set_standing(RingSeq(seq), damped);
+            reach.set_ring_report(RingSeq(seq), damped);
             reach.table(all(3))
         };
         // Node 3 has just started. Node 1 was paused, and knows only the ring of all three.
@@ -778,9 +778,9 @@ mod tests {
     fn a_node_that_has_installed_a_later_ring_without_quorum_is_no_incumbent() {
         let (mut one, mut two) = (reach(1, &[2, 3]), reach(2, &[1, 3]));
         one.on_installed(&all(3));
-        one.set_standing(RingSeq(4), Vec::new());
+        one.set_ring_report(RingSeq(4), Vec::new());
         two.on_installed(&[member(2)]);
-        two.set_standing(RingSeq(8), Vec::new());
+        two.set_ring_report(RingSeq(8), Vec::new());
         assert_eq!(one.incumbents(&all(3)), 0b111);
         one.learn(member(2), &two.table(all(3)));
         assert_eq!(one.incumbents(&all(3)), 0b101);

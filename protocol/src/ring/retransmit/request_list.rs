@@ -199,7 +199,7 @@ pub(crate) fn request(common: &mut Common, token: &mut Token, lacking: &[Seq]) {
     }
     let own = token.missing.take_if(|missing| missing.node == me);
     let Some(&seq) = lacking.first() else { return };
-    let is_lossy = common.patience > 1
+    let is_lossy = common.timeout_factor > 1
         || common
             .installed
             .members

@@ -191,7 +191,7 @@ impl TokenRetransmitter {
             // Unless the successor acknowledges that it received both copies, the first one was lost.
             self.lost_at = Some(common.now);
         }
-        self.settle(common, hop);
+        self.on_arrived(common, hop);
         true
     }
 
@@ -316,7 +316,7 @@ impl TokenRetransmitter {
     }
 
     /// The successor has the token with this counter, or a later one came back.
-    pub(crate) fn settle(&mut self, common: &mut Common, hop: u64) {
+    pub(crate) fn on_arrived(&mut self, common: &mut Common, hop: u64) {
         if self
             .retained
             .as_ref()
@@ -335,11 +335,11 @@ impl TokenRetransmitter {
         {
             self.lost_at = lost_before;
         }
-        self.settle(common, hop);
+        self.on_arrived(common, hop);
     }
 
     /// Handles a received frame of this ring as evidence that the token has arrived.
-    pub(crate) fn settle_by_frame(&mut self, common: &mut Common, seq: Seq) {
+    pub(crate) fn on_frame(&mut self, common: &mut Common, seq: Seq) {
         if self
             .retained
             .as_ref()
@@ -351,7 +351,7 @@ impl TokenRetransmitter {
     }
 
     /// How long a member that needs the token waits for it before it requests it again.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn request_timeout(&self) -> Duration {
         self.rotation.resend_wait()
     }
 

@@ -38,7 +38,7 @@ impl Commit {
     pub(crate) fn new(common: &mut Common, token: CommitToken) -> Self {
         common.timers.clear();
         let members: Vec<_> = token.members().collect();
-        common.choose_patience(&members);
+        common.choose_timeout_factor(&members);
         common
             .timers
             .arm(Timer::TokenLoss, common.now + common.token_timeout());

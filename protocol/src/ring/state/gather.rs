@@ -150,15 +150,15 @@ impl Gather {
     /// Chooses members, announces a new choice, and proposes the ring if all chosen members agree.
     pub(crate) fn update(&mut self, common: &mut Common) -> Step {
         common.store(common.ring_seq.next());
-        let patient = common.now.since(self.began) < common.settings.join * DECLINE_JOINS;
+        let is_early = common.now.since(self.began) < common.settings.join * DECLINE_JOINS;
         let declined = self
             .elsewhere
             .iter()
-            .filter(|&(_, &wants_me)| !wants_me && !patient);
+            .filter(|&(_, &wants_me)| !wants_me && !is_early);
         common
             .reach
             .set_declined(declined.map(|(&member, _)| member).collect());
-        common.refresh_standing();
+        common.refresh_ring_report();
         let candidates: Vec<_> = self.candidates(common).collect();
         self.chosen = common.reach.group(&candidates);
         let announced = Announced {

@@ -150,7 +150,7 @@ impl Operational {
             self.idle_visits = 0;
         }
         self.pass_or_hold(common, token);
-        self.settle(common);
+        self.deliver_and_free(common);
     }
 
     /// Counts the frames that this visit is the first to request, and adapts the congestion window.
@@ -246,7 +246,7 @@ impl Operational {
         let fresh_max = Flow::fresh_max(allowance, again);
         let fresh = self.sequence(common, token, fresh_max, URGENT_MAX);
         self.flow
-            .settle(token, again + fresh, self::backlog(common, limits));
+            .update_token(token, again + fresh, self::backlog(common, limits));
         again + fresh
     }
 
@@ -264,7 +264,7 @@ impl Operational {
         );
         let fresh = self.sequence(common, token, fresh_max, urgent_max);
         self.flow
-            .settle(token, sent + fresh, self::backlog(common, limits));
+            .update_token(token, sent + fresh, self::backlog(common, limits));
         update_aru(common, token);
     }
 
@@ -403,7 +403,7 @@ impl Operational {
             self.send_more(common, &mut token);
         }
         self.pass_or_hold(common, token);
-        self.settle(common);
+        self.deliver_and_free(common);
     }
 
     pub(crate) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
@@ -419,7 +419,7 @@ impl Operational {
 
     pub(crate) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
         let (seq, sender) = (regular.head.seq, regular.head.sender);
-        self.retransmitter.settle_by_frame(common, seq);
+        self.retransmitter.on_frame(common, seq);
         let was_missed = seq <= self.missed_to && !common.installed.queue.has(seq);
         common.take_regular(regular);
         if was_missed && common.installed.queue.has(seq) {
@@ -503,7 +503,7 @@ impl Operational {
     }
 
     /// Delivers what this visit has made deliverable, and frees frames that no member can request any more.
-    fn settle(&self, common: &mut Common) {
+    fn deliver_and_free(&self, common: &mut Common) {
         common.deliver_ready();
         let installed = &mut common.installed;
         installed

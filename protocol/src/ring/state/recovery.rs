@@ -212,7 +212,7 @@ impl Recovery {
             queue: early,
             ..Installed::new(ring, members.clone(), terms)
         };
-        common.refresh_standing();
+        common.refresh_ring_report();
         common.configure(Configuration::Regular { ring, members });
         retransmitter
     }

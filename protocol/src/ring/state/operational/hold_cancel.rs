@@ -46,7 +46,7 @@ impl Operational {
         if !self.is_saturated && !common.timers.is_armed(Timer::TokenHold) {
             common
                 .timers
-                .arm(Timer::TokenHold, common.now + self.patience(common));
+                .arm(Timer::TokenHold, common.now + self.request_timeout(common));
         }
     }
 
@@ -65,14 +65,14 @@ impl Operational {
         self.retransmitter.on_missed(common);
         common
             .timers
-            .arm(Timer::TokenHold, common.now + self.patience(common));
+            .arm(Timer::TokenHold, common.now + self.request_timeout(common));
     }
 
     /// How long this node waits for the token before it asks again.
-    fn patience(&self, common: &Common) -> Duration {
+    fn request_timeout(&self, common: &Common) -> Duration {
         let usual = self
             .retransmitter
-            .patience()
+            .request_timeout()
             .max(self.congestion.latest_rotation() * 2);
         // A paused member forwards the token as soon as it is back.
         let wait = if common.is_waiting {

@@ -173,7 +173,7 @@ impl Merge {
 
     /// Chooses members, and starts to gather if all of them have chosen the same.
     fn consider(&mut self, common: &mut Common) -> Step {
-        common.refresh_standing();
+        common.refresh_ring_report();
         if let Some(freed) = common.damped().map(|damped| damped.until).min() {
             common.timers.arm_earlier(Timer::MergeDetect, freed);
         }
