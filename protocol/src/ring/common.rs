@@ -162,7 +162,7 @@ impl Common {
 
     /// A ring of `members` is about to be formed. If it needs a member with poor links, its timeouts are longer.
     pub(crate) fn choose_timeout_factor(&mut self, members: &[Member]) {
-        self.timeout_factor = if self.reach.has_poor_links(members) {
+        self.timeout_factor = if self.reach.rows.has_poor_links(members) {
             TIMEOUT_FACTOR_POOR
         } else {
             1
@@ -202,7 +202,7 @@ impl Common {
                 .until(peer, &self.reach)
                 .is_some_and(|until| until > self.now)
                 && !self.installed.has_member(peer)
-                && self.reach.has_own_quorum(&self.installed.members)
+                && self.reach.rows.has_own_quorum(&self.installed.members)
         };
         let damped = self.reach.peers().filter(waits).collect();
         self.reach.set_ring_report(self.installed.ring.seq, damped);
@@ -210,14 +210,18 @@ impl Common {
 
     /// The peers that this node's row names as damped.
     pub(crate) fn damped(&self) -> impl Iterator<Item = DampedNode> {
-        self.reach.damped_by(self.me).iter().filter_map(|&peer| {
-            let until = self.damping.until(peer, &self.reach)?;
-            Some(DampedNode {
-                node: peer.node,
-                by: self.me.node,
-                until,
+        self.reach
+            .rows
+            .damped_by(self.me)
+            .iter()
+            .filter_map(|&peer| {
+                let until = self.damping.until(peer, &self.reach)?;
+                Some(DampedNode {
+                    node: peer.node,
+                    by: self.me.node,
+                    until,
+                })
             })
-        })
     }
 
     /// Writes the new ring's flap table into the commit token, if this node comes from the latest ring with quorum. A ring
@@ -228,7 +232,7 @@ impl Common {
             &self.installed.members,
             Vec::from_iter(token.members()),
         );
-        let has_quorum = |members| self.reach.has_own_quorum(members);
+        let has_quorum = |members| self.reach.rows.has_own_quorum(members);
         if self.formed && source > token.flaps.source && has_quorum(old) && has_quorum(&new) {
             let missed = self
                 .tried

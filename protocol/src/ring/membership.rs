@@ -3,5 +3,8 @@
 
 pub(super) mod clique;
 pub(super) mod damping;
+mod peer_state;
 pub(super) mod reach;
 pub(super) mod ring_seq_storage;
+mod rows;
+mod selection;

@@ -1,5 +1,7 @@
 //! The reach table: which members receive from each other. Joins and merge-detects contain it.
 
+use std::borrow::Borrow;
+
 use bytes::{BufMut, BytesMut};
 
 use super::{FrameError, FrameKind, MEMBERS_MAX, Reader, Writer, check_sorted};
@@ -10,6 +12,17 @@ use crate::{identity::Member, ring_id::RingSeq};
 pub struct Marks(pub u128);
 
 impl Marks {
+    /// Those of `some` that are among `members`, which are ascending.
+    pub(crate) fn of(members: &[Member], some: impl IntoIterator<Item: Borrow<Member>>) -> Self {
+        let mut marks = Self::default();
+        for member in some {
+            if let Ok(index) = members.binary_search(member.borrow()) {
+                marks.insert(index);
+            }
+        }
+        marks
+    }
+
     /// Whether the index is marked. Indices from [`MEMBERS_MAX`] on are never marked.
     pub const fn contains(self, index: usize) -> bool {
         index < MEMBERS_MAX && self.0 >> index & 1 == 1
@@ -159,13 +172,7 @@ impl ReachTable {
 
     /// Marks those of `members` that are in the list.
     pub fn marks(&self, members: impl IntoIterator<Item = Member>) -> Marks {
-        let mut marks = Marks::default();
-        for member in members {
-            if let Ok(index) = self.members.binary_search(&member) {
-                marks.insert(index);
-            }
-        }
-        marks
+        Marks::of(&self.members, members)
     }
 
     pub(super) fn encode(&self, out: &mut BytesMut) {

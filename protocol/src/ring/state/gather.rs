@@ -214,7 +214,7 @@ impl Gather {
         if self.not_before > common.now {
             common.timers.arm_earlier(Timer::Join, self.not_before);
         }
-        let reach = common.reach.table(self.proc.iter().copied().collect());
+        let reach = common.reach.rows.table(self.proc.iter().copied().collect());
         let join = Join {
             ring_seq: common.ring_seq,
             serial: common.next_serial(),
@@ -380,7 +380,8 @@ impl Gather {
     /// take long to answer.
     fn is_kept_out(&self, common: &Common, member: Member) -> bool {
         let objects = |&chosen: &Member| {
-            common.reach.is_poor(chosen, member) || common.reach.damped_by(chosen).contains(&member)
+            common.reach.is_poor(chosen, member)
+                || common.reach.rows.damped_by(chosen).contains(&member)
         };
         self.chosen.binary_search(&member).is_err() && self.chosen.iter().any(objects)
     }
@@ -445,7 +446,7 @@ impl Gather {
         let near = |member| {
             self.chosen
                 .iter()
-                .any(|&chosen| common.reach.says(chosen, member))
+                .any(|&chosen| common.reach.rows.says(chosen, member))
         };
         // For unreachable members there is only indirect evidence: another member has received a join from them.
         let gathers = |member| match common.reach.reaches(member) {

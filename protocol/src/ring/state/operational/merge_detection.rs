@@ -229,18 +229,18 @@ impl Merge {
             .filter(|other| !other.contains(&common.me));
         if others
             .chain([ring])
-            .any(|members| common.reach.has_own_quorum(members))
+            .any(|members| common.reach.rows.has_own_quorum(members))
         {
             common.damping.on_quorate_side();
         }
-        let damped = common.reach.damped_by(common.me);
+        let damped = common.reach.rows.damped_by(common.me);
         let is_candidate = |m: &Member| {
             self.notices.contains_key(m)
                 && !damped.contains(m)
                 && !common.damping.stays_apart(*m, common.now)
         };
         let heard: Vec<_> = self.foreign_nodes(common).filter(is_candidate).collect();
-        let poor = common.reach.has_poor_links(ring);
+        let poor = common.reach.rows.has_poor_links(ring);
         if heard.is_empty() && !poor || common.is_waiting {
             self.met = None;
             return (ring.clone(), None);
@@ -344,7 +344,7 @@ impl Merge {
             .chain(common.reach.peers())
             .take(MEMBERS_MAX)
             .collect();
-        let reach = common.reach.table(listed.into_iter().collect());
+        let reach = common.reach.rows.table(listed.into_iter().collect());
         let notice = MergeDetect {
             ring: common.installed.ring,
             serial,
