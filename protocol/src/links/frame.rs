@@ -1,5 +1,7 @@
 //! Link frames: the frames that links exchange with each other. Their keys are derived from the cluster key.
 
+use bytes::Buf;
+
 use super::Tally;
 use crate::{identity::BootId, time::Instant, version::Versions};
 
@@ -143,14 +145,9 @@ impl LinkFrame {
         bytes[4..12].copy_from_slice(&self.challenge.0.to_be_bytes());
         bytes[12..20].copy_from_slice(&echo.session.0.to_be_bytes());
         bytes[20..28].copy_from_slice(&echo.challenge.0.to_be_bytes());
-        let Tally {
-            sent,
-            seen,
-            received,
-        } = self.tally;
-        bytes[28..32].copy_from_slice(&sent.to_be_bytes());
-        bytes[32..36].copy_from_slice(&seen.to_be_bytes());
-        bytes[36..40].copy_from_slice(&received.to_be_bytes());
+        bytes[28..32].copy_from_slice(&self.tally.sent.to_be_bytes());
+        bytes[32..36].copy_from_slice(&self.tally.seen.to_be_bytes());
+        bytes[36..40].copy_from_slice(&self.tally.received.to_be_bytes());
         bytes[40..44].copy_from_slice(&self.sender_key.to_be_bytes());
         bytes
     }
@@ -170,11 +167,7 @@ impl LinkFrame {
         let bytes = bytes
             .first_chunk::<{ Self::BYTES }>()
             .ok_or(LinkFrameError::Length { have: bytes.len() })?;
-        let word = |at: usize| {
-            bytes[at..at + 8]
-                .iter()
-                .fold(0, |word, byte| word << 8 | u64::from(*byte))
-        };
+        let word = |at: usize| (&bytes[at..]).get_u64();
         let echo = Echo {
             session: BootId(word(12)),
             challenge: Challenge(word(20)),
@@ -191,11 +184,7 @@ impl LinkFrame {
             5 => Kind::Refused(echo),
             kind => return Err(LinkFrameError::Kind { kind }),
         };
-        let half = |at: usize| {
-            bytes[at..at + 4]
-                .iter()
-                .fold(0, |half, byte| half << 8 | u32::from(*byte))
-        };
+        let half = |at: usize| (&bytes[at..]).get_u32();
         let tally = Tally {
             sent: half(28),
             seen: half(32),

@@ -210,10 +210,7 @@ impl CommitToken {
             .first()
             .is_none_or(|first| first.member.node != ring.rep)
         {
-            return Err(FrameError::Contradiction {
-                kind,
-                what: "the lowest member is not the representative",
-            });
+            return Err(from.contradiction("the lowest member is not the representative"));
         }
         Ok(Self {
             ring,
@@ -251,10 +248,7 @@ impl CommitReport {
         let (aru, delivered, stable, high_seen) =
             (from.seq()?, from.seq()?, from.seq()?, from.seq()?);
         if delivered > aru || stable > aru || aru > high_seen {
-            return Err(FrameError::Contradiction {
-                kind,
-                what: "a report's numbers are out of order",
-            });
+            return Err(from.contradiction("a report's numbers are out of order"));
         }
         let count = from.count(MEMBERS_MAX, 4)?;
         let obligations = (0..count)

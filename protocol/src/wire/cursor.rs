@@ -102,6 +102,13 @@ impl<'a> Reader<'a> {
         }
         Ok(count)
     }
+    /// The error for fields of this frame that are inconsistent.
+    pub(crate) fn contradiction(&self, what: &'static str) -> FrameError {
+        FrameError::Contradiction {
+            kind: self.kind,
+            what,
+        }
+    }
 
     pub(crate) fn remaining(&self) -> usize {
         self.rest.len()

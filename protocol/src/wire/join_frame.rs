@@ -49,9 +49,9 @@ impl Join {
         let mut from = Reader::new(kind, body);
         let (ring_seq, serial) = (RingSeq(from.u64()?), from.u32()?);
         let reach = ReachTable::decode(&mut from, kind)?;
-        let fail = reach.decode_marks(&mut from, kind)?;
-        let heard = reach.decode_marks(&mut from, kind)?;
-        let chosen = reach.decode_marks(&mut from, kind)?;
+        let fail = reach.decode_marks(&mut from)?;
+        let heard = reach.decode_marks(&mut from)?;
+        let chosen = reach.decode_marks(&mut from)?;
         Ok(Self {
             ring_seq,
             serial,

@@ -50,8 +50,8 @@ impl MergeDetect {
         let mut from = Reader::new(kind, body);
         let (ring, serial) = (from.ring()?, from.u32()?);
         let reach = ReachTable::decode(&mut from, kind)?;
-        let members = reach.decode_marks(&mut from, kind)?;
-        let chosen = reach.decode_marks(&mut from, kind)?;
+        let members = reach.decode_marks(&mut from)?;
+        let chosen = reach.decode_marks(&mut from)?;
         Ok(Self {
             ring,
             serial,

@@ -43,15 +43,11 @@ impl<'a> Part<'a> {
     }
 
     pub(super) fn decode(body: &'a [u8]) -> Result<Self, FrameError> {
-        let kind = FrameKind::Part;
-        let mut from = Reader::new(kind, body);
+        let mut from = Reader::new(FrameKind::Part, body);
         let (id, index, count) = (from.u64()?, from.u8()?, from.u8()?);
         let bytes = from.take(from.remaining())?;
         if index >= count || bytes.is_empty() {
-            return Err(FrameError::Contradiction {
-                kind,
-                what: "empty fragment, or index not below count",
-            });
+            return Err(from.contradiction("empty fragment, or index not below count"));
         }
         Ok(Self {
             id,

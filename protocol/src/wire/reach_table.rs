@@ -54,17 +54,14 @@ impl Marks {
         out.extend_from_slice(&self.0.to_le_bytes()[..count.div_ceil(8)]);
     }
 
-    fn decode(from: &mut Reader<'_>, kind: FrameKind, count: usize) -> Result<Self, FrameError> {
+    fn decode(from: &mut Reader<'_>, count: usize) -> Result<Self, FrameError> {
         let mut bytes = [0; 16];
         for (to, byte) in bytes.iter_mut().zip(from.take(count.div_ceil(8))?) {
             *to = *byte;
         }
         let marks = Self(u128::from_le_bytes(bytes));
         if marks.span() > count {
-            return Err(FrameError::Contradiction {
-                kind,
-                what: "marks more members than it lists",
-            });
+            return Err(from.contradiction("marks more members than it lists"));
         }
         Ok(marks)
     }
@@ -170,6 +167,11 @@ impl ReachTable {
             .map_while(|index| self.members.get(index).copied())
     }
 
+    /// Whether `member` is one of the marked members.
+    pub(crate) fn is_marked(&self, marks: Marks, member: Member) -> bool {
+        self.marked(marks).any(|marked| marked == member)
+    }
+
     /// Marks those of `members` that are in the list.
     pub fn marks(&self, members: impl IntoIterator<Item = Member>) -> Marks {
         Marks::of(&self.members, members)
@@ -185,14 +187,9 @@ impl ReachTable {
         for row in &self.rows {
             out.put_u8(row.owner);
             out.put_u32(row.version);
-            let Stake {
-                votes,
-                device,
-                needed,
-            } = row.stake;
-            [votes, device, needed]
-                .into_iter()
-                .for_each(|number| out.put_u16(number));
+            out.put_u16(row.stake.votes);
+            out.put_u16(row.stake.device);
+            out.put_u16(row.stake.needed);
             let optional = [
                 (FLAG_POOR, row.poor),
                 (FLAG_DOUBTFUL, row.doubtful),
@@ -239,7 +236,7 @@ impl ReachTable {
             let flags = from.u8()?;
             let mut marks = |given| {
                 if given {
-                    Marks::decode(from, kind, count)
+                    Marks::decode(from, count)
                 } else {
                     Ok(Marks(0))
                 }
@@ -251,12 +248,12 @@ impl ReachTable {
                 let seq = RingSeq(from.u64()?);
                 last_ring = Some(InstalledRing {
                     seq,
-                    members: Marks::decode(from, kind, count)?,
+                    members: Marks::decode(from, count)?,
                 });
             }
             let ring = last_ring.filter(|_| flags & (FLAG_RING | FLAG_SAME_RING) != 0);
             for _ in 0..(flags & FLAGS_UNKNOWN).count_ones() {
-                Marks::decode(from, kind, count)?;
+                Marks::decode(from, count)?;
             }
             Ok(ReachRow {
                 owner,
@@ -285,12 +282,8 @@ impl ReachTable {
         marks.encode(out, self.members.len());
     }
 
-    pub(super) fn decode_marks(
-        &self,
-        from: &mut Reader<'_>,
-        kind: FrameKind,
-    ) -> Result<Marks, FrameError> {
-        Marks::decode(from, kind, self.members.len())
+    pub(super) fn decode_marks(&self, from: &mut Reader<'_>) -> Result<Marks, FrameError> {
+        Marks::decode(from, self.members.len())
     }
 }
 

@@ -71,8 +71,7 @@ impl RegularHead {
 impl<'a> Regular<'a> {
     /// Checks a whole frame.
     pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, FrameError> {
-        let kind = FrameKind::Regular;
-        let mut from = Reader::new(kind, bytes);
+        let mut from = Reader::new(FrameKind::Regular, bytes);
         from.take(2)?;
         let flags = from.u8()?;
         let reserved = from.u8()?;
@@ -89,22 +88,13 @@ impl<'a> Regular<'a> {
             seq: from.seq()?,
         };
         if flags > 1 || reserved != 0 {
-            return Err(FrameError::Contradiction {
-                kind,
-                what: "reserved bits are set",
-            });
+            return Err(from.contradiction("reserved bits are set"));
         }
         if head.seq == Seq(0) {
-            return Err(FrameError::Contradiction {
-                kind,
-                what: "place 0",
-            });
+            return Err(from.contradiction("place 0"));
         }
         if count == 0 {
-            return Err(FrameError::Contradiction {
-                kind,
-                what: "no entry",
-            });
+            return Err(from.contradiction("no entry"));
         }
         for _ in 0..count {
             Entry::read(&mut from)?;
@@ -184,15 +174,11 @@ impl<'a> Entry<'a> {
     }
 
     fn read(from: &mut Reader<'a>) -> Result<Self, FrameError> {
-        let kind = FrameKind::Regular;
         let flags = from.u8()?;
         let reserved = from.u8()?;
         let len = usize::from(from.u16()?);
         if flags > 1 || reserved != 0 {
-            return Err(FrameError::Contradiction {
-                kind,
-                what: "reserved bits are set",
-            });
+            return Err(from.contradiction("reserved bits are set"));
         }
         let fragment = match flags {
             0 => None,
@@ -206,10 +192,7 @@ impl<'a> Entry<'a> {
         if let Some(Fragment { offset, total, .. }) = fragment {
             let end = u64::from(offset) + bytes.len() as u64;
             if bytes.is_empty() || end > u64::from(total) {
-                return Err(FrameError::Contradiction {
-                    kind,
-                    what: "a fragment exceeds its message",
-                });
+                return Err(from.contradiction("a fragment exceeds its message"));
             }
         }
         Ok(Self { fragment, bytes })

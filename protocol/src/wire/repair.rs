@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::{FrameError, FrameKind, Marks, Reader, Seq, Writer};
+use super::{FrameError, Marks, Reader, Seq, Writer};
 use crate::{identity::NodeId, ring_id::RingId};
 
 /// How a frame is sent. Each way includes the ones before it.
@@ -73,10 +73,7 @@ impl Way {
             Self::Small,
             Self::AllHolders,
         ];
-        let unknown = FrameError::Contradiction {
-            kind: FrameKind::Token,
-            what: "unknown way of sending",
-        };
+        let unknown = from.contradiction("unknown way of sending");
         ways.get(usize::from(from.u8()?)).copied().ok_or(unknown)
     }
 }

@@ -123,10 +123,9 @@ impl Token {
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
-        let kind = FrameKind::Token;
-        let mut from = Reader::new(kind, body);
+        let mut from = Reader::new(FrameKind::Token, body);
+        let ring = from.ring()?;
         let mut token = Self {
-            ring: from.ring()?,
             token_seq: from.u64()?,
             seq: from.seq()?,
             aru: from.seq()?,
@@ -134,18 +133,10 @@ impl Token {
             fcc: from.u32()?,
             backlog: from.u32()?,
             complete: from.u16()?,
-            rtr: Vec::new(),
-            missing: None,
-            remedy: None,
-            congestion: 0,
-            shortest: Duration::ZERO,
-            unloaded: Duration::ZERO,
+            ..Self::first(ring)
         };
         if token.aru > token.seq {
-            return Err(FrameError::Contradiction {
-                kind,
-                what: "aru above seq",
-            });
+            return Err(from.contradiction("aru above seq"));
         }
         let count = from.count(RTR_MAX, 26)?;
         token.rtr.reserve_exact(count);
@@ -157,12 +148,12 @@ impl Token {
             });
         }
         let present = from.u8()?;
-        token.missing = (present & 1 != 0)
-            .then(|| MissingFrame::decode(&mut from))
-            .transpose()?;
-        token.remedy = (present & 2 != 0)
-            .then(|| Remedy::decode(&mut from))
-            .transpose()?;
+        if present & 1 != 0 {
+            token.missing = Some(MissingFrame::decode(&mut from)?);
+        }
+        if present & 2 != 0 {
+            token.remedy = Some(Remedy::decode(&mut from)?);
+        }
         token.congestion = from.u8()?;
         token.shortest = Duration::from_micros(from.u32()?.into());
         token.unloaded = Duration::from_micros(from.u32()?.into());

@@ -290,15 +290,9 @@ impl Gather {
         from: Member,
         notice: &MergeDetect,
     ) -> Step {
-        let lists_me = notice
-            .reach
-            .marked(notice.members)
-            .any(|member| member == common.me);
+        let lists_me = notice.reach.is_marked(notice.members, common.me);
         if notice.ring != common.installed.ring && !lists_me && !self.fail.contains(&from) {
-            let wants_me = notice
-                .reach
-                .marked(notice.chosen)
-                .any(|member| member == common.me);
+            let wants_me = notice.reach.is_marked(notice.chosen, common.me);
             self.proposals.remove(&from);
             self.elsewhere.insert(from, wants_me);
             let members = notice.reach.marked(notice.members);

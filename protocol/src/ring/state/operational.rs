@@ -441,10 +441,7 @@ impl Operational {
         if !common.installed.has_member(from) {
             return self.merge.on_join(common, from, join);
         }
-        let reports_me_failed = join
-            .reach
-            .marked(join.fail)
-            .any(|failed| failed == common.me);
+        let reports_me_failed = join.reach.is_marked(join.fail, common.me);
         if rules::is_member_followed(reports_me_failed) {
             return Step::gather(GatherCause::Join(from.node));
         }
