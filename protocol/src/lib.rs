@@ -18,6 +18,7 @@ pub mod mutant;
 pub mod random;
 pub mod ring;
 pub mod ring_id;
+mod rtt;
 pub mod time;
 mod version;
 pub mod wire;

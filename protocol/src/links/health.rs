@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::{DownCause, FailureDetection, LinkSettings, frame::Challenge};
-use crate::time::Instant;
+use crate::{rtt::Rtt, time::Instant};
 
 /// What shows that a connected link works.
 #[derive(Debug)]
@@ -289,54 +289,3 @@ const ECHO_HEARTBEATS: u32 = 20;
 
 /// After a pause of this node, peers have this many heartbeat intervals to show that they are alive.
 const GRACE_HEARTBEATS: u32 = 5;
-
-/// A round-trip time, smoothed as in RFC 6298.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-struct Rtt {
-    smoothed: Duration,
-    variation: Duration,
-}
-
-impl Rtt {
-    /// The round-trip time after one more measurement.
-    fn update(before: Option<Self>, sample: Duration) -> Self {
-        match before {
-            None => Self {
-                smoothed: sample,
-                variation: sample / 2,
-            },
-            Some(Self {
-                smoothed,
-                variation,
-            }) => Self {
-                smoothed: (smoothed * 7 + sample) / 8,
-                variation: (variation * 3 + smoothed.abs_diff(sample)) / 4,
-            },
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn round_trips_are_smoothed() {
-        let ms = Duration::from_millis;
-        let first = Rtt::update(None, ms(8));
-        assert_eq!(
-            first,
-            Rtt {
-                smoothed: ms(8),
-                variation: ms(4)
-            }
-        );
-        assert_eq!(
-            Rtt::update(Some(first), ms(16)),
-            Rtt {
-                smoothed: ms(9),
-                variation: ms(5)
-            }
-        );
-    }
-}

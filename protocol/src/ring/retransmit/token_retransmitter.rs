@@ -13,6 +13,7 @@ use crate::{
         trace::{Point, TraceEvent},
     },
     ring_id::RingId,
+    rtt::Rtt,
     time::Instant,
     wire::Seq,
 };
@@ -100,8 +101,8 @@ fn queued_max(took: Duration) -> Duration {
 /// How long the token takes to come back if it is not held.
 #[derive(Clone, Copy, Debug, Default)]
 struct Rotation {
-    /// Mean and mean deviation, as in RFC 6298; `None` before the first measurement.
-    measured: Option<(Duration, Duration)>,
+    /// `None` before the first measurement.
+    measured: Option<Rtt>,
     /// The shortest one of this ring.
     min: Option<Duration>,
 }
@@ -463,13 +464,7 @@ impl Rotation {
         } else {
             took
         };
-        self.measured = Some(match self.measured {
-            None => (took, took / 2),
-            Some((mean, deviation)) => (
-                (mean * 7 + took) / 8,
-                (deviation * 3 + mean.abs_diff(took)) / 4,
-            ),
-        });
+        self.measured = Some(Rtt::update(self.measured, took));
     }
 
     /// Whether the token has probably been lost and retransmitted in a rotation that took this long.
@@ -479,12 +474,11 @@ impl Rotation {
 
     /// The wait before the first retransmission.
     fn resend_wait(self) -> Duration {
-        self.measured
-            .map_or(RESEND_WAIT_MAX / 2, |(mean, deviation)| {
-                (2 * mean)
-                    .max(mean + 4 * deviation)
-                    .clamp(RESEND_WAIT_MIN, RESEND_WAIT_MAX)
-            })
+        self.measured.map_or(RESEND_WAIT_MAX / 2, |rtt| {
+            (2 * rtt.smoothed)
+                .max(rtt.smoothed + 4 * rtt.variation)
+                .clamp(RESEND_WAIT_MIN, RESEND_WAIT_MAX)
+        })
     }
 }
 
