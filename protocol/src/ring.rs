@@ -124,8 +124,7 @@ impl Ring {
             self.step(Step::gather(GatherCause::Started));
             self.pump();
         } else {
-            let until = self.common.now + settings.listen;
-            self.common.timers.arm(Timer::Listen, until);
+            self.common.arm_after(Timer::Listen, settings.listen);
         }
     }
 

@@ -17,7 +17,7 @@ use super::{
     rules,
     settings::{Boot, RingSettings},
     stats::RingStats,
-    timers::Timers,
+    timers::{Timer, Timers},
     trace::{Trace, TraceEvent},
 };
 use crate::{
@@ -154,6 +154,10 @@ impl Common {
         self.installed.ring.seq = seq;
         self.ring_seq = seq;
         self.storage = Storage::new(stored);
+    }
+    /// Arms a timer to expire after this wait.
+    pub(crate) fn arm_after(&mut self, timer: Timer, wait: Duration) {
+        self.timers.arm(timer, self.now + wait);
     }
 
     pub(crate) fn random(&mut self) -> u32 {

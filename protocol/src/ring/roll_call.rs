@@ -199,9 +199,9 @@ impl RollCall {
                 frame.clone(),
             );
         }
-        common.timers.arm(
+        common.arm_after(
             Timer::RollCall,
-            common.now + LOOK_WAIT_MAX.min(common.token_timeout() / LOOKS),
+            LOOK_WAIT_MAX.min(common.token_timeout() / LOOKS),
         );
     }
 

@@ -25,6 +25,7 @@ pub enum Timer {
     RollCall,
 }
 
+/// In the order of their declaration, which is also their index in [`Timers`].
 const TIMERS: [Timer; 9] = [
     Timer::TokenLoss,
     Timer::TokenRetransmit,
@@ -53,28 +54,7 @@ impl Default for Timers {
 
 impl Timers {
     fn slot(&mut self, timer: Timer) -> &mut Instant {
-        let [
-            token_loss,
-            token_retransmit,
-            token_hold,
-            join,
-            consensus,
-            merge_detect,
-            listen,
-            storage,
-            roll_call,
-        ] = &mut self.due;
-        match timer {
-            Timer::TokenLoss => token_loss,
-            Timer::TokenRetransmit => token_retransmit,
-            Timer::TokenHold => token_hold,
-            Timer::Join => join,
-            Timer::Consensus => consensus,
-            Timer::MergeDetect => merge_detect,
-            Timer::Listen => listen,
-            Timer::Storage => storage,
-            Timer::RollCall => roll_call,
-        }
+        &mut self.due[timer as usize]
     }
 
     pub(crate) fn arm(&mut self, timer: Timer, due: Instant) {

@@ -266,9 +266,7 @@ impl TokenRetransmitter {
                 }
                 Pace::Busy | Pace::Saturated => wait,
             };
-            common
-                .timers
-                .arm(Timer::TokenRetransmit, common.now + first);
+            common.arm_after(Timer::TokenRetransmit, first);
             self.retained = Some(Retained {
                 hop,
                 seq,
@@ -409,7 +407,7 @@ impl TokenRetransmitter {
         } else {
             retained.wait
         };
-        common.timers.arm(Timer::TokenRetransmit, common.now + wait);
+        common.arm_after(Timer::TokenRetransmit, wait);
         if common.now < retained.detour_at {
             common
                 .timers

@@ -39,9 +39,7 @@ impl Commit {
         common.timers.clear();
         let members: Vec<_> = token.members().collect();
         common.choose_timeout_factor(&members);
-        common
-            .timers
-            .arm(Timer::TokenLoss, common.now + common.token_timeout());
+        common.arm_after(Timer::TokenLoss, common.token_timeout());
         common.ring_seq = common.ring_seq.max(token.ring.seq);
         common.store(token.ring.seq);
         let mut retransmitter = TokenRetransmitter::new(token.ring, &members, common.me);

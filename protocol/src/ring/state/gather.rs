@@ -115,9 +115,7 @@ impl Gather {
         };
         gather.consider(common, peers.into_iter().chain(without));
         gather.consider(common, common.installed.members.iter().copied());
-        common
-            .timers
-            .arm(Timer::Consensus, common.now + common.settings.consensus);
+        common.arm_after(Timer::Consensus, common.settings.consensus);
         if cause == GatherCause::Paused {
             gather.listens_until = common.now + common.settings.listen;
         }
@@ -208,9 +206,7 @@ impl Gather {
     fn send_join(&mut self, common: &mut Common) {
         self.joined = Some(common.now);
         self.join_pending = false;
-        common
-            .timers
-            .arm(Timer::Join, common.now + common.settings.join);
+        common.arm_after(Timer::Join, common.settings.join);
         if self.not_before > common.now {
             common.timers.arm_earlier(Timer::Join, self.not_before);
         }
@@ -271,9 +267,7 @@ impl Gather {
                 .extend(failed.iter().filter(|failed| self.proc.contains(failed)));
         }
         if self.proc.len() > known {
-            common
-                .timers
-                .arm(Timer::Consensus, common.now + common.settings.consensus);
+            common.arm_after(Timer::Consensus, common.settings.consensus);
         }
         // Only a change is announced. Otherwise joins would answer joins endlessly.
         if mutant!(EveryJoinAnswered) {
@@ -337,9 +331,7 @@ impl Gather {
     /// timeout. Then those that disagree with this node are left out.
     fn on_consensus_timeout(&mut self, common: &mut Common) -> Step {
         common.stats.consensus_timeouts += 1;
-        common
-            .timers
-            .arm(Timer::Consensus, common.now + common.settings.consensus);
+        common.arm_after(Timer::Consensus, common.settings.consensus);
         let fresh = std::mem::take(&mut self.fresh);
         let mut left_out: Vec<_> = self
             .reached(common)

@@ -116,9 +116,7 @@ impl Operational {
 
     /// Handles a visit of the token. The token is new, and every frame that arrived before it has been handled.
     pub(crate) fn visit(&mut self, common: &mut Common, mut token: Token) {
-        common
-            .timers
-            .arm(Timer::TokenLoss, common.now + common.absence_max());
+        common.arm_after(Timer::TokenLoss, common.absence_max());
         common.timers.disarm(Timer::TokenHold);
         // Requests left over from recovery: all members have these frames, so no visit would remove the requests.
         token.rtr.retain(|range| range.ring == token.ring);

@@ -46,9 +46,7 @@ impl Recovery {
     ) -> Self {
         common.timers.disarm(Timer::Join);
         common.timers.disarm(Timer::Consensus);
-        common
-            .timers
-            .arm(Timer::TokenLoss, common.now + common.token_timeout());
+        common.arm_after(Timer::TokenLoss, common.token_timeout());
         // Requests in the old ring may have failed for the reason that has ended it.
         common.progress.on_lacking(None);
         let plan = Plan::new(&common.installed, &token);
@@ -94,9 +92,7 @@ impl Recovery {
     }
 
     pub(crate) fn visit(&mut self, common: &mut Common, mut token: Token) -> Step {
-        common
-            .timers
-            .arm(Timer::TokenLoss, common.now + common.token_timeout());
+        common.arm_after(Timer::TokenLoss, common.token_timeout());
         let old_ring = common.installed.ring;
         request_list::serve(common, &mut token, old_ring, common.settings.max_messages);
         let lacking: Vec<_> = self.plan.needs(&common.installed).collect();

@@ -104,7 +104,7 @@ fn retransmit(common: &mut Common, retransmitter: &mut TokenRetransmitter) {
         }
         retransmitter.give_up();
         separate(common, me, vec![successor]);
-        common.timers.arm(Timer::TokenLoss, common.now + reaction);
+        common.arm_after(Timer::TokenLoss, reaction);
     }
     let Some(frame) = retransmitter.given_up() else {
         return;
@@ -120,9 +120,7 @@ fn retransmit(common: &mut Common, retransmitter: &mut TokenRetransmitter) {
             frame.clone(),
         );
     }
-    common
-        .timers
-        .arm(Timer::TokenRetransmit, common.now + reaction / COPIES);
+    common.arm_after(Timer::TokenRetransmit, reaction / COPIES);
 }
 
 /// `from` has given up a token of the ring of `members` that is being formed, and no later one has arrived here. Returns

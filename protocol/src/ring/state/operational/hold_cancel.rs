@@ -44,9 +44,7 @@ impl Operational {
         }
         // In a saturated ring, all members retransmit the token promptly, and requests would only add to the load.
         if !self.is_saturated && !common.timers.is_armed(Timer::TokenHold) {
-            common
-                .timers
-                .arm(Timer::TokenHold, common.now + self.request_timeout(common));
+            common.arm_after(Timer::TokenHold, self.request_timeout(common));
         }
     }
 
@@ -63,9 +61,7 @@ impl Operational {
         self.requests.repeats = self.requests.repeats.saturating_add(1);
         self.send_request(common, Routing::Redundant, Destination::All);
         self.retransmitter.on_missed(common);
-        common
-            .timers
-            .arm(Timer::TokenHold, common.now + self.request_timeout(common));
+        common.arm_after(Timer::TokenHold, self.request_timeout(common));
     }
 
     /// How long this node waits for the token before it asks again.
