@@ -45,8 +45,14 @@ impl State {
             Self::Operational(operational) if is_installed => {
                 operational.on_regular(common, regular)
             }
-            Self::Gather(gather) if is_installed => gather.on_regular(common, regular),
-            Self::Commit(commit) if is_installed => commit.on_regular(common, regular),
+            // Late frames of the installed ring are still delivered in it.
+            Self::Gather(_) if is_installed => {
+                common.take_regular(regular);
+                common.deliver_ready();
+            }
+            // This node's report may already have gone without the frame. So it is kept, and the
+            // recovery plan decides where it is delivered.
+            Self::Commit(_) if is_installed => common.take_regular(regular),
             // A late frame of an older ring, or one of a ring that will announce itself by merge-detects.
             _ => {}
         }
@@ -140,9 +146,15 @@ impl State {
         match self {
             Self::Operational(operational) => operational.on_merge_detect(common, from, notice),
             Self::Gather(gather) => gather.on_merge_detect(common, from, notice),
-            Self::Commit(commit) => commit.on_merge_detect(from, notice),
-            Self::Recovery(recovery) => recovery.on_merge_detect(from, notice),
-            Self::Listen | Self::Left => Step::Stay,
+            // A member that is in a newer ring, or in another one, will never install this ring.
+            Self::Commit(Commit { retransmitter, .. })
+            | Self::Recovery(Recovery { retransmitter, .. })
+                if retransmitter.route().contains(&from)
+                    && retransmitter.is_overtaken_by(notice.ring) =>
+            {
+                Step::gather(GatherCause::MergeDetected(from.node))
+            }
+            _ => Step::Stay,
         }
     }
 
@@ -164,8 +176,7 @@ impl State {
         let step = Step::gather(GatherCause::Unreachable(member.node));
         match self {
             Self::Operational(operational) => operational.on_peer_gone(common, member, step),
-            Self::Commit(commit) if commit.has(member) => step,
-            Self::Recovery(recovery) if recovery.has(member) => step,
+            _ if self.is_forming_with(member) => step,
             Self::Gather(gather) => gather.on_peer(common, member),
             _ => Step::Stay,
         }
@@ -185,8 +196,7 @@ impl State {
         };
         match self {
             Self::Operational(operational) => operational.on_peer_gone(common, member, step),
-            Self::Commit(commit) if commit.has(member) => step,
-            Self::Recovery(recovery) if recovery.has(member) => step,
+            _ if self.is_forming_with(member) => step,
             Self::Gather(gather) => gather.on_gone(common, member),
             _ => Step::Stay,
         }
@@ -242,8 +252,8 @@ impl State {
     /// Whether a ring with this member is being formed.
     pub(super) fn is_forming_with(&self, member: Member) -> bool {
         match self {
-            Self::Commit(commit) => commit.has(member),
-            Self::Recovery(recovery) => recovery.has(member),
+            Self::Commit(commit) => commit.retransmitter.route().contains(&member),
+            Self::Recovery(recovery) => recovery.retransmitter.route().contains(&member),
             _ => false,
         }
     }

@@ -21,14 +21,13 @@ use crate::{
         timers::Timer,
     },
     ring_id::RingSeq,
-    wire::{CommitToken, Join, MergeDetect, Regular},
+    wire::{CommitToken, Join},
 };
 
 /// From the acceptance of a commit token to its second visit (Amir et al. 1995, section 4.3).
 #[derive(Debug)]
 pub(crate) struct Commit {
     pub(crate) retransmitter: TokenRetransmitter,
-    members: Vec<Member>,
     /// The token, until the ring sequence number is on stable storage or the disk is overdue.
     waiting: Option<CommitToken>,
 }
@@ -46,7 +45,6 @@ impl Commit {
         retransmitter.accept(common, u64::from(token.hop));
         let mut commit = Self {
             retransmitter,
-            members,
             waiting: Some(token),
         };
         commit.on_storage(common);
@@ -91,12 +89,15 @@ impl Commit {
         token.ring.seq = RingSeq(token.ring.seq.0.saturating_add(u64::from(common.random())));
         common.ring_seq = token.ring.seq;
         common.store(token.ring.seq);
-        self.retransmitter = TokenRetransmitter::new(token.ring, &self.members, common.me);
+        self.retransmitter =
+            TokenRetransmitter::new(token.ring, self.retransmitter.route(), common.me);
     }
 
     pub(crate) fn on_commit_token(&mut self, common: &mut Common, token: CommitToken) -> Step {
         let ours = token.ring == self.retransmitter.ring()
-            && token.members().eq(self.members.iter().copied());
+            && token
+                .members()
+                .eq(self.retransmitter.route().iter().copied());
         let complete = token.entries.iter().all(|entry| entry.report.is_some());
         // Before this node's own report has been sent, no genuine token can contain it.
         if !ours || self.waiting.is_some() || !complete {
@@ -108,13 +109,6 @@ impl Commit {
         Step::Recovery(token)
     }
 
-    /// A late frame is kept, and the report may already have gone without it. So where it is delivered is settled with
-    /// the other members.
-    #[expect(clippy::unused_self, reason = "the same call as in other states")]
-    pub(crate) fn on_regular(&self, common: &mut Common, regular: &Regular<'_>) {
-        common.take_regular(regular);
-    }
-
     pub(crate) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
         match timer {
             Timer::TokenLoss => return Step::gather(GatherCause::CommitTokenLost),
@@ -124,30 +118,19 @@ impl Commit {
         Step::Stay
     }
 
-    /// A member that is in a newer ring, or in another one, will never install this ring.
-    pub(crate) fn on_merge_detect(&self, from: Member, notice: &MergeDetect) -> Step {
-        if self.has(from) && self.retransmitter.is_overtaken_by(notice.ring) {
-            return Step::gather(GatherCause::MergeDetected(from.node));
-        }
-        Step::Stay
-    }
-
     /// A join counts if its sender has chosen other members, or has abandoned this ring.
     pub(crate) fn on_join(&self, from: Member, join: &Join) -> Step {
         let gave_up = join.ring_seq >= self.retransmitter.ring().seq;
-        let dissents = !join
-            .reach
-            .marked(join.chosen)
-            .eq(self.members.iter().copied());
-        match self.members.contains(&from) {
+        let dissents = !join.reach.marked(join.chosen).eq(self
+            .retransmitter
+            .route()
+            .iter()
+            .copied());
+        match self.retransmitter.route().contains(&from) {
             true if dissents => Step::gather(GatherCause::Join(from.node)),
             true if gave_up => Step::gather(GatherCause::Refused(from.node)),
             _ => Step::Stay,
         }
-    }
-
-    pub(crate) fn has(&self, member: Member) -> bool {
-        self.members.contains(&member)
     }
 }
 

@@ -19,7 +19,6 @@ use crate::{
     time::Instant,
     wire::{
         CommitEntry, CommitToken, FlapTable, Join, MEMBERS_MAX, Marks, MergeDetect, ReachTable,
-        Regular,
     },
 };
 
@@ -221,13 +220,6 @@ impl Gather {
         };
         let frame = common.build(|out| join.encode(out));
         common.send_large(Routing::Redundant, Destination::All, frame);
-    }
-
-    /// Late frames of the installed ring are still delivered in it.
-    #[expect(clippy::unused_self, reason = "the same call as in other states")]
-    pub(crate) fn on_regular(&self, common: &mut Common, regular: &Regular<'_>) {
-        common.take_regular(regular);
-        common.deliver_ready();
     }
 
     pub(crate) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {

@@ -16,7 +16,7 @@ use crate::{
         timers::Timer,
         trace::{Point, TraceEvent},
     },
-    wire::{CommitToken, FlapRecord, Join, MergeDetect, Regular, Seq, Terms, Token},
+    wire::{CommitToken, FlapRecord, Join, Regular, Seq, Terms, Token},
 };
 
 /// From the second visit of the commit token to the installation (Amir et al. 1995, section 4.4).
@@ -26,7 +26,6 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Recovery {
     pub(crate) retransmitter: TokenRetransmitter,
-    members: Vec<Member>,
     plan: Plan,
     /// Window size and other terms of the new ring.
     terms: Terms,
@@ -50,7 +49,6 @@ impl Recovery {
         // Requests in the old ring may have failed for the reason that has ended it.
         common.progress.on_lacking(None);
         let plan = Plan::new(&common.installed, &token);
-        let members = token.members().collect();
         let terms = token.terms().unwrap_or(common.settings.terms());
         debug!(
             ring = %token.ring,
@@ -63,14 +61,12 @@ impl Recovery {
             common.trace.meet(Point::RecoveryLacks);
         }
         commit::pass(common, &mut retransmitter, &mut token);
-        let (flaps, early) = (token.flaps.records, SortQueue::default());
         Self {
             retransmitter,
-            members,
             plan,
             terms,
-            flaps,
-            early,
+            flaps: token.flaps.records,
+            early: SortQueue::default(),
             started: false,
         }
     }
@@ -97,7 +93,7 @@ impl Recovery {
         request_list::serve(common, &mut token, old_ring, common.settings.max_messages);
         let lacking: Vec<_> = self.plan.needs(&common.installed).collect();
         request_list::request(common, &mut token, &lacking);
-        let members = u16::try_from(self.members.len()).unwrap_or(u16::MAX);
+        let members = u16::try_from(self.retransmitter.members()).unwrap_or(u16::MAX);
         if lacking.is_empty() {
             // From here on another member may install the ring, and deliver, because this one has everything.
             common.installed.oblige(self.plan.nodes());
@@ -122,7 +118,8 @@ impl Recovery {
     pub(crate) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
         if regular.head.ring == self.retransmitter.ring() {
             let sender = regular.head.sender;
-            if self.members.iter().any(|member| member.node == sender)
+            let members = self.retransmitter.route();
+            if members.iter().any(|member| member.node == sender)
                 && self.early.wants(regular.head.seq)
             {
                 let (ring, seq) = (regular.head.ring, regular.head.seq);
@@ -137,38 +134,20 @@ impl Recovery {
     }
 
     pub(crate) fn on_join(&self, from: Member, join: &Join) -> Step {
-        if self.members.contains(&from) && join.ring_seq >= self.retransmitter.ring().seq {
+        let members = self.retransmitter.route();
+        if members.contains(&from) && join.ring_seq >= self.retransmitter.ring().seq {
             Step::gather(GatherCause::Join(from.node))
         } else {
             Step::Stay
         }
     }
 
-    /// A member that is in a newer ring, or in another one, will never install this ring.
-    pub(crate) fn on_merge_detect(&self, from: Member, notice: &MergeDetect) -> Step {
-        if self.has(from) && self.retransmitter.is_overtaken_by(notice.ring) {
-            return Step::gather(GatherCause::MergeDetected(from.node));
-        }
-        Step::Stay
-    }
-
-    pub(crate) fn has(&self, member: Member) -> bool {
-        self.members.contains(&member)
-    }
-
     /// Ends the old configuration and installs the new one. The plan alone decides what is delivered in the old regular
     /// and what in the transitional configuration (Moser et al. 1994).
     pub(crate) fn install(self, common: &mut Common) -> TokenRetransmitter {
-        let Self {
-            retransmitter,
-            members,
-            plan,
-            terms,
-            flaps,
-            early,
-            ..
-        } = self;
-        let ring = retransmitter.ring();
+        let plan = self.plan;
+        let members = self.retransmitter.route().to_vec();
+        let ring = self.retransmitter.ring();
         let old = common.installed.ring;
         let mut seq = common.installed.delivered.next();
         while seq <= plan.high && !plan.ends_regular(seq, common.is_safe(seq)) {
@@ -196,7 +175,9 @@ impl Recovery {
             }
             seq = seq.next();
         }
-        common.damping.adopt(common.now, &flaps, !common.formed);
+        common
+            .damping
+            .adopt(common.now, &self.flaps, !common.formed);
         common.tried.clear();
         common.reach.on_installed(&members);
         // A split message stays within one configuration: new members lack its first fragments, so
@@ -205,12 +186,12 @@ impl Recovery {
         common.packer.hold();
         common.formed = true;
         common.installed = Installed {
-            queue: early,
-            ..Installed::new(ring, members.clone(), terms)
+            queue: self.early,
+            ..Installed::new(ring, members.clone(), self.terms)
         };
         common.refresh_ring_report();
         common.configure(Configuration::Regular { ring, members });
-        retransmitter
+        self.retransmitter
     }
 }
 
