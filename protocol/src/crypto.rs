@@ -223,27 +223,11 @@ impl Sealer {
     /// Whether `header` belongs to one of the `last` datagrams sealed here. Class, recipient, key and salt are not compared.
     pub fn has_sealed(&self, header: &Header, last: u64) -> bool {
         let next = self.header.number;
-        let Header {
-            class,
-            addressed,
-            relayed,
-            key,
-            number,
-            salt,
-            ..
-        } = *header;
-        *header
-            == Header {
-                class,
-                addressed,
-                relayed,
-                key,
-                number,
-                salt,
-                ..self.header
-            }
-            && number < next
-            && next - number <= last
+        header.member() == self.header.member()
+            && header.suite == self.header.suite
+            && header.cluster_tag == self.header.cluster_tag
+            && header.number < next
+            && next - header.number <= last
     }
 
     /// Continues at `number`, which must not be lower than the next number.

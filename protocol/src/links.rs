@@ -299,13 +299,8 @@ impl Links {
         datagram: &'d mut [u8],
     ) -> Result<Option<Opened<'d>>, DatagramError> {
         let sealed = Sealed::parse(datagram)?;
-        let Header {
-            sender: node,
-            session: boot,
-            class,
-            relayed,
-            ..
-        } = sealed.header;
+        let Header { class, relayed, .. } = sealed.header;
+        let Member { node, boot } = sealed.header.member();
         match self.local.keyring.filter(&sealed.header) {
             // It was on its way during the change. If the peer stays with that key, its session ends.
             Err(DatagramError::FormerKey { .. }) if self.session_of(node) == Some(boot) => {
@@ -313,7 +308,7 @@ impl Links {
             }
             result => result?,
         }
-        if (Member { node, boot }) == self.local.me {
+        if sealed.header.member() == self.local.me {
             return Err(DatagramError::Reflected);
         }
         if node == self.local.me.node {
@@ -372,15 +367,9 @@ impl Links {
         index: usize,
         sealed: Sealed<'d>,
     ) -> Result<Opened<'d>, DatagramError> {
-        let (
-            Header {
-                sender: node,
-                session: boot,
-                class,
-                ..
-            },
-            bytes,
-        ) = (sealed.header, sealed.datagram_bytes());
+        let from = sealed.header.member();
+        let node = from.node;
+        let bytes = sealed.datagram_bytes();
         // The header does not name the forwarding peer. If several share the address and NAT has changed the port, the
         // first one counts, which only affects statistics.
         let by = self.find_connected(|link| link.is_at(source));
@@ -390,7 +379,7 @@ impl Links {
                 source_address: source.address,
             });
         };
-        if class != Class::Frame {
+        if sealed.header.class != Class::Frame {
             return Err(DatagramError::Unproven { node });
         }
         let next = self.next_member().filter(|next| *next != index);
@@ -404,7 +393,7 @@ impl Links {
             None => {}
         }
         let opened = Opened {
-            from: Member { node, boot },
+            from,
             frame: frame?,
         };
         self.peers[by].links[at]
@@ -469,16 +458,12 @@ impl Links {
         if is_redundant && self.has_spares() {
             self.local.queue(Recipients::Spares, &range);
         }
-        for Peer {
-            links, selection, ..
-        } in &mut self.peers
-        {
-            let carries =
-                |link: &&mut Link| link.is_connected() && (is_redundant || selection.uses(link));
-            links
-                .iter_mut()
-                .filter(carries)
-                .for_each(|link| link.traffic.sent_frames.count(1, range.len()));
+        for peer in &mut self.peers {
+            for link in &mut peer.links {
+                if link.is_connected() && (is_redundant || peer.selection.uses(link)) {
+                    link.traffic.sent_frames.count(1, range.len());
+                }
+            }
         }
     }
 
@@ -561,14 +546,12 @@ impl Links {
         let is_overdue = local.rotation.update(now, local.me.node, visit);
         let tests_sizes = visit.is_some_and(|visit| local.rotation.take_size_test(now, visit));
         if tests_sizes {
-            for Peer {
-                links, selection, ..
-            } in self.peers.iter_mut().filter(|peer| peer.in_ring)
-            {
-                links
-                    .iter_mut()
-                    .filter(|link| selection.uses(link))
-                    .for_each(|link| _ = link.path.check(now));
+            for peer in self.peers.iter_mut().filter(|peer| peer.in_ring) {
+                for link in &mut peer.links {
+                    if peer.selection.uses(link) {
+                        link.path.check(now);
+                    }
+                }
             }
         }
         if differs || is_overdue || tests_sizes {

@@ -77,11 +77,8 @@ impl Grants {
     }
 
     fn rule(&mut self, now: Instant, claim: &Claim) -> Ruling {
-        let Cookie {
-            instance,
-            issued_at,
-        } = claim.cookie;
-        if instance != self.instance || now.since(issued_at) > COOKIE_LIFE {
+        let issued_at = claim.cookie.issued_at;
+        if claim.cookie.instance != self.instance || now.since(issued_at) > COOKIE_LIFE {
             return Ruling::Stale;
         }
         if issued_at > now {

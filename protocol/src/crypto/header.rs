@@ -1,6 +1,6 @@
 //! The outer header: the data that a receiver needs before it can open a datagram.
 
-use crate::identity::{BootId, NodeId};
+use crate::identity::{BootId, Member, NodeId};
 
 /// The protection of a datagram. It is part of the header so that a node with another suite is distinguished from one
 /// with another key.
@@ -168,6 +168,14 @@ impl Header {
 
     const FLAG_ADDRESSED: u8 = 0x01;
     const FLAG_RELAYED: u8 = 0x02;
+
+    /// The incarnation that the header names as its sender.
+    pub const fn member(&self) -> Member {
+        Member {
+            node: self.sender,
+            boot: self.session,
+        }
+    }
 
     /// Encodes the header.
     pub fn encode(&self) -> [u8; Self::BYTES] {

@@ -324,18 +324,12 @@ impl Packer {
 
 impl Packed {
     fn add(packed: &mut Option<Self>, guarantee: Guarantee) {
-        match packed {
-            Some(packed) => {
-                packed.count += 1;
-                packed.guarantee = packed.guarantee.max(guarantee);
-            }
-            None => {
-                *packed = Some(Self {
-                    count: 1,
-                    guarantee,
-                })
-            }
-        }
+        let packed = packed.get_or_insert(Self {
+            count: 0,
+            guarantee,
+        });
+        packed.count += 1;
+        packed.guarantee = packed.guarantee.max(guarantee);
     }
 }
 

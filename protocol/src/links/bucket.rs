@@ -111,17 +111,15 @@ impl Attempts {
     pub(super) fn admit(
         &mut self,
         now: Instant,
-        Member {
-            node,
-            boot: session,
-        }: Member,
+        from: Member,
         number: u64,
         is_limited: bool,
     ) -> Result<(), DatagramError> {
-        let is_allowed = if self.has_used(session, number) {
+        let Member { node, boot } = from;
+        let is_allowed = if self.has_used(boot, number) {
             self.repeats.take(now)
         } else {
-            let (opened, bucket) = self.entry(now, session, number);
+            let (opened, bucket) = self.entry(now, boot, number);
             if let Some(error) = opened.objection(number) {
                 return Err(DatagramError::Open {
                     node,

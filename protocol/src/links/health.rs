@@ -158,30 +158,23 @@ impl Health {
         limits: &Timeouts,
         poor_since: Option<Instant>,
     ) -> (Instant, DownCause) {
-        let Timeouts {
-            silence,
-            echo,
-            base,
-            grace,
-            resumed,
-            detection,
-            ..
-        } = *limits;
+        let resumed = limits.resumed;
         let after = |last: Option<Instant>, limit: Duration| {
             let Some(last) = last else {
                 return Instant::NEVER;
             };
-            let lives_on =
-                detection == FailureDetection::Fast && poor_since.is_some_and(|poor| last > poor);
+            let lives_on = limits.detection == FailureDetection::Fast
+                && poor_since.is_some_and(|poor| last > poor);
             last + if lives_on {
                 limit * TIMEOUT_FACTOR_POOR
             } else {
                 limit
             }
         };
-        let heard = after(self.waits.sign, silence).max(resumed + grace);
-        let echoed = after(self.waits.echo.map(|since| since.max(resumed)), echo);
-        let echoed_base = after(self.waits.base.map(|since| since.max(resumed)), base);
+        let heard = after(self.waits.sign, limits.silence).max(resumed + limits.grace);
+        let since_pause = |since: Instant| since.max(resumed);
+        let echoed = after(self.waits.echo.map(since_pause), limits.echo);
+        let echoed_base = after(self.waits.base.map(since_pause), limits.base);
         (heard, DownCause::Silent)
             .min((echoed, DownCause::OneWay))
             .min((echoed_base, DownCause::BaseSizeLost))

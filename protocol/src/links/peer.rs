@@ -267,15 +267,8 @@ impl Peer {
 
     /// Handles a link frame of the proven session that is no part of a handshake. Returns `false` if it is stale.
     fn on_heartbeat(&mut self, local: &mut Endpoint, at: usize, claim: &Claim) -> bool {
-        let (
-            Claim {
-                member: from,
-                frame,
-                bytes,
-                ..
-            },
-            link,
-        ) = (*claim, &mut self.links[at]);
+        let Claim { frame, bytes, .. } = *claim;
+        let link = &mut self.links[at];
         let base = local.base_bytes(link.to.address);
         let counter = match frame.kind {
             Kind::Pong(_) => &mut link.traffic.received_pongs,
@@ -291,7 +284,7 @@ impl Peer {
                 self.say(local, at, Kind::Pong(claim.echo()), bytes);
             }
             (Kind::Pong(_), Some(_)) => {}
-            (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused { by: from }),
+            (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused { by: claim.member }),
             _ => return false,
         }
         true

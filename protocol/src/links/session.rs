@@ -25,7 +25,7 @@ use super::{
     key_exchange::KeyExchange,
 };
 use crate::{
-    crypto::{Header, KeyId, Opener, Sealed, SenderKeys, replay::ReplayError},
+    crypto::{KeyId, Opener, Sealed, SenderKeys, replay::ReplayError},
     identity::{BootId, Member},
     time::Instant,
     version::Versions,
@@ -129,11 +129,7 @@ impl Session {
         local: &Endpoint,
         sealed: Sealed<'d>,
     ) -> Result<&'d [u8], DatagramError> {
-        let Header {
-            sender: node,
-            session: boot,
-            ..
-        } = sealed.header;
+        let Member { node, boot } = sealed.header.member();
         let opener = self
             .opener
             .as_mut()
@@ -255,11 +251,8 @@ impl Session {
 
     /// Checks that a crash notice is new, and comes from the proven incarnation.
     pub(super) fn accept_crash_notice(&mut self, claim: &Claim) -> Result<(), DatagramError> {
-        let Claim {
-            member: Member { node, boot },
-            number,
-            ..
-        } = *claim;
+        let Member { node, boot } = claim.member;
+        let number = claim.number;
         if self
             .crash_notice
             .is_some_and(|(known, last)| known == boot && number <= last)
@@ -284,21 +277,16 @@ impl Claim {
         source: LinkAddress,
         sealed: Sealed<'d>,
     ) -> Result<(Self, &'d [u8]), DatagramError> {
-        let Header {
-            sender: node,
-            session: boot,
-            number,
-            key: cluster_key,
-            ..
-        } = sealed.header;
+        let header = sealed.header;
+        let node = header.sender;
         let text = local.keyring.open(sealed)?;
         let frame =
             LinkFrame::decode(text).map_err(|cause| DatagramError::LinkFrame { node, cause })?;
         let claim = Self {
-            member: Member { node, boot },
+            member: header.member(),
             source,
-            number,
-            cluster_key,
+            number: header.number,
+            cluster_key: header.key,
             frame,
             bytes: text.len(),
         };

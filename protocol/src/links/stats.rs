@@ -100,28 +100,15 @@ impl Drops {
             DatagramError::UnknownSender { .. } => &mut self.unknown_sender,
             DatagramError::UnlistedSource { .. } => &mut self.unlisted_source,
             DatagramError::Reflected => &mut self.reflected,
-            DatagramError::Unproven { .. }
-            | DatagramError::Open {
-                cause: OpenError::UnknownKey,
-                ..
-            } => &mut self.unproven,
+            DatagramError::Unproven { .. } => &mut self.unproven,
             DatagramError::Limited { .. } => &mut self.limited,
-            DatagramError::Open {
-                cause: OpenError::Replay(ReplayError::Seen { .. }),
-                ..
-            } => &mut self.replayed,
-            DatagramError::Open {
-                cause: OpenError::Replay(ReplayError::TooOld { .. }),
-                ..
-            } => &mut self.too_old,
-            DatagramError::Open {
-                cause: OpenError::Replay(ReplayError::FarAhead { .. }),
-                ..
-            } => &mut self.far_ahead,
-            DatagramError::Open {
-                cause: OpenError::Forged,
-                ..
-            } => &mut self.forged,
+            DatagramError::Open { cause, .. } => match cause {
+                OpenError::UnknownKey => &mut self.unproven,
+                OpenError::Replay(ReplayError::Seen { .. }) => &mut self.replayed,
+                OpenError::Replay(ReplayError::TooOld { .. }) => &mut self.too_old,
+                OpenError::Replay(ReplayError::FarAhead { .. }) => &mut self.far_ahead,
+                OpenError::Forged => &mut self.forged,
+            },
             DatagramError::LinkFrame { .. } => &mut self.link_frame,
             DatagramError::Stale { .. } => &mut self.stale,
         };

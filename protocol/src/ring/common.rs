@@ -495,16 +495,12 @@ impl Common {
                     .assembler
                     .push(sender, fragment, &slot.frame, entry.bytes),
             };
-            if let Some(Assembled {
-                first: message,
-                rest,
-            }) = message
-            {
+            if let Some(message) = message {
                 self.outputs.push_back(Output::Deliver(Delivery {
                     sender,
                     guarantee,
-                    message,
-                    rest,
+                    message: message.first,
+                    rest: message.rest,
                 }));
             }
         }

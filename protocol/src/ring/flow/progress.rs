@@ -152,21 +152,15 @@ impl Progress {
     }
 
     /// Applies a remedy from now on. Returns whether it is worth a report.
-    pub(crate) fn keep(
-        &mut self,
-        now: Instant,
-        Remedy {
-            sender,
-            receiver,
-            way,
-        }: Remedy,
-    ) -> bool {
+    pub(crate) fn keep(&mut self, now: Instant, remedy: Remedy) -> bool {
+        let way = remedy.way;
         let unknown = Kept {
             way,
             until: now,
             reported: Way::Usual,
         };
-        let kept = self.remedies.entry((sender, receiver)).or_insert(unknown);
+        let path = (remedy.sender, remedy.receiver);
+        let kept = self.remedies.entry(path).or_insert(unknown);
         kept.way = if now < kept.until {
             kept.way.max(way)
         } else {

@@ -49,6 +49,11 @@ impl SortQueue {
         self.slots.get(self.index(seq)?)?.as_ref()
     }
 
+    /// The bytes of the frame at `seq`, for a retransmission.
+    pub(crate) fn frame(&self, seq: Seq) -> Option<Bytes> {
+        Some(self.get(seq)?.frame.clone())
+    }
+
     /// Whether the frame at `seq` is here or was freed.
     pub(crate) fn has(&self, seq: Seq) -> bool {
         seq <= self.aru || self.get(seq).is_some()

@@ -38,12 +38,7 @@ pub(crate) fn serve(common: &mut Common, from: Member, nack: Nack) {
     for seq in
         (0..nack.count.min(GAP_MAX)).map(|index| Seq(nack.first.0.saturating_add(index.into())))
     {
-        if let Some(frame) = common
-            .installed
-            .queue
-            .get(seq)
-            .map(|slot| slot.frame.clone())
-        {
+        if let Some(frame) = common.installed.queue.frame(seq) {
             common.stats.resent += 1;
             common.send_large(Routing::Usual, Destination::Node(from.node), frame);
         }

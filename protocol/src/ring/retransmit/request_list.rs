@@ -117,12 +117,7 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
                 return served;
             }
             budget -= 1;
-            let Some(frame) = common
-                .installed
-                .queue
-                .get(seq)
-                .map(|slot| slot.frame.clone())
-            else {
+            let Some(frame) = common.installed.queue.frame(seq) else {
                 if !is_back {
                     ask(token, ring, seq);
                 }
