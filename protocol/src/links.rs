@@ -492,7 +492,7 @@ impl Links {
             return;
         }
         self.local.rotation.handle_timeout(now);
-        let is_vouched = |peer: &Peer| peer.in_ring && self.local.rotation.is_suppressed();
+        let is_vouched = |peer: &Peer| peer.in_ring() && self.local.rotation.is_suppressed();
         let unvouched = self
             .peers
             .iter()
@@ -546,7 +546,7 @@ impl Links {
         let is_overdue = local.rotation.update(now, local.me.node, visit);
         let tests_sizes = visit.is_some_and(|visit| local.rotation.take_size_test(now, visit));
         if tests_sizes {
-            for peer in self.peers.iter_mut().filter(|peer| peer.in_ring) {
+            for peer in self.peers.iter_mut().filter(|peer| peer.in_ring()) {
                 for link in &mut peer.links {
                     if peer.selection.uses(link) {
                         link.path.check(now);

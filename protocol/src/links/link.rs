@@ -79,7 +79,7 @@ impl Link {
             health: None,
             path: PathMtu::default(),
             prober: Prober::new(now),
-            estimator: QualityEstimator::new(),
+            estimator: QualityEstimator::default(),
             stability: Backoff::default(),
             attempts: Attempts::new(now),
             traffic: LinkTraffic::default(),

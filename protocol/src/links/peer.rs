@@ -30,12 +30,18 @@ pub(super) struct Peer {
     pub(super) links: Vec<Link>,
     pub(super) session: Session,
     pub(super) selection: Selection,
-    /// The peer belongs to the ring whose token circulates.
-    pub(super) in_ring: bool,
+    role: RingRole,
     /// Until then, the token of a ring that has ended was a sign that the peer is alive.
     vouched: Instant,
-    /// The peer may be silent, because its pause was announced, or that of this node.
-    is_awaited: bool,
+}
+
+/// What a peer is to the ring whose token circulates.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum RingRole {
+    Outside,
+    Member,
+    /// A member that may be silent, because its pause was announced, or that of this node.
+    Awaited,
 }
 
 impl Peer {
@@ -52,14 +58,16 @@ impl Peer {
             links,
             session,
             selection,
-            in_ring: false,
+            role: RingRole::Outside,
             vouched: Instant::ZERO,
-            is_awaited: false,
         }
     }
 
     pub(super) const fn is_up(&self) -> bool {
         self.session.opener.is_some()
+    }
+    pub(super) fn in_ring(&self) -> bool {
+        self.role != RingRole::Outside
     }
 
     pub(super) fn connected(&self) -> impl Iterator<Item = &Link> {
@@ -81,13 +89,13 @@ impl Peer {
             } else {
                 0
             },
-            vouched: if self.in_ring {
+            vouched: if self.in_ring() {
                 local.rotation.vouches_until()
             } else {
                 self.vouched
             },
-            is_suppressed: self.in_ring && local.rotation.is_suppressed(),
-            is_awaited: self.is_awaited,
+            is_suppressed: self.in_ring() && local.rotation.is_suppressed(),
+            is_awaited: self.role == RingRole::Awaited,
         }
     }
 
@@ -559,7 +567,7 @@ impl Peer {
             return;
         };
         self.selection.end_session();
-        (self.in_ring, self.is_awaited) = (false, false);
+        self.role = RingRole::Outside;
         for link in &mut self.links {
             link.attempts.end_session(&opener);
             link.disconnect(local);
@@ -614,25 +622,27 @@ impl Peer {
 
     /// The ring or its awaited member changes. Call this before the rotation is updated.
     pub(super) fn on_ring(&mut self, local: &Endpoint, visit: Option<&TokenVisit<'_>>) {
-        match visit {
-            None => (self.vouched, self.in_ring) = (self.remote(local).vouched, false),
-            Some(visit) if local.rotation.is_of(visit.ring) => {}
-            Some(visit) => {
-                self.in_ring = self
-                    .session
-                    .member()
-                    .is_some_and(|peer| visit.members.contains(&peer));
+        let member = self.session.member();
+        let in_ring = match visit {
+            None => {
+                self.vouched = self.remote(local).vouched;
+                false
             }
-        }
-        let awaited = visit.and_then(|visit| visit.awaited);
-        let is_awaited =
-            self.in_ring && awaited.is_some_and(|node| node == self.node || node == local.me.node);
-        if std::mem::replace(&mut self.is_awaited, is_awaited) && !is_awaited {
+            Some(visit) if local.rotation.is_of(visit.ring) => self.in_ring(),
+            Some(visit) => member.is_some_and(|peer| visit.members.contains(&peer)),
+        };
+        let was_awaited = self.role == RingRole::Awaited;
+        self.role = match visit.and_then(|visit| visit.awaited) {
+            _ if !in_ring => RingRole::Outside,
+            Some(node) if node == self.node || node == local.me.node => RingRole::Awaited,
+            _ => RingRole::Member,
+        };
+        if was_awaited && self.role != RingRole::Awaited {
             for link in &mut self.links {
                 let Some(health) = &mut link.health else {
                     continue;
                 };
-                health.forgive(local.now, &local.timeouts, self.in_ring);
+                health.forgive(local.now, &local.timeouts, in_ring);
                 link.prober.end_silence();
             }
         }

@@ -45,7 +45,7 @@ pub enum Quality {
 }
 
 /// Estimates the quality of the link to one peer. It outlives sessions.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct QualityEstimator {
     /// Number of the last numbered frame that was sent to the peer.
     sent: u32,
@@ -53,7 +53,7 @@ pub(super) struct QualityEstimator {
     seen: Option<u32>,
     received: u32,
     /// The peer's last report: the highest number it received, and how many frames it received.
-    reported: Option<(u32, u32)>,
+    reported: Option<Tally>,
     from: Direction,
     to: Direction,
     late: Evidence,
@@ -63,16 +63,20 @@ pub(super) struct QualityEstimator {
     overdue: bool,
     quality: Quality,
     /// The link was poor and has not been good since.
-    is_on_probation: bool,
-    /// Time at which the link last became poor.
-    poor_since: Instant,
-    /// Since when a poor link has been without evidence against it.
-    clean: Option<Instant>,
+    probation: Option<Probation>,
     /// Time without evidence after which a poor link is good again.
-    probation: Backoff,
+    backoff: Backoff,
     /// Since when losses have been above [`LOSSY`], or below [`LOSSY_OVER`] after they were reported.
     lossy: Option<Instant>,
     reported_lossy: bool,
+}
+
+/// The time after a link was poor, in which it must show that it has recovered.
+#[derive(Clone, Copy, Debug)]
+struct Probation {
+    began: Instant,
+    /// Since when there has been no evidence against the link.
+    clean_since: Option<Instant>,
 }
 
 /// Losses in one direction of the link.
@@ -183,27 +187,6 @@ impl Direction {
 }
 
 impl QualityEstimator {
-    pub(super) fn new() -> Self {
-        Self {
-            sent: 0,
-            seen: None,
-            received: 0,
-            reported: None,
-            from: Direction::default(),
-            to: Direction::default(),
-            late: Evidence::default(),
-            silent_beats: 0,
-            overdue: false,
-            quality: Quality::Good,
-            is_on_probation: false,
-            poor_since: Instant::ZERO,
-            clean: None,
-            probation: Backoff::default(),
-            lossy: None,
-            reported_lossy: false,
-        }
-    }
-
     /// The counters for the next frame to the peer.
     pub(super) fn number(&mut self) -> Tally {
         self.sent = self.sent.wrapping_add(1).max(1);
@@ -223,7 +206,8 @@ impl QualityEstimator {
     /// This node was paused. Frames that it missed are no evidence against any link.
     pub(super) fn resume(&mut self) {
         self.begin();
-        (self.from.evidence, self.to.evidence) = Default::default();
+        self.from.evidence = Evidence(0);
+        self.to.evidence = Evidence(0);
     }
 
     /// Records the counters of a received link frame of the proven session.
@@ -247,10 +231,10 @@ impl QualityEstimator {
             self.reported = None;
             return;
         }
-        if let Some((seen, received)) = self.reported {
+        if let Some(before) = self.reported {
             let (numbered, came) = (
-                tally.seen.wrapping_sub(seen),
-                tally.received.wrapping_sub(received),
+                tally.seen.wrapping_sub(before.seen),
+                tally.received.wrapping_sub(before.received),
             );
             if numbered > u32::MAX / 2 {
                 return;
@@ -259,7 +243,7 @@ impl QualityEstimator {
             let found = came.saturating_sub(numbered).min(LOST_MAX);
             self.to.recovery.add(LOST_RELAPSES * found, RECOVERY_LIMIT);
         }
-        self.reported = Some((tally.seen, tally.received));
+        self.reported = Some(tally);
     }
 
     /// Records the state of answers at a heartbeat.
@@ -289,51 +273,57 @@ impl QualityEstimator {
         if mutant!(PoorLinksIgnored) {
             found = Quality::Good;
         }
-        let next = if self.is_on_probation {
-            self.evaluate_probation(now, found)
-        } else {
+        let next = self.evaluate_probation(now, found);
+        (std::mem::replace(&mut self.quality, next) != next).then_some(next)
+    }
+    /// Puts the link on probation. If it is already, its recovery starts again.
+    fn begin_probation(&mut self, now: Instant) {
+        if self.probation.is_none() {
+            self.backoff.fail(now);
+        }
+        self.probation = Some(Probation {
+            began: self.poor_since().unwrap_or(now),
+            clean_since: None,
+        });
+        self.from.recovery = Evidence(0);
+        self.to.recovery = Evidence(0);
+    }
+
+    /// The quality that counts if the evidence shows `found`. A link that was poor is not good again at once.
+    fn evaluate_probation(&mut self, now: Instant, found: Quality) -> Quality {
+        let Some(probation) = &mut self.probation else {
             if found == Quality::Poor {
                 self.begin_probation(now);
             }
-            found
+            return found;
         };
-        (std::mem::replace(&mut self.quality, next) != next).then_some(next)
-    }
-
-    fn begin_probation(&mut self, now: Instant) {
-        self.probation.fail(now);
-        (self.is_on_probation, self.poor_since, self.clean) = (true, now, None);
-        (self.from.recovery, self.to.recovery) = Default::default();
-    }
-
-    /// A link that was poor becomes suspect when there is no evidence against it. It becomes good when that lasted for
-    /// the whole probation, and its frames show that it has recovered.
-    fn evaluate_probation(&mut self, now: Instant, found: Quality) -> Quality {
         if found >= Quality::Suspect {
             // The evidence restarts at zero. Otherwise, what was collected in a long period of losses would delay the
             // recovery.
-            (self.from.evidence, self.to.evidence, self.late) = Default::default();
+            self.from.evidence = Evidence(0);
+            self.to.evidence = Evidence(0);
+            self.late = Evidence(0);
         }
         let clean = found < Quality::Suspect
             && !self.overdue
             && self.from.lost.max(self.to.lost) < CLEAN_LOST;
         if !clean {
-            self.clean = None;
+            probation.clean_since = None;
             return Quality::Poor;
         }
         let has_recovered = self.from.recovery.0.min(self.to.recovery.0) >= RECOVERY_LIMIT;
         // With many nodes and links, few frames go over each of them.
-        let unsure = (self.probation.wait() * PROBATIONS_UNSURE).min(Backoff::MAX);
-        let probation = if has_recovered {
-            self.probation.wait()
+        let unsure = (self.backoff.wait() * PROBATIONS_UNSURE).min(Backoff::MAX);
+        let wait = if has_recovered {
+            self.backoff.wait()
         } else {
             unsure
         };
-        if now.since(*self.clean.get_or_insert(now)) < probation {
+        if now.since(*probation.clean_since.get_or_insert(now)) < wait {
             return Quality::Suspect;
         }
-        self.is_on_probation = false;
-        self.probation.record(now, true);
+        self.probation = None;
+        self.backoff.record(now, true);
         Quality::Good
     }
 
@@ -374,29 +364,20 @@ impl QualityEstimator {
 
     /// Whether there is evidence against the link.
     pub(super) fn is_suspicious(&self) -> bool {
-        let evidence = self
-            .from
-            .evidence
-            .0
-            .max(self.to.evidence.0)
-            .max(self.late.0);
+        let Evidence(evidence) = self.from.evidence.max(self.to.evidence).max(self.late);
         let is_lossy = self.reported_lossy || self.lossy.is_some();
-        evidence > 0 || self.quality != Quality::Good || self.is_on_probation || is_lossy
+        evidence > 0 || self.quality != Quality::Good || self.probation.is_some() || is_lossy
     }
 
     /// The link has lost several frames in a row while another link to the peer has lost none: it is poor.
     pub(super) fn mark_poor(&mut self, now: Instant) {
-        if !self.is_on_probation {
-            self.begin_probation(now);
-        }
-        self.clean = None;
-        (self.from.recovery, self.to.recovery) = Default::default();
+        self.begin_probation(now);
         self.quality = Quality::Poor;
     }
 
     /// The time at which the link became poor; `None` if it has been good since.
     pub(super) fn poor_since(&self) -> Option<Instant> {
-        self.is_on_probation.then_some(self.poor_since)
+        self.probation.map(|probation| probation.began)
     }
 
     /// The share of frames from the peer that are lost, in percent.
@@ -428,7 +409,7 @@ mod tests {
 
     impl Pair {
         fn new(seed: u64) -> Self {
-            let estimator = || QualityEstimator::new();
+            let estimator = QualityEstimator::default;
             Self {
                 one: estimator(),
                 other: estimator(),
@@ -457,9 +438,9 @@ mod tests {
                 if !self.chance(from) {
                     self.one.on_frame(back);
                 }
-                let before = self.one.is_on_probation;
+                let before = self.one.probation.is_some();
                 if let Some(quality) = self.one.evaluate(self.now)
-                    && self.one.is_on_probation != before
+                    && self.one.probation.is_some() != before
                 {
                     return Some((self.now.since(start), quality));
                 }
@@ -570,7 +551,7 @@ mod tests {
 
     #[test]
     fn answers_that_are_always_late_make_a_link_poor_and_a_pause_does_not() {
-        let mut estimator = QualityEstimator::new();
+        let mut estimator = QualityEstimator::default();
         let beats = |estimator: &mut QualityEstimator, count, overdue| {
             for _ in 0..count {
                 estimator.on_beat(overdue, 10);
@@ -591,7 +572,7 @@ mod tests {
 
     #[test]
     fn frames_that_overtake_each_other_are_not_lost() {
-        let (mut one, mut other) = (QualityEstimator::new(), QualityEstimator::new());
+        let (mut one, mut other) = (QualityEstimator::default(), QualityEstimator::default());
         for _ in 0..1_000 {
             let [first, second] = [one.number(), one.number()];
             other.on_frame(second);
