@@ -40,7 +40,6 @@ use crate::{
     identity::{Member, NodeId},
     mutant,
 };
-use buffer::Draft;
 use replay::{ReplayError, ReplayWindow};
 
 /// Length in bytes of the authentication tag after a sealed frame, for every suite.
@@ -154,13 +153,9 @@ impl Sealer {
         batch: &mut SealBuffer,
         cluster: impl Fn(Option<NodeId>) -> &'k ClusterSecret,
     ) {
-        let SealBuffer {
-            bytes,
-            drafts,
-            retired,
-        } = batch;
-        let (mut retired, mut previous) = (retired.take(), None);
-        for (index, draft) in drafts.drain(..).enumerate() {
+        let mut retired = batch.retired.take();
+        let mut previous = None;
+        for (index, draft) in batch.drafts.drain(..).enumerate() {
             if mutant!(NonceSharedByLinks)
                 && previous.replace((draft.class, draft.to)) == Some((Class::Link, draft.to))
                 && draft.class == Class::Link
@@ -169,41 +164,31 @@ impl Sealer {
             }
             let cluster = (draft.class == Class::Link).then(|| cluster(draft.to));
             let keys = match &mut retired {
-                Some((count, former)) if index < *count => former,
+                Some(retired) if index < retired.drafts => &mut retired.keys,
                 _ => &mut self.keys,
             };
-            let datagram = &mut bytes[draft.start..draft.start + draft.len];
-            Self::seal_one(
-                Header {
-                    salt,
-                    ..self.header
-                },
-                draft,
-                (cluster, keys),
-                datagram,
-            );
+            let datagram = &mut batch.bytes[draft.start..draft.start + draft.len];
+            let header = Header {
+                class: draft.class,
+                addressed: draft.to.is_some(),
+                relayed: draft.relayed,
+                key: cluster.map_or(keys.id(), ClusterSecret::id),
+                salt,
+                ..self.header
+            };
+            Self::seal_one(header, draft.to, cluster, keys, datagram);
             self.header.number += 1;
         }
     }
 
     fn seal_one(
         header: Header,
-        draft: Draft,
-        (cluster, keys): (Option<&ClusterSecret>, &mut SenderKeys),
+        to: Option<NodeId>,
+        cluster: Option<&ClusterSecret>,
+        keys: &mut SenderKeys,
         datagram: &mut [u8],
     ) {
         const LAID_OUT: &str = "a datagram is laid out with room for header and tag";
-        let Draft {
-            class, to, relayed, ..
-        } = draft;
-        let key = cluster.map_or(keys.id(), ClusterSecret::id);
-        let header = Header {
-            class,
-            addressed: to.is_some(),
-            relayed,
-            key,
-            ..header
-        };
         let (head, rest) = datagram
             .split_first_chunk_mut::<{ Header::BYTES }>()
             .expect(LAID_OUT);

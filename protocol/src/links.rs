@@ -82,7 +82,7 @@ pub use settings::{
     Addresses, FailureDetection, LinkAddress, LinkId, LinkMode, LinkSettings, LinkSettingsError,
     PeerSettings,
 };
-pub use stats::{Drops, LinkStats, LinkStatus, LinkTraffic, PeerStatus, Traffic};
+pub use stats::{Drops, LinkStats, LinkStatus, LinkTraffic, PeerStatus, Traffic, VersionRefusal};
 
 use crate::{
     crypto::{Class, Entropy, Fingerprint, Header, Salt, Sealed},
@@ -90,7 +90,7 @@ use crate::{
     time::Instant,
     version::Versions,
 };
-use endpoint::Endpoint;
+use endpoint::{Endpoint, Hellos};
 use health::Timeouts;
 use keyring::Origin;
 use link::Link;
@@ -239,6 +239,12 @@ pub struct Links {
     notice_key: Option<Fingerprint>,
 }
 
+/// The position of a peer among the peers, and of a link among that peer's links.
+struct LinkIndex {
+    peer: usize,
+    link: usize,
+}
+
 impl Links {
     /// The links of a node that has just started. All peers are down, and the first hello to each is due now.
     ///
@@ -373,7 +379,7 @@ impl Links {
         // The header does not name the forwarding peer. If several share the address and NAT has changed the port, the
         // first one counts, which only affects statistics.
         let by = self.find_connected(|link| link.is_at(source));
-        let Some((by, at)) = by.or_else(|| self.find_connected(|link| link.is_from(source))) else {
+        let Some(by) = by.or_else(|| self.find_connected(|link| link.is_from(source))) else {
             return Err(DatagramError::UnlistedSource {
                 node,
                 source_address: source.address,
@@ -396,7 +402,7 @@ impl Links {
             from,
             frame: frame?,
         };
-        self.peers[by].links[at]
+        self.peers[by.peer].links[by.link]
             .traffic
             .received_frames
             .count(1, bytes);
@@ -501,7 +507,7 @@ impl Links {
         let links = self.peers.iter().flat_map(Peer::connected).count();
         let (pace, mut hellos) = (
             Pace::new(self.local.timeouts.heartbeat, links, unvouched),
-            Vec::new(),
+            Hellos::new(),
         );
         self.peers
             .iter_mut()
@@ -570,23 +576,23 @@ impl Links {
         links
             .filter(|link| is_genuine && link.is_at(address))
             .for_each(|link| link.refused = Some(now));
-        let Some((index, _)) = self.find_connected(|link| is_genuine && link.is_at(address)) else {
+        let Some(at) = self.find_connected(|link| is_genuine && link.is_at(address)) else {
             return self.local.stats.hints_ignored += 1;
         };
         self.local.stats.hints += 1;
-        self.peers[index].session.on_port_closed(now);
+        self.peers[at.peer].session.on_port_closed(now);
     }
 
     /// Handles an MTU report from the local interface: it sends no packet above `mtu` bytes to this address.
     pub fn handle_interface_mtu(&mut self, now: Instant, address: LinkAddress, mtu: usize) {
-        let Some((index, at)) = self.find_connected(|link| link.is_at(address)) else {
+        let Some(at) = self.find_connected(|link| link.is_at(address)) else {
             return;
         };
-        let peer = &mut self.peers[index];
-        peer.links[at].path.on_report(now, mtu);
-        peer.links[at].report_path(&mut self.local);
+        let peer = &mut self.peers[at.peer];
+        peer.links[at.link].path.on_report(now, mtu);
+        peer.links[at.link].report_path(&mut self.local);
         peer.report_frame_bytes(&mut self.local);
-        self.hasten(index);
+        self.hasten(at.peer);
     }
 
     /// Handles a report of a router: it drops packets above `mtu` bytes to this address. `quoted` is the beginning of
@@ -849,17 +855,13 @@ impl Links {
             .filter(|index| self.peers[*index].is_up())
     }
 
-    /// The first connected link that matches, as the indices of its peer and of the link.
-    fn find_connected(&self, matches: impl Fn(&Link) -> bool) -> Option<(usize, usize)> {
-        let find = |peer: &Peer| {
-            peer.links
-                .iter()
-                .position(|link| link.is_connected() && matches(link))
-        };
-        self.peers
-            .iter()
-            .enumerate()
-            .find_map(|(index, peer)| Some((index, find(peer)?)))
+    /// The first connected link that matches.
+    fn find_connected(&self, matches: impl Fn(&Link) -> bool) -> Option<LinkIndex> {
+        let is_wanted = |link: &Link| link.is_connected() && matches(link);
+        self.peers.iter().enumerate().find_map(|(index, peer)| {
+            let link = peer.links.iter().position(is_wanted)?;
+            Some(LinkIndex { peer: index, link })
+        })
     }
 
     /// A peer has come up, so the others may be reachable, too.
@@ -899,21 +901,23 @@ impl Links {
             self.peers
                 .partition_point(|peer| Some(peer.node) <= successor),
         );
-        self.local
-            .batch
-            .set_peers(others.iter().chain(to_successor).flat_map(|peer| {
-                let carriers = peer.selection.carriers(policy);
-                peer.connected().map(move |link| {
-                    let datagram_bytes = path::datagram_bytes(link.path.mtu(), link.to.address);
-                    (
-                        Recipient {
-                            to: link.to,
-                            datagram_bytes,
-                        },
-                        carriers & link.id().bit() != 0,
-                    )
-                })
-            }));
+        let batch = &mut self.local.batch;
+        batch.peers.clear();
+        batch.spares.clear();
+        for peer in others.iter().chain(to_successor) {
+            let carriers = peer.selection.carriers(policy);
+            for link in peer.connected() {
+                let recipient = Recipient {
+                    to: link.to,
+                    datagram_bytes: path::datagram_bytes(link.path.mtu(), link.to.address),
+                };
+                if carriers & link.id().bit() != 0 {
+                    batch.peers.push(recipient);
+                } else {
+                    batch.spares.push(recipient);
+                }
+            }
+        }
     }
 }
 

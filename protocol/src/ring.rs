@@ -54,6 +54,7 @@ pub use self::{
     flow::pacing::BATCH_INTERVAL,
     membership::damping::DampedNode,
     output::{Configuration, Delivery, Guarantee, Output},
+    roll_call::AwaitedPause,
     settings::{Boot, RingSettings},
     stats::{FrameCounts, RingStats},
     timers::Timer,
@@ -279,7 +280,7 @@ impl Ring {
         let me = self.common.me.node;
         if self
             .awaited()
-            .is_some_and(|(awaited, until)| awaited == me && now < until)
+            .is_some_and(|pause| pause.node == me && now < pause.until)
         {
             let until = now + self.common.token_timeout();
             self.common.timers.arm(Timer::TokenLoss, until);
@@ -310,7 +311,7 @@ impl Ring {
     }
 
     /// The member whose pause was announced, and until when the others wait for it at most. It may be this node.
-    pub fn awaited(&self) -> Option<(NodeId, Instant)> {
+    pub fn awaited(&self) -> Option<AwaitedPause> {
         self.roll_call.awaited()
     }
 
@@ -459,16 +460,15 @@ impl Ring {
         &self.common.stats
     }
 
-    /// The free room in the send queue, and the messages that wait in it, both in frames.
-    pub fn queue_frames(&self) -> (usize, usize) {
-        let frame_bytes = self.frame_bytes();
-        let queued = self.queued_bytes();
-        let room = self
-            .common
-            .settings
-            .send_queue_bytes_max
-            .saturating_sub(queued);
-        (room / frame_bytes, queued.div_ceil(frame_bytes))
+    /// The messages that wait in the send queue, in frames.
+    pub fn queued_frames(&self) -> usize {
+        self.queued_bytes().div_ceil(self.frame_bytes())
+    }
+
+    /// The free room in the send queue, in frames.
+    pub fn free_frames(&self) -> usize {
+        let capacity = self.common.settings.send_queue_bytes_max;
+        capacity.saturating_sub(self.queued_bytes()) / self.frame_bytes()
     }
 
     /// The largest frame that reaches all members of the ring, in bytes.
@@ -534,7 +534,7 @@ impl Ring {
             members: &installed.members,
             at: self.common.visits.last,
             hold: operational.hold(&self.common),
-            awaited: behind_queue.or(self.awaited().map(|(node, _)| node)),
+            awaited: behind_queue.or(self.awaited().map(|pause| pause.node)),
             repeated_at: self.common.repeated_at,
             is_saturated: operational.is_saturated,
         })

@@ -142,19 +142,15 @@ impl ArbiterKey {
             .expect("any length")
     }
 
-    fn seal(&self, (kind, member, sent_at, cookie): Head, side: &Side) -> Vec<u8> {
+    fn seal(&self, head: Head, side: &Side) -> Vec<u8> {
         let mut out = vec![VERSION];
         out.put_u64(self.id.0);
-        out.put_u8(kind);
-        out.put_u32(member.node.get());
-        [
-            member.boot.0,
-            sent_at.as_nanos(),
-            cookie.instance,
-            cookie.issued_at.as_nanos(),
-        ]
-        .into_iter()
-        .for_each(|number| out.put_u64(number));
+        out.put_u8(head.kind);
+        out.put_u32(head.claimant.node.get());
+        out.put_u64(head.claimant.boot.0);
+        out.put_u64(head.sent_at.as_nanos());
+        out.put_u64(head.cookie.instance);
+        out.put_u64(head.cookie.issued_at.as_nanos());
         side.iter().for_each(|node| out.put_u32(node.get()));
         let tag = self.mac(&out).finalize().into_bytes();
         out.put_slice(&tag[..TAG_BYTES]);
@@ -166,15 +162,17 @@ impl ArbiterKey {
         let (text, tag) = datagram.split_last_chunk::<TAG_BYTES>()?;
         self.mac(text).verify_truncated_left(tag).ok()?;
         let (mut head, side) = text[9..].split_at(HEAD_BYTES - 9);
-        let kind = head.get_u8();
-        let member = Member {
-            node: NodeId::new(head.get_u32())?,
-            boot: BootId(head.get_u64()),
-        };
-        let sent_at = Instant::from_nanos(head.get_u64());
-        let cookie = Cookie {
-            instance: head.get_u64(),
-            issued_at: Instant::from_nanos(head.get_u64()),
+        let head = Head {
+            kind: head.get_u8(),
+            claimant: Member {
+                node: NodeId::new(head.get_u32())?,
+                boot: BootId(head.get_u64()),
+            },
+            sent_at: Instant::from_nanos(head.get_u64()),
+            cookie: Cookie {
+                instance: head.get_u64(),
+                issued_at: Instant::from_nanos(head.get_u64()),
+            },
         };
         let (nodes, []) = side.as_chunks() else {
             return None;
@@ -183,12 +181,17 @@ impl ArbiterKey {
             .iter()
             .map(|node| NodeId::new(u32::from_be_bytes(*node)))
             .collect::<Option<_>>()?;
-        Some(((kind, member, sent_at, cookie), side))
+        Some((head, side))
     }
 }
 
 /// The fields that claims and answers share.
-type Head = (u8, Member, Instant, Cookie);
+struct Head {
+    kind: u8,
+    claimant: Member,
+    sent_at: Instant,
+    cookie: Cookie,
+}
 
 impl fmt::Debug for ArbiterKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -221,26 +224,24 @@ impl fmt::Display for ArbiterKeyId {
 impl Claim {
     /// The datagram.
     pub fn seal(&self, key: &ArbiterKey) -> Vec<u8> {
-        key.seal(
-            (
-                if self.is_renewal { RENEWAL } else { CLAIM },
-                self.from,
-                self.sent_at,
-                self.cookie,
-            ),
-            &self.side,
-        )
+        let head = Head {
+            kind: if self.is_renewal { RENEWAL } else { CLAIM },
+            claimant: self.from,
+            sent_at: self.sent_at,
+            cookie: self.cookie,
+        };
+        key.seal(head, &self.side)
     }
 
     /// `None` unless the datagram is a claim that was sealed with this key.
     pub fn open(key: &ArbiterKey, datagram: &[u8]) -> Option<Self> {
-        let ((kind, from, sent_at, cookie), side) = key.open(datagram)?;
-        matches!(kind, CLAIM | RENEWAL).then_some(Self {
-            from,
-            sent_at,
-            cookie,
+        let (head, side) = key.open(datagram)?;
+        matches!(head.kind, CLAIM | RENEWAL).then_some(Self {
+            from: head.claimant,
+            sent_at: head.sent_at,
+            cookie: head.cookie,
             side,
-            is_renewal: kind == RENEWAL,
+            is_renewal: head.kind == RENEWAL,
         })
     }
 }
@@ -248,23 +249,26 @@ impl Claim {
 impl Answer {
     /// The datagram.
     pub fn seal(&self, key: &ArbiterKey) -> Vec<u8> {
-        key.seal(
-            (self.ruling as u8, self.to, self.sent_at, self.cookie),
-            &Side::new(),
-        )
+        let head = Head {
+            kind: self.ruling as u8,
+            claimant: self.to,
+            sent_at: self.sent_at,
+            cookie: self.cookie,
+        };
+        key.seal(head, &Side::new())
     }
 
     /// `None` unless the datagram is an answer that was sealed with this key.
     pub fn open(key: &ArbiterKey, datagram: &[u8]) -> Option<Self> {
         use Ruling::{Granted, Released, Renewed, Stale, Starting, Taken};
-        let ((kind, to, sent_at, cookie), _) = key.open(datagram)?;
+        let (head, _) = key.open(datagram)?;
         let ruling = [Granted, Renewed, Taken, Starting, Stale, Released]
             .into_iter()
-            .find(|it| *it as u8 == kind)?;
+            .find(|it| *it as u8 == head.kind)?;
         Some(Self {
-            to,
-            sent_at,
-            cookie,
+            to: head.claimant,
+            sent_at: head.sent_at,
+            cookie: head.cookie,
             ruling,
         })
     }

@@ -10,8 +10,15 @@ use crate::identity::NodeId;
 pub struct SealBuffer {
     pub(super) bytes: Vec<u8>,
     pub(super) drafts: Vec<Draft>,
-    /// This many drafts were laid out before the sender keys were replaced, and these were the keys.
-    pub(super) retired: Option<(usize, SenderKeys)>,
+    pub(super) retired: Option<RetiredKeys>,
+}
+
+/// Sender keys that were replaced while the batch was laid out.
+#[derive(Debug)]
+pub(super) struct RetiredKeys {
+    pub(super) keys: SenderKeys,
+    /// This many drafts were laid out before, and are sealed with these keys.
+    pub(super) drafts: usize,
 }
 
 /// A datagram that is not sealed yet. Its frame is in clear, and its header and tag are missing.
@@ -44,10 +51,9 @@ impl SealBuffer {
     /// The same for a frame that each member of the ring forwards to the next one.
     pub fn lay_out_relayed(&mut self, frame: &[u8]) -> Range<usize> {
         let range = self.append(frame);
-        let (start, len) = (range.start, range.len());
         self.drafts.push(Draft {
-            start,
-            len,
+            start: range.start,
+            len: range.len(),
             class: Class::Frame,
             to: None,
             relayed: true,
@@ -66,7 +72,10 @@ impl SealBuffer {
     /// The sender keys were replaced. The frames that are laid out already still get the former ones, which are then wiped.
     pub fn retire(&mut self, former: SenderKeys) {
         if !self.drafts.is_empty() {
-            self.retired.get_or_insert((self.drafts.len(), former));
+            self.retired.get_or_insert(RetiredKeys {
+                keys: former,
+                drafts: self.drafts.len(),
+            });
         }
     }
 

@@ -29,7 +29,12 @@ pub struct SenderKeys {
 struct SenderKey {
     secret: Key,
     /// The ciphers of two consecutive generations; the lowest bit of the generation selects the slot.
-    ciphers: [Option<(u64, Cipher)>; 2],
+    ciphers: [Option<Generation>; 2],
+}
+
+struct Generation {
+    number: u64,
+    cipher: Cipher,
 }
 
 /// The cipher of one generation of one key.
@@ -105,12 +110,12 @@ impl SenderKeys {
             &mut *self.keys[ids.iter().position(|id| *id == header.key)?];
         let generation = header.number >> GENERATION_SHIFT;
         let slot = &mut ciphers[usize::from(generation & 1 == 1)];
-        slot.take_if(|(have, _)| *have != generation);
-        Some(
-            &slot
-                .get_or_insert_with(|| (generation, Cipher::new(self.suite, secret, generation)))
-                .1,
-        )
+        slot.take_if(|cached| cached.number != generation);
+        let cached = slot.get_or_insert_with(|| Generation {
+            number: generation,
+            cipher: Cipher::new(self.suite, secret, generation),
+        });
+        Some(&cached.cipher)
     }
 }
 

@@ -49,8 +49,8 @@ pub struct Recipient {
 pub struct TransmitBatch {
     bytes: SealBuffer,
     transmits: Vec<Transmit>,
-    peers: Vec<Recipient>,
-    spares: Vec<Recipient>,
+    pub(super) peers: Vec<Recipient>,
+    pub(super) spares: Vec<Recipient>,
 }
 
 impl TransmitBatch {
@@ -123,21 +123,6 @@ impl TransmitBatch {
     pub(super) fn mark_probe(&mut self) {
         if let Some(last) = self.transmits.last_mut() {
             last.probe = true;
-        }
-    }
-
-    /// Replaces the lists behind [`Recipients::All`] and [`Recipients::Spares`]: each recipient, and whether it is in
-    /// use.
-    pub(super) fn set_peers(&mut self, recipients: impl Iterator<Item = (Recipient, bool)>) {
-        self.peers.clear();
-        self.spares.clear();
-        for (recipient, in_use) in recipients {
-            if in_use {
-                &mut self.peers
-            } else {
-                &mut self.spares
-            }
-            .push(recipient);
         }
     }
 }

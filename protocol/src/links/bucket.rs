@@ -62,21 +62,35 @@ impl Bucket {
 #[derive(Clone, Debug)]
 pub(super) struct Attempts {
     /// The oldest one is forgotten first. That refuses nothing: it gets a new limit with its next frame.
-    sessions: VecDeque<(Opened, Bucket)>,
+    sessions: VecDeque<Attempt>,
     /// The last proven session that has ended, and the highest packet number that it has used.
-    past: Option<(BootId, u64)>,
+    past: Option<UsedNumbers>,
     /// For numbers that `past` has used. They are repeated by an attacker, or by a clone of that incarnation.
     repeats: Bucket,
 }
 
-/// The last authentic datagrams of one session.
+/// The packet numbers that one session is known to have used.
 #[derive(Clone, Copy, Debug)]
-struct Opened {
+pub(super) struct UsedNumbers {
+    pub(super) session: BootId,
+    pub(super) highest: u64,
+}
+
+impl UsedNumbers {
+    pub(super) fn contains(self, session: BootId, number: u64) -> bool {
+        self.session == session && number <= self.highest
+    }
+}
+
+/// The last authentic datagrams of one session, and its rate limit.
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
     session: BootId,
     /// The highest packet number.
     highest: u64,
     /// The lowest bit stands for `highest`, the next one for the number below it, and so on.
     seen: u64,
+    limit: Bucket,
 }
 
 /// Number of sessions that are remembered.
@@ -119,15 +133,15 @@ impl Attempts {
         let is_allowed = if self.has_used(boot, number) {
             self.repeats.take(now)
         } else {
-            let (opened, bucket) = self.entry(now, boot, number);
-            if let Some(error) = opened.objection(number) {
+            let attempt = self.entry(now, boot, number);
+            if let Some(error) = attempt.objection(number) {
                 return Err(DatagramError::Open {
                     node,
                     cause: error.into(),
                 });
             }
-            *opened = opened.with(number);
-            !is_limited || bucket.take(now)
+            attempt.mark(number);
+            !is_limited || attempt.limit.take(now)
         };
         if is_allowed {
             Ok(())
@@ -136,42 +150,37 @@ impl Attempts {
         }
     }
 
-    fn entry(&mut self, now: Instant, session: BootId, number: u64) -> &mut (Opened, Bucket) {
-        let at = self
-            .sessions
-            .iter()
-            .position(|(opened, _)| opened.session == session)
-            .unwrap_or_else(|| {
-                if self.sessions.len() == SESSIONS_MAX {
-                    self.sessions.pop_front();
-                }
-                let bucket = Bucket::new(ATTEMPT_REFILL, ATTEMPT_BURST, now);
-                self.sessions.push_back((
-                    Opened {
-                        session,
-                        highest: number,
-                        seen: 0,
-                    },
-                    bucket,
-                ));
-                self.sessions.len() - 1
-            });
-        &mut self.sessions[at]
+    fn entry(&mut self, now: Instant, session: BootId, number: u64) -> &mut Attempt {
+        if let Some(at) = self.sessions.iter().position(|old| old.session == session) {
+            return &mut self.sessions[at];
+        }
+        if self.sessions.len() == SESSIONS_MAX {
+            self.sessions.pop_front();
+        }
+        self.sessions.push_back(Attempt {
+            session,
+            highest: number,
+            seen: 0,
+            limit: Bucket::new(ATTEMPT_REFILL, ATTEMPT_BURST, now),
+        });
+        self.sessions.back_mut().expect("one was just added")
     }
 
     /// Records the end of a proven session.
     pub(super) fn end_session(&mut self, opener: &Opener) {
-        self.past = Some((opener.member().boot, opener.highest()));
+        self.past = Some(UsedNumbers {
+            session: opener.member().boot,
+            highest: opener.highest(),
+        });
     }
 
     /// Whether the last proven session has used this number.
     pub(super) fn has_used(&self, session: BootId, number: u64) -> bool {
-        self.past
-            .is_some_and(|(boot, highest)| boot == session && number <= highest)
+        self.past.is_some_and(|past| past.contains(session, number))
     }
 }
 
-impl Opened {
+impl Attempt {
     /// Whether this datagram was opened before, or is so old that this is not known.
     fn objection(&self, number: u64) -> Option<ReplayError> {
         let highest = self.highest;
@@ -180,15 +189,14 @@ impl Opened {
             age => (self.seen >> age & 1 == 1).then_some(ReplayError::Seen { number }),
         }
     }
-
-    fn with(mut self, number: u64) -> Self {
+    /// Records that the datagram with this number was seen.
+    fn mark(&mut self, number: u64) {
         if let Some(ahead) = number.checked_sub(self.highest) {
             self.seen = if ahead < 64 { self.seen << ahead } else { 0 };
             self.highest = number;
         }
         let age = self.highest - number;
         self.seen |= if age < 64 { 1 << age } else { 0 };
-        self
     }
 }
 
@@ -212,13 +220,14 @@ mod tests {
     #[test]
     fn what_was_opened_is_known_in_any_order() {
         let boot = BootId(5);
-        let mut opened = Opened {
+        let mut opened = Attempt {
             session: boot,
             highest: 100,
             seen: 1,
+            limit: Bucket::new(ATTEMPT_REFILL, ATTEMPT_BURST, Instant::ZERO),
         };
         for number in [103, 101, 40] {
-            opened = opened.with(number);
+            opened.mark(number);
         }
         let has = |numbers: &[u64]| {
             numbers
@@ -232,7 +241,8 @@ mod tests {
             "a number that is too old counts as opened"
         );
         assert_eq!(has(&[102, 99, 41, 104, u64::MAX]), [false; 5]);
-        assert!(opened.with(1 << 40).objection(103).is_some());
-        assert!(opened.with(1 << 40).objection((1 << 40) - 1).is_none());
+        opened.mark(1 << 40);
+        assert!(opened.objection(103).is_some());
+        assert!(opened.objection((1 << 40) - 1).is_none());
     }
 }

@@ -1,6 +1,10 @@
 //! This node's end of all links: what they share, and where their datagrams and events go.
 
-use std::{collections::VecDeque, net::SocketAddr, ops::Range};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    net::SocketAddr,
+    ops::Range,
+};
 
 use throttle::Throttle;
 
@@ -61,8 +65,8 @@ pub(super) enum Fault {
     NarrowPath(LinkId),
 }
 
-/// The hellos in the batch, with their lengths as frames. Hellos of one size are sealed once for all peers.
-pub(super) type Hellos = Vec<(usize, Range<usize>)>;
+/// The hellos in the batch, by their lengths as frames. Hellos of one size are sealed once for all peers.
+pub(super) type Hellos = BTreeMap<usize, Range<usize>>;
 
 impl Endpoint {
     pub(super) fn new(
@@ -183,18 +187,12 @@ impl Endpoint {
 
     /// Queues a hello of `bytes` bytes. Returns its length when sealed.
     pub(super) fn greet(&mut self, to: LinkAddress, bytes: usize, hellos: &mut Hellos) -> usize {
-        let known = hellos
-            .iter()
-            .find(|(size, _)| *size == bytes)
-            .map(|(_, range)| range.clone());
-        let range = known.unwrap_or_else(|| {
+        let range = hellos.entry(bytes).or_insert_with(|| {
             let challenge = self.challenges.issue(self.now, bytes > LinkFrame::BYTES);
             let hello = self.frame(Kind::Hello, challenge).encode_padded(bytes);
-            let range = self.batch.buffer().lay_out(Class::Link, None, &hello);
-            hellos.push((bytes, range.clone()));
-            range
+            self.batch.buffer().lay_out(Class::Link, None, &hello)
         });
-        self.queue(Recipients::One(to), &range);
+        self.queue(Recipients::One(to), range);
         range.len()
     }
 

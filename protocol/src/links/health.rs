@@ -40,6 +40,13 @@ struct Waits {
     base: Option<Instant>,
 }
 
+/// When a link is disconnected unless an answer arrives, and why.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Expiry {
+    pub(super) at: Instant,
+    pub(super) cause: DownCause,
+}
+
 impl Health {
     /// A link over which the peer has echoed `proof` in a datagram of the base size.
     pub(super) fn new(now: Instant, proof: Challenge, challenge: Challenge) -> Self {
@@ -153,11 +160,7 @@ impl Health {
 
     /// When the link counts as disconnected if no further datagram arrives, and why. If several causes apply at once,
     /// silence is reported. Datagrams that this node missed during a pause do not count against the peer.
-    pub(super) fn expiry(
-        &self,
-        limits: &Timeouts,
-        poor_since: Option<Instant>,
-    ) -> (Instant, DownCause) {
+    pub(super) fn expiry(&self, limits: &Timeouts, poor_since: Option<Instant>) -> Expiry {
         let resumed = limits.resumed;
         let after = |last: Option<Instant>, limit: Duration| {
             let Some(last) = last else {
@@ -175,9 +178,10 @@ impl Health {
         let since_pause = |since: Instant| since.max(resumed);
         let echoed = after(self.waits.echo.map(since_pause), limits.echo);
         let echoed_base = after(self.waits.base.map(since_pause), limits.base);
-        (heard, DownCause::Silent)
-            .min((echoed, DownCause::OneWay))
-            .min((echoed_base, DownCause::BaseSizeLost))
+        let expiry = |at, cause| Expiry { at, cause };
+        expiry(heard, DownCause::Silent)
+            .min(expiry(echoed, DownCause::OneWay))
+            .min(expiry(echoed_base, DownCause::BaseSizeLost))
     }
 
     /// The smoothed round-trip time; `None` before the first measurement.

@@ -28,12 +28,19 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct KeyExchange {
     /// The packet number of the peer's latest link frame, and the key that it has named.
-    announced: (u64, u32),
+    announced: AnnouncedKey,
     /// The cluster key under which the opener's keys were granted.
     granted_under: Option<Fingerprint>,
     request: Option<Request>,
     /// When the request is sent next. Never if nothing is lacking.
     due: Instant,
+}
+
+/// The number of a sender key, and that of the packet that has named it. The later packet counts.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct AnnouncedKey {
+    pub(super) packet: u64,
+    pub(super) key: u32,
 }
 
 /// A handshake that waits for its second message. The first one is repeated unchanged, so that a late answer still fits.
@@ -47,14 +54,14 @@ struct Request {
 impl KeyExchange {
     /// Nothing is lacking, because there is no session, or the cluster has no key.
     pub(super) const IDLE: Self = Self {
-        announced: (0, 0),
+        announced: AnnouncedKey { packet: 0, key: 0 },
         granted_under: None,
         request: None,
         due: Instant::NEVER,
     };
 
     /// For a new session whose peer has named this key in this packet.
-    pub(super) fn new(now: Instant, announced: (u64, u32)) -> Self {
+    pub(super) fn new(now: Instant, announced: AnnouncedKey) -> Self {
         Self {
             announced,
             due: now,
@@ -131,16 +138,16 @@ impl KeyExchange {
         &mut self,
         now: Instant,
         opener: &mut Opener,
-        announced: (u64, u32),
+        announced: AnnouncedKey,
     ) {
         self.announced = self.announced.max(announced);
         let Some(held) = opener.keys.as_ref().map(SenderKeys::number) else {
             return;
         };
-        if self.announced.1 > held.saturating_add(1) {
+        if self.announced.key > held.saturating_add(1) {
             opener.keys = None;
         }
-        if self.announced.1 > held && self.due == Instant::NEVER {
+        if self.announced.key > held && self.due == Instant::NEVER {
             self.due = now;
         }
     }

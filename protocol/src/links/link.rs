@@ -8,7 +8,7 @@ use super::{
     bucket::Attempts,
     endpoint::{Endpoint, Fault, Hellos},
     frame::{Challenge, Echo, Kind, LinkFrame},
-    health::Health,
+    health::{Expiry, Health},
     path::{self, PathMtu},
     prober::{Confidence, Pace, Prober},
     quality::QualityEstimator,
@@ -163,18 +163,21 @@ impl Link {
     pub(super) fn deadline(&self, local: &Endpoint, remote: Remote) -> Instant {
         let due = self
             .probe_due(remote)
-            .min(self.expiry(local, remote).0)
+            .min(self.expiry(local, remote).at)
             .min(self.path_due());
         self.prober.check_due().map_or(due, |check| due.min(check))
     }
 
     /// When the link counts as disconnected if no further datagram arrives, and why.
-    pub(super) fn expiry(&self, local: &Endpoint, remote: Remote) -> (Instant, DownCause) {
+    pub(super) fn expiry(&self, local: &Endpoint, remote: Remote) -> Expiry {
         match &self.health {
             Some(health) if !remote.is_awaited => {
                 health.expiry(&local.timeouts, self.estimator.poor_since())
             }
-            _ => (Instant::NEVER, DownCause::Silent),
+            _ => Expiry {
+                at: Instant::NEVER,
+                cause: DownCause::Silent,
+            },
         }
     }
 
@@ -227,7 +230,7 @@ impl Link {
         } else {
             health.silence(local.now)
         };
-        let silence = [silent_for, self.expiry(local, remote).0.since(local.now)];
+        let silence = [silent_for, self.expiry(local, remote).at.since(local.now)];
         let interval = self
             .prober
             .on_heartbeat(local.now, pace, silence, &mut local.jitter);
@@ -274,17 +277,17 @@ impl Link {
         else {
             return;
         };
-        let (sizes, must_follow) =
-            self.path
-                .step(local.now, health.echoed(), health.answer_timeout());
-        for size in sizes {
+        let probes = self
+            .path
+            .step(local.now, health.echoed(), health.answer_timeout());
+        for size in probes.sizes {
             self.ping(local, remote, path::frame_bytes(size, self.to.address));
             self.path.on_sent(size, local.challenges.latest());
             if size > self.path.mtu() {
                 local.batch.mark_probe();
             }
         }
-        if must_follow {
+        if probes.must_follow {
             // If only this small ping is answered, the others were lost because of their size.
             self.ping(local, remote, LinkFrame::BYTES);
         }

@@ -73,6 +73,13 @@ struct Asked {
     losses: u32,
 }
 
+/// The pings that are due.
+pub(super) struct Probes {
+    pub(super) sizes: Vec<usize>,
+    /// A small ping must follow them.
+    pub(super) must_follow: bool,
+}
+
 impl PathMtu {
     /// The path is only known to carry the base size. The search starts at once.
     pub(super) fn restart(&mut self, now: Instant, address: SocketAddr, netmtu: usize) {
@@ -132,12 +139,7 @@ impl PathMtu {
 
     /// Evaluates the pending pings. Returns the sizes to send now, and whether a small ping must follow. `echoed` is the
     /// latest challenge that the peer has echoed, and `wait` the time that it has to answer.
-    pub(super) fn step(
-        &mut self,
-        now: Instant,
-        echoed: Challenge,
-        wait: Duration,
-    ) -> (Vec<usize>, bool) {
+    pub(super) fn step(&mut self, now: Instant, echoed: Challenge, wait: Duration) -> Probes {
         self.evaluate(echoed);
         self.search();
         self.due = if self.asked.is_empty() {
@@ -156,7 +158,7 @@ impl PathMtu {
         let must_follow =
             !self.is_followed && self.asked.iter().any(|asked| asked.challenge.is_some());
         self.is_followed |= must_follow;
-        (sizes, must_follow)
+        Probes { sizes, must_follow }
     }
 
     /// Records the ping of this size.

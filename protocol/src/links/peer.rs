@@ -119,12 +119,13 @@ impl Peer {
             self.end_comparison(local, pace);
         }
         for at in 0..self.links.len() {
-            match self.links[at].expiry(local, remote) {
-                (expiry, _) if expiry > local.now => {}
-                (_, DownCause::Silent) if self.session.is_port_closed() => {
-                    self.disconnect(local, at, DownCause::Unreachable);
-                }
-                (_, cause) => self.disconnect(local, at, cause),
+            let expiry = self.links[at].expiry(local, remote);
+            if expiry.at <= local.now {
+                let cause = match expiry.cause {
+                    DownCause::Silent if self.session.is_port_closed() => DownCause::Unreachable,
+                    cause => cause,
+                };
+                self.disconnect(local, at, cause);
             }
         }
         for at in 0..self.links.len() {
@@ -563,7 +564,7 @@ impl Peer {
     }
 
     pub(super) fn end_session(&mut self, local: &mut Endpoint, cause: DownCause) {
-        let Some((opener, was_up)) = self.session.end(local) else {
+        let Some(opener) = self.session.end(local) else {
             return;
         };
         self.selection.end_session();
@@ -572,10 +573,7 @@ impl Peer {
             link.attempts.end_session(&opener);
             link.disconnect(local);
         }
-        local.events.extend(was_up.then_some(LinkEvent::PeerDown {
-            member: opener.member(),
-            cause,
-        }));
+        self.session.report_down(local, opener.member(), cause);
     }
 
     fn evaluate(&mut self, local: &mut Endpoint, at: usize) -> bool {

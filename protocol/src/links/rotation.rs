@@ -44,8 +44,10 @@ pub struct TokenVisit<'a> {
 /// What the token has shown.
 #[derive(Debug, Default)]
 pub(super) struct Rotation {
-    /// The installed ring, and the member whose pause was announced.
-    ring: Option<(RingId, Option<NodeId>)>,
+    /// The installed ring.
+    ring: Option<RingId>,
+    /// See [`TokenVisit::awaited`].
+    awaited: Option<NodeId>,
     /// The member that gets the token from this node.
     successor: Option<NodeId>,
     /// The last time at which all members were alive.
@@ -70,11 +72,12 @@ const OVERDUE_MAX: Duration = Duration::from_millis(400);
 impl Rotation {
     /// Whether a visit has another ring or another awaited member than the last one.
     pub(super) fn differs(&self, visit: Option<&TokenVisit<'_>>) -> bool {
-        self.ring != visit.map(|visit| (visit.ring, visit.awaited))
+        self.ring != visit.map(|visit| visit.ring)
+            || self.awaited != visit.and_then(|visit| visit.awaited)
     }
 
     pub(super) fn is_of(&self, ring: RingId) -> bool {
-        self.ring.is_some_and(|(known, _)| known == ring)
+        self.ring == Some(ring)
     }
 
     /// Records the last visit of the token to node `me`. Returns whether heartbeats are no longer suppressed.
@@ -85,7 +88,8 @@ impl Rotation {
         visit: Option<&TokenVisit<'_>>,
     ) -> bool {
         if self.differs(visit) {
-            self.ring = visit.map(|visit| (visit.ring, visit.awaited));
+            self.ring = visit.map(|visit| visit.ring);
+            self.awaited = visit.and_then(|visit| visit.awaited);
             let members = visit.map_or(&[][..], |visit| visit.members);
             let after = members.iter().find(|member| member.node > me);
             self.successor = after.or(members.first()).map(|member| member.node);

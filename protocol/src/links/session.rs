@@ -20,9 +20,11 @@ use std::time::Duration;
 
 use super::{
     DatagramError, LinkAddress, LinkEvent,
+    bucket::UsedNumbers,
     endpoint::{Endpoint, Fault},
     frame::{Challenge, Echo, Kind, LinkFrame},
-    key_exchange::KeyExchange,
+    key_exchange::{AnnouncedKey, KeyExchange},
+    stats::VersionRefusal,
 };
 use crate::{
     crypto::{KeyId, Opener, Sealed, SenderKeys, replay::ReplayError},
@@ -44,11 +46,18 @@ pub(super) struct Session {
     /// datagrams of that session cannot prove it again.
     pub(super) floor: Challenge,
     /// The peer was last refused because it speaks only these versions, at this time.
-    pub(super) refused: Option<(Versions, Instant)>,
+    pub(super) refused: Option<VersionRefusal>,
     /// The incarnation that was last reported as unreachable, and when, unless it has echoed a later challenge.
-    unreachable: Option<(BootId, Instant)>,
+    unreachable: Option<ClosedPort>,
     /// The last crash notice that ended a session: its incarnation and its packet number.
-    crash_notice: Option<(BootId, u64)>,
+    crash_notice: Option<UsedNumbers>,
+}
+
+/// A "port unreachable" from the machine of this incarnation.
+#[derive(Clone, Copy, Debug)]
+struct ClosedPort {
+    boot: BootId,
+    at: Instant,
 }
 
 /// Two incarnations of one node that may both be alive. The links to the old one are checked. After a restart it is silent,
@@ -150,8 +159,7 @@ impl Session {
         opener
             .accept(claim.number)
             .map_err(|cause| DatagramError::Open { node, cause })?;
-        self.exchange
-            .on_announced(now, opener, (claim.number, claim.frame.sender_key));
+        self.exchange.on_announced(now, opener, claim.announced());
         Ok(())
     }
 
@@ -159,7 +167,7 @@ impl Session {
     pub(super) fn begin(&mut self, local: &Endpoint, claim: &Claim) {
         let keys = (!local.is_protected()).then(SenderKeys::cleartext);
         if keys.is_none() {
-            self.exchange = KeyExchange::new(local.now, (claim.number, claim.frame.sender_key));
+            self.exchange = KeyExchange::new(local.now, claim.announced());
         }
         self.opener = Some(Opener::after(claim.member, claim.number, keys));
         self.contest = None;
@@ -175,13 +183,21 @@ impl Session {
         }
     }
 
-    /// Ends the session, and returns whether the peer was reported as up. Challenges that were issued before now no longer
-    /// prove anything.
-    pub(super) fn end(&mut self, local: &Endpoint) -> Option<(Opener, bool)> {
+    /// Ends the session, if there is one.
+    pub(super) fn end(&mut self, local: &Endpoint) -> Option<Opener> {
         let opener = self.opener.take()?;
         (self.contest, self.floor, self.exchange) =
             (None, local.challenges.next(), KeyExchange::IDLE);
-        Some((opener, std::mem::take(&mut self.is_reported)))
+        Some(opener)
+    }
+
+    /// Reports the end of the session of `member`, unless its beginning was never reported.
+    pub(super) fn report_down(&mut self, local: &mut Endpoint, member: Member, cause: DownCause) {
+        if std::mem::take(&mut self.is_reported) {
+            local
+                .events
+                .push_back(LinkEvent::PeerDown { member, cause });
+        }
     }
 
     /// A second incarnation has proven that it is alive. Returns whether a contest begins.
@@ -203,8 +219,7 @@ impl Session {
     /// The proven incarnation has echoed `proof`. Returns the claim that must be refused therefore, if there is one.
     pub(super) fn on_echo(&mut self, proof: Challenge) -> Option<Claim> {
         // An answer to an older ping proves nothing: it was in flight when "port unreachable" arrived.
-        self.unreachable
-            .take_if(|(_, since)| proof.issued() >= *since);
+        self.unreachable.take_if(|port| proof.issued() >= port.at);
         self.contest
             .take_if(|contest| proof >= contest.after)
             .map(|contest| contest.claim)
@@ -218,34 +233,36 @@ impl Session {
         claim: &Claim,
     ) -> Result<(), DatagramError> {
         let theirs = claim.frame.versions;
-        self.refused = (!ours.meet(theirs)).then_some((theirs, now));
-        self.refused.map_or(Ok(()), |_| {
-            Err(DatagramError::OtherVersion {
-                node: claim.member.node,
-                ours,
-                theirs,
-            })
+        if ours.meet(theirs) {
+            self.refused = None;
+            return Ok(());
+        }
+        self.refused = Some(VersionRefusal { theirs, at: now });
+        Err(DatagramError::OtherVersion {
+            node: claim.member.node,
+            ours,
+            theirs,
         })
     }
 
     /// The peer's machine has reported "port unreachable".
     pub(super) fn on_port_closed(&mut self, now: Instant) {
         if !self.is_port_closed() {
-            self.unreachable = self.boot().map(|boot| (boot, now));
+            self.unreachable = self.boot().map(|boot| ClosedPort { boot, at: now });
         }
     }
 
     /// Whether it has done so since the peer last answered.
     pub(super) fn is_port_closed(&self) -> bool {
         self.unreachable
-            .is_some_and(|(boot, _)| Some(boot) == self.boot())
+            .is_some_and(|port| Some(port.boot) == self.boot())
     }
 
     /// This incarnation still sends. Returns whether the machine at its address has reported long ago that no daemon runs
     /// there: then it is another machine.
     pub(super) fn is_address_taken(&mut self, now: Instant, boot: BootId) -> bool {
         self.unreachable
-            .take_if(|(dead, at)| *dead == boot && now.since(*at) > LAST_MAX)
+            .take_if(|port| port.boot == boot && now.since(port.at) > LAST_MAX)
             .is_some()
     }
 
@@ -253,9 +270,8 @@ impl Session {
     pub(super) fn accept_crash_notice(&mut self, claim: &Claim) -> Result<(), DatagramError> {
         let Member { node, boot } = claim.member;
         let number = claim.number;
-        if self
-            .crash_notice
-            .is_some_and(|(known, last)| known == boot && number <= last)
+        if let Some(used) = self.crash_notice
+            && used.contains(boot, number)
         {
             return Err(DatagramError::Open {
                 node,
@@ -265,7 +281,10 @@ impl Session {
         if self.boot() != Some(boot) {
             return Err(DatagramError::Unproven { node });
         }
-        self.crash_notice = Some((boot, number));
+        self.crash_notice = Some(UsedNumbers {
+            session: boot,
+            highest: number,
+        });
         Ok(())
     }
 }
@@ -291,6 +310,13 @@ impl Claim {
             bytes: text.len(),
         };
         Ok((claim, &text[LinkFrame::BYTES..]))
+    }
+
+    const fn announced(&self) -> AnnouncedKey {
+        AnnouncedKey {
+            packet: self.number,
+            key: self.frame.sender_key,
+        }
     }
 
     /// The echo of its challenge.

@@ -269,7 +269,7 @@ impl LinkSettings {
                 have: self.peers.len(),
             });
         }
-        let mut owners: Vec<(SocketAddr, NodeId)> = Vec::new();
+        let mut owners = BTreeMap::new();
         for (i, peer) in self.peers.iter().enumerate() {
             let node = peer.node;
             if node == self.node {
@@ -288,14 +288,13 @@ impl LinkSettings {
                 {
                     return Err(LinkSettingsError::Address { node, address });
                 }
-                if let Some(&(_, other)) = owners.iter().find(|(used, _)| *used == address) {
+                if let Some(other) = owners.insert(address, node) {
                     return Err(LinkSettingsError::SameAddress {
                         node,
                         other,
                         address,
                     });
                 }
-                owners.push((address, node));
             }
         }
         Ok(())

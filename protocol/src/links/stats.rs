@@ -215,8 +215,17 @@ pub struct PeerStatus {
     pub quality: Quality,
     /// The largest frame that reaches the peer over all links in use, in bytes; 0 while the peer is down.
     pub frame_bytes: usize,
-    /// Set if the peer was refused and has no session since: the versions that it speaks, and when it was last refused.
-    pub refused: Option<(Versions, Instant)>,
+    /// Set if the peer was refused and has no session since.
+    pub refused: Option<VersionRefusal>,
+}
+
+/// A peer was refused, because it has no version of the protocol in common with this node.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct VersionRefusal {
+    /// The versions that it speaks.
+    pub theirs: Versions,
+    /// When it was last refused.
+    pub at: Instant,
 }
 
 /// The current status of one link to a peer.

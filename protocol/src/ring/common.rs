@@ -12,7 +12,7 @@ use super::{
         reach::Reach,
         ring_seq_storage::{ANSWER_MAX, Storage},
     },
-    order::{installed::Installed, parts::digest},
+    order::{installed::Installed, parts::digest, sort_queue::Slot},
     output::{Configuration, Delivery, Guarantee, Output},
     rules,
     settings::{Boot, RingSettings},
@@ -91,7 +91,7 @@ pub(crate) struct Common {
     pub(crate) tried: Vec<Member>,
     /// The successor that has not taken the token of the last rings that ended or failed, and the number of these rings.
     /// It is forgotten when the token of an installed ring has come back.
-    pub(crate) stuck: Option<(NodeId, u8)>,
+    pub(crate) stuck: Option<StuckHop>,
     pub(crate) trace: Trace,
     pub(crate) stats: RingStats,
     serial: u32,
@@ -245,7 +245,7 @@ impl Common {
                 .filter(|tried| !new.contains(tried));
             let records = self
                 .damping
-                .next_records(self.now, (old, &new), missed, &self.reach);
+                .next_records(self.now, old, &new, missed, &self.reach);
             token.flaps = FlapTable { source, records };
         }
     }
@@ -297,7 +297,7 @@ impl Common {
 
     /// Packs waiting messages into the frame for sequence number `seq` of the installed ring. `None` if nothing may be sent.
     /// `before`: the length of the previous frame, if both are sent together, or 0.
-    pub(crate) fn next_frame(&mut self, seq: Seq, before: usize) -> Option<(RegularHead, Bytes)> {
+    pub(crate) fn next_frame(&mut self, seq: Seq, before: usize) -> Option<Slot> {
         let frame_bytes = self.frame_bytes();
         let is_large = frame_bytes.min(self.packer.queued_bytes()) >= Assembler::LARGE_FRAME_BYTES;
         let mut own = BytesMut::with_capacity(if is_large { frame_bytes } else { 0 });
@@ -323,7 +323,8 @@ impl Common {
         if self.packer.has_sendable() {
             out.put_bytes(0, padding(out.len(), before.min(frame_bytes)));
         }
-        Some((head, out.split().freeze()))
+        let frame = out.split().freeze();
+        Some(Slot { head, frame })
     }
 
     fn reserve(&mut self, bytes: usize) {
@@ -534,6 +535,13 @@ impl Common {
             .note(|| TraceEvent::Configured(configuration.clone()));
         self.outputs.push_back(Output::Configure(configuration));
     }
+}
+
+/// A hop at which the token has got stuck in several rings in a row.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StuckHop {
+    pub(crate) successor: NodeId,
+    pub(crate) rings: u8,
 }
 
 /// The last two visits of the token.

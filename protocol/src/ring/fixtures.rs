@@ -123,6 +123,6 @@ pub fn record_flap(ring: &mut Ring, now: Instant, peer: Member) {
         ..
     } = &mut ring.common;
     let members = &installed.members[..];
-    let records = damping.next_records(now, (members, members), [peer].into_iter(), reach);
+    let records = damping.next_records(now, members, members, [peer].into_iter(), reach);
     damping.adopt(now, &records, false);
 }

@@ -56,11 +56,20 @@ pub(super) struct RollCall {
     /// See [`Ring::set_generation`](super::Ring::set_generation).
     pub(super) generation: u64,
     /// The member whose pause was announced, and when the wait for it ends. It may be this node.
-    awaited: Option<(NodeId, Instant)>,
+    awaited: Option<AwaitedPause>,
     /// When the calls begin for this absence of the token, until that is logged.
     unlogged: Option<Instant>,
     /// `None` once the installed ring has ended.
     pub(super) drain: Option<Drain>,
+}
+
+/// An announced pause for which the members wait.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct AwaitedPause {
+    /// The member that is paused.
+    pub node: NodeId,
+    /// When the wait ends at the latest.
+    pub until: Instant,
 }
 
 /// One of the other members.
@@ -108,7 +117,7 @@ impl RollCall {
         // A shorter absence may have another reason than the announced pause.
         let is_back =
             |node| node != common.me.node && common.now.since(common.visits.last) > timeout + hold;
-        if self.awaited.is_some_and(|(node, _)| is_back(node)) {
+        if self.awaited.is_some_and(|pause| is_back(pause.node)) {
             self.end_wait(common);
         }
         let first = common.now + first_call(common);
@@ -149,17 +158,17 @@ impl RollCall {
         &self.promised
     }
 
-    pub(super) fn awaited(&self) -> Option<(NodeId, Instant)> {
+    pub(super) fn awaited(&self) -> Option<AwaitedPause> {
         self.awaited
     }
 
     /// A member will be paused, and the others wait for it until then. A time in the past ends the wait.
     pub(super) fn expect_pause(&mut self, common: &mut Common, node: NodeId, until: Instant) {
         if until > common.now {
-            (self.awaited, self.unlogged) = (Some((node, until)), None);
+            (self.awaited, self.unlogged) = (Some(AwaitedPause { node, until }), None);
             self.others.iter_mut().for_each(|other| other.waited = None);
             common.timers.arm(Timer::RollCall, common.now);
-        } else if self.awaited.is_some_and(|(awaited, _)| awaited == node) {
+        } else if self.awaits(node) {
             self.end_wait(common);
         }
     }
@@ -172,8 +181,8 @@ impl RollCall {
     /// Calls the others that have not answered recently.
     pub(super) fn call(&mut self, common: &mut Common) {
         match self.awaited {
-            Some((_, until)) if until <= common.now => self.end_wait(common),
-            Some((awaited, _)) => self.postpone_loss(common, awaited),
+            Some(pause) if pause.until <= common.now => self.end_wait(common),
+            Some(pause) => self.postpone_loss(common, pause.node),
             None => {}
         }
         let (ring, called_at, generation) = (
@@ -203,6 +212,10 @@ impl RollCall {
             Timer::RollCall,
             LOOK_WAIT_MAX.min(common.token_timeout() / LOOKS),
         );
+    }
+
+    fn awaits(&self, node: NodeId) -> bool {
+        self.awaited.is_some_and(|pause| pause.node == node)
     }
 
     fn reports_queue(&self, common: &Common) -> bool {
@@ -255,9 +268,7 @@ impl RollCall {
         if is_promise {
             self.promised.insert(from.node, common.now);
         }
-        let awaits_caller = self
-            .awaited
-            .is_some_and(|(awaited, _)| awaited == from.node);
+        let awaits_caller = self.awaits(from.node);
         let reports_queue = self.reports_queue(common);
         let answer = wire::RollCall {
             is_answer: true,
@@ -292,11 +303,7 @@ impl RollCall {
         // It has seen the end of the pause. This node may not have noticed the pause: its clock can be paused, too.
         let is_over =
             !answer.awaits_caller && other.waited.is_some_and(|waited| waited < called_at);
-        if is_over
-            && self
-                .awaited
-                .is_some_and(|(awaited, _)| awaited == common.me.node)
-        {
+        if is_over && self.awaits(common.me.node) {
             self.end_wait(common);
         }
     }

@@ -56,8 +56,9 @@ pub(super) fn of(
         };
         nodes.entry(wait.node.get()).or_default().damped = Some(damping);
     }
-    if let Some((awaited, until)) = ring.awaited() {
-        nodes.entry(awaited.get()).or_default().awaited_ms = Some(milliseconds(until.since(now)));
+    if let Some(pause) = ring.awaited() {
+        nodes.entry(pause.node.get()).or_default().awaited_ms =
+            Some(milliseconds(pause.until.since(now)));
     }
     let waits_for = match outside {
         Some(what) => Some(Wait::Start {
@@ -68,7 +69,6 @@ pub(super) fn of(
             nodes: nodes.into_iter().map(NodeId::get).collect(),
         }),
     };
-    let (free_frames, queued_frames) = ring.queue_frames();
     NodeState {
         node: position.node,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -86,8 +86,8 @@ pub(super) fn of(
             token_interval_us: microseconds(ring.stats().token_interval),
             token_hold_us: microseconds(ring.stats().token_held),
             frame_bytes: ring.frame_bytes(),
-            queued_frames,
-            free_frames,
+            queued_frames: ring.queued_frames(),
+            free_frames: ring.free_frames(),
             held_bytes: node.waiting_bytes(),
             ..api::Ring::default()
         },
@@ -101,9 +101,9 @@ fn peer(now: Instant, status: &PeerStatus, links: &links::Links, reporter: &Repo
     let change = reporter.last_change(status.node);
     let rejected = match status
         .refused
-        .filter(|(_, at)| now.since(*at) < REFUSAL_MAX)
+        .filter(|refusal| now.since(refusal.at) < REFUSAL_MAX)
     {
-        Some((theirs, _)) => {
+        Some(links::VersionRefusal { theirs, .. }) => {
             let ours = links.versions();
             let text = format!(
                 "it speaks {theirs} of the protocol between nodes, and this node {ours}; upgrade the older of the two"

@@ -45,7 +45,7 @@ fn neighbouring_releases_have_sessions_and_others_name_each_other() {
         let refusal = DatagramError::OtherVersion { node, ours, theirs };
         assert!(host.errors.contains(&refusal), "{:?}", host.errors);
         let peer = host.links.peers().find(|peer| peer.node == node).unwrap();
-        assert_eq!(peer.refused.map(|(versions, _)| versions), Some(theirs));
+        assert_eq!(peer.refused.map(|refusal| refusal.theirs), Some(theirs));
     }
     let refusal = DatagramError::OtherVersion {
         node: node(3),

@@ -44,14 +44,20 @@ pub(crate) struct Pacer {
     has_queued: bool,
     /// Until then, the clients here do not wait for one message before they send the next.
     streams_until: Instant,
-    /// The highest sequence number of a frame that is here, and its sender.
-    last: (Seq, NodeId),
+    last: LastFrame,
     /// The token's sequence number when it was forwarded.
     forwarded: Seq,
     /// Other members that have sent since.
     senders: u32,
     /// Visits that are left until members no longer count as taking turns.
     turn_visits: u32,
+}
+
+/// The frame with the highest sequence number that is here.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LastFrame {
+    pub(crate) seq: Seq,
+    pub(crate) sender: NodeId,
 }
 
 /// What the token and the ring show at the moment of a decision.
@@ -73,7 +79,7 @@ pub(crate) struct Situation {
 
 impl Pacer {
     /// `last`: the last frame of the ring and its sender; before the first frame, the representative.
-    pub(crate) fn new(now: Instant, me: NodeId, last: (Seq, NodeId)) -> Self {
+    pub(crate) fn new(now: Instant, me: NodeId, last: LastFrame) -> Self {
         Self {
             me,
             came_at: now,
@@ -104,7 +110,7 @@ impl Pacer {
             hold,
         } = *situation;
         let take_turns = self.turn_visits > 0 && rotation >= HOP_DISTANT * members;
-        let is_only_sender = self.last == (seq, self.me) && !self.others_sent && !take_turns;
+        let is_only_sender = self.sent_last(seq) && !self.others_sent && !take_turns;
         if is_wanted || !is_only_sender {
             now
         } else if self.has_sent {
@@ -125,12 +131,17 @@ impl Pacer {
     /// A member holds it only if no other one has sent since its previous visit. So after this node has sent, none does, and
     /// otherwise only the last sender or the next one.
     pub(crate) fn holder(&self) -> Option<NodeId> {
-        Some(self.last.1).filter(|&node| node != self.me && !self.has_sent && self.senders < 2)
+        Some(self.last.sender).filter(|&node| node != self.me && !self.has_sent && self.senders < 2)
     }
 
     /// The last frame that is here, and its sender.
-    pub(crate) fn last(&self) -> (Seq, NodeId) {
+    pub(crate) fn last(&self) -> LastFrame {
         self.last
+    }
+
+    /// Whether the frame at `seq` is the last one, and this node has sent it.
+    pub(crate) fn sent_last(&self, seq: Seq) -> bool {
+        self.last.seq == seq && self.last.sender == self.me
     }
 
     pub(crate) fn has_sent(&self) -> bool {
@@ -175,14 +186,14 @@ impl Pacer {
 
     /// A frame has arrived that is newer than all others.
     pub(crate) fn on_frame(&mut self, seq: Seq, sender: NodeId) {
-        if seq > self.forwarded && (self.senders == 0 || sender != self.last.1) {
+        if seq > self.forwarded && (self.senders == 0 || sender != self.last.sender) {
             self.senders = self.senders.saturating_add(1);
         }
         self.set_last(seq, sender);
     }
 
     fn set_last(&mut self, seq: Seq, sender: NodeId) {
-        if std::mem::replace(&mut self.last, (seq, sender)).1 != sender {
+        if std::mem::replace(&mut self.last, LastFrame { seq, sender }).sender != sender {
             self.turn_visits = TURN_ROTATIONS;
         }
     }
@@ -212,7 +223,14 @@ mod tests {
 
     /// Node 1 has the token. The frame before was that of `before`, and node 1 has just sent this many messages in frame 8.
     fn sender(before: u32, messages: u32) -> Pacer {
-        let mut pacer = Pacer::new(NOW, node(1), (Seq(7), node(before)));
+        let mut pacer = Pacer::new(
+            NOW,
+            node(1),
+            LastFrame {
+                seq: Seq(7),
+                sender: node(before),
+            },
+        );
         pacer.on_forwarded(Seq(7));
         pacer.on_visit(NOW, Seq(7));
         (0..messages).for_each(|_| pacer.on_queued(NOW));
@@ -272,7 +290,14 @@ mod tests {
 
     #[test]
     fn the_token_may_be_held_at_the_last_sender_or_at_the_next_one() {
-        let mut pacer = Pacer::new(NOW, node(1), (Seq(7), node(2)));
+        let mut pacer = Pacer::new(
+            NOW,
+            node(1),
+            LastFrame {
+                seq: Seq(7),
+                sender: node(2),
+            },
+        );
         pacer.on_forwarded(Seq(7));
         assert_eq!(pacer.holder(), Some(node(2)));
         pacer.on_frame(Seq(8), node(3));

@@ -74,8 +74,10 @@ impl Progress {
     /// for it. `is_lossy`: a link in the ring loses many packets at random.
     pub(crate) fn decide(
         &mut self,
-        (now, timeout): (Instant, Duration),
-        (me, seq): (NodeId, Seq),
+        now: Instant,
+        timeout: Duration,
+        me: NodeId,
+        seq: Seq,
         is_pending: bool,
         is_lossy: bool,
     ) -> (Action, Wait) {
@@ -89,16 +91,14 @@ impl Progress {
             Way::Usual
         };
         let Some(wait) = &mut self.wait else {
-            return (
-                Action::Request,
-                *self.wait.insert(Wait {
-                    seq,
-                    way,
-                    tries: 1,
-                    since: now,
-                    tried_at: now,
-                }),
-            );
+            let first = Wait {
+                seq,
+                way,
+                tries: 1,
+                since: now,
+                tried_at: now,
+            };
+            return (Action::Request, *self.wait.insert(first));
         };
         let (waited, paused) = (now.since(wait.since), now.since(wait.tried_at));
         if waited >= timeout && wait.tries >= if is_lossy { TRIES_LOSSY } else { TRIES } {
@@ -125,7 +125,8 @@ impl Progress {
     /// A frame of `sender` has arrived after `wait`. Returns whether its frames keep needing that way.
     pub(crate) fn on_repaired(
         &mut self,
-        (now, timeout): (Instant, Duration),
+        now: Instant,
+        timeout: Duration,
         sender: NodeId,
         wait: Wait,
     ) -> bool {
@@ -228,15 +229,15 @@ mod tests {
         NodeId::new(id).unwrap()
     }
 
-    fn at(micros: u64) -> (Instant, Duration) {
-        (Instant::from_nanos(micros * 1_000), TIMEOUT)
+    fn at(micros: u64) -> Instant {
+        Instant::from_nanos(micros * 1_000)
     }
 
     /// The ways of all requests for a frame that never arrives, and the time of giving up in milliseconds.
     fn requests(rotation_micros: u64, is_lossy: bool) -> (Vec<Way>, u64) {
         let (mut progress, mut ways, mut micros) = (Progress::default(), Vec::new(), 0);
         loop {
-            match progress.decide(at(micros), (node(1), Seq(7)), false, is_lossy) {
+            match progress.decide(at(micros), TIMEOUT, node(1), Seq(7), false, is_lossy) {
                 (Action::Request, wait) => ways.push(wait.way),
                 (Action::BackOff, _) => {}
                 (Action::GiveUp, _) => return (ways, micros / 1_000),
@@ -287,7 +288,7 @@ mod tests {
                         since: Instant::ZERO,
                         tried_at: Instant::ZERO,
                     };
-                    progress.on_repaired(at(index * every_ms * 1_000), node(2), wait)
+                    progress.on_repaired(at(index * every_ms * 1_000), TIMEOUT, node(2), wait)
                 })
         };
         assert!(is_kept(50, &[(2, Way::Alone)]));

@@ -149,13 +149,21 @@ struct Search<'a> {
     graph: &'a Graph,
     links: &'a [u128],
     with_device: bool,
-    best: Option<(Score, u128)>,
+    best: Option<Score>,
     steps_left: u32,
 }
 
-/// Quorum, incumbents, members, fewest doubtful links, votes, lowest indices. They are compared in this order, and the
-/// highest score wins.
-type Score = (bool, u32, u32, std::cmp::Reverse<u32>, u32, u128);
+/// The fields are compared in this order, and the highest score wins.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+struct Score {
+    has_quorum: bool,
+    incumbents: u32,
+    members: u32,
+    doubtful_links: std::cmp::Reverse<u32>,
+    votes: u32,
+    /// The group with its bits reversed, so that the lowest nodes win a tie.
+    reversed: u128,
+}
 
 /// The bound for a search. One step takes some hundred nanoseconds.
 const STEPS_MAX: u32 = 10_000;
@@ -182,7 +190,7 @@ impl<'a> Search<'a> {
         let incumbents = among & self.graph.incumbents & !core;
         self.consider(core | self.without_the_weakest(incumbents));
         self.extend(core, among & !core, 0);
-        self.best.map_or(0, |(_, group)| group)
+        self.best.map_or(0, |best| best.reversed.reverse_bits())
     }
 
     /// `group` is a clique. The nodes in `open` and in `done` are linked to all of it. The cliques that contain a node
@@ -221,18 +229,16 @@ impl<'a> Search<'a> {
             .indices()
             .filter_map(|index| graph.stakes.get(index));
         let votes = votes.fold(0_u32, |sum, stake| sum.saturating_add(stake.votes.into()));
-        let quorum = graph.has_quorum(group, self.with_device);
-        let incumbents = (group & graph.incumbents).count_ones();
-        let score = (
-            quorum,
-            incumbents,
-            group.count_ones(),
-            std::cmp::Reverse(doubts),
+        let score = Score {
+            has_quorum: graph.has_quorum(group, self.with_device),
+            incumbents: (group & graph.incumbents).count_ones(),
+            members: group.count_ones(),
+            doubtful_links: std::cmp::Reverse(doubts),
             votes,
-            group.reverse_bits(),
-        );
-        if group != 0 && self.best.is_none_or(|(best, _)| score > best) {
-            self.best = Some((score, group));
+            reversed: group.reverse_bits(),
+        };
+        if group != 0 {
+            self.best = self.best.max(Some(score));
         }
     }
 

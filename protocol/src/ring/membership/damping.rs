@@ -66,10 +66,16 @@ pub(crate) struct Damping {
     linked: Instant,
     /// The ring has ended because a frame or a token did not reach a member.
     pub(crate) has_stalled: bool,
-    /// The members on the other side of the last stall, and until when this node does not merge with them.
-    apart: Option<(Vec<Member>, Instant)>,
+    apart: Option<Separation>,
     /// The waits in the last merge-detect of each peer, if it had any. They are only reported, and decide nothing.
     announced: BTreeMap<NodeId, Vec<DampedNode>>,
+}
+
+/// The members on the other side of the last stall, and until when this node does not merge with them.
+#[derive(Debug)]
+struct Separation {
+    others: Vec<Member>,
+    until: Instant,
 }
 
 impl Damping {
@@ -78,7 +84,8 @@ impl Damping {
     pub(crate) fn next_records(
         &self,
         now: Instant,
-        (old, new): (&[Member], &[Member]),
+        old: &[Member],
+        new: &[Member],
         missed: impl Iterator<Item = Member>,
         reach: &Reach,
     ) -> Vec<FlapRecord> {
@@ -107,7 +114,8 @@ impl Damping {
         }
         let matters = |record: &FlapRecord| {
             let is_recent = !record.is_lost || duration(record.age_ms) < FORGOTTEN;
-            is_recent && counts(record, duration(record.age_ms)) != (0, 0)
+            let left = decayed(record, duration(record.age_ms));
+            is_recent && (left.losses > 0 || left.crashes > 0)
         };
         records
             .into_values()
@@ -136,20 +144,13 @@ impl Damping {
 
     /// Records that the ring ends because a frame did not pass between `others` and this node's side.
     pub(crate) fn on_stalled(&mut self, now: Instant, others: Vec<Member>) {
-        let is_repeated = self
-            .apart
-            .as_ref()
-            .is_some_and(|(_, until)| now.since(*until) < FORGOTTEN);
-        // More members may turn out to be on the other side of the same stall.
-        let same = self
-            .apart
-            .take()
-            .filter(|_| self.has_stalled)
-            .map(|(_, until)| until);
-        self.apart = Some((
-            others,
-            same.unwrap_or(now + if is_repeated { WAIT_MAX } else { WAIT_MAX / 4 }),
-        ));
+        let until = match &self.apart {
+            // More members may turn out to be on the other side of the same stall.
+            Some(last) if self.has_stalled => last.until,
+            Some(last) if now.since(last.until) < FORGOTTEN => now + WAIT_MAX,
+            _ => now + WAIT_MAX / 4,
+        };
+        self.apart = Some(Separation { others, until });
         self.has_stalled = true;
     }
 
@@ -157,7 +158,7 @@ impl Damping {
     pub(crate) fn stays_apart(&self, peer: Member, now: Instant) -> bool {
         self.apart
             .as_ref()
-            .is_some_and(|(others, until)| now < *until && others.contains(&peer))
+            .is_some_and(|apart| now < apart.until && apart.others.contains(&peer))
     }
 
     /// One side of the last stall has quorum. Its records decide when the other one returns, and an administrator can end
@@ -189,10 +190,10 @@ impl Damping {
         if record.is_lost && age >= FORGOTTEN {
             return None;
         }
-        let (losses, crashes) = counts(record, age);
+        let left = decayed(record, age);
         let costly = match record.member == peer {
-            true => losses.checked_sub(FREE + 1)?,
-            false => crashes.checked_sub(FREE_CRASHES + 1)?,
+            true => left.losses.checked_sub(FREE + 1)?,
+            false => left.crashes.checked_sub(FREE_CRASHES + 1)?,
         };
         // Only stalls raise the count so high.
         let wait = if costly >= COSTLY_MAX {
@@ -260,8 +261,8 @@ const fn first_record(member: Member) -> FlapRecord {
     }
 }
 
-/// The losses and crashes of a record of this age. They decay while the node is a member.
-fn counts(record: &FlapRecord, age: Duration) -> (u8, u8) {
+/// The record with the losses and crashes that are left at this age. They decay while the node is a member.
+fn decayed(record: &FlapRecord, age: Duration) -> FlapRecord {
     let stayed = if record.is_lost { Duration::ZERO } else { age };
     let halved = |count: u8, period: Duration| {
         let times = u32::try_from(stayed.as_secs() / period.as_secs()).ok();
@@ -269,30 +270,28 @@ fn counts(record: &FlapRecord, age: Duration) -> (u8, u8) {
             .and_then(|times| count.checked_shr(times))
             .unwrap_or(0)
     };
-    (
-        halved(record.losses, STAYED),
-        halved(record.crashes, STAYED_CRASHES),
-    )
+    FlapRecord {
+        losses: halved(record.losses, STAYED),
+        crashes: halved(record.crashes, STAYED_CRASHES),
+        ..*record
+    }
 }
 
 fn lose(record: &mut FlapRecord, by_stall: bool) {
-    let (losses, crashes) = counts(record, duration(record.age_ms));
-    let (more, most) = if by_stall {
-        (STALL_LOSSES, 3 * STALL_LOSSES)
+    *record = decayed(record, duration(record.age_ms));
+    if !record.has_left {
+        let more = if by_stall { STALL_LOSSES } else { 1 };
+        record.losses = record.losses.saturating_add(more);
+    }
+    let most = if by_stall {
+        3 * STALL_LOSSES
     } else {
-        (1, FREE + COSTLY_MAX)
+        FREE + COSTLY_MAX
     };
-    let losses = losses
-        .saturating_add(if record.has_left { 0 } else { more })
-        .min(most);
-    *record = FlapRecord {
-        losses,
-        crashes,
-        is_lost: true,
-        age_ms: 0,
-        waited_ms: 0,
-        ..*record
-    };
+    record.losses = record.losses.min(most);
+    record.is_lost = true;
+    record.age_ms = 0;
+    record.waited_ms = 0;
 }
 
 fn join(record: &mut FlapRecord, member: Member) {
@@ -356,7 +355,7 @@ mod tests {
 
         fn records(&self, now: u64, new: &[Member], missed: Option<Member>) -> Vec<FlapRecord> {
             self.damping
-                .next_records(at(now), (&self.ring, new), missed.into_iter(), &self.reach)
+                .next_records(at(now), &self.ring, new, missed.into_iter(), &self.reach)
         }
 
         fn install(&mut self, now: u64, with: Option<Member>) {

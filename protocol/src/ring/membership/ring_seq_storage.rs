@@ -20,7 +20,13 @@ pub(crate) struct Storage {
     /// The highest sequence number that was needed so far.
     wanted: RingSeq,
     /// The request that has no answer yet, and when it is overdue. There is one at a time.
-    request: Option<(RingSeq, Instant)>,
+    request: Option<PendingWrite>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PendingWrite {
+    seq: RingSeq,
+    due: Instant,
 }
 
 impl Storage {
@@ -39,14 +45,17 @@ impl Storage {
         if self.request.is_some() || self.wanted <= self.durable {
             return None;
         }
-        self.request = Some((self.wanted, due));
+        self.request = Some(PendingWrite {
+            seq: self.wanted,
+            due,
+        });
         Some(self.wanted)
     }
 
     /// Everything up to `seq` is on stable storage.
     pub(crate) fn on_stored(&mut self, seq: RingSeq) {
         self.durable = self.durable.max(seq);
-        self.request.take_if(|(asked, _)| *asked <= seq);
+        self.request.take_if(|write| write.seq <= seq);
     }
 
     /// Until when a ring with this sequence number waits. `None` if it need not, because the number is stored.
@@ -54,7 +63,7 @@ impl Storage {
         if mutant!(RingSeqNotStored) {
             return None;
         }
-        (seq > self.durable).then(|| self.request.map_or(Instant::ZERO, |(_, due)| due))
+        (seq > self.durable).then(|| self.request.map_or(Instant::ZERO, |write| write.due))
     }
 }
 

@@ -170,27 +170,22 @@ pub(crate) fn add(common: &mut Common, token: &mut Token, limit: Seq) {
 /// Requests frames of the installed ring, unless the requests back off. Call this at every visit, with all frames that
 /// this node lacks, ascending.
 pub(crate) fn request(common: &mut Common, token: &mut Token, lacking: &[Seq]) {
-    let (me, ring, time) = (
-        common.me.node,
-        common.installed.ring,
-        (common.now, common.token_timeout()),
-    );
+    let me = common.me.node;
+    let ring = common.installed.ring;
+    let now = common.now;
+    let timeout = common.token_timeout();
     if let Some(wait) = common.progress.on_lacking(lacking.first().copied())
-        && let Some(sender) = common
-            .installed
-            .queue
-            .get(wait.seq)
-            .map(|slot| slot.head.sender)
-        && common.progress.on_repaired(time, sender, wait)
+        && let Some(slot) = common.installed.queue.get(wait.seq)
+        && let sender = slot.head.sender
+        && common.progress.on_repaired(now, timeout, sender, wait)
     {
-        keep(
-            common,
-            *token.remedy.insert(Remedy {
-                sender,
-                receiver: me,
-                way: wait.way,
-            }),
-        );
+        let remedy = Remedy {
+            sender,
+            receiver: me,
+            way: wait.way,
+        };
+        token.remedy = Some(remedy);
+        keep(common, remedy);
     }
     let own = token.missing.take_if(|missing| missing.node == me);
     let Some(&seq) = lacking.first() else { return };
@@ -200,19 +195,15 @@ pub(crate) fn request(common: &mut Common, token: &mut Token, lacking: &[Seq]) {
             .members
             .iter()
             .any(|member| common.reach.is_doubtful(member.node));
-    let (action, wait) =
-        common
-            .progress
-            .decide(time, (me, seq), is_asked(&token.rtr, ring, seq), is_lossy);
+    let is_pending = is_asked(&token.rtr, ring, seq);
+    let (action, wait) = common
+        .progress
+        .decide(now, timeout, me, seq, is_pending, is_lossy);
     // Only an entry that has been round the ring names who holds the frame and who lacks it.
-    if let Some(own) = own.filter(|own| own.seq == seq && action == Action::GiveUp) {
-        return give_up(
-            common,
-            token.missing.insert(MissingFrame {
-                is_final: true,
-                ..own
-            }),
-        );
+    if let Some(mut own) = own.filter(|own| own.seq == seq && action == Action::GiveUp) {
+        own.is_final = true;
+        token.missing = Some(own);
+        return give_up(common, &own);
     }
     let (way, tries) = (wait.way, wait.tries);
     if token

@@ -47,7 +47,13 @@ pub(crate) struct TokenRetransmitter {
     retained: Option<Retained>,
     /// The last token that was sent twice, and the time of the last loss before it. The acknowledgement may come after the
     /// next token.
-    sent_twice: Option<(u64, Option<Instant>)>,
+    sent_twice: Option<SentTwice>,
+}
+
+#[derive(Debug)]
+struct SentTwice {
+    hop: u64,
+    lost_before: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -328,11 +334,8 @@ impl TokenRetransmitter {
 
     /// The successor has received the token twice. If it was sent only twice, the first one was late, and none was lost.
     pub(crate) fn on_acknowledged(&mut self, common: &mut Common, hop: u64) {
-        if let Some((_, lost_before)) = self
-            .sent_twice
-            .take_if(|(sent_twice, _)| *sent_twice == hop)
-        {
-            self.lost_at = lost_before;
+        if let Some(token) = self.sent_twice.take_if(|token| token.hop == hop) {
+            self.lost_at = token.lost_before;
         }
         self.on_arrived(common, hop);
     }
@@ -392,7 +395,10 @@ impl TokenRetransmitter {
             .min(retained.wait.max(RESEND_WAIT_MAX));
         retained.sent_at = common.now;
         retained.copies = retained.copies.saturating_add(1);
-        self.sent_twice = (retained.copies == 2).then_some((retained.hop, retained.lost_before));
+        self.sent_twice = (retained.copies == 2).then_some(SentTwice {
+            hop: retained.hop,
+            lost_before: retained.lost_before,
+        });
         let is_quick = is_needed && retained.copies <= COPIES_QUICK;
         let most = if is_quick {
             RESEND_WAIT_MAX * 2

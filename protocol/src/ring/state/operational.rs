@@ -16,11 +16,11 @@ use crate::{
         common::{Common, FRAME_BYTES_USUAL, Visits, weight},
         flow::{
             congestion::{Conditions, Congestion},
-            pacing::{Pacer, Situation},
+            pacing::{LastFrame, Pacer, Situation},
             relaying::Relaying,
             window::{Flow, FlowLimits, URGENT_MAX},
         },
-        order::sort_queue::SPAN_MAX,
+        order::sort_queue::{SPAN_MAX, Slot},
         output::Output,
         retransmit::{
             nack, request_list,
@@ -86,9 +86,10 @@ impl Operational {
             last: now,
         };
         let installed = &common.installed;
-        let last = match installed.queue.get(installed.high_seen) {
-            Some(slot) => (slot.head.seq, slot.head.sender),
-            None => (Seq(0), installed.ring.rep),
+        let newest = installed.queue.get(installed.high_seen);
+        let last = LastFrame {
+            seq: newest.map_or(Seq(0), |slot| slot.head.seq),
+            sender: newest.map_or(installed.ring.rep, |slot| slot.head.sender),
         };
         let members = installed.members.len();
         Self {
@@ -307,7 +308,7 @@ impl Operational {
         if self.passed_at.replace(common.now).is_some() {
             (self.has_rotated, common.stuck) = (true, None);
         }
-        self.comes_back = self.pacer.last() == (token.seq, common.me.node);
+        self.comes_back = self.pacer.sent_last(token.seq);
         self.is_saturated = token.backlog > 0;
         self.pacer.on_forwarded(token.seq);
         self.congestion.on_forwarded(common.now);
@@ -347,7 +348,7 @@ impl Operational {
 
     /// What the token will do now.
     fn pace(&self, common: &Common, token: &Token) -> Pace {
-        let is_home = self.pacer.last() == (token.seq, common.me.node);
+        let is_home = self.pacer.sent_last(token.seq);
         let is_wanted = is_home && (self.pacer.others_sent() || self.is_requested());
         let lacks = !rules::lacks_nothing(token) || self.waits_for_stability(common);
         if token.backlog > 0 && self.lossless_visits >= LOSSLESS_VISITS {
@@ -423,10 +424,10 @@ impl Operational {
         if was_missed && common.installed.queue.has(seq) {
             common.outputs.push_back(Output::CompareLinks(sender));
         }
-        let (before, sender_before) = self.pacer.last();
-        if seq > before && common.installed.queue.has(seq) {
-            if sender == sender_before && !self.is_saturated {
-                nack::request(common, sender, before, seq);
+        let before = self.pacer.last();
+        if seq > before.seq && common.installed.queue.has(seq) {
+            if sender == before.sender && !self.is_saturated {
+                nack::request(common, sender, before.seq, seq);
             }
             self.pacer.on_frame(seq, sender);
             self.want_token(common);
@@ -490,7 +491,7 @@ impl Operational {
     /// How long the token may have been held since its last visit, or may still be held.
     pub(crate) fn hold(&self, common: &Common) -> Duration {
         // A member that has requested the token, or has sent since, may keep it while it sends steadily.
-        let is_taken = self.is_requested() || self.pacer.last().1 != common.me.node;
+        let is_taken = self.is_requested() || self.pacer.last().sender != common.me.node;
         let passed_at = self.passed_at.filter(|_| self.comes_back && !is_taken);
         passed_at.map_or(common.settings.token_hold, |passed_at| {
             passed_at.since(common.visits.last)
@@ -514,7 +515,7 @@ fn sequence_next(common: &mut Common, token: &mut Token, before: usize) -> Optio
     if seq.since(common.installed.queue.released()) > SPAN_MAX || !common.packer.has_sendable() {
         return None;
     }
-    let (head, frame) = common.next_frame(seq, before)?;
+    let Slot { head, frame } = common.next_frame(seq, before)?;
     let (ring, guarantee) = (head.ring, head.guarantee);
     common.trace.note(|| TraceEvent::Sequenced {
         ring,

@@ -15,7 +15,7 @@ use crate::{
     links::{Destination, Routing},
     ring::{
         cause::{GatherCause, Step},
-        common::Common,
+        common::{Common, StuckHop},
         output::Output,
         retransmit::token_retransmitter::{self, TokenRetransmitter},
         timers::Timer,
@@ -34,16 +34,18 @@ const COPIES: u32 = 4;
 
 /// The ring of `retransmitter` has ended, or will not be formed.
 pub(crate) fn on_ring_end(common: &mut Common, retransmitter: &TokenRetransmitter) {
-    let failures = failures(common, retransmitter).saturating_add(1);
-    common.stuck =
-        is_unanswered(common, retransmitter).then_some((retransmitter.successor(), failures));
+    let hop = StuckHop {
+        successor: retransmitter.successor(),
+        rings: failures(common, retransmitter).saturating_add(1),
+    };
+    common.stuck = is_unanswered(common, retransmitter).then_some(hop);
 }
 
 fn failures(common: &Common, retransmitter: &TokenRetransmitter) -> u8 {
-    common
-        .stuck
-        .filter(|(node, _)| *node == retransmitter.successor())
-        .map_or(0, |(_, failures)| failures)
+    match common.stuck {
+        Some(hop) if hop.successor == retransmitter.successor() => hop.rings,
+        _ => 0,
+    }
 }
 
 fn is_unanswered(common: &Common, retransmitter: &TokenRetransmitter) -> bool {
@@ -64,16 +66,9 @@ pub(super) fn on_timeout(
         Timer::TokenLoss if retransmitter.given_up().is_some() => {
             let me = common.me;
             if retransmitter.members() > 2 {
-                separate(
-                    common,
-                    me,
-                    retransmitter
-                        .route()
-                        .iter()
-                        .copied()
-                        .filter(|&member| member != me)
-                        .collect(),
-                );
+                let mut others = retransmitter.route().to_vec();
+                others.retain(|&member| member != me);
+                separate(common, me, others);
             }
             Some(Step::gather(GatherCause::Stalled))
         }

@@ -138,7 +138,8 @@ impl StatsSnapshot {
             stats.backlog_sixteenths / 16,
         );
         self.value("stats.srp", "firewall_enabled_or_nic_failure", 0u8);
-        let (room, queued) = node.ring.queue_frames();
+        let room = node.ring.free_frames();
+        let queued = node.ring.queued_frames();
         let waiting = queued.saturating_add(node.waiting_bytes.div_ceil(node.ring.frame_bytes()));
         self.value("stats.pg", "msg_queue_avail", narrow(room));
         self.value("stats.pg", "msg_reserved", narrow(waiting));

@@ -121,7 +121,7 @@ fn a_node_two_releases_ahead_is_refused_by_name_and_harms_no_other() {
         let links = node.executive.as_deref().expect("it runs").links();
         let refused = links
             .peers()
-            .filter_map(|peer| Some((peer.node.get(), peer.refused?.0)));
+            .filter_map(|peer| Some((peer.node.get(), peer.refused?.theirs)));
         assert_eq!(
             refused.collect::<Vec<_>>(),
             [(5, release(FIRST + 2).versions)]

@@ -181,10 +181,7 @@ impl Merge {
             self.row = common.reach.version();
             self.announce_soon(common);
         }
-        let (chosen, opens) = self.choose(common);
-        if let Some(opens) = opens {
-            common.timers.arm_earlier(Timer::MergeDetect, opens);
-        }
+        let chosen = self.choose(common);
         if chosen != self.chosen {
             self.chosen = chosen;
             self.announce_soon(common);
@@ -216,9 +213,9 @@ impl Merge {
         cause.map_or(Step::Stay, Step::gather)
     }
 
-    /// The members of this ring, or of a better one that could be formed now. If it is too early for a merge, also the
-    /// time from which it may start.
-    fn choose(&mut self, common: &mut Common) -> (Vec<Member>, Option<Instant>) {
+    /// The members of this ring, or of a better one that could be formed now. If it is too early for a merge, a timer is
+    /// armed for the time from which it may start.
+    fn choose(&mut self, common: &mut Common) -> Vec<Member> {
         let ring = &common.installed.members;
         let old = common.now - common.settings.merge * NOTICE_INTERVALS;
         self.notices.retain(|_, notice| notice.at >= old);
@@ -243,19 +240,22 @@ impl Merge {
         let poor = common.reach.rows.has_poor_links(ring);
         if heard.is_empty() && !poor || common.is_waiting {
             self.met = None;
-            return (ring.clone(), None);
+            return ring.clone();
         }
         let met = *self.met.get_or_insert(common.now);
         let until = |member: &Member| self.doubtful_until(common, *member);
         let (ready, doubtful): (Vec<_>, Vec<_>) =
             heard.into_iter().partition(|m| until(m) <= common.now);
         let opens = self.opens(common, met, &ready);
-        if common.now < opens || (ready.is_empty() && !poor) {
-            let freed = doubtful.iter().map(until).min();
-            return (
-                ring.clone(),
-                Some(opens).filter(|&at| at > common.now).or(freed),
-            );
+        if common.now < opens {
+            common.timers.arm_earlier(Timer::MergeDetect, opens);
+            return ring.clone();
+        }
+        if ready.is_empty() && !poor {
+            if let Some(freed) = doubtful.iter().map(until).min() {
+                common.timers.arm_earlier(Timer::MergeDetect, freed);
+            }
+            return ring.clone();
         }
         let with = ready
             .iter()
@@ -273,9 +273,9 @@ impl Merge {
         let group = common.reach.group_if_better(&all, ring);
         let heard = |m: &Member| common.installed.has_member(*m) || ready.contains(m);
         if group.iter().all(heard) {
-            return (group, None);
+            return group;
         }
-        (ring.clone(), None)
+        ring.clone()
     }
 
     /// The time from which doubtful links no longer delay a merge with `foreign`. This is the latest time of all members
