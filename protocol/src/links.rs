@@ -444,9 +444,8 @@ impl Links {
             if routing == Routing::Retransmitted {
                 self.compare(now, self.peers[index].node);
             }
-        } else if let Some(next) = (routing == Routing::Relayed)
-            .then(|| self.next_member())
-            .flatten()
+        } else if routing == Routing::Relayed
+            && let Some(next) = self.next_member()
         {
             let range = self.local.batch.buffer().lay_out_relayed(frame);
             self.peers[next].queue(&mut self.local, &range, false);
@@ -652,11 +651,11 @@ impl Links {
     /// Adds a peer, as [`reconfigure`](Self::reconfigure) does. A known one stays as it is.
     pub fn add_peer(&mut self, now: Instant, peer: &PeerSettings) {
         self.local.now = now;
-        let position = self
-            .peers
-            .binary_search_by_key(&peer.node, |known| known.node)
-            .err();
-        if let Some(position) = position.filter(|_| peer.node != self.local.me.node) {
+        if peer.node != self.local.me.node
+            && let Err(position) = self
+                .peers
+                .binary_search_by_key(&peer.node, |known| known.node)
+        {
             self.peers.insert(position, Peer::new(&self.local, peer));
             self.on_peers_changed();
         }

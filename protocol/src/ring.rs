@@ -634,7 +634,10 @@ impl Ring {
         let is_idle = matches!(self.state, State::Operational(_))
             && self.common.installed.stable >= self.common.installed.high_seen
             && !self.common.packer.has_sendable();
-        if let Some(retransmitter) = self.state.regular_token().filter(|_| !is_idle && !waits) {
+        if !is_idle
+            && !waits
+            && let Some(retransmitter) = self.state.regular_token()
+        {
             retransmitter.on_missed(&mut self.common);
         }
     }

@@ -200,9 +200,10 @@ impl Health {
 /// Since when an answer has been missing, after `echo` has arrived. Pings up to `asked` were sent, and the last ones may
 /// still be without an answer. The echo may be older than `since`, because frames without a request carry echoes, too.
 fn still_waits(since: Option<Instant>, echo: Challenge, asked: Challenge) -> Option<Instant> {
-    since
-        .filter(|_| echo < asked)
-        .map(|since| since.max(echo.issued()))
+    if echo >= asked {
+        return None;
+    }
+    since.map(|since| since.max(echo.issued()))
 }
 
 /// The time that a busy machine may need to schedule the daemon. It is short compared with the time in which a ring forms.

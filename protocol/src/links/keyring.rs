@@ -185,18 +185,15 @@ impl Keyring {
         if origin == Origin::Proposed {
             self.displaced = None;
         }
-        if let Some(next) = self
-            .next
-            .as_mut()
-            .filter(|next| next.secret.fingerprint() == key)
+        if let Some(next) = &mut self.next
+            && next.secret.fingerprint() == key
         {
             // The check of a reload accepts a proposed key again. It stays a proposed one.
-            next.origin = if next.origin == Origin::File {
-                origin
-            } else {
-                Origin::Proposed
-            };
-            return next.since = now;
+            if origin == Origin::Proposed {
+                next.origin = origin;
+            }
+            next.since = now;
+            return;
         }
         let before = self.next.replace(NextKey {
             secret,
@@ -252,7 +249,10 @@ impl Keyring {
 
     /// Seals with a sender key that no other node has yet. Returns the former ones, unless the cluster has no key.
     pub(super) fn replace_sender_keys(&mut self, now: Instant) -> Option<SenderKeys> {
-        let suite = Some(self.present.suite()).filter(|suite| *suite != Suite::Cleartext)?;
+        let suite = self.present.suite();
+        if suite == Suite::Cleartext {
+            return None;
+        }
         let keys = SenderKeys::new(
             suite,
             self.sealer.keys.number() + 2,

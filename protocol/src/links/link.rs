@@ -270,13 +270,10 @@ impl Link {
 
     /// Sends the next pings of path MTU discovery, if that is due.
     pub(super) fn probe_path(&mut self, local: &mut Endpoint, remote: Remote) {
-        let Some(health) = self
-            .health
-            .as_ref()
-            .filter(|_| self.path_due() <= local.now)
-        else {
+        let Some(health) = &self.health else { return };
+        if self.path_due() > local.now {
             return;
-        };
+        }
         let probes = self
             .path
             .step(local.now, health.echoed(), health.answer_timeout());
@@ -331,7 +328,7 @@ impl Link {
         }
         // Nor is an answer expected for a packet above the known path MTU.
         let expects_answer = is_ping && bytes <= self.frame_bytes();
-        if let Some(health) = self.health.as_mut().filter(|_| expects_answer) {
+        if expects_answer && let Some(health) = &mut self.health {
             health.on_ping(challenge, remote.vouched, &local.timeouts);
         }
         let counter = match kind {
@@ -390,7 +387,9 @@ impl Link {
             return;
         };
         health.on_frame(frame.challenge, proof, is_base);
-        if let (Kind::Pong(_), Some(proof)) = (frame.kind, proof) {
+        if let Kind::Pong(_) = frame.kind
+            && let Some(proof) = proof
+        {
             let latency = now.since(proof.issued());
             health.on_round_trip(latency);
             self.path.on_echo(now, proof);

@@ -250,7 +250,9 @@ impl RollCall {
         if call.ring != common.installed.ring || !common.installed.has_member(from) {
             return;
         }
-        if let Some(drain) = self.drain.as_mut().filter(|_| call.reports_queue) {
+        if call.reports_queue
+            && let Some(drain) = &mut self.drain
+        {
             drain.wait(common);
         }
         if call.is_answer {
@@ -290,7 +292,9 @@ impl RollCall {
             .find(|other| other.node == from && called_at <= common.now);
         let Some(other) = other else { return };
         // Over several links, only the first copy shows the delay that the token has.
-        if let Some(drain) = self.drain.as_mut().filter(|_| called_at > other.answered) {
+        if called_at > other.answered
+            && let Some(drain) = &mut self.drain
+        {
             drain.on_answer(common, called_at);
         }
         other.answered = called_at.max(other.answered);

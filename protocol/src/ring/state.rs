@@ -108,11 +108,12 @@ impl State {
         hop: u64,
     ) -> Step {
         let has_rotated = matches!(self, Self::Operational(operational) if operational.has_rotated);
-        let Some(retransmitter) = self.any_token().filter(|_| !has_rotated) else {
-            return Step::Stay;
-        };
-        let is_last = ring == retransmitter.ring() && hop > retransmitter.accepted();
-        if is_last && stuck_token::on_given_up(common, from, retransmitter.route()) {
+        if !has_rotated
+            && let Some(retransmitter) = self.any_token()
+            && ring == retransmitter.ring()
+            && hop > retransmitter.accepted()
+            && stuck_token::on_given_up(common, from, retransmitter.route())
+        {
             return Step::gather(GatherCause::Stalled);
         }
         Step::Stay

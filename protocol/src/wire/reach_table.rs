@@ -251,7 +251,10 @@ impl ReachTable {
                     members: Marks::decode(from, count)?,
                 });
             }
-            let ring = last_ring.filter(|_| flags & (FLAG_RING | FLAG_SAME_RING) != 0);
+            let ring = match flags & (FLAG_RING | FLAG_SAME_RING) {
+                0 => None,
+                _ => last_ring,
+            };
             for _ in 0..(flags & FLAGS_UNKNOWN).count_ones() {
                 Marks::decode(from, count)?;
             }

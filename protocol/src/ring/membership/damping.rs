@@ -165,7 +165,9 @@ impl Damping {
     /// that wait.
     pub(crate) fn on_quorate_side(&mut self) {
         // Until the next ring is installed, the quorum is that of both sides together.
-        self.apart.take_if(|_| !self.has_stalled);
+        if !self.has_stalled {
+            self.apart = None;
+        }
     }
 
     /// Forgets all losses of `node`.

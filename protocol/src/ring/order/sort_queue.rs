@@ -42,7 +42,10 @@ impl SortQueue {
 
     fn index(&self, seq: Seq) -> Option<usize> {
         let offset = seq.0.checked_sub(self.released.0)?.checked_sub(1)?;
-        usize::try_from(offset).ok().filter(|_| offset < SPAN_MAX)
+        if offset >= SPAN_MAX {
+            return None;
+        }
+        usize::try_from(offset).ok()
     }
 
     pub(crate) fn get(&self, seq: Seq) -> Option<&Slot> {

@@ -170,9 +170,8 @@ impl TokenRetransmitter {
             return false;
         }
         self.is_late = false;
-        let passed_at = self.passed_at.take();
-        if let Some(passed_at) =
-            passed_at.filter(|_| hop == self.accepted.saturating_add(self.members()))
+        if let Some(passed_at) = self.passed_at.take()
+            && hop == self.accepted.saturating_add(self.members())
         {
             let took = common.now.since(passed_at);
             self.is_late = self.rotation.is_late(took);
@@ -190,10 +189,8 @@ impl TokenRetransmitter {
             ring: self.ring,
             hop,
         });
-        if self
-            .retained
-            .as_ref()
-            .is_some_and(|retained| retained.copies > 1)
+        if let Some(retained) = &self.retained
+            && retained.copies > 1
         {
             // Unless the successor acknowledges that it received both copies, the first one was lost.
             self.lost_at = Some(common.now);
@@ -322,10 +319,8 @@ impl TokenRetransmitter {
 
     /// The successor has the token with this counter, or a later one came back.
     pub(crate) fn on_arrived(&mut self, common: &mut Common, hop: u64) {
-        if self
-            .retained
-            .as_ref()
-            .is_some_and(|retained| retained.hop <= hop)
+        if let Some(retained) = &self.retained
+            && retained.hop <= hop
         {
             self.retained = None;
             common.timers.disarm(Timer::TokenRetransmit);
@@ -342,10 +337,8 @@ impl TokenRetransmitter {
 
     /// Handles a received frame of this ring as evidence that the token has arrived.
     pub(crate) fn on_frame(&mut self, common: &mut Common, seq: Seq) {
-        if self
-            .retained
-            .as_ref()
-            .is_some_and(|retained| retained.seq < seq)
+        if let Some(retained) = &self.retained
+            && retained.seq < seq
         {
             self.retained = None;
             common.timers.disarm(Timer::TokenRetransmit);
@@ -366,13 +359,9 @@ impl TokenRetransmitter {
     /// arrived, it may be lost: then it is retransmitted now.
     pub(crate) fn on_missed(&mut self, common: &mut Common) {
         // The token may still be in flight.
-        let is_doubtful = |retained: &Retained| {
-            !retained.pace.is_needed() && common.now.since(retained.sent_at) >= retained.wait / 2
-        };
-        if let Some(retained) = self
-            .retained
-            .as_mut()
-            .filter(|retained| is_doubtful(retained))
+        if let Some(retained) = &mut self.retained
+            && !retained.pace.is_needed()
+            && common.now.since(retained.sent_at) >= retained.wait / 2
         {
             retained.pace = Pace::Busy;
             self.resend(common);

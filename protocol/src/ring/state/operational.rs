@@ -492,10 +492,10 @@ impl Operational {
     pub(crate) fn hold(&self, common: &Common) -> Duration {
         // A member that has requested the token, or has sent since, may keep it while it sends steadily.
         let is_taken = self.is_requested() || self.pacer.last().sender != common.me.node;
-        let passed_at = self.passed_at.filter(|_| self.comes_back && !is_taken);
-        passed_at.map_or(common.settings.token_hold, |passed_at| {
-            passed_at.since(common.visits.last)
-        })
+        match self.passed_at {
+            Some(passed_at) if self.comes_back && !is_taken => passed_at.since(common.visits.last),
+            _ => common.settings.token_hold,
+        }
     }
 
     /// Delivers what this visit has made deliverable, and frees frames that no member can request any more.

@@ -16,7 +16,7 @@ use crate::{
         timers::Timer,
         trace::{Point, TraceEvent},
     },
-    wire::{CommitToken, FlapRecord, Join, Regular, Seq, Terms, Token},
+    wire::{CommitToken, FlapRecord, Join, Regular, RegularHead, Terms, Token},
 };
 
 /// From the second visit of the commit token to the installation (Amir et al. 1995, section 4.4).
@@ -166,12 +166,11 @@ impl Recovery {
             if !plan.has(seq) {
                 hole = true;
                 common.trace.meet(Point::RecoveryHole);
-            }
-            let sender = common.installed.queue.get(seq).map(|slot| slot.head.sender);
-            let delivers = sender.is_some_and(|sender| !hole || plan.delivers_beyond_hole(sender));
-            note_passage(common, &plan, seq, hole);
-            if delivers && plan.has(seq) {
-                common.deliver(seq);
+            } else if let Some(slot) = common.installed.queue.get(seq) {
+                common.trace.meet(passage(&plan, &slot.head, hole));
+                if !hole || plan.delivers_beyond_hole(slot.head.sender) {
+                    common.deliver(seq);
+                }
             }
             seq = seq.next();
         }
@@ -195,19 +194,15 @@ impl Recovery {
     }
 }
 
-/// What becomes of the frame at `seq` in the transitional configuration, for an observer.
-fn note_passage(common: &mut Common, plan: &Plan, seq: Seq, hole: bool) {
-    let Some(slot) = common.installed.queue.get(seq).filter(|_| plan.has(seq)) else {
-        return;
-    };
-    let (sender, guarantee) = (slot.head.sender, slot.head.guarantee);
+/// What becomes of a frame in the transitional configuration, for an observer.
+fn passage(plan: &Plan, head: &RegularHead, hole: bool) -> Point {
+    let sender = head.sender;
     let survives = plan.transitional.iter().any(|member| member.node == sender);
-    let point = match (hole, survives, guarantee) {
+    match (hole, survives, head.guarantee) {
         (true, _, _) if !plan.delivers_beyond_hole(sender) => Point::BeyondHoleDropped,
         (true, true, _) => Point::BeyondHoleSurvivor,
         (true, false, _) => Point::BeyondHoleObligation,
         (false, _, Guarantee::Safe) => Point::TransitionalSafe,
         (false, _, Guarantee::Agreed) => Point::TransitionalAgreed,
-    };
-    common.trace.meet(point);
+    }
 }
