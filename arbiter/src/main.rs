@@ -165,10 +165,8 @@ fn read_hidden() -> io::Result<Zeroizing<Vec<u8>>> {
         tcsetattr(input, OptionalActions::Now, &silent)?;
         let _ = write!(io::stderr(), "Invitation (input is hidden): ");
     }
-    let (mut line, mut byte) = (
-        Zeroizing::new(Vec::with_capacity(Invitation::TEXT_BYTES_MAX)),
-        [0],
-    );
+    let mut line = Zeroizing::new(Vec::with_capacity(Invitation::TEXT_BYTES_MAX));
+    let mut byte = [0];
     let end = loop {
         match rustix::io::read(input, &mut byte) {
             Ok(1) if byte != *b"\n" && line.len() < Invitation::TEXT_BYTES_MAX => line.extend(byte),

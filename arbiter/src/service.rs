@@ -97,7 +97,8 @@ fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 fn watch(store: &Store, given: &[Invitation], service: &Service) {
-    let (mut served, mut logged) = (given.to_vec(), Vec::new());
+    let mut served = given.to_vec();
+    let mut logged = Vec::new();
     loop {
         let errors = match store.read() {
             Ok(mut stored) => {
@@ -124,7 +125,8 @@ fn watch(store: &Store, given: &[Invitation], service: &Service) {
 fn answer(socket: &UdpSocket, service: &Service) -> io::Result<Infallible> {
     let state = UdpSocketState::new(socket.into())?;
     // The kernel may merge the datagrams of one sender.
-    let (mut buffer, mut received) = (vec![0; 1 << 16], [RecvMeta::default()]);
+    let mut buffer = vec![0; 1 << 16];
+    let mut received = [RecvMeta::default()];
     loop {
         if state
             .recv(

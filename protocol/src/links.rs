@@ -332,7 +332,8 @@ impl Links {
         if relayed {
             return self.open_relayed(source, index, sealed).map(Some);
         }
-        let (local, peer) = (&mut self.local, &mut self.peers[index]);
+        let local = &mut self.local;
+        let peer = &mut self.peers[index];
         let unlisted = DatagramError::UnlistedSource {
             node,
             source_address: source.address,
@@ -504,10 +505,8 @@ impl Links {
             .filter(|peer| peer.is_up() && !is_vouched(peer))
             .count();
         let links = self.peers.iter().flat_map(Peer::connected).count();
-        let (pace, mut hellos) = (
-            Pace::new(self.local.timeouts.heartbeat, links, unvouched),
-            Hellos::new(),
-        );
+        let pace = Pace::new(self.local.timeouts.heartbeat, links, unvouched);
+        let mut hellos = Hellos::new();
         self.peers
             .iter_mut()
             .for_each(|peer| peer.handle_timeout(&mut self.local, pace, &mut hellos));
@@ -540,7 +539,8 @@ impl Links {
     /// each event; it costs little if nothing has changed.
     pub fn handle_rotation(&mut self, now: Instant, visit: Option<TokenVisit<'_>>) {
         self.local.now = now;
-        let (local, visit) = (&mut self.local, visit.as_ref());
+        let local = &mut self.local;
+        let visit = visit.as_ref();
         let differs = local.rotation.differs(visit);
         if differs {
             self.peers
@@ -872,7 +872,8 @@ impl Links {
     }
 
     fn on_peers_changed(&mut self) {
-        (self.notice_key, self.local.are_recipients_stale) = (None, true);
+        self.notice_key = None;
+        self.local.are_recipients_stale = true;
         self.schedule();
     }
 
@@ -895,7 +896,8 @@ impl Links {
         if !std::mem::take(&mut self.local.are_recipients_stale) {
             return;
         }
-        let (successor, policy) = (self.local.rotation.successor(), &self.local.policy);
+        let successor = self.local.rotation.successor();
+        let policy = &self.local.policy;
         let (to_successor, others) = self.peers.split_at(
             self.peers
                 .partition_point(|peer| Some(peer.node) <= successor),

@@ -556,7 +556,8 @@ impl Ring {
         }
         match frame {
             Frame::Regular(regular) => {
-                let (head, installed) = (&regular.head, &self.common.installed);
+                let head = &regular.head;
+                let installed = &self.common.installed;
                 if let Some(drain) = &mut self.roll_call.drain
                     && head.ring == installed.ring
                     && installed.queue.wants(head.seq)
@@ -757,7 +758,8 @@ impl Ring {
                 }
                 debug!(ring.rep = %common.installed.ring.rep, ring.seq = %common.installed.ring.seq,
                     members = common.installed.members.len(), ?cause, "entering GATHER");
-                (self.pending, self.roll_call.drain) = (None, None);
+                self.pending = None;
+                self.roll_call.drain = None;
                 self.roll_call.end_wait(common);
                 // The outputs stay, so that all frames of the last visit leave before the first join.
                 if mutant!(VisitCutShort) {

@@ -79,7 +79,8 @@ impl Assembler {
         frame: &Bytes,
         bytes: &[u8],
     ) -> Option<Assembled> {
-        let (offset, total) = (fragment.offset as usize, fragment.total as usize);
+        let offset = fragment.offset as usize;
+        let total = fragment.total as usize;
         let key = (sender, fragment.lane());
         if offset == 0 && total <= self.message_bytes_max {
             let body = if total >= LONG_BYTES && bytes.len() >= PIECE_BYTES_MIN {
@@ -167,7 +168,8 @@ impl Reassembly {
                 kept,
                 was_copied,
             } if is_large && *kept + frame.len() <= 2 * self.total => {
-                (*kept, *was_copied) = (*kept + frame.len(), false);
+                *kept += frame.len();
+                *was_copied = false;
                 pieces.push(frame.slice_ref(bytes));
             }
             // The last frame of a batch is often small.

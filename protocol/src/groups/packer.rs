@@ -169,7 +169,8 @@ impl Packer {
             body,
             guarantee,
         };
-        let (bytes, queued) = (message.len(), self.queued_bytes());
+        let bytes = message.len();
+        let queued = self.queued_bytes();
         let full = class == Class::Client && queued + bytes > self.queue_bytes_max;
         if full || bytes > self.message_bytes_max {
             return Err(QueueFull {
@@ -235,8 +236,8 @@ impl Packer {
     /// Appends entries of at most `room` bytes to `out`. `None` if no message may be sent.
     ///
     /// `room` must be the room in an empty frame, and enough for a fragment. Only a message that needs more is ever split.
-    pub fn fill(&mut self, out: &mut BytesMut, room: usize) -> Option<Packed> {
-        let (whole_max, mut room) = (room, room);
+    pub fn fill(&mut self, out: &mut BytesMut, mut room: usize) -> Option<Packed> {
+        let whole_max = room;
         let mut packed: Option<Packed> = None;
         while let Some(class) = self.next_class() {
             let queue = match class {
@@ -253,7 +254,8 @@ impl Packer {
             if packed.is_some_and(|packed| packed.guarantee < message.guarantee) {
                 break;
             }
-            let (offset, left) = (queue.offset, queue.left());
+            let offset = queue.offset;
+            let left = queue.left();
             if offset == 0 && WHOLE_HEAD_BYTES + left <= room {
                 Entry::encode_head(out, None, bytes_u16(left));
                 message.copy(0, left, out);

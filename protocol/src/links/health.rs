@@ -228,7 +228,8 @@ pub(super) struct Timeouts {
 
 impl Timeouts {
     pub(super) fn new(settings: &LinkSettings, resumed: Instant) -> Self {
-        let (silence, heartbeat) = (settings.peer_timeout, settings.heartbeat);
+        let silence = settings.peer_timeout;
+        let heartbeat = settings.heartbeat;
         // With a long timeout, there are enough heartbeats anyway, and twice the timeout would double the failover time.
         let echo = (silence * 2)
             .min(heartbeat * ECHO_HEARTBEATS)

@@ -162,7 +162,8 @@ impl KeyExchange {
         self.request
             .take_if(|request| request.cluster_key != present);
         if self.granted_under != Some(present) {
-            (opener.keys, self.due) = (None, now);
+            opener.keys = None;
+            self.due = now;
         }
     }
 }

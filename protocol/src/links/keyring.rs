@@ -88,15 +88,14 @@ impl Keyring {
     /// Accepts one key.
     pub(super) fn new(now: Instant, present: ClusterSecret, me: Member, entropy: Entropy) -> Self {
         let sealer = Sealer::new(&present, me, SenderKeys::cleartext());
-        let (next, displaced, former, advances_at) = (None, None, Vec::new(), Instant::NEVER);
         let mut keyring = Self {
             me,
             present,
-            next,
-            displaced,
-            former,
+            next: None,
+            displaced: None,
+            former: Vec::new(),
             sealer,
-            advances_at,
+            advances_at: Instant::NEVER,
             entropy,
             draws: 0,
         };
@@ -106,11 +105,14 @@ impl Keyring {
 
     /// Checks that a header belongs to this cluster, and uses its protection and an accepted cluster key.
     pub(super) fn filter(&self, header: &Header) -> Result<(), DatagramError> {
-        let (ours, theirs) = (self.present.tag(), header.cluster_tag);
+        let ours = self.present.tag();
+        let theirs = header.cluster_tag;
         if ours != theirs {
             return Err(DatagramError::OtherCluster { ours, theirs });
         }
-        let (node, ours, theirs) = (header.sender, self.present.suite(), header.suite);
+        let node = header.sender;
+        let ours = self.present.suite();
+        let theirs = header.suite;
         if ours != theirs {
             return Err(DatagramError::OtherSuite { node, ours, theirs });
         }
@@ -136,7 +138,8 @@ impl Keyring {
 
     /// Seals the datagrams of a batch.
     pub(super) fn seal(&mut self, salt: Salt, batch: &mut SealBuffer) {
-        let (present, next) = (&self.present, self.next.as_ref());
+        let present = &self.present;
+        let next = self.next.as_ref();
         self.sealer.seal(salt, batch, |to| {
             to.map_or(present, |node| key_for(node, present, next))
         });
@@ -176,7 +179,8 @@ impl Keyring {
 
     /// Accepts `secret` in place of any other next key.
     pub(super) fn expect(&mut self, now: Instant, secret: ClusterSecret, origin: Origin) {
-        let (present, key) = (&self.present, secret.fingerprint());
+        let present = &self.present;
+        let key = secret.fingerprint();
         // A reload cannot change the other parameters.
         let same_cluster = present.suite() == secret.suite() && present.tag() == secret.tag();
         if present.fingerprint() == key || !same_cluster {
@@ -287,7 +291,8 @@ impl Keyring {
             self.former.remove(0);
         }
         self.former.push(self.present.id());
-        (self.present, self.displaced) = (next.secret, None);
+        self.present = next.secret;
+        self.displaced = None;
         true
     }
 }

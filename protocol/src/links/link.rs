@@ -131,7 +131,8 @@ impl Link {
         self.prober.watch(local.now);
         self.estimator.begin();
         self.traffic.ups = self.traffic.ups.saturating_add(1);
-        (self.narrow, self.since) = (0, local.now);
+        self.narrow = 0;
+        self.since = local.now;
         self.report(local);
     }
 
@@ -312,10 +313,8 @@ impl Link {
         if local.is_stopped {
             return;
         }
-        let (base, is_ping) = (
-            local.base_bytes(self.to.address),
-            matches!(kind, Kind::Ping(_)),
-        );
+        let base = local.base_bytes(self.to.address);
+        let is_ping = matches!(kind, Kind::Ping(_));
         let bytes = if is_ping { bytes } else { bytes.min(base) };
         let challenge = local.challenges.issue(local.now, bytes >= base);
         let mut frame = LinkFrame {
@@ -342,7 +341,8 @@ impl Link {
     /// Records an authentic link frame, with or without a session. If they keep arriving and the link does not connect, it
     /// returns the reason from time to time.
     pub(super) fn on_claim(&mut self, local: &Endpoint) -> Option<DownCause> {
-        let (now, long) = (local.now, local.timeouts.heartbeat * UNANSWERED_HEARTBEATS);
+        let now = local.now;
+        let long = local.timeouts.heartbeat * UNANSWERED_HEARTBEATS;
         if self
             .heard
             .replace(now)
@@ -423,16 +423,16 @@ impl Link {
     /// connected. The quality of a peer's only link is reported as that of the peer.
     pub(super) fn evaluate(&mut self, local: &mut Endpoint, has_others: bool) -> bool {
         let was_poor = self.estimator.poor_since().is_some();
-        let (changed, losses) = (
-            self.estimator.evaluate(local.now),
-            self.estimator.evaluate_losses(local.now),
-        );
+        let changed = self.estimator.evaluate(local.now);
+        let losses = self.estimator.evaluate_losses(local.now);
         if changed.is_none() && losses.is_none() {
             return false;
         }
         self.prober.watch(local.now);
-        let (node, link) = (self.node, self.id());
-        let (lost_from, lost_to) = (self.estimator.lost_from(), self.estimator.lost_to());
+        let node = self.node;
+        let link = self.id();
+        let lost_from = self.estimator.lost_from();
+        let lost_to = self.estimator.lost_to();
         let rtt_ms = self
             .health
             .as_ref()
@@ -463,7 +463,10 @@ impl Link {
 
     /// Reports a changed path MTU to the ring at once, and to the administrator when the search is finished.
     pub(super) fn report_path(&mut self, local: &mut Endpoint) {
-        let (node, link, address, mtu) = (self.node, self.id(), self.to.address, self.path.mtu());
+        let node = self.node;
+        let link = self.id();
+        let address = self.to.address;
+        let mtu = self.path.mtu();
         if self.path.is_found() {
             match self.mtu_found.replace(mtu) {
                 None => tracing::info!(%node, %link, %address, mtu, "path MTU discovered"),

@@ -47,7 +47,8 @@ enum RingRole {
 impl Peer {
     /// A peer that is down; its first hellos are due now. Challenges that were issued before do not prove its session.
     pub(super) fn new(local: &Endpoint, settings: &PeerSettings) -> Self {
-        let (node, addresses) = (settings.node, settings.addresses.iter());
+        let node = settings.node;
+        let addresses = settings.addresses.iter();
         let links = addresses
             .map(|(link, address)| Link::new(local.now, node, LinkAddress { link, address }))
             .collect();
@@ -129,7 +130,8 @@ impl Peer {
             }
         }
         for at in 0..self.links.len() {
-            let (remote, link) = (self.remote(local), &mut self.links[at]);
+            let remote = self.remote(local);
+            let link = &mut self.links[at];
             link.probe_path(local, remote);
             if link.probe_due(remote) > local.now {
                 continue;
@@ -241,14 +243,11 @@ impl Peer {
 
     /// Asks the peer for its sender keys over all connected links, if that is due.
     fn request_keys(&mut self, local: &mut Endpoint) {
-        let (Some(peer), answer_timeout) = (self.session.member(), self.answer_timeout()) else {
+        let Some(peer) = self.session.member() else {
             return;
         };
-        let Some(request) = self
-            .session
-            .exchange
-            .poll_request(local, peer, answer_timeout)
-        else {
+        let timeout = self.answer_timeout();
+        let Some(request) = self.session.exchange.poll_request(local, peer, timeout) else {
             return;
         };
         for link in self.links.iter().filter(|link| link.is_connected()) {
@@ -340,7 +339,8 @@ impl Peer {
         at: usize,
         claim: Claim,
     ) -> Result<(), DatagramError> {
-        let (node, link) = (self.node, &mut self.links[at]);
+        let node = self.node;
+        let link = &mut self.links[at];
         let proof = local.proof(&claim.frame, self.session.floor);
         let asks = matches!(claim.frame.kind, Kind::Hello | Kind::Ping(_));
         link.attempts.admit(
@@ -360,7 +360,8 @@ impl Peer {
         } else if self.session.is_address_taken(local.now, claim.member.boot) {
             local.events.push_back(LinkEvent::AddressTaken { node });
         }
-        let (echo, bytes) = (claim.echo(), claim.bytes);
+        let echo = claim.echo();
+        let bytes = claim.bytes;
         match (claim.frame.kind, proof) {
             (_, None) if !asks => return Err(DatagramError::Stale { node }),
             (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused { by: claim.member }),
@@ -390,7 +391,9 @@ impl Peer {
         is_alive: bool,
     ) -> Result<(), DatagramError> {
         local.detect_clone(&claim.frame);
-        let (node, session, number) = (self.node, claim.member.boot, claim.number);
+        let node = self.node;
+        let session = claim.member.boot;
+        let number = claim.number;
         if !self.links[at].attempts.has_used(session, number) || !is_alive || !local.is_protected()
         {
             // The usual answer follows. Only a sender that is alive can echo it.
@@ -538,10 +541,8 @@ impl Peer {
 
     /// Sends the ping that proves a link to the peer.
     fn prove(&mut self, local: &mut Endpoint, at: usize) {
-        let (remote, bytes) = (
-            self.remote(local),
-            local.base_bytes(self.links[at].to.address),
-        );
+        let remote = self.remote(local);
+        let bytes = local.base_bytes(self.links[at].to.address);
         self.links[at].ping(local, remote, bytes);
     }
 

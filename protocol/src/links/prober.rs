@@ -254,7 +254,10 @@ impl Prober {
 
     /// The next probe is due `at`, whatever is known about the link.
     pub(super) fn plan(&mut self, at: Instant) {
-        (self.usual, self.watched, self.suppressed, self.silent) = (at, at, at, None);
+        self.usual = at;
+        self.watched = at;
+        self.suppressed = at;
+        self.silent = None;
     }
 
     /// Begins a check, in place of any other.

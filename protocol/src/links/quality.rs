@@ -199,7 +199,9 @@ impl QualityEstimator {
 
     /// A session begins. Frames lost between sessions, and the end of the last session, are no evidence about this one.
     pub(super) fn begin(&mut self) {
-        (self.seen, self.reported, self.late) = (None, None, Evidence::default());
+        self.seen = None;
+        self.reported = None;
+        self.late = Evidence::default();
         self.silent_beats = 0;
     }
 
@@ -232,10 +234,8 @@ impl QualityEstimator {
             return;
         }
         if let Some(before) = self.reported {
-            let (numbered, came) = (
-                tally.seen.wrapping_sub(before.seen),
-                tally.received.wrapping_sub(before.received),
-            );
+            let numbered = tally.seen.wrapping_sub(before.seen);
+            let came = tally.received.wrapping_sub(before.received);
             if numbered > u32::MAX / 2 {
                 return;
             }
@@ -336,7 +336,9 @@ impl QualityEstimator {
             most >= LOSSY
         };
         if !turns {
-            (self.lossy, self.from.gaps, self.to.gaps) = (None, 0, 0);
+            self.lossy = None;
+            self.from.gaps = 0;
+            self.to.gaps = 0;
             return None;
         }
         let is_proven = self.reported_lossy || self.from.gaps.max(self.to.gaps) > LOSSY_GAPS;

@@ -96,7 +96,8 @@ impl Rotation {
         }
         if let Some(visit) = visit {
             if self.last_visit != visit.at {
-                (self.interval, self.last_visit) = (visit.at.since(self.last_visit), visit.at);
+                self.interval = visit.at.since(self.last_visit);
+                self.last_visit = visit.at;
             }
             self.hold = visit.hold;
         }

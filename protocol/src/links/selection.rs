@@ -67,7 +67,10 @@ impl Selection {
 
     /// The session has ended. The quality outlives it.
     pub(super) fn end_session(&mut self) {
-        (self.used, self.avoided, self.comparison, self.frame_bytes) = (0, 0, None, 0);
+        self.used = 0;
+        self.avoided = 0;
+        self.comparison = None;
+        self.frame_bytes = 0;
     }
 
     pub(super) const fn uses(&self, link: &Link) -> bool {
@@ -124,7 +127,8 @@ impl Selection {
         {
             result = Some(answered);
             link.estimator.mark_poor(now);
-            let (node, id) = (self.node, link.id());
+            let node = self.node;
+            let id = link.id();
             tracing::warn!(
                 %node, link = %id, address = %link.to.address,
                 "link {id} to node {node} does not respond: failing over to another link; check its interfaces, cables \

@@ -186,8 +186,9 @@ impl Session {
     /// Ends the session, if there is one.
     pub(super) fn end(&mut self, local: &Endpoint) -> Option<Opener> {
         let opener = self.opener.take()?;
-        (self.contest, self.floor, self.exchange) =
-            (None, local.challenges.next(), KeyExchange::IDLE);
+        self.contest = None;
+        self.floor = local.challenges.next();
+        self.exchange = KeyExchange::IDLE;
         Some(opener)
     }
 
@@ -346,11 +347,10 @@ impl Claim {
         }
         .answer(local, Kind::Refused(self.echo()));
         if local.may_report(incumbent.node, Fault::Duplicate) {
-            let (refused, source) = (self.member.boot, self.source.address);
             local.events.push_back(LinkEvent::DuplicateNode {
                 incumbent,
-                refused,
-                source,
+                refused: self.member.boot,
+                source: self.source.address,
             });
         }
     }

@@ -231,11 +231,9 @@ impl Common {
     /// Writes the new ring's flap table into the commit token, if this node comes from the latest ring with quorum. A ring
     /// without quorum gets an empty table: there, a node that flaps is better than none.
     pub(crate) fn hand_over_flaps(&self, token: &mut CommitToken) {
-        let (source, old, new) = (
-            self.installed.ring.seq,
-            &self.installed.members,
-            Vec::from_iter(token.members()),
-        );
+        let source = self.installed.ring.seq;
+        let old = &self.installed.members;
+        let new = Vec::from_iter(token.members());
         let has_quorum = |members| self.reach.rows.has_own_quorum(members);
         if self.formed && source > token.flaps.source && has_quorum(old) && has_quorum(&new) {
             let missed = self
@@ -305,12 +303,11 @@ impl Common {
             self.reserve(frame_bytes);
         }
         let out = if is_large { &mut own } else { &mut self.pool };
-        let (sender, ring) = (self.me.node, self.installed.ring);
         let mut head = RegularHead {
             guarantee: Guarantee::Agreed,
             count: 0,
-            sender,
-            ring,
+            sender: self.me.node,
+            ring: self.installed.ring,
             seq,
         };
         head.encode(out);
@@ -318,7 +315,8 @@ impl Common {
             out.clear();
             return None;
         };
-        (head.guarantee, head.count) = (packed.guarantee, packed.count);
+        head.guarantee = packed.guarantee;
+        head.count = packed.count;
         head.rewrite(out);
         if self.packer.has_sendable() {
             out.put_bytes(0, padding(out.len(), before.min(frame_bytes)));
@@ -422,7 +420,8 @@ impl Common {
         // With 128 members and long bit maps, a commit token takes more than 255 of the smallest datagrams.
         let room = (frame_bytes - PART_HEAD_BYTES).max(frame.len().div_ceil(PARTS_MAX));
         let count = frame.len().div_ceil(room);
-        let (id, total) = (digest(&frame), u8::try_from(count).unwrap_or(u8::MAX));
+        let id = digest(&frame);
+        let total = u8::try_from(count).unwrap_or(u8::MAX);
         if room + PART_HEAD_BYTES > self.settings.frame_bytes_max {
             trace!(
                 bytes = frame.len(),
@@ -454,7 +453,8 @@ impl Common {
             return;
         }
         self.installed.high_seen = self.installed.high_seen.max(regular.head.seq);
-        let (ring, seq) = (regular.head.ring, regular.head.seq);
+        let ring = regular.head.ring;
+        let seq = regular.head.seq;
         self.trace.note(|| TraceEvent::Held { ring, seq });
         let frame = self.keep(regular.bytes);
         self.installed.insert(regular.head, frame);
@@ -479,9 +479,10 @@ impl Common {
         let Some(slot) = self.installed.queue.get(seq) else {
             return;
         };
-        let (ring, sender, guarantee) = (slot.head.ring, slot.head.sender, slot.head.guarantee);
+        let sender = slot.head.sender;
+        let guarantee = slot.head.guarantee;
         self.trace.note(|| TraceEvent::Delivered {
-            ring,
+            ring: slot.head.ring,
             seq,
             sender,
             guarantee,
@@ -518,14 +519,12 @@ impl Common {
 
     /// Records a visit of the regular token.
     pub(crate) fn note_visit(&mut self, token: &Token) {
-        let (own_aru, stable) = (self.installed.queue.aru(), self.installed.stable);
-        let (ring, seq, aru) = (token.ring, token.seq, token.aru);
         self.trace.note(|| TraceEvent::TokenVisited {
-            ring,
-            seq,
-            aru,
-            own_aru,
-            stable,
+            ring: token.ring,
+            seq: token.seq,
+            aru: token.aru,
+            own_aru: self.installed.queue.aru(),
+            stable: self.installed.stable,
         });
         self.visits.previous = std::mem::replace(&mut self.visits.last, self.now);
     }

@@ -106,7 +106,9 @@ pub fn skip_to(ring: &mut Ring, base: Seq) {
         "no frame is in flight"
     );
     installed.queue = SortQueue::after(base);
-    (installed.high_seen, installed.delivered, installed.stable) = (base, base, base);
+    installed.high_seen = base;
+    installed.delivered = base;
+    installed.stable = base;
 }
 
 /// Makes the node forget which frames are stable.

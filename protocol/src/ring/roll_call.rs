@@ -97,12 +97,11 @@ impl RollCall {
             .members
             .iter()
             .filter(|member| **member != common.me);
-        let (answered, confirmed) = (Instant::ZERO, Instant::ZERO);
         self.others = others
             .map(|member| Other {
                 node: member.node,
-                answered,
-                confirmed,
+                answered: Instant::ZERO,
+                confirmed: Instant::ZERO,
                 waited: None,
             })
             .collect();
@@ -113,7 +112,8 @@ impl RollCall {
 
     /// The token has arrived, and its visit is not recorded yet.
     pub(super) fn on_visit(&mut self, common: &mut Common) {
-        let (timeout, hold) = (common.token_timeout(), common.settings.token_hold);
+        let timeout = common.token_timeout();
+        let hold = common.settings.token_hold;
         // A shorter absence may have another reason than the announced pause.
         let is_back =
             |node| node != common.me.node && common.now.since(common.visits.last) > timeout + hold;
@@ -165,7 +165,8 @@ impl RollCall {
     /// A member will be paused, and the others wait for it until then. A time in the past ends the wait.
     pub(super) fn expect_pause(&mut self, common: &mut Common, node: NodeId, until: Instant) {
         if until > common.now {
-            (self.awaited, self.unlogged) = (Some(AwaitedPause { node, until }), None);
+            self.awaited = Some(AwaitedPause { node, until });
+            self.unlogged = None;
             self.others.iter_mut().for_each(|other| other.waited = None);
             common.timers.arm(Timer::RollCall, common.now);
         } else if self.awaits(node) {
@@ -175,7 +176,8 @@ impl RollCall {
 
     /// No member is awaited any more.
     pub(super) fn end_wait(&mut self, common: &mut Common) {
-        (self.awaited, common.is_waiting) = (None, false);
+        self.awaited = None;
+        common.is_waiting = false;
     }
 
     /// Calls the others that have not answered recently.
@@ -185,15 +187,10 @@ impl RollCall {
             Some(pause) => self.postpone_loss(common, pause.node),
             None => {}
         }
-        let (ring, called_at, generation) = (
-            common.installed.ring,
-            common.now.as_nanos(),
-            self.generation,
-        );
         let call = wire::RollCall {
-            ring,
-            called_at,
-            generation,
+            ring: common.installed.ring,
+            called_at: common.now.as_nanos(),
+            generation: self.generation,
             is_answer: false,
             awaits_caller: false,
             is_promise: false,
@@ -314,7 +311,8 @@ impl RollCall {
 
     /// While the awaited member is away, the token cannot come.
     fn postpone_loss(&self, common: &mut Common, awaited: NodeId) {
-        let (now, timeout) = (common.now, common.token_timeout());
+        let now = common.now;
+        let timeout = common.token_timeout();
         // The token has shown that all members were in the ring at its second-to-last visit.
         let present = |other: &Other| other.answered.max(common.visits.previous);
         let is_away = |other: &Other| present(other) + timeout / AWAY_DIVISOR <= now;

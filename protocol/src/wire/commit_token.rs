@@ -245,8 +245,10 @@ impl CommitReport {
             window: from.u32()?,
         };
         let old_ring = from.ring()?;
-        let (aru, delivered, stable, high_seen) =
-            (from.seq()?, from.seq()?, from.seq()?, from.seq()?);
+        let aru = from.seq()?;
+        let delivered = from.seq()?;
+        let stable = from.seq()?;
+        let high_seen = from.seq()?;
         if delivered > aru || stable > aru || aru > high_seen {
             return Err(from.contradiction("a report's numbers are out of order"));
         }

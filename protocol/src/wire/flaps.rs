@@ -70,18 +70,18 @@ impl FlapTable {
         let source = RingSeq(from.u64()?);
         let count = from.count(MEMBERS_MAX, RECORD_BYTES)?;
         let record = |_| {
-            let (member, losses, crashes, flags) =
-                (from.member()?, from.u8()?, from.u8()?, from.u8()?);
-            let (is_lost, has_left) = (flags & 1 != 0, flags & 2 != 0);
-            let (age_ms, waited_ms) = (from.u32()?, from.u32()?);
+            let member = from.member()?;
+            let losses = from.u8()?;
+            let crashes = from.u8()?;
+            let flags = from.u8()?;
             Ok(FlapRecord {
                 member,
                 losses,
                 crashes,
-                is_lost,
-                has_left,
-                age_ms,
-                waited_ms,
+                is_lost: flags & 1 != 0,
+                has_left: flags & 2 != 0,
+                age_ms: from.u32()?,
+                waited_ms: from.u32()?,
             })
         };
         Ok(Self {

@@ -47,7 +47,8 @@ impl Join {
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
         let kind = FrameKind::Join;
         let mut from = Reader::new(kind, body);
-        let (ring_seq, serial) = (RingSeq(from.u64()?), from.u32()?);
+        let ring_seq = RingSeq(from.u64()?);
+        let serial = from.u32()?;
         let reach = ReachTable::decode(&mut from, kind)?;
         let fail = reach.decode_marks(&mut from)?;
         let heard = reach.decode_marks(&mut from)?;

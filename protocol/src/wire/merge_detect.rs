@@ -48,7 +48,8 @@ impl MergeDetect {
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
         let kind = FrameKind::MergeDetect;
         let mut from = Reader::new(kind, body);
-        let (ring, serial) = (from.ring()?, from.u32()?);
+        let ring = from.ring()?;
+        let serial = from.u32()?;
         let reach = ReachTable::decode(&mut from, kind)?;
         let members = reach.decode_marks(&mut from)?;
         let chosen = reach.decode_marks(&mut from)?;

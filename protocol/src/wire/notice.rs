@@ -120,7 +120,9 @@ impl RollCall {
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
         let mut from = Reader::new(FrameKind::RollCall, body);
-        let (ring, called_at, flags) = (from.ring()?, from.u64()?, from.u8()?);
+        let ring = from.ring()?;
+        let called_at = from.u64()?;
+        let flags = from.u8()?;
         let [is_answer, awaits_caller, is_promise, reports_queue] =
             [1, 2, 4, 8].map(|bit| flags & bit != 0);
         Ok(Self {

@@ -44,7 +44,9 @@ impl<'a> Part<'a> {
 
     pub(super) fn decode(body: &'a [u8]) -> Result<Self, FrameError> {
         let mut from = Reader::new(FrameKind::Part, body);
-        let (id, index, count) = (from.u64()?, from.u8()?, from.u8()?);
+        let id = from.u64()?;
+        let index = from.u8()?;
+        let count = from.u8()?;
         let bytes = from.take(from.remaining())?;
         if index >= count || bytes.is_empty() {
             return Err(from.contradiction("empty fragment, or index not below count"));

@@ -227,7 +227,8 @@ impl ReachTable {
         let rows = from.count(count, ROW_HEAD_BYTES + count.div_ceil(8))?;
         let mut last_ring = None;
         let row = |_| {
-            let (owner, version) = (from.u8()?, from.u32()?);
+            let owner = from.u8()?;
+            let version = from.u32()?;
             let stake = Stake {
                 votes: from.u16()?,
                 device: from.u16()?,
@@ -241,7 +242,8 @@ impl ReachTable {
                     Ok(Marks(0))
                 }
             };
-            let (reaches, poor) = (marks(true)?, marks(flags & FLAG_POOR != 0)?);
+            let reaches = marks(true)?;
+            let poor = marks(flags & FLAG_POOR != 0)?;
             let doubtful = marks(flags & FLAG_DOUBTFUL != 0)?;
             let damped = marks(flags & FLAG_DAMPED != 0)?;
             if flags & FLAG_RING != 0 {

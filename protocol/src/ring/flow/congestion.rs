@@ -130,13 +130,15 @@ impl Congestion {
     /// The token has arrived: adapts the window, and counts the token's mark down. An unused window is halved after each token hold.
     pub(crate) fn on_visit(&mut self, now: Instant, token: &mut Token, conditions: Conditions) {
         if token.shortest.is_zero() {
-            (token.shortest, token.unloaded) = (self.base, self.base);
+            token.shortest = self.base;
+            token.unloaded = self.base;
         }
         if self.sent >= self.window / 2 {
             self.validated_at = now;
         } else if now.since(self.validated_at) >= conditions.token_hold {
             self.window = self.window.min(initial(self.members).max(self.window / 2));
-            (self.threshold, self.validated_at) = (usize::MAX, now);
+            self.threshold = usize::MAX;
+            self.validated_at = now;
         }
         self.recovery = self.recovery.saturating_sub(1);
         // No member holds the token after another one has sent, so only then is the time that of a rotation.
@@ -151,11 +153,13 @@ impl Congestion {
             );
             if token.congestion > 0 && self.recovery == 0 {
                 self.window = self.window.min(self.sent * 7 / 10).max(WINDOW_MIN);
-                (self.threshold, self.recovery) = (self.window, RECOVERY_VISITS);
+                self.threshold = self.window;
+                self.recovery = RECOVERY_VISITS;
             }
         }
         token.congestion = token.congestion.min(self.members).saturating_sub(1);
-        (self.base, self.sent_before) = (token.unloaded, std::mem::take(&mut self.sent));
+        self.base = token.unloaded;
+        self.sent_before = std::mem::take(&mut self.sent);
     }
 
     /// Enters the latest rotation into the token. Returns the time that a rotation should take.

@@ -39,7 +39,8 @@ pub(crate) struct Drain {
 impl Drain {
     /// The token has arrived, and will be overdue at that time.
     pub(crate) fn on_visit(&mut self, overdue: Instant) {
-        (self.overdue, self.first) = (overdue, None);
+        self.overdue = overdue;
+        self.first = None;
     }
 
     /// A frame of the ring has arrived for the first time.

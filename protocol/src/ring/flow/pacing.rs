@@ -166,7 +166,9 @@ impl Pacer {
 
     /// The token has arrived with this sequence number.
     pub(crate) fn on_visit(&mut self, now: Instant, seq: Seq) {
-        (self.came_at, self.others_sent, self.has_sent) = (now, seq > self.forwarded, false);
+        self.came_at = now;
+        self.others_sent = seq > self.forwarded;
+        self.has_sent = false;
         self.turn_visits = self.turn_visits.saturating_sub(1);
     }
 
@@ -175,13 +177,15 @@ impl Pacer {
         if !self.has_sent {
             self.turn_visits /= 2;
         }
-        (self.has_sent, self.has_queued) = (true, false);
+        self.has_sent = true;
+        self.has_queued = false;
         self.set_last(seq, self.me);
     }
 
     /// The token was forwarded with this sequence number.
     pub(crate) fn on_forwarded(&mut self, seq: Seq) {
-        (self.forwarded, self.senders) = (seq, 0);
+        self.forwarded = seq;
+        self.senders = 0;
     }
 
     /// A frame has arrived that is newer than all others.

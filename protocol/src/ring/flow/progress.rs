@@ -100,7 +100,8 @@ impl Progress {
             };
             return (Action::Request, *self.wait.insert(first));
         };
-        let (waited, paused) = (now.since(wait.since), now.since(wait.tried_at));
+        let waited = now.since(wait.since);
+        let paused = now.since(wait.tried_at);
         if waited >= timeout && wait.tries >= if is_lossy { TRIES_LOSSY } else { TRIES } {
             return (Action::GiveUp, *wait);
         }
@@ -110,7 +111,8 @@ impl Progress {
         }
         // A request that no member has served yet shows nothing about its way.
         if is_overdue || !is_pending {
-            (wait.tries, wait.tried_at) = (wait.tries.saturating_add(1), now);
+            wait.tries = wait.tries.saturating_add(1);
+            wait.tried_at = now;
             wait.way = wait.way.max(match wait.tries {
                 2 => Way::Alone,
                 // The token may overtake a frame that takes another link, and repeat the request too early.
@@ -147,7 +149,8 @@ impl Progress {
         if streak.way != wait.way {
             *streak = first();
         } else if now.since(streak.counted_at) >= timeout / STREAK {
-            (streak.count, streak.counted_at) = (streak.count + 1, now);
+            streak.count += 1;
+            streak.counted_at = now;
         }
         streak.count > STREAK && self.streaks.remove(&sender).is_some()
     }

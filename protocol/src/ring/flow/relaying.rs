@@ -92,7 +92,8 @@ impl Relaying {
                 self.direct = self.pause;
                 self.pause = (self.pause * 2).min(PAUSE_MAX);
             }
-            (self.sent, self.requested) = (0, 0);
+            self.sent = 0;
+            self.requested = 0;
         }
         Routing::Relayed
     }

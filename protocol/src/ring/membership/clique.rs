@@ -135,7 +135,9 @@ impl Graph {
 
 /// Whether a ring of members with these stakes has quorum.
 pub(crate) fn has_quorum(stakes: impl Iterator<Item = Stake>, with_device: bool) -> bool {
-    let (mut votes, mut device, mut needed) = (0_u32, 0, u32::MAX);
+    let mut votes = 0_u32;
+    let mut device = 0;
+    let mut needed = u32::MAX;
     for stake in stakes {
         votes = votes.saturating_add(stake.votes.into());
         device = device.max(u32::from(stake.device));

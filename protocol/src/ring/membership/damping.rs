@@ -130,7 +130,8 @@ impl Damping {
             .iter()
             .map(|record| (record.member.node, *record))
             .collect();
-        (self.adopted, self.has_stalled) = (now, false);
+        self.adopted = now;
+        self.has_stalled = false;
         self.linked = if is_first { now + LINKS_START } else { now };
     }
 
@@ -297,7 +298,8 @@ fn lose(record: &mut FlapRecord, by_stall: bool) {
 }
 
 fn join(record: &mut FlapRecord, member: Member) {
-    let (mut losses, mut crashes) = (record.losses, record.crashes);
+    let mut losses = record.losses;
+    let mut crashes = record.crashes;
     if record.member != member && !record.has_left {
         // The last loss was a crash.
         losses = losses.saturating_sub(1);

@@ -205,12 +205,12 @@ pub(crate) fn request(common: &mut Common, token: &mut Token, lacking: &[Seq]) {
         token.missing = Some(own);
         return give_up(common, &own);
     }
-    let (way, tries) = (wait.way, wait.tries);
+    let way = wait.way;
+    let tries = wait.tries;
     if token
         .missing
         .is_none_or(|other| !other.is_final && (other.way, other.tries) < (way, tries))
     {
-        let (holders, lacking) = (Marks::default(), Marks::default());
         token.missing = Some(MissingFrame {
             node: me,
             ring,
@@ -218,8 +218,8 @@ pub(crate) fn request(common: &mut Common, token: &mut Token, lacking: &[Seq]) {
             way,
             tries,
             is_final: false,
-            holders,
-            lacking,
+            holders: Marks::default(),
+            lacking: Marks::default(),
         });
     }
     if action != Action::BackOff {

@@ -408,7 +408,8 @@ impl TokenRetransmitter {
                 .timers
                 .arm_earlier(Timer::TokenRetransmit, retained.detour_at);
         }
-        let (to, frame) = (Destination::Node(self.successor), retained.frame.clone());
+        let to = Destination::Node(self.successor);
+        let frame = retained.frame.clone();
         let is_question = retained.copies == 2 && !is_needed;
         if !is_question {
             self.lost_at = Some(common.now);

@@ -257,10 +257,8 @@ impl Operational {
             .flow
             .allowance(token, common.installed.stable, backlog, limits);
         let sent = self.flow.sent();
-        let (fresh_max, urgent_max) = (
-            allowance.saturating_sub(sent),
-            URGENT_MAX.saturating_sub(sent),
-        );
+        let fresh_max = allowance.saturating_sub(sent);
+        let urgent_max = URGENT_MAX.saturating_sub(sent);
         let fresh = self.sequence(common, token, fresh_max, urgent_max);
         self.flow
             .update_token(token, sent + fresh, self::backlog(common, limits));
@@ -306,7 +304,8 @@ impl Operational {
         self.aru_prev = token.aru;
         self.stable_prev = common.installed.stable;
         if self.passed_at.replace(common.now).is_some() {
-            (self.has_rotated, common.stuck) = (true, None);
+            self.has_rotated = true;
+            common.stuck = None;
         }
         self.comes_back = self.pacer.sent_last(token.seq);
         self.is_saturated = token.backlog > 0;
@@ -417,7 +416,8 @@ impl Operational {
     }
 
     pub(crate) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
-        let (seq, sender) = (regular.head.seq, regular.head.sender);
+        let seq = regular.head.seq;
+        let sender = regular.head.sender;
         self.retransmitter.on_frame(common, seq);
         let was_missed = seq <= self.missed_to && !common.installed.queue.has(seq);
         common.take_regular(regular);
@@ -516,11 +516,10 @@ fn sequence_next(common: &mut Common, token: &mut Token, before: usize) -> Optio
         return None;
     }
     let Slot { head, frame } = common.next_frame(seq, before)?;
-    let (ring, guarantee) = (head.ring, head.guarantee);
     common.trace.note(|| TraceEvent::Sequenced {
-        ring,
+        ring: head.ring,
         seq,
-        guarantee,
+        guarantee: head.guarantee,
     });
     common.stats.sent.count(FrameKind::Regular);
     token.seq = seq;
@@ -531,7 +530,8 @@ fn sequence_next(common: &mut Common, token: &mut Token, before: usize) -> Optio
 
 /// Sets the token's `aru` to what is held here, if this node may.
 fn update_aru(common: &Common, token: &mut Token) {
-    let (me, held) = (common.me.node, common.installed.queue.aru().min(token.seq));
+    let me = common.me.node;
+    let held = common.installed.queue.aru().min(token.seq);
     if rules::may_set_aru(token, me, held) {
         token.aru = held;
         token.aru_setter = Some(me);

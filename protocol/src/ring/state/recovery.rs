@@ -122,7 +122,8 @@ impl Recovery {
             if members.iter().any(|member| member.node == sender)
                 && self.early.wants(regular.head.seq)
             {
-                let (ring, seq) = (regular.head.ring, regular.head.seq);
+                let ring = regular.head.ring;
+                let seq = regular.head.seq;
                 common.trace.note(|| TraceEvent::Held { ring, seq });
                 common.trace.meet(Point::EarlyFrame);
                 let frame = common.keep(regular.bytes);

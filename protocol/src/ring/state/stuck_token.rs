@@ -77,10 +77,8 @@ pub(super) fn on_timeout(
 }
 
 fn retransmit(common: &mut Common, retransmitter: &mut TokenRetransmitter) {
-    let (me, successor) = (
-        common.me,
-        token_retransmitter::successor(retransmitter.route(), common.me),
-    );
+    let me = common.me;
+    let successor = token_retransmitter::successor(retransmitter.route(), common.me);
     let reaction = common.token_timeout() / REACTION_DIVISOR;
     if retransmitter.given_up().is_none() {
         retransmitter.resend(common);

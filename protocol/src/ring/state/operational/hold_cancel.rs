@@ -24,7 +24,8 @@ pub(super) struct Requests {
 
 impl Requests {
     pub(super) fn on_visit(&mut self) {
-        (self.asked, self.repeats) = (None, 0);
+        self.asked = None;
+        self.repeats = 0;
     }
 }
 
