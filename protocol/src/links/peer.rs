@@ -619,7 +619,7 @@ impl Peer {
         }
     }
 
-    /// The ring or its awaited member changes. Call this before the rotation is updated.
+    /// The ring or its awaited member changes. `local.rotation` still describes the former one.
     pub(super) fn on_ring(&mut self, local: &Endpoint, visit: Option<&TokenVisit<'_>>) {
         let member = self.session.member();
         let in_ring = match visit {

@@ -148,8 +148,9 @@ impl Common {
         }
     }
 
-    /// Continues above the highest ring sequence number on stable storage. Call this before the node has formed a ring.
+    /// Continues above the highest ring sequence number on stable storage.
     pub(crate) fn resume(&mut self, stored: RingSeq) {
+        debug_assert!(!self.formed, "only the initial ring may change its id");
         let seq = rules::first_ring_seq(stored);
         self.installed.ring.seq = seq;
         self.ring_seq = seq;
@@ -184,8 +185,8 @@ impl Common {
         self.token_timeout() + self.settings.token_hold
     }
 
-    /// Requests that this ring sequence number is put on stable storage, if it is not there yet. Call it as soon as the
-    /// number may be needed: then a ring rarely waits for the disk.
+    /// Requests that this ring sequence number is put on stable storage, if it is not there yet. It is asked for as soon as
+    /// it may be needed, so that a ring rarely waits for the disk.
     pub(crate) fn store(&mut self, seq: RingSeq) {
         let due = self.now + ANSWER_MAX.min(self.settings.token_timeout / 4);
         if let Some(seq) = self.storage.want(seq, due) {

@@ -33,7 +33,7 @@ impl Paths {
         };
     }
 
-    /// Recomputes the smallest path of the ring. Call this after a change of the members or of a path.
+    /// Recomputes the smallest path of the ring.
     pub(crate) fn measure(&mut self, members: &[Member]) {
         let paths = members
             .iter()

@@ -56,7 +56,7 @@ impl Relaying {
         }
     }
 
-    /// Counts requests for relayed frames. Call this before any request is served.
+    /// Counts the requests for relayed frames with which the token has arrived.
     pub(crate) fn on_requests(&mut self, ring: RingId, token: &Token) {
         for range in token.rtr.iter().filter(|range| range.ring == ring) {
             let end = range.first.0.saturating_add(range.count.into());

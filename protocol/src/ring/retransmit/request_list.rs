@@ -12,8 +12,7 @@ use crate::{
     wire::{Marks, MissingFrame, RTR_MAX, Remedy, RetransmitRange, Seq, Token, Way},
 };
 
-/// Handles what a new token says about frames that do not arrive. Call this before the visit, which takes place only if
-/// the ring stays.
+/// Handles what a new token says about frames that do not arrive. If the ring ends, the visit does not take place.
 pub(crate) fn watch(common: &mut Common, token: &mut Token) -> Step {
     let me = common.me.node;
     if let Some(remedy) = token
@@ -167,7 +166,7 @@ pub(crate) fn add(common: &mut Common, token: &mut Token, limit: Seq) {
     request(common, token, &lacking);
 }
 
-/// Requests frames of the installed ring, unless the requests back off. Call this at every visit, with all frames that
+/// Requests frames of the installed ring, unless the requests back off. `lacking`: all frames that
 /// this node lacks, ascending.
 pub(crate) fn request(common: &mut Common, token: &mut Token, lacking: &[Seq]) {
     let me = common.me.node;

@@ -125,6 +125,7 @@ impl Operational {
         installed.high_seen = installed.high_seen.max(token.seq);
         self.learn_stable(common, token.aru);
 
+        // This node has all frames that it has relayed, so `send` may remove all these requests.
         self.relaying.on_requests(token.ring, &token);
         self.requests.on_visit();
         self.pacer.on_visit(common.now, token.seq);
