@@ -25,7 +25,8 @@ pub struct Invitation {
 pub enum InvitationError {
     /// It is incomplete or mistyped.
     #[error(
-        "this invitation is incomplete or has a mistake: copy the whole line that `corosyncctl arbiter add` has printed"
+        "this invitation is incomplete or has a mistake: copy the whole line that `corosyncctl \
+         arbiter add` has printed"
     )]
     Damaged,
     /// It comes from `corosyncctl node add`.
@@ -33,7 +34,8 @@ pub enum InvitationError {
     ForNode,
     /// It was created by a later version.
     #[error(
-        "this invitation comes from a later version of corosync: install that version of corosync-arbiter"
+        "this invitation comes from a later version of corosync: install that version of \
+         corosync-arbiter"
     )]
     Later,
 }

@@ -71,13 +71,19 @@ impl Arbiter {
         if let Some((key, version)) = ArbiterKeyId::of_later(datagram) {
             let cluster = self.clusters.get(&key)?.invitation.cluster();
             let suppressed = self.strangers.admit(now, ())?;
-            warn!(%from, cluster, version, suppressed, "ignoring a later protocol version: upgrade corosync-arbiter");
+            warn!(
+                %from, cluster, version, suppressed,
+                "ignoring a later protocol version: upgrade corosync-arbiter"
+            );
             return None;
         }
         let key = ArbiterKeyId::of(datagram)?;
         let Some(cluster) = self.clusters.get_mut(&key) else {
             if let Some(suppressed) = self.strangers.admit(now, ()) {
-                warn!(%from, %key, suppressed, "ignoring an unknown cluster: `corosync-arbiter join` adds one");
+                warn!(
+                    %from, %key, suppressed,
+                    "ignoring an unknown cluster: `corosync-arbiter join` adds one"
+                );
             }
             return None;
         };

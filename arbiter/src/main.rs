@@ -103,11 +103,13 @@ fn run(command: Command, store: Store) -> Result<String, String> {
             {
                 let id = other.key.id();
                 text += &format!(
-                    "It has another key for that name. If that is obsolete: corosync-arbiter leave {id}\n"
+                    "It has another key for that name. If that is obsolete: corosync-arbiter \
+                     leave {id}\n"
                 );
             }
             if !store.is_served() {
-                text += "The service is not running. Start it: systemctl enable --now corosync-arbiter\n";
+                text += "The service is not running. Start it: systemctl enable --now \
+                         corosync-arbiter\n";
             }
             Ok(text)
         }
@@ -134,8 +136,8 @@ fn run(command: Command, store: Store) -> Result<String, String> {
                     ))
                 }
                 all => Err(format!(
-                    "several clusters have that name: give the id of the key, which `corosyncctl arbiter list` shows on a \
-                     node\n{}",
+                    "several clusters have that name: give the id of the key, which `corosyncctl \
+                     arbiter list` shows on a node\n{}",
                     all.iter().map(row).collect::<String>().trim_end()
                 )),
             }

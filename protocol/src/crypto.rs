@@ -96,7 +96,8 @@ pub enum OpenError {
     Replay(#[from] ReplayError),
     /// The authentication tag is wrong: the key or the recipient differs, or the datagram was modified.
     #[error(
-        "authentication failed: the key or cluster_name differs (compare the key files), or the packet was modified"
+        "authentication failed: the key or cluster_name differs (compare the key files), or the \
+         packet was modified"
     )]
     Forged,
     /// The header names a sender key that was not handed over yet, or is retired.

@@ -445,7 +445,10 @@ impl Ring {
 
     /// Whether several messages are queued here at once. Then more will follow soon, and they can be batched.
     pub fn is_streaming(&self) -> bool {
-        matches!(&self.state, State::Operational(operational) if operational.pacer.is_streaming(self.common.now))
+        match &self.state {
+            State::Operational(operational) => operational.pacer.is_streaming(self.common.now),
+            _ => false,
+        }
     }
 
     /// Hints that more messages will soon follow the next one, so that they can be batched, as if several were queued.

@@ -37,8 +37,9 @@ pub enum DatagramError {
     },
     /// The datagram is sealed with a cluster key that this node has never had.
     #[error(
-        "unknown cluster key: if node {node} sent this packet, copy the cluster's key file to the node that cannot \
-         join, and reload the configuration there; otherwise another machine uses its address"
+        "unknown cluster key: if node {node} sent this packet, copy the cluster's key file to the \
+         node that cannot join, and reload the configuration there; otherwise another machine \
+         uses its address"
     )]
     OtherKey {
         /// The claimed sender.
@@ -46,15 +47,18 @@ pub enum DatagramError {
     },
     /// The datagram is sealed with a cluster key that was replaced while this node ran.
     #[error(
-        "node {node} uses the former cluster key: if it was a member when the rotation began, it switches by \
-         itself; if not, copy the key file to it, and reload the configuration there"
+        "node {node} uses the former cluster key: if it was a member when the rotation began, it \
+         switches by itself; if not, copy the key file to it, and reload the configuration there"
     )]
     FormerKey {
         /// The claimed sender.
         node: NodeId,
     },
     /// The sender has proven that it is alive, but speaks no version of the protocol that this node speaks.
-    #[error("node {node} speaks {theirs} of the protocol between nodes, and this node {ours}: {}", remedy(.node, .ours, .theirs))]
+    #[error(
+        "node {node} speaks {theirs} of the protocol between nodes, and this node {ours}: {}",
+        remedy(.node, .ours, .theirs)
+    )]
     OtherVersion {
         /// The sender.
         node: NodeId,

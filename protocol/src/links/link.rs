@@ -404,9 +404,10 @@ impl Link {
         if self.narrow >= NARROW_MIN && local.may_report(self.node, Fault::NarrowPath(self.id())) {
             let address = self.to.address;
             tracing::warn!(
-                node = %self.node, link = %self.id(), %address, size = path::base(address, local.netmtu),
-                "peer responds, but packets of this size are dropped; check the MTU of all interfaces and firewalls on \
-                 the path"
+                node = %self.node, link = %self.id(), %address,
+                size = path::base(address, local.netmtu),
+                "peer responds, but packets of this size are dropped; check the MTU of all \
+                 interfaces and firewalls on the path"
             );
         }
     }
@@ -442,8 +443,9 @@ impl Link {
         match changed {
             Some(Quality::Poor) if has_others => tracing::warn!(
                 %node, %link, lost_from, lost_to, rtt_ms,
-                "link {link} to node {node} is degraded: packet loss {lost_from} % inbound and {lost_to} % outbound, \
-                 round-trip time {rtt_ms} ms; using another link; check interfaces, cables and switch ports"
+                "link {link} to node {node} is degraded: packet loss {lost_from} % inbound and \
+                 {lost_to} % outbound, round-trip time {rtt_ms} ms; using another link; check \
+                 interfaces, cables and switch ports"
             ),
             Some(Quality::Good) if was_poor && has_others => {
                 tracing::info!(%node, %link, lost_from, lost_to, rtt_ms, "link has recovered");

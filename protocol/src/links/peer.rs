@@ -400,7 +400,10 @@ impl Peer {
             return Ok(());
         }
         if local.may_report(node, Fault::Cloned) {
-            tracing::warn!(%node, %session, "the node's VM was restored from a snapshot or cloned: its daemon must restart");
+            tracing::warn!(
+                %node, %session,
+                "the node's VM was restored from a snapshot or cloned: its daemon must restart"
+            );
         }
         self.say(
             local,
@@ -559,7 +562,10 @@ impl Peer {
         if self.connected().count() == 1 {
             return self.end_session(local, cause);
         }
-        tracing::debug!(node = %self.node, link = %self.links[at].id(), ?cause, "link contact ended");
+        tracing::debug!(
+            node = %self.node, link = %self.links[at].id(), ?cause,
+            "link contact ended"
+        );
         self.links[at].disconnect(local);
         self.select(local);
     }

@@ -131,8 +131,8 @@ impl Selection {
             let id = link.id();
             tracing::warn!(
                 %node, link = %id, address = %link.to.address,
-                "link {id} to node {node} does not respond: failing over to another link; check its interfaces, cables \
-                 and switch ports"
+                "link {id} to node {node} does not respond: failing over to another link; check \
+                 its interfaces, cables and switch ports"
             );
         }
         result
@@ -164,7 +164,10 @@ impl Selection {
                     .filter(|link| self.uses(link))
                     .map(|link| link.id().get())
                     .collect();
-                tracing::info!(node = %self.node, links = ?used, "active links to the node changed");
+                tracing::info!(
+                    node = %self.node, links = ?used,
+                    "active links to the node changed"
+                );
             }
         }
     }

@@ -171,7 +171,10 @@ impl Session {
         }
         self.opener = Some(Opener::after(claim.member, claim.number, keys));
         self.contest = None;
-        tracing::debug!(node = %claim.member.node, session = %claim.member.boot, "session accepted");
+        tracing::debug!(
+            node = %claim.member.node, session = %claim.member.boot,
+            "session accepted"
+        );
     }
 
     /// Reports the peer as up, as soon as its frames can be opened.

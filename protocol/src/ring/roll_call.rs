@@ -238,7 +238,8 @@ impl RollCall {
             silent = ?silent.map(|other| other.node.get()).collect::<Vec<_>>(),
             waited_ms = common.now.since(common.visits.last).as_millis(),
             timeout_ms = common.token_timeout().as_millis(),
-            "the token has not been received: messages wait until the silent nodes respond or the timeout evicts them"
+            "the token has not been received: messages wait until the silent nodes respond or the \
+             timeout evicts them"
         );
     }
 

@@ -75,7 +75,8 @@ impl Drain {
             self.began = common.visits.last;
             warn!(
                 wait_max_ms = (timeout * TIMEOUTS_MAX).as_millis(),
-                "the token is overdue while earlier messages still arrive: waiting for them; check the speed and load of the links"
+                "the token is overdue while earlier messages still arrive: waiting for them; \
+                 check the speed and load of the links"
             );
         }
         self.until = (common.now + timeout).min(self.began + timeout * TIMEOUTS_MAX);

@@ -67,7 +67,10 @@ impl Commit {
         };
         common.timers.disarm(Timer::Storage);
         if until.is_some() {
-            debug!(ring = %token.ring, "disk write timed out: forming the ring without a stored ring sequence number");
+            debug!(
+                ring = %token.ring,
+                "disk write timed out: forming the ring without a stored ring sequence number"
+            );
             if token.hop == 0 {
                 self.rename(common, &mut token);
             }
