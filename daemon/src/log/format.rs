@@ -250,7 +250,7 @@ pub(super) mod tests {
             fileline: true,
         };
         let text = logged_as(line, || tracing::info!("up"));
-        let number = line!();
+        let number = line!() - 1;
         assert_eq!(text, format!("<6>{}:{number}: log: up\n", file!()));
     }
 
