@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 /// Like `words!`, with a clause after each word.
 macro_rules! causes {
-    ($(#[$meta:meta])* $name:ident { $($variant:ident $word:literal => $clause:literal)* }) => {
-        words! { $(#[$meta])* $name { $(#[doc = concat!("\"", $clause, "\"")] $variant $word)* } }
+    ($(#[$meta:meta])* enum $name:ident { $($variant:ident $word:literal => $clause:literal)* }) => {
+        words! { $(#[$meta])* enum $name { $(#[doc = $clause] $variant $word)* } }
 
         impl $name {
             /// The cause as a part of a sentence.
@@ -21,7 +21,7 @@ macro_rules! causes {
 
 words! {
     /// How the previous run of the daemon ended, according to its history.
-    PreviousRun {
+    enum PreviousRun {
         /// There is no history, or it has not been read yet.
         None "none"
         /// A clean shutdown.
@@ -42,7 +42,7 @@ impl PreviousRun {
 
 causes! {
     /// Why the daemon exits.
-    StopCause {
+    enum StopCause {
         Asked "asked" => "shutdown requested"
         Killed "killed" => "a client killed this node (corosync-cfgtool -k)"
         Restarts "restart" => "restart requested (corosyncctl restart)"
@@ -63,7 +63,7 @@ impl StopCause {
 
 causes! {
     /// Why a ring ended. `{by}` stands for the node in that field of the event.
-    RingEnd {
+    enum RingEnd {
         Started "started" => "this node started"
         TokenLost "token_lost" => "the token was lost"
         Join "join" => "node {by} proposed another ring"
@@ -83,7 +83,7 @@ causes! {
 
 words! {
     /// Why there is quorum, or none.
-    QuorumCause {
+    enum QuorumCause {
         Majority "majority"
         TwoNode "two_node"
         TieWon "tie_won"
@@ -117,7 +117,7 @@ impl QuorumReason {
 
 causes! {
     /// Why a peer is unreachable.
-    PeerLoss {
+    enum PeerLoss {
         Silent "silent" => "no packets arrive from it"
         OneWay "one_way" => "packets pass in one direction only"
         Unreachable "unreachable" =>
@@ -133,7 +133,7 @@ causes! {
 
 causes! {
     /// Why the packets of a node are rejected.
-    RejectCause {
+    enum RejectCause {
         OtherVersion "other_version" => "the two releases have no protocol version in common"
         OtherCluster "other_cluster" => "the node has a different totem.cluster_name"
         OtherCipher "other_cipher" => "the node has a different totem.crypto_cipher"
@@ -152,7 +152,7 @@ causes! {
 
 causes! {
     /// The way in which frames arrive that are lost when they are sent as usual.
-    Workaround {
+    enum Workaround {
         NoOffload "offload" => "without UDP segmentation offload"
         AllLinks "all_links" => "over all links at once"
         SmallPackets "small_packets" => "in small packets"
@@ -162,7 +162,7 @@ causes! {
 
 causes! {
     /// Why a ring has stopped waiting for a member whose pause was announced.
-    WaitEnd {
+    enum WaitEnd {
         Returned "returned" => "it is back"
         Revoked "revoked" => "the announcement was revoked"
         TimeOver "time_over" => "the announced time expired"
@@ -173,7 +173,7 @@ causes! {
 
 causes! {
     /// Why a quorum device does not vote for this node.
-    DeviceLoss {
+    enum DeviceLoss {
         Stopped "stopped" => "corosync-qdevice was stopped on this node"
         Silent "silent" => "corosync-qdevice on this node is not responding"
         NoVote "no_vote" => "it votes for other nodes, or corosync-qdevice cannot reach it"
@@ -182,7 +182,7 @@ causes! {
 
 words! {
     /// Why the vote of an arbiter cannot be had.
-    ArbiterLoss {
+    enum ArbiterLoss {
         Silent "silent"
         /// Two machines answer with its key.
         Duplicate "duplicate"
@@ -191,7 +191,7 @@ words! {
 
 words! {
     /// Why a node has no socket on a link.
-    SocketFault {
+    enum SocketFault {
         /// Another process uses the UDP port.
         PortTaken "port_taken"
         /// No interface has the address.

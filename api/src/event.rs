@@ -39,7 +39,7 @@ macro_rules! events {
         words! {
             /// The variants of [`NodeEvent`]. Their words never change, because alert rules and
             /// scripts contain them.
-            EventKind { $($kind $word)* }
+            enum EventKind { $($kind $word)* }
         }
 
         impl NodeEvent {
@@ -403,7 +403,7 @@ impl LostPercent {
 
 words! {
     /// The parts of the state directory. Each has its own writer thread.
-    StoredFiles {
+    enum StoredFiles {
         /// The ring sequence number and the votes.
         State "state"
         /// The event history.

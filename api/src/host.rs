@@ -48,7 +48,7 @@ pub struct Host {
 
 words! {
     /// A check that may have to wait for a disk or for name resolution.
-    Check { Disk "disk" Files "files" }
+    enum Check { Disk "disk" Files "files" }
 }
 
 /// A node's own end of a link.

@@ -10,7 +10,7 @@
 
 /// Defines an enum without fields whose variants are words in JSON.
 macro_rules! words {
-    ($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident $word:literal)* }) => {
+    ($(#[$meta:meta])* enum $name:ident { $($(#[$doc:meta])* $variant:ident $word:literal)* }) => {
         $(#[$meta])*
         #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
         #[derive(serde::Deserialize, serde::Serialize)]
@@ -129,7 +129,7 @@ impl Error {
 
 words! {
     /// The kinds of [`Error`].
-    ErrorKind {
+    enum ErrorKind {
         /// The request is malformed.
         BadRequest "bad_request"
         /// The user lacks the right.

@@ -45,7 +45,7 @@ pub enum NetworkFault {
 
 words! {
     /// The variants of [`NetworkFault`].
-    NetworkFaultKind {
+    enum NetworkFaultKind {
         InterfaceDown "interface_down"
         NoCarrier "no_carrier"
         NoAddress "no_address"

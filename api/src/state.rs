@@ -238,7 +238,7 @@ pub struct Quorum {
 
 words! {
     /// An option of the `quorum` section.
-    QuorumOption {
+    enum QuorumOption {
         TwoNode "two_node"
         WaitForAll "wait_for_all"
         LastManStanding "last_man_standing"
@@ -412,7 +412,7 @@ pub struct Link {
 
 words! {
     /// The quality of a link, the best first.
-    Quality { Good "good" Doubtful "doubtful" Suspect "suspect" Poor "poor" }
+    enum Quality { Good "good" Doubtful "doubtful" Suspect "suspect" Poor "poor" }
 }
 
 /// The traffic in one direction of a link.
