@@ -2,41 +2,82 @@
 //!
 //! This module does no I/O. [`Incoming::decode`] and the `decode` functions of the client's side accept
 //! any bytes: invalid input results in a [`MessageError`]. The layouts are those of corosync 3.1 on 64-bit Linux.
+//!
+//! Each service has a private module `codec`. It declares each C structure once, with its size, and
+//! says which message uses it. Encoding and decoding both follow from that.
 
 pub mod cfg;
 pub mod cmap;
 pub mod cpg;
 pub mod error;
 pub mod evs;
-mod fields;
+pub(crate) mod fields;
 #[cfg(test)]
 mod fixtures;
-mod layout;
+pub(crate) mod layout;
 pub mod quorum;
+mod reader;
 mod server_stats;
+mod table;
 pub mod votequorum;
 
 pub use api::RingId;
 use bytes::Bytes;
+use zerocopy::{Immutable, IntoBytes, TryFromBytes};
 
 pub use error::CsError;
-pub use layout::{Encode, Sink};
-use layout::{Fixed, i32_at};
+use layout::{RequestHeader, ResponseHeader, put_status};
+use reader::MessageReader;
 pub use server_stats::{ClientStats, ProcessName, ServerStats};
 
 /// The id of a client connection. It is never reused.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ClientId(pub u64);
 
-/// Size of a request's header in bytes: id at offset 0, size at offset 8.
-pub const REQUEST_HEADER_BYTES: usize = 16;
-
-/// Size of the header of replies and events in bytes: id at offset 0, size at offset 8, error at offset 16.
-pub const RESPONSE_HEADER_BYTES: usize = 24;
-
 /// Size of the largest request, reply or event in bytes. The buffers of the client libraries have this size. A
 /// larger event would block their ring forever.
 pub const MESSAGE_BYTES_MAX: usize = 1_048_576;
+
+/// The destination of an encoded message, written from front to back: a shared-memory ring, a datagram or a vector.
+pub trait Sink {
+    /// Appends these bytes.
+    fn put(&mut self, bytes: &[u8]);
+}
+
+impl Sink for Vec<u8> {
+    fn put(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+}
+
+/// A sink that only measures.
+struct ByteCount(usize);
+
+impl Sink for ByteCount {
+    fn put(&mut self, bytes: &[u8]) {
+        self.0 = self.0.saturating_add(bytes.len());
+    }
+}
+
+/// A value that can be sent as one message.
+pub trait Encode {
+    /// Size of the whole message in bytes, including its header.
+    fn encoded_bytes(&self) -> usize {
+        let mut count = ByteCount(0);
+        self.encode(&mut count);
+        count.0
+    }
+
+    /// Writes exactly [`Self::encoded_bytes`] bytes. A payload is written directly, without an intermediate copy.
+    fn encode(&self, sink: &mut impl Sink);
+}
+
+/// A message that is already encoded.
+impl Encode for [u8] {
+    fn encode(&self, sink: &mut impl Sink) {
+        sink.put(self);
+    }
+}
 
 /// Why bytes are not a valid message. The sender violates the protocol.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -127,8 +168,8 @@ impl Service {
     /// Whether a request with this id is a multicast; see [`Request::is_multicast`].
     pub(crate) fn is_multicast(self, id: i32) -> bool {
         match self {
-            Self::Cpg => cpg::is_multicast(id),
-            Self::Evs => evs::is_multicast(id),
+            Self::Cpg => cpg::codec::is_multicast(id),
+            Self::Evs => evs::codec::is_multicast(id),
             _ => false,
         }
     }
@@ -198,47 +239,24 @@ impl Incoming {
     /// The message is invalid: a length exceeds the message, or a size exceeds the limit. Close the connection in
     /// this case.
     pub fn decode(service: Service, message: Bytes) -> Result<Self, MessageError> {
-        let message = trim(message, REQUEST_HEADER_BYTES)?;
-        match service {
-            Service::Cfg => cfg::decode(&message),
-            Service::Cmap => cmap::decode(&message),
-            Service::Cpg => cpg::decode(&message),
-            Service::Evs => evs::decode(&message),
-            Service::Quorum => quorum::decode(&message),
-            Service::Votequorum => votequorum::decode(&message),
+        let reader = &mut MessageReader::new::<RequestHeader>(&message)?;
+        let request = match service {
+            Service::Cfg => cfg::Request::decode(reader).map(Request::Cfg),
+            Service::Cmap => cmap::Request::decode(reader).map(Request::Cmap),
+            Service::Cpg if cpg::codec::is_zero_copy(reader.id) => {
+                return cpg::ZeroCopy::decode(reader).map(Self::ZeroCopy);
+            }
+            Service::Cpg => cpg::Request::decode(reader).map(Request::Cpg),
+            Service::Evs => evs::Request::decode(reader).map(Request::Evs),
+            Service::Quorum => quorum::Request::decode(reader).map(Request::Quorum),
+            Service::Votequorum => votequorum::Request::decode(reader).map(Request::Votequorum),
+        };
+        match request {
+            Ok(request) => Ok(Self::Request(request)),
+            Err(MessageError::UnknownId { .. }) => Ok(Self::Request(Request::Unknown)),
+            Err(error) => Err(error),
         }
     }
-}
-
-/// Removes bytes beyond the size in the header. A chunk may be longer than its message, but not shorter.
-fn trim(mut message: Bytes, header_bytes: usize) -> Result<Bytes, MessageError> {
-    const GOODBYE: i32 = -3;
-    let have = message.len();
-    let (id, size) = match (i32_at(&message, 0), i32_at(&message, 8)) {
-        (Some(id), Some(size)) if have >= header_bytes => (id, size),
-        _ => {
-            return Err(MessageError::Truncated {
-                id: 0,
-                need: header_bytes,
-                have,
-            });
-        }
-    };
-    if id == GOODBYE {
-        return Err(MessageError::Goodbye);
-    }
-    let bytes = usize::try_from(size).map_err(|_| MessageError::Size { size, have })?;
-    if bytes < header_bytes || bytes > have {
-        return Err(MessageError::Size { size, have });
-    }
-    if bytes > MESSAGE_BYTES_MAX {
-        return Err(MessageError::TooBig {
-            bytes,
-            max: MESSAGE_BYTES_MAX,
-        });
-    }
-    message.truncate(bytes);
-    Ok(message)
 }
 
 /// The reply to a request. Each request has at most one.
@@ -266,15 +284,13 @@ impl Reply {
     /// # Errors
     /// The bytes are not a valid reply to this request.
     pub fn decode(request: &cpg::Request, message: Bytes) -> Result<Self, MessageError> {
-        let message = trim(message, RESPONSE_HEADER_BYTES)?;
-        let reply = cpg::decode_reply(request, &message);
-        // A refusal has id 0. Among the service's own replies, only the reply to a join has that id.
-        let refusal =
-            i32_at(&message, 0) == Some(0) && !matches!(request, cpg::Request::Join { .. });
-        match i32_at(&message, 16).and_then(CsError::from_number) {
-            Some(error) if refusal => Ok(Self::Refused(error)),
-            _ => reply.map(Self::Cpg),
+        let reader = &mut MessageReader::new::<ResponseHeader>(&message)?;
+        let error = reader.error()?;
+        // Among the service's own replies, only the reply to a join has the id of a refusal.
+        if reader.id == REFUSAL && !matches!(request, cpg::Request::Join { .. }) {
+            return Ok(Self::Refused(error));
         }
+        cpg::codec::decode_reply(request, error, reader).map(Self::Cpg)
     }
 
     /// Decodes the cfg service's reply to `request`.
@@ -282,13 +298,13 @@ impl Reply {
     /// # Errors
     /// The bytes are not a valid reply to this request.
     pub fn decode_cfg(request: &cfg::Request, message: Bytes) -> Result<Self, MessageError> {
-        let message = trim(message, RESPONSE_HEADER_BYTES)?;
-        // One of the service's own replies also has id 0, but it is much longer.
-        let refusal = i32_at(&message, 0) == Some(0) && message.len() == RESPONSE_HEADER_BYTES;
-        match i32_at(&message, 16).and_then(CsError::from_number) {
-            Some(error) if refusal => Ok(Self::Refused(error)),
-            _ => cfg::decode_reply(request, &message).map(Self::Cfg),
+        let reader = &mut MessageReader::new::<ResponseHeader>(&message)?;
+        let error = reader.error()?;
+        // The ring status has the id of a refusal, but it is more than a header.
+        if reader.id == REFUSAL && reader.is_at_end() {
+            return Ok(Self::Refused(error));
         }
+        cfg::codec::decode_reply(request, error, reader).map(Self::Cfg)
     }
 
     /// Decodes the cmap service's reply to `request`.
@@ -296,15 +312,13 @@ impl Reply {
     /// # Errors
     /// The bytes are not a valid reply to this request.
     pub fn decode_cmap(request: &cmap::Request, message: Bytes) -> Result<Self, MessageError> {
-        let message = trim(message, RESPONSE_HEADER_BYTES)?;
-        // The reply to [`cmap::Request::Set`] also is a header with id 0, so a refusal cannot be distinguished from
-        // it.
-        let refusal =
-            i32_at(&message, 0) == Some(0) && !matches!(request, cmap::Request::Set { .. });
-        match i32_at(&message, 16).and_then(CsError::from_number) {
-            Some(error) if refusal => Ok(Self::Refused(error)),
-            _ => cmap::decode_reply(request, &message).map(Self::Cmap),
+        let reader = &mut MessageReader::new::<ResponseHeader>(&message)?;
+        let error = reader.error()?;
+        // The reply to `Set` has the same bytes as a refusal.
+        if reader.id == REFUSAL && !matches!(request, cmap::Request::Set { .. }) {
+            return Ok(Self::Refused(error));
         }
+        cmap::codec::decode_reply(request, error, reader).map(Self::Cmap)
     }
 
     /// Decodes the quorum service's reply to `request`.
@@ -312,13 +326,13 @@ impl Reply {
     /// # Errors
     /// The bytes are not a valid reply to this request.
     pub fn decode_quorum(request: &quorum::Request, message: Bytes) -> Result<Self, MessageError> {
-        let message = trim(message, RESPONSE_HEADER_BYTES)?;
-        // One of the service's own replies also has id 0, but it is longer.
-        let refusal = i32_at(&message, 0) == Some(0) && message.len() == RESPONSE_HEADER_BYTES;
-        match i32_at(&message, 16).and_then(CsError::from_number) {
-            Some(error) if refusal => Ok(Self::Refused(error)),
-            _ => quorum::decode_reply(request, &message).map(Self::Quorum),
+        let reader = &mut MessageReader::new::<ResponseHeader>(&message)?;
+        let error = reader.error()?;
+        // The reply to `GetQuorate` has the id of a refusal, but it is more than a header.
+        if reader.id == REFUSAL && reader.is_at_end() {
+            return Ok(Self::Refused(error));
         }
+        quorum::codec::decode_reply(request, error, reader).map(Self::Quorum)
     }
 
     /// Decodes the votequorum service's reply to `request`. Most of the service's own replies are also a header
@@ -330,13 +344,12 @@ impl Reply {
         request: &votequorum::Request,
         message: Bytes,
     ) -> Result<Self, MessageError> {
-        let message = trim(message, RESPONSE_HEADER_BYTES)?;
-        let refusal = i32_at(&message, 0) == Some(0)
-            && matches!(request, votequorum::Request::GetInfo { .. });
-        match i32_at(&message, 16).and_then(CsError::from_number) {
-            Some(error) if refusal => Ok(Self::Refused(error)),
-            _ => votequorum::decode_reply(request, &message).map(Self::Votequorum),
+        let reader = &mut MessageReader::new::<ResponseHeader>(&message)?;
+        let error = reader.error()?;
+        if reader.id == REFUSAL && matches!(request, votequorum::Request::GetInfo { .. }) {
+            return Ok(Self::Refused(error));
         }
+        votequorum::codec::decode_reply(request, error, reader).map(Self::Votequorum)
     }
 
     /// Decodes the evs service's reply to `request`.
@@ -344,29 +357,16 @@ impl Reply {
     /// # Errors
     /// The bytes are not a valid reply to this request.
     pub fn decode_evs(request: &evs::Request, message: Bytes) -> Result<Self, MessageError> {
-        let message = trim(message, RESPONSE_HEADER_BYTES)?;
-        // The service's own replies never have id 0.
-        let refusal = i32_at(&message, 0) == Some(0);
-        match i32_at(&message, 16).and_then(CsError::from_number) {
-            Some(error) if refusal => Ok(Self::Refused(error)),
-            _ => evs::decode_reply(request, &message).map(Self::Evs),
+        let reader = &mut MessageReader::new::<ResponseHeader>(&message)?;
+        let error = reader.error()?;
+        if reader.id == REFUSAL {
+            return Ok(Self::Refused(error));
         }
+        evs::codec::decode_reply(request, error, reader).map(Self::Evs)
     }
 }
 
 impl Encode for Reply {
-    fn encoded_bytes(&self) -> usize {
-        match self {
-            Self::Cfg(reply) => reply.encoded_bytes(),
-            Self::Cmap(reply) => reply.encoded_bytes(),
-            Self::Cpg(reply) => reply.encoded_bytes(),
-            Self::Evs(reply) => reply.encoded_bytes(),
-            Self::Quorum(reply) => reply.encoded_bytes(),
-            Self::Votequorum(reply) => reply.encoded_bytes(),
-            Self::Refused(_) => RESPONSE_HEADER_BYTES,
-        }
-    }
-
     fn encode(&self, sink: &mut impl Sink) {
         match self {
             Self::Cfg(reply) => reply.encode(sink),
@@ -375,15 +375,13 @@ impl Encode for Reply {
             Self::Evs(reply) => reply.encode(sink),
             Self::Quorum(reply) => reply.encode(sink),
             Self::Votequorum(reply) => reply.encode(sink),
-            Self::Refused(error) => bare(0, *error).put(sink),
+            Self::Refused(error) => put_status(REFUSAL, *error, sink),
         }
     }
 }
 
-/// A reply that consists only of its header.
-fn bare(id: i32, error: CsError) -> Fixed<RESPONSE_HEADER_BYTES> {
-    Fixed::response(id, RESPONSE_HEADER_BYTES, error)
-}
+/// The id of [`Reply::Refused`].
+const REFUSAL: i32 = 0;
 
 /// An event: a message from the daemon that is not a reply.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -410,14 +408,14 @@ impl Event {
     /// # Errors
     /// The bytes are not a valid event of this service.
     pub fn decode(service: Service, message: Bytes) -> Result<Self, MessageError> {
-        let message = trim(message, RESPONSE_HEADER_BYTES)?;
+        let reader = &mut MessageReader::new::<ResponseHeader>(&message)?;
         match service {
-            Service::Cfg => cfg::decode_event(&message).map(Self::Cfg),
-            Service::Cmap => cmap::decode_event(&message).map(Self::Cmap),
-            Service::Cpg => cpg::decode_event(&message).map(Self::Cpg),
-            Service::Evs => evs::decode_event(&message).map(Self::Evs),
-            Service::Quorum => quorum::decode_event(&message).map(Self::Quorum),
-            Service::Votequorum => votequorum::decode_event(&message).map(Self::Votequorum),
+            Service::Cfg => cfg::Event::decode(reader).map(Self::Cfg),
+            Service::Cmap => cmap::Event::decode(reader).map(Self::Cmap),
+            Service::Cpg => cpg::Event::decode(reader).map(Self::Cpg),
+            Service::Evs => evs::Event::decode(reader).map(Self::Evs),
+            Service::Quorum => quorum::Event::decode(reader).map(Self::Quorum),
+            Service::Votequorum => votequorum::Event::decode(reader).map(Self::Votequorum),
         }
     }
 }
@@ -425,6 +423,13 @@ impl Event {
 impl Encode for Event {
     fn encoded_bytes(&self) -> usize {
         match self {
+            // The server needs the size of each delivery several times, so it is not measured.
+            Self::Cpg(cpg::Event::Deliver { message, .. }) => {
+                cpg::codec::DELIVER_HEAD_BYTES + message.len()
+            }
+            Self::Evs(evs::Event::Deliver { message, .. }) => {
+                evs::codec::DELIVER_HEAD_BYTES + message.len()
+            }
             Self::Cfg(event) => event.encoded_bytes(),
             Self::Cmap(event) => event.encoded_bytes(),
             Self::Cpg(event) => event.encoded_bytes(),
@@ -482,4 +487,10 @@ impl From<votequorum::Event> for Event {
     fn from(event: votequorum::Event) -> Self {
         Self::Votequorum(event)
     }
+}
+
+/// The variant of a C-like enum that has this number, which must be of the enum's `repr`.
+fn variant<E: TryFromBytes, N: Immutable + IntoBytes>(number: N) -> Option<E> {
+    const { assert!(size_of::<E>() == size_of::<N>()) };
+    E::try_read_from_bytes(number.as_bytes()).ok()
 }

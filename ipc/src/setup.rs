@@ -2,8 +2,13 @@
 //! bytes).
 
 use rustix::{io::Errno, net::SocketAddrUnix};
+use zerocopy::{FromBytes, FromZeros, IntoBytes, native_endian::U32, transmute};
 
-use crate::message::{MESSAGE_BYTES_MAX, Service};
+use crate::message::{
+    MESSAGE_BYTES_MAX, Service,
+    fields::{Chars, Field},
+    layout::{Padded, RequestHead, RequestHeader, ResponseHead, ResponseHeader, layouts},
+};
 
 /// How messages are transmitted on a connection. The numbers are those in the server's answer.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -37,6 +42,23 @@ pub(crate) fn socket_name(instance: Option<&str>, service: Service) -> String {
     }
 }
 
+layouts! {
+    /// `qb_ipc_connection_request`
+    struct ConnectionRequest: 24 with RequestHeader {
+        message_bytes_max: Padded<U32>,
+    }
+
+    /// `qb_ipc_connection_response`. The error in its header is 0 or a negative `errno`.
+    struct ConnectionResponse: 12_328 with ResponseHeader {
+        transport: U32,
+        message_bytes_max: U32,
+        _connection: [u8; 8],
+        request: Chars<PATH_BYTES>,
+        response: Chars<PATH_BYTES>,
+        event: Chars<PATH_BYTES>,
+    }
+}
+
 /// The first message of a client.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Hello {
@@ -45,7 +67,7 @@ pub(crate) struct Hello {
 }
 
 impl Hello {
-    pub(crate) const BYTES: usize = 24;
+    pub(crate) const BYTES: usize = size_of::<RequestHead<ConnectionRequest>>();
 
     /// The hello that all corosync libraries send.
     pub(crate) const USUAL: Self = Self {
@@ -53,20 +75,18 @@ impl Hello {
     };
 
     pub(crate) fn encode(self) -> [u8; Self::BYTES] {
-        let mut bytes = [0; Self::BYTES];
-        bytes[0..4].copy_from_slice(&AUTHENTICATE.to_ne_bytes());
-        bytes[8..12].copy_from_slice(&(Self::BYTES as u32).to_ne_bytes());
-        bytes[16..20].copy_from_slice(&self.message_bytes_max.to_ne_bytes());
-        bytes
+        let message_bytes_max = Field::of(&self.message_bytes_max);
+        let body = ConnectionRequest { message_bytes_max };
+        transmute!(RequestHead::new(AUTHENTICATE, body, 0))
     }
 
     /// `None` if the bytes are not an authentication request.
     pub(crate) fn decode(bytes: &[u8; Self::BYTES]) -> Option<Self> {
-        let [a, b, c, d, ..] = *bytes;
-        if i32::from_ne_bytes([a, b, c, d]) != AUTHENTICATE {
+        let hello: RequestHead<ConnectionRequest> = transmute!(*bytes);
+        if hello.header.id.value != AUTHENTICATE {
             return None;
         }
-        let message_bytes_max = u32::from_ne_bytes(*bytes[16..].first_chunk()?);
+        let message_bytes_max = hello.body.message_bytes_max.value.get();
         Some(Self { message_bytes_max })
     }
 }
@@ -90,13 +110,11 @@ pub(crate) enum HelloReply {
 }
 
 impl HelloReply {
-    pub(crate) const BYTES: usize = 12_328;
+    pub(crate) const BYTES: usize = size_of::<ResponseHead<ConnectionResponse>>();
 
     /// The encoded answer. It must be sent in one piece.
     pub(crate) fn encode(&self) -> Box<[u8]> {
-        let mut bytes = vec![0; Self::BYTES].into_boxed_slice();
-        bytes[0..4].copy_from_slice(&AUTHENTICATE.to_ne_bytes());
-        bytes[8..12].copy_from_slice(&(Self::BYTES as u32).to_ne_bytes());
+        let mut reply = ResponseHead::new(AUTHENTICATE, ConnectionResponse::new_zeroed(), 0);
         match self {
             Self::Granted {
                 transport,
@@ -104,47 +122,42 @@ impl HelloReply {
                 response,
                 event,
             } => {
-                bytes[24..28].copy_from_slice(&(*transport as u32).to_ne_bytes());
-                bytes[28..32].copy_from_slice(&(MESSAGE_BYTES_MAX as u32).to_ne_bytes());
-                for (offset, path) in [(40, request), (4136, response), (8232, event)] {
-                    bytes[offset..offset + path.len()].copy_from_slice(path.as_bytes());
-                }
+                reply.header.error.set(0);
+                reply.body.transport.set(*transport as u32);
+                reply.body.message_bytes_max.store(&MESSAGE_BYTES_MAX);
+                reply.body.request.fill(request.as_bytes());
+                reply.body.response.fill(response.as_bytes());
+                reply.body.event.fill(event.as_bytes());
             }
             // The number must be negative. The libraries treat a positive number as success.
-            Self::Refused(errno) => {
-                bytes[16..20].copy_from_slice(&(-errno.raw_os_error()).to_ne_bytes())
-            }
+            Self::Refused(errno) => reply.header.error.set(-errno.raw_os_error()),
         }
-        bytes
+        reply.as_bytes().into()
     }
 
     /// `None` if the bytes are not a valid answer.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let number = |offset: usize| Some(i32::from_ne_bytes(*bytes.get(offset..)?.first_chunk()?));
-        if bytes.len() != Self::BYTES || number(0)? != AUTHENTICATE {
+        let reply = ResponseHead::<ConnectionResponse>::ref_from_bytes(bytes).ok()?;
+        if reply.header.common.id.value != AUTHENTICATE {
             return None;
         }
-        let error = number(16)?;
+        let error = reply.header.error.get();
         if error != 0 {
             let errno = error
                 .checked_abs()
                 .filter(|errno| (1..=ERRNO_MAX).contains(errno))?;
             return Some(Self::Refused(Errno::from_raw_os_error(errno)));
         }
-        let path = |offset: usize| {
-            let field = bytes.get(offset..offset + PATH_BYTES)?;
-            let text = field.split(|&byte| byte == 0).next()?;
-            String::from_utf8(text.to_vec()).ok()
-        };
+        let path = |field: &Chars<PATH_BYTES>| String::from_utf8(field.text().to_vec()).ok();
         Some(Self::Granted {
-            transport: match number(24)? {
+            transport: match reply.body.transport.get() {
                 0 => Transport::Socket,
                 1 => Transport::SharedMemory,
                 _ => return None,
             },
-            request: path(40)?,
-            response: path(4136)?,
-            event: path(8232)?,
+            request: path(&reply.body.request)?,
+            response: path(&reply.body.response)?,
+            event: path(&reply.body.event)?,
         })
     }
 }

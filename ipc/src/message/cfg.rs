@@ -1,15 +1,14 @@
 //! The cfg service's messages: addresses and links of the nodes, and commands to the daemons.
 
-mod decode;
-mod encode;
+pub(crate) mod codec;
 #[cfg(test)]
 mod tests;
 
 use std::net::IpAddr;
 
-use super::CsError;
+use zerocopy_derive::TryFromBytes;
 
-pub(super) use decode::{decode, decode_event, decode_reply};
+use super::{CsError, variant};
 
 /// A client's requests.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -86,7 +85,7 @@ impl Request {
 
 /// How a node shuts down. The kinds are used by `corosync-cfgtool -H`, by the same with `--force`, and by pacemaker, in
 /// this order.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, TryFromBytes)]
 #[repr(u32)]
 pub enum Shutdown {
     /// The node shuts down only if no tracking client objects.
@@ -99,13 +98,8 @@ pub enum Shutdown {
 
 impl Shutdown {
     /// The kind with this number.
-    pub const fn from_number(number: u32) -> Option<Self> {
-        Some(match number {
-            0 => Self::Request,
-            1 => Self::Regardless,
-            2 => Self::Immediate,
-            _ => return None,
-        })
+    pub fn from_number(number: u32) -> Option<Self> {
+        variant(number)
     }
 }
 
@@ -221,8 +215,6 @@ impl NodeStatus {
     pub const VERSION: u32 = 1;
     /// The number of links that a message has room for.
     pub const LINKS_MAX: usize = 8;
-    /// Size of the message in bytes.
-    const BYTES: usize = 40 + Self::LINKS_MAX * LinkStatus::BYTES;
 }
 
 /// A link to a node.
@@ -236,70 +228,4 @@ pub struct LinkStatus {
     pub source: IpAddr,
     /// The other node's address.
     pub destination: IpAddr,
-}
-
-impl LinkStatus {
-    /// Bytes of one link in a message.
-    const BYTES: usize = 520;
-}
-
-/// The ids in the headers of requests, events and replies. For the ids of replies to commands, see
-/// [`Command::reply_id`].
-mod id {
-    pub(super) const RING_STATUS_GET: i32 = 0;
-    pub(super) const RING_REENABLE: i32 = 1;
-    pub(super) const KILL_NODE: i32 = 2;
-    pub(super) const TRY_SHUTDOWN: i32 = 3;
-    pub(super) const REPLY_TO_SHUTDOWN: i32 = 4;
-    pub(super) const GET_NODE_ADDRS: i32 = 5;
-    pub(super) const LOCAL_GET: i32 = 6;
-    pub(super) const RELOAD_CONFIG: i32 = 7;
-    pub(super) const REOPEN_LOG_FILES: i32 = 8;
-    pub(super) const NODE_STATUS_GET: i32 = 9;
-    pub(super) const TRACK_START: i32 = 10;
-    pub(super) const TRACK_STOP: i32 = 11;
-
-    pub(super) const EVENT_SHUTDOWN_TEST: i32 = 10;
-
-    pub(super) const REPLY_RING_STATUS_GET: i32 = 0;
-    pub(super) const REPLY_GET_NODE_ADDRS: i32 = 11;
-    pub(super) const REPLY_LOCAL_GET: i32 = 12;
-    pub(super) const REPLY_NODE_STATUS_GET: i32 = 16;
-}
-
-/// The offsets in a [`Request::KillNode`]. The reason is a `cs_name_t`: a length of two bytes, followed at once by
-/// the text.
-mod kill_node {
-    pub(super) const NODEID: usize = 16;
-    pub(super) const REASON_LENGTH: usize = 24;
-    pub(super) const REASON: usize = 26;
-    /// Longest text in bytes, with its terminating zero.
-    pub(super) const REASON_BYTES: usize = super::REASON_BYTES_MAX + 1;
-    pub(super) const BYTES: usize = 288;
-}
-
-/// The offsets of the texts in a ring status, and the size of each text with its terminating zero.
-mod ring_status {
-    pub(super) const NAMES: usize = 32;
-    pub(super) const NAME_BYTES: usize = 128;
-    pub(super) const STATUSES: usize = NAMES + super::INTERFACES_MAX * NAME_BYTES;
-    pub(super) const STATUS_BYTES: usize = 512;
-    pub(super) const BYTES: usize = STATUSES + super::INTERFACES_MAX * STATUS_BYTES;
-}
-
-/// The values of `AF_INET` and `AF_INET6` on Linux.
-mod family {
-    pub(super) const IPV4: u32 = 2;
-    pub(super) const IPV6: u32 = 10;
-}
-
-/// Size of an address in a message, for both families.
-const ADDRESS_BYTES: usize = 16;
-
-/// The longest prefix of a string that fits into this many bytes without splitting a character.
-fn beginning(text: &str, bytes_max: usize) -> &str {
-    let fits = (0..=bytes_max.min(text.len()))
-        .rev()
-        .find_map(|end| text.get(..end));
-    fits.unwrap_or_default()
 }

@@ -2,8 +2,7 @@
 //!
 //! The types for keys and values are here too, because clients and the daemon both use them.
 
-mod decode;
-mod encode;
+pub(crate) mod codec;
 mod key_name;
 #[cfg(test)]
 mod tests;
@@ -11,7 +10,6 @@ mod value;
 
 use super::CsError;
 
-pub(super) use decode::{decode, decode_event, decode_reply};
 pub use key_name::{Key, KeyError, Name};
 pub use value::{Kind, Text, Value, ValueError};
 
@@ -219,31 +217,3 @@ impl MapId {
         }
     }
 }
-
-/// The ids of the messages. A reply has the id of its request, except for the last one.
-mod id {
-    pub(super) const SET: i32 = 0;
-    pub(super) const DELETE: i32 = 1;
-    pub(super) const GET: i32 = 2;
-    pub(super) const ADJUST_INT: i32 = 3;
-    pub(super) const ITER_INIT: i32 = 4;
-    pub(super) const ITER_NEXT: i32 = 5;
-    pub(super) const ITER_FINALIZE: i32 = 6;
-    pub(super) const TRACK_ADD: i32 = 7;
-    pub(super) const TRACK_DELETE: i32 = 8;
-    pub(super) const SET_CURRENT_MAP: i32 = 9;
-    pub(super) const EVENT_NOTIFY: i32 = 9;
-    pub(super) const REPLY_SET_CURRENT_MAP: i32 = 10;
-}
-
-/// Size of a `mar_name_t`: 2 bytes of length, 6 unused bytes, and 256 bytes of name.
-const NAME_FIELD_BYTES: usize = 264;
-
-/// Bytes before the value in a [`Request::Set`].
-const SET_BYTES: usize = 296;
-
-/// Bytes before the value in a [`Reply::Get`].
-const GET_REPLY_BYTES: usize = 40;
-
-/// Bytes before the values in an event. The new value comes first, then the old one.
-const NOTIFY_BYTES: usize = 336;

@@ -1,20 +1,15 @@
 //! The cpg service's messages: closed process groups and their multicasts.
 
-mod decode;
-mod encode;
+pub(crate) mod codec;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use zerocopy_derive::TryFromBytes;
 
-use super::{
-    CsError, Encode, RingId, Sink,
-    layout::{Fixed, length},
-};
-
-pub(super) use decode::{decode, decode_event, decode_reply};
+use super::{CsError, RingId, variant};
 
 /// A group's name: up to 128 bytes. Names are ordered by length first, then by bytes. pacemaker counts the
 /// terminating NUL as part of the name. An empty name is valid.
@@ -62,7 +57,7 @@ impl std::fmt::Debug for GroupName {
 }
 
 /// Why a process is listed in a configuration change.
-#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, TryFromBytes)]
 #[repr(u32)]
 pub enum Reason {
     /// The process is an entry of the member list. There is no reason.
@@ -82,16 +77,8 @@ pub enum Reason {
 
 impl Reason {
     /// The reason with this number.
-    pub const fn from_number(number: u32) -> Option<Self> {
-        Some(match number {
-            0 => Self::Undefined,
-            1 => Self::Join,
-            2 => Self::Leave,
-            3 => Self::NodeDown,
-            4 => Self::NodeUp,
-            5 => Self::ProcDown,
-            _ => return None,
-        })
+    pub fn from_number(number: u32) -> Option<Self> {
+        variant(number)
     }
 }
 
@@ -107,7 +94,7 @@ pub struct Address {
 }
 
 /// The position of a fragment in a message that is larger than one request.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, TryFromBytes)]
 #[repr(u32)]
 pub enum Fragment {
     /// The first fragment.
@@ -120,18 +107,13 @@ pub enum Fragment {
 
 impl Fragment {
     /// The kind with this number.
-    pub const fn from_number(number: u32) -> Option<Self> {
-        Some(match number {
-            1 => Self::First,
-            2 => Self::Continued,
-            3 => Self::Last,
-            _ => return None,
-        })
+    pub fn from_number(number: u32) -> Option<Self> {
+        variant(number)
     }
 }
 
 /// The entries that an iteration returns.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, TryFromBytes)]
 #[repr(u32)]
 pub enum IterationKind {
     /// The name of each group, once.
@@ -144,19 +126,9 @@ pub enum IterationKind {
 
 impl IterationKind {
     /// The kind with this number.
-    pub const fn from_number(number: u32) -> Option<Self> {
-        Some(match number {
-            1 => Self::NameOnly,
-            2 => Self::OneGroup,
-            3 => Self::All,
-            _ => return None,
-        })
+    pub fn from_number(number: u32) -> Option<Self> {
+        variant(number)
     }
-}
-
-impl Address {
-    /// Size of an address in a message, in bytes.
-    const BYTES: usize = 24;
 }
 
 /// Largest number of members in a configuration change or a totem configuration change. corosync's library copies
@@ -277,20 +249,6 @@ pub struct GroupStatus {
 }
 
 impl Request {
-    /// Size of a multicast with this payload, in bytes.
-    pub fn multicast_bytes(message: &[u8]) -> usize {
-        40 + message.len()
-    }
-
-    /// Encodes a multicast with a borrowed payload.
-    pub fn put_multicast(guarantee: u32, message: &[u8], sink: &mut impl Sink) {
-        Fixed::<40>::request(id::MULTICAST, Self::multicast_bytes(message))
-            .u32(24, guarantee)
-            .u32(32, length(message.len()))
-            .put(sink);
-        sink.put(message);
-    }
-
     /// Whether the request sends a message or a fragment of one.
     pub fn is_multicast(&self) -> bool {
         matches!(
@@ -416,44 +374,21 @@ pub struct LongEvent {
 
 impl LongEvent {
     /// The event as a client reads it.
-    ///
-    /// # Panics
-    /// If it has no payload.
     pub fn joined(&self) -> Event {
-        let mut bytes = Vec::with_capacity(self.encoded_bytes());
-        self.encode(&mut bytes);
-        decode_event(&bytes.into())
-            .expect("an event that has a payload is decoded as it was encoded")
+        let mut event = self.event.clone();
+        if let Event::Deliver { message: first, .. }
+        | Event::PartialDeliver {
+            fragment: first, ..
+        } = &mut event
+        {
+            let rest_bytes: usize = self.rest.iter().map(Bytes::len).sum();
+            let mut whole = Vec::with_capacity(first.len() + rest_bytes);
+            whole.extend_from_slice(first);
+            for piece in self.rest.iter() {
+                whole.extend_from_slice(piece);
+            }
+            *first = whole.into();
+        }
+        event
     }
-}
-
-/// Whether requests with this id are multicasts.
-pub(super) fn is_multicast(id: i32) -> bool {
-    matches!(
-        id,
-        id::MULTICAST | id::PARTIAL_MULTICAST | id::ZERO_COPY_EXECUTE
-    )
-}
-
-mod id {
-    pub(super) const JOIN: i32 = 0;
-    pub(super) const LEAVE: i32 = 1;
-    pub(super) const MULTICAST: i32 = 2;
-    pub(super) const MEMBERSHIP_GET: i32 = 3;
-    pub(super) const LOCAL_GET: i32 = 4;
-    pub(super) const ITERATION_INITIALIZE: i32 = 5;
-    pub(super) const ITERATION_NEXT: i32 = 6;
-    pub(super) const ITERATION_FINALIZE: i32 = 7;
-    pub(super) const FINALIZE: i32 = 8;
-    pub(super) const ZERO_COPY_ALLOCATE: i32 = 9;
-    pub(super) const ZERO_COPY_FREE: i32 = 10;
-    pub(super) const ZERO_COPY_EXECUTE: i32 = 11;
-    pub(super) const PARTIAL_MULTICAST: i32 = 12;
-    /// Far from corosync's ids, which may grow.
-    pub(super) const GROUP_STATUS: i32 = 1000;
-
-    pub(super) const EVENT_CONFIGURATION_CHANGE: i32 = 4;
-    pub(super) const EVENT_DELIVER: i32 = 5;
-    pub(super) const EVENT_TOTEM_CONFIGURATION_CHANGE: i32 = 13;
-    pub(super) const EVENT_PARTIAL_DELIVER: i32 = 17;
 }

@@ -1,7 +1,11 @@
 //! `cs_error_t`: the result of each call of corosync's libraries.
 
+use zerocopy_derive::TryFromBytes;
+
+use super::variant;
+
 /// corosync's error codes with their numbers, from `corotypes.h`. The missing numbers are unused.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error, TryFromBytes)]
 #[repr(i32)]
 pub enum CsError {
     /// The call succeeded.
@@ -98,40 +102,8 @@ pub enum CsError {
 
 impl CsError {
     /// The code with this number. `None` if corosync does not use the number.
-    pub const fn from_number(number: i32) -> Option<Self> {
-        Some(match number {
-            1 => Self::Ok,
-            2 => Self::Library,
-            3 => Self::Version,
-            4 => Self::Init,
-            5 => Self::Timeout,
-            6 => Self::TryAgain,
-            7 => Self::InvalidParam,
-            8 => Self::NoMemory,
-            9 => Self::BadHandle,
-            10 => Self::Busy,
-            11 => Self::Access,
-            12 => Self::NotExist,
-            13 => Self::NameTooLong,
-            14 => Self::Exist,
-            15 => Self::NoSpace,
-            16 => Self::Interrupt,
-            17 => Self::NameNotFound,
-            18 => Self::NoResources,
-            19 => Self::NotSupported,
-            20 => Self::BadOperation,
-            21 => Self::FailedOperation,
-            22 => Self::MessageError,
-            23 => Self::QueueFull,
-            24 => Self::QueueNotAvailable,
-            25 => Self::BadFlags,
-            26 => Self::TooBig,
-            27 => Self::NoSections,
-            28 => Self::ContextNotFound,
-            30 => Self::TooManyGroups,
-            100 => Self::Security,
-            _ => return None,
-        })
+    pub fn from_number(number: i32) -> Option<Self> {
+        variant(number)
     }
 
     /// The code that corosync's libraries return for a system error on the connection.

@@ -4,17 +4,13 @@
 //! addition. A configuration change also contains its kind and its ring id, in bytes that were always zero before.
 //! Clients that do not know the addition read the same fields as before.
 
-mod decode;
-mod encode;
+pub(crate) mod codec;
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
 
 use super::{CsError, RingId};
-
-pub(super) use decode::{decode, decode_event, decode_reply};
-pub use encode::Multicast;
 
 /// A group's key: 32 bytes, all of which are significant.
 #[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -111,6 +107,42 @@ impl Request {
     }
 }
 
+/// A multicast with borrowed payload. It is encoded as a [`Request::MulticastJoined`] or
+/// [`Request::MulticastGroups`], without a copy of the payload.
+#[derive(Clone, Copy, Debug)]
+pub struct Multicast<'a> {
+    guarantee: u32,
+    groups: Option<&'a [Group]>,
+    pieces: &'a [&'a [u8]],
+}
+
+impl<'a> Multicast<'a> {
+    /// Sends to all groups that the connection has joined. The message is the concatenation of all pieces.
+    pub fn joined(guarantee: u32, pieces: &'a [&'a [u8]]) -> Self {
+        Self {
+            guarantee,
+            groups: None,
+            pieces,
+        }
+    }
+
+    /// Sends to these groups. The message is the concatenation of all pieces.
+    pub fn to(guarantee: u32, groups: &'a [Group], pieces: &'a [&'a [u8]]) -> Self {
+        Self {
+            guarantee,
+            groups: Some(groups),
+            pieces,
+        }
+    }
+
+    /// Length of the payload in bytes.
+    pub fn payload_bytes(&self) -> usize {
+        self.pieces
+            .iter()
+            .fold(0, |sum: usize, piece| sum.saturating_add(piece.len()))
+    }
+}
+
 /// The daemon's replies.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Reply {
@@ -184,59 +216,4 @@ impl ConfigurationKind {
             _ => Self::Unknown,
         }
     }
-}
-
-/// Whether requests with this id are multicasts.
-pub(super) fn is_multicast(id: i32) -> bool {
-    matches!(id, id::MULTICAST_JOINED | id::MULTICAST_GROUPS)
-}
-
-mod id {
-    pub(super) const JOIN: i32 = 0;
-    pub(super) const LEAVE: i32 = 1;
-    pub(super) const MULTICAST_JOINED: i32 = 2;
-    pub(super) const MULTICAST_GROUPS: i32 = 3;
-    pub(super) const MEMBERSHIP_GET: i32 = 4;
-
-    pub(super) const REPLY_JOIN: i32 = 2;
-    pub(super) const REPLY_LEAVE: i32 = 3;
-    pub(super) const REPLY_MULTICAST_JOINED: i32 = 4;
-    pub(super) const REPLY_MULTICAST_GROUPS: i32 = 5;
-    pub(super) const REPLY_MEMBERSHIP_GET: i32 = 6;
-
-    pub(super) const EVENT_DELIVER: i32 = 0;
-    pub(super) const EVENT_CONFIGURATION: i32 = 1;
-}
-
-/// The layout of the reply to a membership request.
-///
-/// | bytes      | field   | note                    |
-/// |------------|---------|-------------------------|
-/// | 0..24      | header  | id 6                    |
-/// | 24..28     | local   | the number of this node |
-/// | 28..1564   | members | 384 entries             |
-/// | 1568..1576 | count   | of entries in use       |
-mod membership {
-    pub(super) const BYTES: usize = 1576;
-    pub(super) const LOCAL: usize = 24;
-    pub(super) const MEMBERS: usize = 28;
-    pub(super) const COUNT: usize = 1568;
-}
-
-/// The layout of a configuration change.
-///
-/// | bytes      | field   | note                                                                          |
-/// |------------|---------|-------------------------------------------------------------------------------|
-/// | 0..24      | header  | id 1; bytes 20..24, unused in corosync, hold the [`ConfigurationKind`](super) |
-/// | 24..48     | counts  | of members, left and joined, 8 bytes each                                     |
-/// | 48..1584   | members | 384 entries                                                                   |
-/// | 1584..3120 | left    | 384 entries                                                                   |
-/// | 3120..4640 | joined  | 380 entries                                                                   |
-/// | 4640..4656 | ring    | instead of corosync's last 4 entries: node at byte 0, sequence at byte 8      |
-mod configuration {
-    pub(super) const BYTES: usize = 4656;
-    pub(super) const KIND: usize = 20;
-    pub(super) const COUNTS: [usize; 3] = [24, 32, 40];
-    pub(super) const LISTS: [usize; 3] = [48, 1584, 3120];
-    pub(super) const RING: usize = 4640;
 }

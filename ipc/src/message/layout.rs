@@ -1,104 +1,133 @@
-//! Encoding of values as bytes: the destination of a message, and fields at fixed offsets.
+//! The C structures of libqb and corosync: how they are declared, and the headers that all
+//! messages start with.
 //!
-//! All integers are in the host's byte order. It is little endian on all machines that this crate supports. Bytes
-//! between fields are written as zeros and ignored when read.
+//! A message is a header, a *body* of fixed size, and a *tail* of payloads and lists whose lengths
+//! are in the body. Integers are in the host's byte order. Padding is written as zeros and ignored
+//! when read.
 
-/// The destination of an encoded message, written from front to back: a shared-memory ring, a datagram or a vector.
-pub trait Sink {
-    /// Appends these bytes.
-    fn put(&mut self, bytes: &[u8]);
+use zerocopy::{
+    FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned,
+    native_endian::{I32, U32},
+};
+use zerocopy_derive::*;
+
+use super::{CsError, Sink};
+
+/// A structure for which any bytes, at any address, are a valid value.
+pub(crate) trait Layout:
+    FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned + 'static
+{
 }
 
-impl Sink for Vec<u8> {
-    fn put(&mut self, bytes: &[u8]) {
-        self.extend_from_slice(bytes);
-    }
+impl<T: FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned + 'static> Layout for T {}
+
+/// Declares `repr(C)` structures that are a [`Layout`], and checks their sizes at compile time.
+///
+/// The number is the size in bytes. `168 with RequestHeader` declares a body that has 168 bytes
+/// together with that header, which is how C's `sizeof` counts it.
+macro_rules! layouts {
+    ($(
+        $(#[$doc:meta])*
+        $vis:vis struct $name:ident: $bytes:literal $(with $header:ty)? {
+            $($(#[$field_doc:meta])* $field:ident: $type:ty,)*
+        }
+    )*) => {$(
+        $(#[$doc])*
+        #[derive(zerocopy_derive::FromBytes, zerocopy_derive::IntoBytes)]
+        #[derive(zerocopy_derive::Immutable, zerocopy_derive::KnownLayout)]
+        #[derive(zerocopy_derive::Unaligned)]
+        #[repr(C)]
+        $vis struct $name {
+            $($(#[$field_doc])* $vis $field: $type,)*
+        }
+
+        const _: () = assert!(size_of::<$name>() $(+ size_of::<$header>())? == $bytes);
+    )*};
 }
+pub(crate) use layouts;
 
-/// A value that can be sent as one message.
-pub trait Encode {
-    /// Size of the whole message in bytes, including its header.
-    fn encoded_bytes(&self) -> usize;
-
-    /// Writes exactly [`Self::encoded_bytes`] bytes. A payload is written directly, without an intermediate copy.
-    fn encode(&self, sink: &mut impl Sink);
-}
-
-/// A message that is already encoded.
-impl Encode for [u8] {
-    fn encoded_bytes(&self) -> usize {
-        self.len()
+layouts! {
+    /// `qb_ipc_request_header`
+    pub(crate) struct RequestHeader: 16 {
+        id: Padded<I32>,
+        /// Of the whole message, in bytes.
+        size: Padded<I32>,
     }
 
-    fn encode(&self, sink: &mut impl Sink) {
-        sink.put(self);
-    }
-}
-
-/// The fixed part of a message: zeros, and fields at offsets that are known at compile time.
-pub(super) struct Fixed<const N: usize>([u8; N]);
-
-impl<const N: usize> Fixed<N> {
-    pub(super) const fn new() -> Self {
-        Self([0; N])
-    }
-
-    /// The fixed part of a request, with its 16-byte header. `bytes` is the size of the whole request.
-    pub(super) fn request(id: i32, bytes: usize) -> Self {
-        Self::new().i32(0, id).u32(8, length(bytes))
-    }
-
-    /// The fixed part of a reply or event, with its 24-byte header. `bytes` is the size of the whole message.
-    pub(super) fn response(id: i32, bytes: usize, error: super::CsError) -> Self {
-        Self::request(id, bytes).i32(16, error as i32)
-    }
-
-    pub(super) fn i32(self, offset: usize, value: i32) -> Self {
-        self.bytes(offset, &value.to_ne_bytes())
-    }
-
-    pub(super) fn u32(self, offset: usize, value: u32) -> Self {
-        self.bytes(offset, &value.to_ne_bytes())
-    }
-
-    pub(super) fn u64(self, offset: usize, value: u64) -> Self {
-        self.bytes(offset, &value.to_ne_bytes())
-    }
-
-    pub(super) fn bytes(mut self, offset: usize, bytes: &[u8]) -> Self {
-        self.0[offset..offset + bytes.len()].copy_from_slice(bytes);
-        self
-    }
-
-    /// A `mar_name_t`: the length at offset 0, and 256 bytes of name at offset 8.
-    pub(super) fn map_name(self, offset: usize, bytes: &[u8]) -> Self {
-        let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
-        self.bytes(offset, &length.to_ne_bytes())
-            .bytes(offset + 8, bytes)
-    }
-
-    /// A `mar_cpg_name_t`: the length at offset 0, and 128 bytes of name at offset 8.
-    pub(super) fn group_name(self, offset: usize, bytes: &[u8]) -> Self {
-        self.u32(offset, length(bytes.len()))
-            .bytes(offset + 8, bytes)
-    }
-
-    pub(super) fn put(&self, sink: &mut impl Sink) {
-        sink.put(&self.0);
+    /// `qb_ipc_response_header`, for replies and events.
+    pub(crate) struct ResponseHeader: 24 {
+        common: RequestHeader,
+        error: I32,
+        /// Padding in libqb. An evs configuration change has its kind here.
+        spare: U32,
     }
 }
 
-/// A length as a 32-bit field. The channels limit messages to far less than 4 GiB and refuse a longer one.
-pub(super) fn length(bytes: usize) -> u32 {
-    u32::try_from(bytes).unwrap_or(u32::MAX)
+/// A field, and the padding after it. corosync aligns most fields to 8 bytes.
+#[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct Padded<F, const PADDING: usize = 4> {
+    pub(crate) value: F,
+    padding: [u8; PADDING],
 }
 
-/// The 32-bit number at `offset`. `None` if the message is too short.
-pub(super) fn u32_at(message: &[u8], offset: usize) -> Option<u32> {
-    Some(u32::from_ne_bytes(*message.get(offset..)?.first_chunk()?))
+/// A header and a body. They are written together, because each write to a ring has a fixed cost.
+#[derive(FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct Head<H, B> {
+    pub(crate) header: H,
+    pub(crate) body: B,
 }
 
-/// The signed 32-bit number at `offset`. `None` if the message is too short.
-pub(super) fn i32_at(message: &[u8], offset: usize) -> Option<i32> {
-    Some(i32::from_ne_bytes(*message.get(offset..)?.first_chunk()?))
+/// The header of a request or of a response.
+pub(crate) trait Header: Layout + Sized {
+    /// The header of a message of `bytes` bytes in all. A response reports success.
+    fn new(id: i32, bytes: usize) -> Self;
+}
+
+impl Header for RequestHeader {
+    fn new(id: i32, bytes: usize) -> Self {
+        let mut header = Self::new_zeroed();
+        header.id.value.set(id);
+        // The transports refuse a message long before its size overflows.
+        header.size.value.set(bytes as i32);
+        header
+    }
+}
+
+impl Header for ResponseHeader {
+    fn new(id: i32, bytes: usize) -> Self {
+        Self {
+            common: RequestHeader::new(id, bytes),
+            error: I32::new(CsError::Ok as i32),
+            spare: U32::ZERO,
+        }
+    }
+}
+
+impl<H: Header, B: Layout> Head<H, B> {
+    /// The start of a message whose tail has `tail_bytes` bytes.
+    pub(crate) fn new(id: i32, body: B, tail_bytes: usize) -> Self {
+        let header = H::new(id, size_of::<Self>().saturating_add(tail_bytes));
+        Self { header, body }
+    }
+
+    pub(crate) fn put(&self, sink: &mut impl Sink) {
+        sink.put(self.as_bytes());
+    }
+}
+
+pub(crate) type RequestHead<B> = Head<RequestHeader, B>;
+pub(crate) type ResponseHead<B> = Head<ResponseHeader, B>;
+
+/// Writes a reply with this error code and no tail.
+pub(super) fn put_error(id: i32, error: CsError, body: impl Layout, sink: &mut impl Sink) {
+    let mut head = ResponseHead::new(id, body, 0);
+    head.header.error.set(error as i32);
+    head.put(sink);
+}
+
+/// Writes a reply that consists only of its header.
+pub(super) fn put_status(id: i32, error: CsError, sink: &mut impl Sink) {
+    put_error(id, error, (), sink);
 }

@@ -1,14 +1,14 @@
 //! The quorum service's messages: whether this partition of the cluster is quorate, and its members.
 
-mod codec;
+pub(crate) mod codec;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
-use super::{CsError, RingId};
+use zerocopy_derive::TryFromBytes;
 
-pub(super) use codec::{decode, decode_event, decode_reply};
+use super::{CsError, RingId};
 
 /// A client's requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -55,7 +55,7 @@ impl TrackFlags {
 }
 
 /// Whether a quorum provider is configured.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, TryFromBytes)]
 #[repr(u32)]
 pub enum QuorumType {
     /// There is no provider: every node is always quorate.
@@ -117,23 +117,4 @@ pub enum Event {
         /// Nodes of the previous ring that are not in this one.
         left: Arc<[u32]>,
     },
-}
-
-/// The ids in the messages' headers.
-mod id {
-    pub(super) const GET_QUORATE: i32 = 0;
-    pub(super) const TRACK_START: i32 = 1;
-    pub(super) const TRACK_STOP: i32 = 2;
-    pub(super) const GET_TYPE: i32 = 3;
-    pub(super) const MODEL_GET_TYPE: i32 = 4;
-
-    pub(super) const REPLY_GET_QUORATE: i32 = 0;
-    pub(super) const REPLY_TRACK_START: i32 = 1;
-    pub(super) const REPLY_TRACK_STOP: i32 = 2;
-    pub(super) const REPLY_GET_TYPE: i32 = 4;
-    pub(super) const REPLY_MODEL_GET_TYPE: i32 = 5;
-
-    pub(super) const EVENT_NOTIFICATION: i32 = 3;
-    pub(super) const EVENT_QUORUM: i32 = 6;
-    pub(super) const EVENT_NODE_LIST: i32 = 7;
 }

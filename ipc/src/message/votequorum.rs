@@ -1,15 +1,15 @@
 //! The votequorum service's messages: votes, expected votes and the quorum device.
 
-mod codec;
+pub(crate) mod codec;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
+use zerocopy_derive::TryFromBytes;
+
 pub use super::quorum::TrackFlags;
 use super::{CsError, RingId};
-
-pub(super) use codec::{decode, decode_event, decode_reply};
 
 /// A client's requests.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -143,7 +143,7 @@ pub struct Info {
 }
 
 /// The state of a node.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, TryFromBytes)]
 #[repr(u32)]
 pub enum NodeState {
     /// The node is a member.
@@ -152,14 +152,6 @@ pub enum NodeState {
     Dead = 2,
     /// The node is a member and has announced that it leaves.
     Leaving = 3,
-}
-
-impl NodeState {
-    fn from_number(number: u32) -> Option<Self> {
-        [Self::Member, Self::Dead, Self::Leaving]
-            .into_iter()
-            .find(|&state| state as u32 == number)
-    }
 }
 
 /// Properties of the cluster as this node sees it (the first six flags), and of one node (the others).
@@ -237,25 +229,4 @@ pub enum Event {
         /// The ids of the ring's nodes.
         members: Arc<[u32]>,
     },
-}
-
-/// The ids in the messages' headers.
-mod id {
-    pub(super) const GET_INFO: i32 = 0;
-    pub(super) const SET_EXPECTED: i32 = 1;
-    pub(super) const SET_VOTES: i32 = 2;
-    pub(super) const TRACK_START: i32 = 3;
-    pub(super) const TRACK_STOP: i32 = 4;
-    pub(super) const QDEVICE_REGISTER: i32 = 5;
-    pub(super) const QDEVICE_UNREGISTER: i32 = 6;
-    pub(super) const QDEVICE_UPDATE: i32 = 7;
-    pub(super) const QDEVICE_POLL: i32 = 8;
-    pub(super) const QDEVICE_MASTER_WINS: i32 = 9;
-
-    pub(super) const REPLY_STATUS: i32 = 0;
-    pub(super) const REPLY_GET_INFO: i32 = 1;
-
-    pub(super) const EVENT_QUORUM: i32 = 3;
-    pub(super) const EVENT_EXPECTED_VOTES: i32 = 4;
-    pub(super) const EVENT_NODE_LIST: i32 = 5;
 }

@@ -1,12 +1,5 @@
 //! A client's zero-copy buffers: files that the client creates and the server reads payloads from.
 //!
-//! | bytes  | content                                 | written by                 |
-//! |--------|-----------------------------------------|----------------------------|
-//! | 0..4   | size of the buffer                      | the library                |
-//! | 8..16  | the server's token                      | the server, at allocation  |
-//! | 16..56 | a multicast request without its message | the library, before a send |
-//! | 56..   | the message                             | the application            |
-//!
 //! The server never maps the buffers. If a client truncates a file, a read returns fewer bytes, but a mapping
 //! would raise SIGBUS. The payload is thus copied once, like that of all other messages, in spite of the name
 //! "zero-copy".
@@ -28,11 +21,13 @@ use rustix::{
     fs::{self, FileType, Mode, OFlags, fstat},
     io::{Errno, pread, pwrite},
 };
+use zerocopy::{FromZeros, IntoBytes, native_endian::U64};
 
 use super::{Credentials, user_threads::Worker};
 use crate::message::{
     ClientId, CsError,
-    cpg::{self, ATOMIC_MESSAGE_BYTES_MAX, ZeroCopy},
+    cpg::{self, ATOMIC_MESSAGE_BYTES_MAX, ZeroCopy, codec::MulticastRequest},
+    layout::{RequestHead, layouts},
 };
 
 /// The buffers of one user's clients.
@@ -91,6 +86,17 @@ impl Worker for UserBuffers {
 
     fn is_empty(&self) -> bool {
         self.clients.is_empty()
+    }
+}
+
+layouts! {
+    /// The start of a buffer. The application writes its message after it.
+    struct BufferHeader: 56 {
+        _map_bytes: [u8; 8],
+        /// The server writes it at allocation.
+        token: U64,
+        /// The library writes it before each send.
+        request: RequestHead<MulticastRequest>,
     }
 }
 
@@ -177,19 +183,10 @@ impl Buffers {
             .iter()
             .find(|buffer| buffer.token == token)
             .ok_or(CsError::InvalidParam)?;
-        let mut header = [0; HEADER_BYTES];
-        read_whole(&buffer.file, &mut header, 0).map_err(CsError::from_errno)?;
-        let number = |offset: usize| {
-            header
-                .get(offset..)?
-                .first_chunk()
-                .map(|data| u32::from_ne_bytes(*data))
-        };
-        let (Some(guarantee), Some(bytes)) = (number(GUARANTEE_OFFSET), number(LENGTH_OFFSET))
-        else {
-            return Err(CsError::InvalidParam);
-        };
-        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        let mut header = BufferHeader::new_zeroed();
+        read_whole(&buffer.file, header.as_mut_bytes(), 0).map_err(CsError::from_errno)?;
+        let guarantee = header.request.body.guarantee.value.get();
+        let bytes = header.request.body.message.value.bytes.get() as usize;
         if bytes > ATOMIC_MESSAGE_BYTES_MAX {
             return Err(CsError::TooBig);
         }
@@ -234,9 +231,7 @@ fn read_whole(file: &OwnedFd, into: &mut [u8], offset: u64) -> Result<(), Errno>
 
 const DIRECTORY: &[u8] = b"/dev/shm/";
 const NAME: &[u8] = b"corosync_zerocopy-";
-const HEADER_BYTES: usize = 56;
-const TOKEN_OFFSET: u64 = 8;
-const GUARANTEE_OFFSET: usize = 40;
-const LENGTH_OFFSET: usize = 48;
+const HEADER_BYTES: usize = size_of::<BufferHeader>();
+const TOKEN_OFFSET: u64 = std::mem::offset_of!(BufferHeader, token) as u64;
 /// Size limit for a buffer. Applications may request more than one message can hold.
 const BUFFER_BYTES_MAX: u64 = 64 * 1024 * 1024;

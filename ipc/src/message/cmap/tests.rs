@@ -344,8 +344,8 @@ fn replies_lie_at_corosyncs_offsets() {
     for (reply, fixture) in cases {
         assert_eq!(encoded(&reply), fixture.0, "{reply:?}");
         assert_eq!(
-            super::decode_reply(&request_of(&reply), &fixture.0.into()),
-            Ok(reply)
+            message::Reply::decode_cmap(&request_of(&reply), fixture.0.into()),
+            Ok(message::Reply::Cmap(reply))
         );
     }
 }

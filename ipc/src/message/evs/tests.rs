@@ -270,7 +270,8 @@ fn the_longest_lists_leave_the_ring_where_it_is() {
         left,
         joined,
     }));
-    let Ok(Event::Configuration(read)) = super::decode_event(&bytes.into()) else {
+    let event = message::Event::decode(Service::Evs, bytes.into());
+    let Ok(message::Event::Evs(Event::Configuration(read))) = event else {
         panic!("it is one")
     };
     assert_eq!((read.ring, read.kind), (ring, kind));
