@@ -14,6 +14,7 @@ mod files;
 mod listener;
 mod mailbox;
 mod names;
+mod peer;
 mod pending;
 mod process_names;
 mod quota;
@@ -29,6 +30,7 @@ mod zero_copy;
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    io,
     mem::MaybeUninit,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     time::{Duration, Instant},
@@ -52,11 +54,12 @@ use crate::message::{
     ClientId, CsError, Encode, Event, ProcessName, Reply, Request, ServerStats,
     cpg::{self, ZeroCopy},
 };
-use acceptor::{Acceptor, AcceptorCommand, AcceptorHandle, Admitted};
+use acceptor::{Acceptor, AcceptorCommand, AcceptorHandle};
 use alarm::Alarm;
 use connection::{
     Budget, Connection, Doorbells, QueuedBytes, SharedResources, State, Stream, TurnEnd, Unread,
 };
+use pending::Admitted;
 use slots::Slots;
 use throttle::Throttle;
 use transport::BufferPool;
@@ -110,14 +113,13 @@ impl Server {
     /// A socket is in use by another daemon, or cannot be created.
     pub fn bind(settings: ServerSettings) -> Result<Self, BindError> {
         let limits = settings.limits.clone();
-        let epoll =
-            epoll::create(CreateFlags::CLOEXEC).map_err(|error| BindError::System(error.into()))?;
-        let alarm = Alarm::new().map_err(BindError::System)?;
-        let buffers = UserThreads::new().map_err(BindError::System)?;
+        let epoll = epoll::create(CreateFlags::CLOEXEC).map_err(io::Error::from)?;
+        let alarm = Alarm::new()?;
+        let buffers = UserThreads::new()?;
         let acceptor = Acceptor::start(settings)?;
         let add = |descriptor: BorrowedFd<'_>, key| {
             epoll::add(&epoll, descriptor, EventData::new_u64(key), EventFlags::IN)
-                .map_err(|error| BindError::System(error.into()))
+                .map_err(io::Error::from)
         };
         add(alarm.as_fd(), ALARM_KEY)?;
         add(acceptor.as_fd(), ACCEPTOR_KEY)?;
@@ -347,7 +349,7 @@ impl Server {
     pub fn process(&self, client: ClientId) -> Option<(Credentials, &ProcessName)> {
         self.slots
             .get(client)
-            .map(|connection| (connection.credentials, connection.name()))
+            .map(|connection| (connection.peer.credentials, connection.name()))
     }
 
     /// The number of clients that are connected.
@@ -381,7 +383,7 @@ impl Server {
         }
         if stream == Stream::Closed || flags.intersects(EventFlags::HUP | EventFlags::ERR) {
             // A hang-up event cannot be masked, so the socket is removed from the epoll set.
-            let _ = epoll::delete(&self.epoll, &connection.socket);
+            let _ = epoll::delete(&self.epoll, &connection.peer.socket);
             match connection.state {
                 State::Open => {
                     connection.state = State::HungUp {
@@ -404,7 +406,7 @@ impl Server {
         };
         if !connection.is_ready && !connection.awaits_buffer {
             connection.is_ready = true;
-            self.ready.push(client, connection.owner);
+            self.ready.push(client, connection.peer.owner);
         }
     }
 
@@ -419,11 +421,8 @@ impl Server {
     }
 
     fn connect(&mut self, admitted: Admitted) {
-        let Admitted {
-            service,
-            credentials,
-            ..
-        } = admitted;
+        let service = admitted.peer.service;
+        let credentials = admitted.peer.credentials;
         let inserted = self
             .slots
             .insert(|id| Box::new(Connection::new(id, admitted)));
@@ -433,7 +432,7 @@ impl Server {
         };
         connection.set_flow_control(self.flow_control);
         let key = EventData::new_u64(client.0);
-        let stream = epoll::add(&self.epoll, &connection.socket, key, STREAM_EVENTS);
+        let stream = epoll::add(&self.epoll, &connection.peer.socket, key, STREAM_EVENTS);
         let requests = connection
             .channel
             .request_socket()
@@ -464,8 +463,8 @@ impl Server {
                 cpg::Reply::ZeroCopyBuffer(CsError::NoResources)
             }
         };
-        let job = ZeroCopyJob::Handle(client, connection.credentials, request);
-        if self.buffers.begin(connection.owner, job, || {
+        let job = ZeroCopyJob::Handle(client, connection.peer.credentials, request);
+        if self.buffers.begin(connection.peer.owner, job, || {
             UserBuffers::new(self.limits.zero_copy_buffers_max)
         }) {
             (connection.awaits_buffer, connection.has_buffers) = (true, true);
@@ -528,11 +527,11 @@ impl Server {
             match turn {
                 Ok(TurnEnd::Drained) => connection.is_ready = false,
                 Ok(TurnEnd::MoreToCome | TurnEnd::Held) => {
-                    self.ready.push(client, connection.owner)
+                    self.ready.push(client, connection.peer.owner)
                 }
                 // The client has disconnected and needs no buffer.
                 Ok(TurnEnd::Buffer(_)) if matches!(connection.state, State::HungUp { .. }) => {
-                    self.ready.push(client, connection.owner);
+                    self.ready.push(client, connection.peer.owner);
                 }
                 Ok(TurnEnd::Buffer(request)) => {
                     connection.is_ready = false;
@@ -548,13 +547,13 @@ impl Server {
     fn hoarder(&self) -> Option<ClientId> {
         let mut users = BTreeMap::<u32, usize>::new();
         for connection in self.slots.values() {
-            *users.entry(connection.credentials.uid).or_default() += connection.queue_bytes();
+            *users.entry(connection.peer.credentials.uid).or_default() += connection.queue_bytes();
         }
         let (user, _) = users.into_iter().max_by_key(|(_, bytes)| *bytes)?;
         let clients = self
             .slots
             .values()
-            .filter(|connection| connection.credentials.uid == user);
+            .filter(|connection| connection.peer.credentials.uid == user);
         let most = clients.max_by_key(|connection| connection.queue_bytes())?;
         (most.queue_bytes() > 0).then_some(most.id)
     }
@@ -600,8 +599,8 @@ impl Server {
         let Some(connection) = self.slots.get_mut(client) else {
             return;
         };
-        let credentials @ Credentials { pid, uid, .. } = connection.credentials;
-        let (service, name) = (connection.service, connection.name().clone());
+        let credentials @ Credentials { pid, uid, .. } = connection.peer.credentials;
+        let (service, name) = (connection.peer.service, connection.name().clone());
         let said = connection.state != State::Closing;
         if matches!(
             cause,
@@ -627,27 +626,27 @@ impl Server {
 
     /// Returns the connection to the acceptor, which closes it.
     fn remove(&mut self, client: ClientId) {
-        let Some(connection) = self.slots.remove(client) else {
+        let Some(mut connection) = self.slots.remove(client) else {
             return;
         };
         self.closed += 1;
         self.queued_bytes
             .remove(connection.watcher(), connection.queue_bytes());
         // The acceptor closes these sockets later. A socket leaves the epoll set by itself only when it is closed.
-        let _ = epoll::delete(&self.epoll, &connection.socket);
+        let _ = epoll::delete(&self.epoll, &connection.peer.socket);
         if let Some(socket) = connection.channel.request_socket() {
             let _ = epoll::delete(&self.epoll, socket);
         }
         if connection.has_buffers {
             self.buffers
-                .follow_up(connection.owner, ZeroCopyJob::Forget(client));
+                .follow_up(connection.peer.owner, ZeroCopyJob::Forget(client));
         }
-        let (ended, unread) = connection.end();
+        let unread = connection.take_unread();
         if !unread.is_empty() {
             self.unread.push(unread);
         }
-        self.acceptor
-            .command(AcceptorCommand::Close(Box::new(ended)));
+        let close = AcceptorCommand::Close(connection.peer, Box::new(connection.channel));
+        self.acceptor.command(close);
     }
 
     /// Frees unread events of closed connections, up to the per-call limit.
@@ -730,7 +729,7 @@ fn ring_doorbells(epoll: &OwnedFd, connection: &mut Connection) {
         };
         let key = EventData::new_u64(connection.id.0);
         // This fails only for a socket that was removed from the set because its client is gone.
-        if epoll::modify(epoll, &connection.socket, key, flags).is_ok() {
+        if epoll::modify(epoll, &connection.peer.socket, key, flags).is_ok() {
             connection.wants_room = wants_room;
         }
     }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, VecDeque, btree_map::Entry},
-    os::fd::OwnedFd,
     time::{Duration, Instant},
 };
 
@@ -12,8 +11,9 @@ use rustix::{
 };
 
 use super::{
-    Credentials, GoneCause, Input, Limits,
-    acceptor::{Admitted, Ended},
+    GoneCause, Input, Limits,
+    peer::LocalPeer,
+    pending::Admitted,
     quota::QuotaOwner,
     stream::{Descriptors, Received, receive},
     transport::{BufferPool, ClientChannel, Sent},
@@ -31,12 +31,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) id: ClientId,
-    /// See [`Admitted::number`].
-    number: u64,
-    pub(super) service: Service,
-    pub(super) credentials: Credentials,
-    pub(super) owner: QuotaOwner,
-    pub(super) socket: OwnedFd,
+    pub(super) peer: LocalPeer,
     pub(super) channel: ClientChannel,
     pub(super) state: State,
     /// Whether it is in the server's list of clients with requests.
@@ -186,20 +181,11 @@ pub(super) enum TurnEnd {
 
 impl Connection {
     pub(super) fn new(id: ClientId, admitted: Admitted) -> Self {
-        let Admitted {
-            number,
-            service,
-            credentials,
-            owner,
-            name,
-            socket,
-            channel,
-        } = admitted;
         let figures = ClientStats {
             client: id,
-            service,
-            pid: credentials.pid,
-            name,
+            service: admitted.peer.service,
+            pid: admitted.peer.credentials.pid,
+            name: admitted.name,
             requests: 0,
             replies: 0,
             events: 0,
@@ -213,12 +199,8 @@ impl Connection {
         };
         Self {
             id,
-            number,
-            service,
-            credentials,
-            owner,
-            socket,
-            channel,
+            peer: admitted.peer,
+            channel: admitted.channel,
             state: State::Open,
             is_ready: false,
             is_blocked: false,
@@ -238,17 +220,9 @@ impl Connection {
         }
     }
 
-    /// What the acceptor must close, and the events that the client has not read.
-    pub(super) fn end(self) -> (Ended, Unread) {
-        (
-            Ended {
-                number: self.number,
-                owner: self.owner,
-                socket: self.socket,
-                channel: self.channel,
-            },
-            Unread(self.queue),
-        )
+    /// Removes the events that the client has not read, when the connection ends.
+    pub(super) fn take_unread(&mut self) -> Unread {
+        Unread(std::mem::take(&mut self.queue))
     }
 
     /// The name of its process.
@@ -314,8 +288,8 @@ impl Connection {
     /// The user of this connection, if it is unprivileged and the service has no messages. Its events then only report
     /// states, need no more than the right to read, and share one small limit with those of the user's other such connections.
     pub(super) fn watcher(&self) -> Option<QuotaOwner> {
-        let has_messages = matches!(self.service, Service::Cpg | Service::Evs);
-        (!has_messages && self.owner != QuotaOwner::Privileged).then_some(self.owner)
+        let has_messages = matches!(self.peer.service, Service::Cpg | Service::Evs);
+        (!has_messages && self.peer.owner != QuotaOwner::Privileged).then_some(self.peer.owner)
     }
 
     /// Bytes of queued events.
@@ -325,7 +299,7 @@ impl Connection {
 
     /// Reads the client's doorbells, as many as one call returns. If bytes are left, the next poll reports them.
     pub(super) fn drain_doorbells(&self, descriptors: Descriptors) -> Stream {
-        match receive(&self.socket, &mut [0; 512], descriptors) {
+        match receive(&self.peer.socket, &mut [0; 512], descriptors) {
             Ok(Received::Bytes(0)) => Stream::Closed,
             Ok(Received::Bytes(_)) | Err(Errno::AGAIN | Errno::INTR) => Stream::Open,
             Ok(Received::WithDescriptors) => Stream::WithDescriptors,
@@ -349,13 +323,16 @@ impl Connection {
             let is_held = self.is_held() || shared.holds_multicasts;
             if is_held {
                 match self.channel.next_id() {
-                    Some(id) if self.service.is_multicast(id) => return Ok(TurnEnd::Held),
+                    Some(id) if self.peer.service.is_multicast(id) => return Ok(TurnEnd::Held),
                     Some(_) => {}
                     // A request that arrives after this check may be a multicast.
                     None => return self.drained(),
                 }
             }
-            let message = match self.channel.read_request(self.service, shared.memory)? {
+            let message = match self
+                .channel
+                .read_request(self.peer.service, shared.memory)?
+            {
                 Read::Request(message) => message,
                 Read::Nothing => return self.drained(),
                 Read::Later => return Ok(TurnEnd::MoreToCome),
@@ -364,7 +341,7 @@ impl Connection {
             if is_held
                 && message
                     .first_chunk()
-                    .is_some_and(|id| self.service.is_multicast(i32::from_ne_bytes(*id)))
+                    .is_some_and(|id| self.peer.service.is_multicast(i32::from_ne_bytes(*id)))
             {
                 return Err(GoneCause::EvadesFlowControl);
             }
@@ -376,7 +353,7 @@ impl Connection {
             self.count_last_bytes(message.len())?;
             self.figures.requests += 1;
             let client = self.id;
-            match Incoming::decode(self.service, message)? {
+            match Incoming::decode(self.peer.service, message)? {
                 Incoming::Request(request) if self.refuses_fragment(&request) => {
                     self.reply(
                         &Reply::Cpg(cpg::Reply::PartialMulticast(CsError::TryAgain)),
@@ -584,7 +561,7 @@ impl Connection {
         while self.owed > 0 {
             let bytes = &[0; 1024][..self.owed.min(1024)];
             match send(
-                &self.socket,
+                &self.peer.socket,
                 bytes,
                 SendFlags::NOSIGNAL | SendFlags::DONTWAIT,
             ) {

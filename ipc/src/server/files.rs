@@ -28,6 +28,13 @@ pub(super) struct Files {
     _running: mpsc::Sender<()>,
 }
 
+/// A job or its outcome, with the number of the connection.
+#[derive(Debug)]
+pub(super) struct ForConnection<T> {
+    pub(super) number: u64,
+    pub(super) step: T,
+}
+
 /// A step in the life of a connection's files.
 #[derive(Debug)]
 pub(super) enum FileJob {
@@ -85,12 +92,12 @@ impl Files {
 
 impl Worker for Files {
     const NAME: &str = "client-files";
-    /// With the number of the connection.
-    type Job = (u64, FileJob);
-    type Outcome = (u64, FileOutcome);
+    type Job = ForConnection<FileJob>;
+    type Outcome = ForConnection<FileOutcome>;
 
-    fn work(&mut self, (number, job): Self::Job) -> Self::Outcome {
-        let outcome = match job {
+    fn work(&mut self, job: Self::Job) -> Self::Outcome {
+        let number = job.number;
+        let step = match job.step {
             FileJob::Create {
                 service,
                 client,
@@ -113,7 +120,7 @@ impl Worker for Files {
                 FileOutcome::Freed
             }
         };
-        (number, outcome)
+        ForConnection { number, step }
     }
 
     fn is_empty(&self) -> bool {

@@ -46,7 +46,7 @@ pub enum BindError {
     SharedMemory(std::io::Error),
     /// Creating a descriptor or a thread failed.
     #[error("cannot create a descriptor or a thread: {0}")]
-    System(std::io::Error),
+    System(#[from] std::io::Error),
 }
 
 /// One service's socket.
@@ -153,5 +153,5 @@ fn stream() -> Result<OwnedFd, Errno> {
 }
 
 /// Length of the accept queue. It must take all connections of a flood during
-/// [`FLOOD_PAUSE`](super::acceptor::FLOOD_PAUSE). The system's limit is 4,096 by default.
+/// the acceptor's `FLOOD_PAUSE`. The system's limit is 4,096 by default.
 const BACKLOG: i32 = 4096;

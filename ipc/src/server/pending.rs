@@ -12,31 +12,37 @@ use rustix::{
 };
 
 use super::{
-    Credentials,
+    peer::LocalPeer,
     process_names::NameLookup,
-    quota::QuotaOwner,
     stream::{Descriptors, Received, receive},
     transport::{ChannelMemory, ClientChannel},
 };
 use crate::{
-    message::{MESSAGE_BYTES_MAX, Service},
+    message::{MESSAGE_BYTES_MAX, ProcessName},
     setup::{Hello, HelloReply},
 };
 
 /// A connection that is not admitted yet.
 #[derive(Debug)]
 pub(super) struct PendingConnection {
-    pub(super) service: Service,
-    pub(super) credentials: Credentials,
-    pub(super) owner: QuotaOwner,
-    pub(super) socket: OwnedFd,
+    pub(super) peer: LocalPeer,
     pub(super) stage: Stage,
     /// The name of its process.
     pub(super) name: NameLookup,
+    /// Whether the latest event on the socket was a hang-up.
+    pub(super) has_hung_up: bool,
     /// When to continue without an event on the socket.
     pub(super) due: Instant,
     /// When to give up.
     pub(super) until: Instant,
+}
+
+/// A client that may be served.
+#[derive(Debug)]
+pub(super) struct Admitted {
+    pub(super) peer: LocalPeer,
+    pub(super) name: ProcessName,
+    pub(super) channel: ClientChannel,
 }
 
 /// The set-up stage of a pending connection.
@@ -82,6 +88,10 @@ pub(super) enum HelloProgress {
 }
 
 impl PendingConnection {
+    pub(super) fn deadline(&self) -> Instant {
+        self.due.min(self.until)
+    }
+
     /// Waits for the thread of its user in this stage.
     pub(super) fn wait_in(&mut self, stage: Stage, now: Instant) {
         (self.stage, self.due, self.until) = (stage, now + ATTACH_MAX, now + ATTACH_MAX);
@@ -97,7 +107,9 @@ impl PendingConnection {
         memory: io::Result<ChannelMemory>,
     ) -> Result<(), Errno> {
         let (channel, welcome) = memory
-            .and_then(|memory| ClientChannel::create(memory, self.service, self.credentials))
+            .and_then(|memory| {
+                ClientChannel::create(memory, self.peer.service, self.peer.credentials)
+            })
             .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM))?;
         let is_answered = self.answer(&welcome);
         // Even if the client is gone: others may have sent something to its channel already.
@@ -119,7 +131,7 @@ impl PendingConnection {
     pub(super) fn answer(&self, welcome: &HelloReply) -> bool {
         let bytes = welcome.encode();
         let sent = send(
-            &self.socket,
+            &self.peer.socket,
             &bytes,
             SendFlags::NOSIGNAL | SendFlags::DONTWAIT,
         );
@@ -128,7 +140,7 @@ impl PendingConnection {
 
     /// Checks whether the client has mapped its files. If so, it enters [`Stage::Sealing`]; if not, the next check is due
     /// later.
-    pub(super) fn check_attached(&mut self, now: Instant, has_hung_up: bool) -> bool {
+    pub(super) fn check_attached(&mut self, now: Instant) -> bool {
         let Stage::Attaching {
             channel,
             pause,
@@ -137,7 +149,7 @@ impl PendingConnection {
         else {
             return false;
         };
-        let awaits_name = self.name.get().is_none() && now < *named_by && !has_hung_up;
+        let awaits_name = self.name.get().is_none() && now < *named_by && !self.has_hung_up;
         if awaits_name || !channel.is_attached() {
             *pause = (*pause * 2).min(LOOK_LAST);
             self.due = now + *pause;
