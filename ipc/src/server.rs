@@ -57,7 +57,8 @@ use crate::message::{
 use acceptor::{Acceptor, AcceptorCommand, AcceptorHandle};
 use alarm::Alarm;
 use connection::{
-    Budget, Connection, Doorbells, QueuedBytes, SharedResources, State, Stream, TurnEnd, Unread,
+    Budget, Connection, Doorbells, QueuedBytes, RequestIntake, SharedResources, State, Stream,
+    TurnEnd, Unread,
 };
 use pending::Admitted;
 use slots::Slots;
@@ -74,7 +75,7 @@ pub struct Server {
     alarm: Alarm,
     acceptor: AcceptorHandle,
     buffers: UserThreads<UserBuffers>,
-    limits: Limits,
+    shared: SharedResources,
     flow_control: u32,
     slots: Slots<Box<Connection>>,
     /// Inputs that [`Self::poll`] has not returned yet.
@@ -87,18 +88,14 @@ pub struct Server {
     stalled: Vec<ClientId>,
     /// Deadlines of closing connections, oldest first.
     closing: VecDeque<(Instant, ClientId)>,
-    queued_bytes: QueuedBytes,
     /// Deferred events: earlier ones have used up [`Self::event_budget`].
     left: VecDeque<(ClientId, Event)>,
     /// Bytes of events that may still be sent before the next [`Self::catch_up`].
     event_budget: usize,
-    /// Bytes of queued events that may still be copied before the next [`Self::poll`].
-    copy_budget: usize,
     /// Events of connections that have ended. Each [`Self::poll`] frees some.
     unread: Vec<Unread>,
     /// Number of connections that have ended.
     closed: u64,
-    memory: BufferPool,
     cut_log: Throttle<Instant>,
 }
 
@@ -129,7 +126,12 @@ impl Server {
             alarm,
             acceptor,
             buffers,
-            limits,
+            shared: SharedResources {
+                memory: BufferPool::default(),
+                limits,
+                copy_budget: COPY_BYTES_MAX,
+                queued_bytes: QueuedBytes::default(),
+            },
             flow_control: 0,
             slots: Slots::default(),
             inputs: Vec::new(),
@@ -137,13 +139,10 @@ impl Server {
             dirty: Vec::new(),
             stalled: Vec::new(),
             closing: VecDeque::new(),
-            queued_bytes: QueuedBytes::default(),
             left: VecDeque::new(),
             event_budget: COPY_BYTES_MAX,
-            copy_budget: COPY_BYTES_MAX,
             unread: Vec::new(),
             closed: 0,
-            memory: BufferPool::default(),
             cut_log: Throttle::default(),
         })
     }
@@ -158,7 +157,7 @@ impl Server {
     pub fn poll(&mut self, inputs: &mut Vec<Input>) -> bool {
         let now = Instant::now();
         self.catch_up();
-        self.copy_budget = COPY_BYTES_MAX;
+        self.shared.copy_budget = COPY_BYTES_MAX;
         self.free_unread();
         // The queues of the two threads are read only if they are not empty, because each read is a system call.
         let mut has_admitted = self.acceptor.has_more();
@@ -196,7 +195,7 @@ impl Server {
     /// Sends the reply to a client's request. Does nothing if the client is gone.
     pub fn reply(&mut self, client: ClientId, reply: &Reply) {
         if let Some(connection) = self.slots.get_mut(client) {
-            let result = connection.reply(reply, &mut self.memory);
+            let result = connection.reply(reply, &mut self.shared.memory);
             self.cut_off_if(client, result);
         }
     }
@@ -259,16 +258,9 @@ impl Server {
         let Some(connection) = self.slots.get_mut(client) else {
             return Ok(());
         };
-        let was_stalled = connection.retry.is_some();
-        let mut shared = SharedResources {
-            memory: &mut self.memory,
-            limits: &self.limits,
-            copy_budget: &mut self.copy_budget,
-            queued_bytes: &mut self.queued_bytes,
-            holds_multicasts: false,
-        };
-        let result = connection.notify(event, Instant::now, &mut shared);
-        if connection.retry.is_some() != was_stalled {
+        let was_stalled = connection.next_retry().is_some();
+        let result = connection.notify(event, &mut self.shared);
+        if connection.next_retry().is_some() != was_stalled {
             self.stalled.push(client);
         }
         if !connection.is_dirty {
@@ -390,7 +382,7 @@ impl Server {
                         bytes_left: crate::shm::data_file_bytes(),
                     };
                     // Work on its zero-copy buffer can be slow, and must not keep the connection open.
-                    connection.awaits_buffer = false;
+                    connection.stop_awaiting_buffer();
                 }
                 State::Closing => return self.remove(client),
                 State::HungUp { .. } => {}
@@ -404,8 +396,8 @@ impl Server {
         let Some(connection) = self.slots.get_mut(client) else {
             return;
         };
-        if !connection.is_ready && !connection.awaits_buffer {
-            connection.is_ready = true;
+        if connection.intake == RequestIntake::Idle {
+            connection.intake = RequestIntake::Ready;
             self.ready.push(client, connection.peer.owner);
         }
     }
@@ -465,9 +457,10 @@ impl Server {
         };
         let job = ZeroCopyJob::Handle(client, connection.peer.credentials, request);
         if self.buffers.begin(connection.peer.owner, job, || {
-            UserBuffers::new(self.limits.zero_copy_buffers_max)
+            UserBuffers::new(self.shared.limits.zero_copy_buffers_max)
         }) {
-            (connection.awaits_buffer, connection.has_buffers) = (true, true);
+            connection.intake = RequestIntake::AwaitingBuffer;
+            connection.has_buffers = true;
         } else {
             self.reply(client, &Reply::Cpg(refusal));
             self.make_ready(client);
@@ -485,7 +478,7 @@ impl Server {
             let Some(connection) = self.slots.get_mut(client) else {
                 continue;
             };
-            connection.awaits_buffer = false;
+            connection.stop_awaiting_buffer();
             match outcome {
                 ZeroCopyOutcome::Reply(reply) => self.reply(client, &Reply::Cpg(reply)),
                 ZeroCopyOutcome::Request(request) => {
@@ -502,8 +495,8 @@ impl Server {
     /// Reads requests from the clients round-robin, within the limits of one poll.
     fn take_requests(&mut self) {
         let mut poll = Budget {
-            requests: self.limits.poll_requests_max,
-            bytes: self.limits.poll_bytes_max,
+            requests: self.shared.limits.poll_requests_max,
+            bytes: self.shared.limits.poll_bytes_max,
         };
         for _ in 0..self.ready.len() {
             if poll.is_spent() {
@@ -515,28 +508,22 @@ impl Server {
             let Some(connection) = self.slots.get_mut(client) else {
                 continue;
             };
-            let mut shared = SharedResources {
-                memory: &mut self.memory,
-                limits: &self.limits,
-                copy_budget: &mut self.copy_budget,
-                queued_bytes: &mut self.queued_bytes,
-                holds_multicasts: !self.left.is_empty(),
-            };
-            let turn = connection.take_turn(&mut shared, &mut poll, &mut self.inputs);
-            connection.is_blocked = turn == Ok(TurnEnd::Held);
+            let is_behind = !self.left.is_empty();
+            let turn =
+                connection.take_turn(&mut self.shared, is_behind, &mut poll, &mut self.inputs);
+            connection.intake = RequestIntake::Idle;
             match turn {
-                Ok(TurnEnd::Drained) => connection.is_ready = false,
-                Ok(TurnEnd::MoreToCome | TurnEnd::Held) => {
-                    self.ready.push(client, connection.peer.owner)
+                Ok(TurnEnd::Drained) => {}
+                Ok(TurnEnd::MoreToCome) => self.make_ready(client),
+                Ok(TurnEnd::Held) => {
+                    connection.intake = RequestIntake::Held;
+                    self.ready.push(client, connection.peer.owner);
                 }
                 // The client has disconnected and needs no buffer.
                 Ok(TurnEnd::Buffer(_)) if matches!(connection.state, State::HungUp { .. }) => {
-                    self.ready.push(client, connection.peer.owner);
+                    self.make_ready(client);
                 }
-                Ok(TurnEnd::Buffer(request)) => {
-                    connection.is_ready = false;
-                    self.ask_buffers(client, request);
-                }
+                Ok(TurnEnd::Buffer(request)) => self.ask_buffers(client, request),
                 Err(cause) => self.cut_off(client, cause),
             }
         }
@@ -572,16 +559,9 @@ impl Server {
             let Some(connection) = self.slots.get_mut(client) else {
                 return false;
             };
-            let mut shared = SharedResources {
-                memory: &mut self.memory,
-                limits: &self.limits,
-                copy_budget: &mut self.copy_budget,
-                queued_bytes: &mut self.queued_bytes,
-                holds_multicasts: false,
-            };
-            let result = connection.retry(now, &mut shared);
+            let result = connection.retry(now, &mut self.shared);
             ring_doorbells(&self.epoll, connection);
-            let waits = connection.retry.is_some() && connection.state == State::Open;
+            let waits = connection.next_retry().is_some() && connection.state == State::Open;
             self.cut_off_if(client, result);
             waits
         });
@@ -630,7 +610,8 @@ impl Server {
             return;
         };
         self.closed += 1;
-        self.queued_bytes
+        self.shared
+            .queued_bytes
             .remove(connection.watcher(), connection.queue_bytes());
         // The acceptor closes these sockets later. A socket leaves the epoll set by itself only when it is closed.
         let _ = epoll::delete(&self.epoll, &connection.peer.socket);
@@ -665,7 +646,7 @@ impl Server {
         let may_ask = |client: &ClientId| {
             self.slots
                 .get(*client)
-                .is_some_and(|one| !one.is_blocked || !one.is_held())
+                .is_some_and(|one| one.intake != RequestIntake::Held || !one.is_held())
         };
         !self.inputs.is_empty()
             || !self.unread.is_empty()
@@ -680,7 +661,7 @@ impl Server {
         let retries = self
             .stalled
             .iter()
-            .filter_map(|&client| Some(self.slots.get(client)?.retry?.at));
+            .filter_map(|&client| Some(self.slots.get(client)?.next_retry()?.at));
         let closing = self.closing.front().map(|(deadline, _)| *deadline);
         let due = if self.has_work() {
             Some(now)
@@ -720,17 +701,16 @@ fn take_expired(deadlines: &mut VecDeque<(Instant, ClientId)>, now: Instant) -> 
 
 /// Rings the doorbells. If the socket did not accept all of them, it is polled for writability.
 fn ring_doorbells(epoll: &OwnedFd, connection: &mut Connection) {
-    let wants_room = connection.ring_doorbells() == Doorbells::Owed;
-    if wants_room != connection.wants_room && connection.state == State::Open {
-        let flags = if wants_room {
-            STREAM_EVENTS | EventFlags::OUT
-        } else {
-            STREAM_EVENTS
+    let doorbells = connection.ring_doorbells();
+    if doorbells != connection.doorbells && connection.state == State::Open {
+        let flags = match doorbells {
+            Doorbells::Owed => STREAM_EVENTS | EventFlags::OUT,
+            Doorbells::Rung => STREAM_EVENTS,
         };
         let key = EventData::new_u64(connection.id.0);
         // This fails only for a socket that was removed from the set because its client is gone.
         if epoll::modify(epoll, &connection.peer.socket, key, flags).is_ok() {
-            connection.wants_room = wants_room;
+            connection.doorbells = doorbells;
         }
     }
 }

@@ -34,34 +34,59 @@ pub(super) struct Connection {
     pub(super) peer: LocalPeer,
     pub(super) channel: ClientChannel,
     pub(super) state: State,
-    /// Whether it is in the server's list of clients with requests.
-    pub(super) is_ready: bool,
-    /// Whether its last turn ended with [`TurnEnd::Held`].
-    pub(super) is_blocked: bool,
+    pub(super) intake: RequestIntake,
     /// Whether it is in the server's list of clients with doorbells to ring.
     pub(super) is_dirty: bool,
-    /// Whether the zero-copy thread is handling a request from this client. No other request is read until it finishes.
-    pub(super) awaits_buffer: bool,
-    /// Whether that thread may hold buffers of this client.
+    /// Whether the zero-copy thread may hold buffers of this client.
     pub(super) has_buffers: bool,
-    /// Whether the socket is polled for writability.
-    pub(super) wants_room: bool,
-    /// When to try again to send the queued events. `None` if no events are queued.
-    pub(super) retry: Option<Retry>,
+    /// While this is [`Doorbells::Owed`], the socket is polled for writability.
+    pub(super) doorbells: Doorbells,
     /// Doorbells that are due: one byte for each event that was sent but not announced.
     owed: usize,
     queue: VecDeque<Queued>,
     queue_bytes: usize,
+    backlog: EventBacklog,
     /// The flow-control value for all clients, see [`Server::set_flow_control`](super::Server::set_flow_control).
     flow_control: u32,
     /// The value for this client alone.
     flow_control_own: u32,
-    /// Whether so many of its events are queued that it may not multicast until it has read them.
-    is_behind: bool,
-    /// Whether it has sent a message in fragments. Such a client is then slowed down by "try again" replies, not by
-    /// the flow-control word, if its own events are queued.
-    sends_fragments: bool,
+    backpressure: Backpressure,
     figures: ClientStats,
+}
+
+/// Whether the server reads a client's requests. The client is in the server's list of turns in the
+/// states `Ready` and `Held`, and only then.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum RequestIntake {
+    /// There were no requests, and the socket has had no event since.
+    Idle,
+    /// There may be requests.
+    Ready,
+    /// The last turn ended with [`TurnEnd::Held`].
+    Held,
+    /// The zero-copy thread has a request of this client. Later ones must not overtake it.
+    AwaitingBuffer,
+}
+
+/// How far a client is behind with reading its events.
+#[derive(Clone, Copy, Debug)]
+enum EventBacklog {
+    /// No events are queued.
+    Empty,
+    Short(Retry),
+    /// A client that sends faster than it reads mostly delays its own messages. So its multicasts get
+    /// "try again" until the queue is empty. All other requests still pass.
+    Long(Retry),
+}
+
+/// How a cpg client with a [long backlog](EventBacklog::Long) is told to try again.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Backpressure {
+    /// Its library sees the flow-control word, and does not send.
+    FlowControl,
+    /// For a client that has sent fragments. If flow control refuses a fragment, libcpg repeats it
+    /// for a whole second, in which the client reads nothing. See [`Connection::refuses_fragment`].
+    Replies,
 }
 
 /// An event that waits for room.
@@ -72,7 +97,7 @@ enum Queued {
     Encoded(Box<[u8]>),
     /// A large cmap value or a large message. It has its own allocation, shared by all clients that wait for it. A
     /// message in pieces can pin up to twice its length, which the limits do not count.
-    SharedResources(Box<Event>),
+    Shared(Box<Event>),
 }
 
 /// The events that a client has not read when its connection ends. The clients of one user can leave millions in total.
@@ -134,14 +159,13 @@ impl Budget {
 }
 
 /// The server's resources that all connections use.
-pub(super) struct SharedResources<'a> {
-    pub(super) memory: &'a mut BufferPool,
-    pub(super) limits: &'a Limits,
-    /// Bytes of queued events that may still be copied in this loop iteration.
-    pub(super) copy_budget: &'a mut usize,
-    pub(super) queued_bytes: &'a mut QueuedBytes,
-    /// Whether multicasts are not read, because the server is behind with its events.
-    pub(super) holds_multicasts: bool,
+#[derive(Debug)]
+pub(super) struct SharedResources {
+    pub(super) memory: BufferPool,
+    pub(super) limits: Limits,
+    /// Bytes of queued events that may still be copied before the next poll.
+    pub(super) copy_budget: usize,
+    pub(super) queued_bytes: QueuedBytes,
 }
 
 /// Bytes of queued events.
@@ -202,20 +226,17 @@ impl Connection {
             peer: admitted.peer,
             channel: admitted.channel,
             state: State::Open,
-            is_ready: false,
-            is_blocked: false,
+            intake: RequestIntake::Idle,
             is_dirty: false,
-            awaits_buffer: false,
             has_buffers: false,
-            wants_room: false,
-            retry: None,
+            doorbells: Doorbells::Rung,
             owed: 0,
             queue: VecDeque::new(),
             queue_bytes: 0,
+            backlog: EventBacklog::Empty,
             flow_control: 0,
             flow_control_own: 0,
-            is_behind: false,
-            sends_fragments: false,
+            backpressure: Backpressure::FlowControl,
             figures,
         }
     }
@@ -257,23 +278,42 @@ impl Connection {
         self.flow_control != 0 || self.flow_control_own != 0
     }
 
-    /// Sets whether the client has too many unread events.
-    ///
-    /// A client that sends faster than it reads mostly delays its own messages. Its library answers multicasts with
-    /// "try again" until the queue is empty. All other requests still pass.
-    ///
-    /// The flow-control word is not used for a client that sends fragments. If flow control refuses a fragment,
-    /// libcpg repeats it for a whole second. Only then can the client read again, and more events are queued
-    /// meanwhile. See [`Self::refuses_fragment`].
-    fn set_behind(&mut self, is_behind: bool) {
-        if self.is_behind != is_behind {
-            self.is_behind = is_behind;
+    /// Requests may be read again, if they waited for the zero-copy thread.
+    pub(super) fn stop_awaiting_buffer(&mut self) {
+        if self.intake == RequestIntake::AwaitingBuffer {
+            self.intake = RequestIntake::Idle;
+        }
+    }
+
+    /// When to try again to send the queued events. `None` if there are none.
+    pub(super) fn next_retry(&self) -> Option<Retry> {
+        match self.backlog {
+            EventBacklog::Empty => None,
+            EventBacklog::Short(retry) | EventBacklog::Long(retry) => Some(retry),
+        }
+    }
+
+    fn is_behind(&self) -> bool {
+        matches!(self.backlog, EventBacklog::Long(_))
+    }
+
+    /// Derives the backlog from the queue. `retry` applies if events are left.
+    fn update_backlog(&mut self, retry: Retry, limits: &Limits) {
+        let was_behind = self.is_behind();
+        self.backlog = if self.queue.is_empty() {
+            EventBacklog::Empty
+        } else if was_behind || self.queue_bytes > limits.event_queue_bytes_max / BEHIND_SHARE {
+            EventBacklog::Long(retry)
+        } else {
+            EventBacklog::Short(retry)
+        };
+        if self.is_behind() != was_behind {
             self.show_flow_control();
         }
     }
 
     fn show_flow_control(&mut self) {
-        let behind = if self.is_behind && !self.sends_fragments {
+        let behind = if self.is_behind() && self.backpressure == Backpressure::FlowControl {
             NO_MULTICASTS
         } else {
             0
@@ -307,20 +347,22 @@ impl Connection {
         }
     }
 
-    /// Reads requests until none are left or the budget is spent.
+    /// Reads requests until none are left or the budget is spent. A server that is behind with its
+    /// events reads no multicasts.
     pub(super) fn take_turn(
         &mut self,
-        shared: &mut SharedResources<'_>,
+        shared: &mut SharedResources,
+        is_server_behind: bool,
         poll: &mut Budget,
         inputs: &mut Vec<Input>,
     ) -> Result<TurnEnd, GoneCause> {
-        let limits = shared.limits;
+        let limits = &shared.limits;
         let mut turn = Budget {
             requests: limits.turn_requests_max,
             bytes: limits.turn_bytes_max,
         };
         while !turn.is_spent() && !poll.is_spent() {
-            let is_held = self.is_held() || shared.holds_multicasts;
+            let is_held = self.is_held() || is_server_behind;
             if is_held {
                 match self.channel.next_id() {
                     Some(id) if self.peer.service.is_multicast(id) => return Ok(TurnEnd::Held),
@@ -331,7 +373,7 @@ impl Connection {
             }
             let message = match self
                 .channel
-                .read_request(self.peer.service, shared.memory)?
+                .read_request(self.peer.service, &mut shared.memory)?
             {
                 Read::Request(message) => message,
                 Read::Nothing => return self.drained(),
@@ -357,15 +399,15 @@ impl Connection {
                 Incoming::Request(request) if self.refuses_fragment(&request) => {
                     self.reply(
                         &Reply::Cpg(cpg::Reply::PartialMulticast(CsError::TryAgain)),
-                        shared.memory,
+                        &mut shared.memory,
                     )?;
                 }
                 Incoming::Request(Request::Evs(request))
-                    if self.is_behind && request.is_multicast() =>
+                    if self.is_behind() && request.is_multicast() =>
                 {
                     // The client's library may not support flow control for multicasts, but it waits for this
                     // reply.
-                    self.reply(&Reply::Refused(CsError::TryAgain), shared.memory)?;
+                    self.reply(&Reply::Refused(CsError::TryAgain), &mut shared.memory)?;
                 }
                 Incoming::Request(request) => inputs.push(Input::Request { client, request }),
                 Incoming::ZeroCopy(request) => return Ok(TurnEnd::Buffer(request)),
@@ -398,11 +440,11 @@ impl Connection {
         let Request::Cpg(cpg::Request::PartialMulticast { kind, .. }) = request else {
             return false;
         };
-        if !self.sends_fragments {
-            self.sends_fragments = true;
+        if self.backpressure == Backpressure::FlowControl {
+            self.backpressure = Backpressure::Replies;
             self.show_flow_control();
         }
-        self.is_behind && *kind == Some(cpg::Fragment::First)
+        self.is_behind() && *kind == Some(cpg::Fragment::First)
     }
 
     /// Sends a reply.
@@ -429,8 +471,8 @@ impl Connection {
     pub(super) fn notify(
         &mut self,
         event: &Event,
-        now: impl FnOnce() -> Instant,
-        shared: &mut SharedResources<'_>,
+
+        shared: &mut SharedResources,
     ) -> Result<(), GoneCause> {
         if self.state != State::Open {
             return Ok(());
@@ -440,17 +482,18 @@ impl Connection {
             return Err(GoneCause::EventTooBig { bytes });
         }
         self.figures.events += 1;
-        if self.queue.is_empty() && self.channel.write_event(event, shared.memory)? == Sent::Done {
+        if self.queue.is_empty()
+            && self.channel.write_event(event, &mut shared.memory)? == Sent::Done
+        {
             self.owe_doorbell();
             return Ok(());
         }
         self.enqueue(event, bytes, shared)?;
-        if self.retry.is_none() {
-            self.retry = Some(Retry {
-                at: now() + RETRY_FIRST,
-                after: RETRY_FIRST,
-            });
-        }
+        let retry = self.next_retry().unwrap_or_else(|| Retry {
+            at: Instant::now() + RETRY_FIRST,
+            after: RETRY_FIRST,
+        });
+        self.update_backlog(retry, &shared.limits);
         Ok(())
     }
 
@@ -458,10 +501,10 @@ impl Connection {
         &mut self,
         event: &Event,
         bytes: usize,
-        shared: &mut SharedResources<'_>,
+        shared: &mut SharedResources,
     ) -> Result<(), GoneCause> {
         let cost = bytes + EVENT_OVERHEAD_BYTES;
-        let limits = shared.limits;
+        let limits = &shared.limits;
         let (bytes_own, max) = match self.watcher() {
             Some(user) => (
                 shared.queued_bytes.watchers.get(&user).unwrap_or(&0) + cost,
@@ -492,7 +535,7 @@ impl Connection {
             MESSAGE_BYTES_SHARED
         };
         self.queue.push_back(if bytes >= shared_from {
-            Queued::SharedResources(Box::new(event.clone()))
+            Queued::Shared(Box::new(event.clone()))
         } else {
             let mut encoded = Vec::with_capacity(bytes);
             event.encode(&mut encoded);
@@ -503,9 +546,6 @@ impl Connection {
         if let Some(user) = self.watcher() {
             shared.queued_bytes.watchers.insert(user, bytes_own);
         }
-        if self.queue_bytes > limits.event_queue_bytes_max / BEHIND_SHARE {
-            self.set_behind(true);
-        }
         Ok(())
     }
 
@@ -513,30 +553,27 @@ impl Connection {
     pub(super) fn retry(
         &mut self,
         now: Instant,
-        shared: &mut SharedResources<'_>,
+        shared: &mut SharedResources,
     ) -> Result<(), GoneCause> {
         let Some(retry) = self
-            .retry
+            .next_retry()
             .filter(|retry| retry.at <= now && self.state == State::Open)
         else {
             return Ok(());
         };
         let mut after = (retry.after * 2).min(RETRY_LAST);
+        let mut at = now;
         while let Some(event) = self.queue.front() {
-            if *shared.copy_budget == 0 {
-                self.retry = Some(Retry { at: now, after });
-                return Ok(());
+            if shared.copy_budget == 0 {
+                break;
             }
-            if self.channel.write_event(event, shared.memory)? == Sent::Full {
+            if self.channel.write_event(event, &mut shared.memory)? == Sent::Full {
                 self.figures.send_retries += 1;
-                self.retry = Some(Retry {
-                    at: now + after,
-                    after,
-                });
-                return Ok(());
+                at = now + after;
+                break;
             }
             let bytes = event.encoded_bytes();
-            *shared.copy_budget = shared.copy_budget.saturating_sub(bytes);
+            shared.copy_budget = shared.copy_budget.saturating_sub(bytes);
             let cost = bytes + EVENT_OVERHEAD_BYTES;
             self.queue_bytes -= cost;
             shared.queued_bytes.remove(self.watcher(), cost);
@@ -544,8 +581,7 @@ impl Connection {
             self.owe_doorbell();
             after = RETRY_FIRST;
         }
-        self.retry = None;
-        self.set_behind(false);
+        self.update_backlog(Retry { at, after }, &shared.limits);
         Ok(())
     }
 
@@ -580,14 +616,14 @@ impl Encode for Queued {
     fn encoded_bytes(&self) -> usize {
         match self {
             Self::Encoded(bytes) => bytes.len(),
-            Self::SharedResources(event) => event.encoded_bytes(),
+            Self::Shared(event) => event.encoded_bytes(),
         }
     }
 
     fn encode(&self, sink: &mut impl Sink) {
         match self {
             Self::Encoded(bytes) => sink.put(bytes),
-            Self::SharedResources(event) => event.encode(sink),
+            Self::Shared(event) => event.encode(sink),
         }
     }
 }

@@ -853,7 +853,9 @@ fn a_client_that_ends_is_gone_although_its_zero_copy_buffer_takes_long() {
     let running = Running::start("buffer", Transport::SharedMemory, Limits::default());
     let (client, id) = running.join();
     // The thread for these buffers does not answer.
-    running.with(move |server| server.slots.get_mut(id).expect("connected").awaits_buffer = true);
+    running.with(move |server| {
+        server.slots.get_mut(id).expect("connected").intake = RequestIntake::AwaitingBuffer;
+    });
     drop(client);
     assert_eq!(running.gone(), (id, GoneCause::Closed));
 }
