@@ -44,7 +44,7 @@ use tracing::{debug, warn};
 
 pub use crate::{
     setup::Transport,
-    shm::{Credentials, RingError, leave_descriptors},
+    shm::{Credentials, RingError, server::leave_descriptors},
 };
 pub use listener::BindError;
 pub use settings::{AccessRules, GoneCause, Input, Limits, ServerSettings};
@@ -379,7 +379,7 @@ impl Server {
             match connection.state {
                 State::Open => {
                     connection.state = State::HungUp {
-                        bytes_left: crate::shm::data_file_bytes(),
+                        bytes_left: crate::shm::server::data_file_bytes(),
                     };
                     // Work on its zero-copy buffer can be slow, and must not keep the connection open.
                     connection.stop_awaiting_buffer();

@@ -40,7 +40,7 @@ use super::{
     stream::Descriptors,
     transport::ClientChannel,
 };
-use crate::shm::SharedMemory;
+use crate::shm::server::SharedMemory;
 use handshakes::{AdmissionPolicy, Handshakes, NUMBER_MIN};
 use listeners::Listeners;
 use resources::Resources;

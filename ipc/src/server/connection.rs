@@ -24,7 +24,7 @@ use crate::{
         Reply, Request, Service, Sink,
         cpg::{self, ZeroCopy},
     },
-    socket::Read,
+    socket::server::Read,
 };
 
 /// An authorised client.

@@ -11,7 +11,7 @@ use super::{Credentials, quota::cpu_time, transport::ChannelMemory, user_threads
 use crate::{
     message::Service,
     setup::Transport,
-    shm::{Directory, Mapped, Protection, SharedMemory},
+    shm::server::{Directory, Mapped, Protection, SharedMemory},
 };
 
 /// The files of one user's connections.

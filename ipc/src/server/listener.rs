@@ -19,7 +19,7 @@ use super::{
 use crate::{
     message::Service,
     setup::{abstract_address, socket_name},
-    shm::{peer_credentials, refuse_descriptors},
+    shm::{peer_credentials, server::refuse_descriptors},
 };
 
 /// Why a server cannot start.

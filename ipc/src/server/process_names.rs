@@ -8,7 +8,7 @@ use std::{
     thread,
 };
 
-use crate::{message::ProcessName, shm::leave_descriptors};
+use crate::{message::ProcessName, shm::server::leave_descriptors};
 
 /// A name that is set when it was found.
 pub(super) type NameLookup = Arc<OnceLock<ProcessName>>;

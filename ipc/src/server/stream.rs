@@ -12,7 +12,7 @@ use rustix::{
     net::{RecvAncillaryBuffer, RecvFlags, ReturnFlags, Shutdown, recv, recvmsg, shutdown},
 };
 
-use crate::shm::close_without_waiting;
+use crate::shm::server::close_without_waiting;
 
 /// What happens to descriptors that a client passes with its bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

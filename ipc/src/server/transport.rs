@@ -12,8 +12,14 @@ use super::{Credentials, GoneCause};
 use crate::{
     message::{Encode, Service},
     setup::{HelloReply, Transport},
-    shm::{Control, Directory, Mapped, RingError, RingPaths, ServerRings, WriteError},
-    socket::{Read, Scratch, ServerSockets},
+    shm::{
+        RingError, RingPaths, WriteError,
+        server::{Directory, Mapped, ServerControl, ServerRings},
+    },
+    socket::{
+        Scratch,
+        server::{Read, ServerSockets},
+    },
 };
 
 /// Buffers that all connections share.
@@ -48,7 +54,7 @@ pub(super) enum Sent {
 pub(super) enum ChannelMemory {
     Rings(Box<ServerRings>, RingPaths),
     /// With the path of its directory.
-    Control(Control, String),
+    Control(ServerControl, String),
 }
 
 impl ChannelMemory {
@@ -65,7 +71,7 @@ impl ChannelMemory {
                 Self::Rings(Box::new(rings), paths)
             }
             Transport::Socket => Self::Control(
-                Control::create(directory, service, client)?,
+                ServerControl::create(directory, service, client)?,
                 directory.path(),
             ),
         })

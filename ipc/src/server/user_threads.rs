@@ -15,7 +15,7 @@ use super::{
     mailbox::{Receiver, Sender, mailbox},
     quota::QuotaOwner,
 };
-use crate::shm::leave_descriptors;
+use crate::shm::server::leave_descriptors;
 
 /// The state of one user's thread. Descriptors are valid only on that thread, so jobs and their outcomes must contain none.
 pub(super) trait Worker: Send + 'static {

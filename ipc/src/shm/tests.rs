@@ -12,6 +12,7 @@ use rustix::fs::{MemfdFlags, ftruncate, memfd_create};
 
 use super::{
     ring_layout::{MAGIC_COMMITTED, READ_INDEX, SEMAPHORE, WRITE_INDEX, data_file_bytes_for},
+    semaphore::Semaphore,
     *,
 };
 use crate::message::MESSAGE_BYTES_MAX;

@@ -32,7 +32,7 @@ use crate::{
         stream::Descriptors,
     },
     setup::HelloReply,
-    shm::{Protection, peer_credentials},
+    shm::{peer_credentials, server::Protection},
 };
 
 /// Takes each new connection through its [`Stage`]s.

@@ -23,7 +23,7 @@ use crate::{
         user_threads::UserThreads,
     },
     setup::Transport,
-    shm::SharedMemory,
+    shm::server::SharedMemory,
 };
 
 /// The quotas and the files of all connections, and their teardown.

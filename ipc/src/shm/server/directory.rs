@@ -32,8 +32,8 @@ use rustix::{
     process::{Pid, geteuid, test_kill_process},
 };
 
-use super::{Credentials, access_list, descriptors::leave_descriptors};
-use crate::message::Service;
+use super::{access_list, descriptors::leave_descriptors};
+use crate::{message::Service, shm::Credentials};
 
 /// The directory for the connections of one user.
 #[derive(Debug)]
@@ -382,9 +382,7 @@ pub(crate) fn control_file(service: Service) -> String {
 }
 
 fn all_files(service: Service) -> Vec<String> {
-    let rings = super::RINGS
-        .iter()
-        .flat_map(|ring| ring_files(ring, service));
+    let rings = RINGS.iter().flat_map(|ring| ring_files(ring, service));
     rings.chain([control_file(service)]).collect()
 }
 
@@ -419,6 +417,8 @@ fn random_name() -> io::Result<String> {
     Ok(bytes.into_iter().map(letter).collect())
 }
 
+/// The names of the rings, as they appear in file names.
+pub(super) const RINGS: [&str; 3] = ["request", "response", "event"];
 /// A dedicated tmpfs. The unit `run-corosync-ipc.mount` provides it.
 const PRIVATE: &str = "/run/corosync/ipc";
 /// Where libqb creates its files. All users can write to it.
