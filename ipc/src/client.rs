@@ -108,7 +108,7 @@ pub struct Connection {
 
 impl Connection {
     /// Connects to a service of the daemon with this instance name (see
-    /// [`ServerSettings::instance`](crate::server::ServerSettings::instance)). Waits for the daemon's answer. It
+    /// `ServerSettings::instance`). Waits for the daemon's answer. It
     /// comes immediately unless the daemon process is stopped.
     ///
     /// # Errors

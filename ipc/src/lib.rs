@@ -1,5 +1,5 @@
 //! libqb's client protocol, compatible byte for byte: message layouts, connection set-up, and the shared-memory and
-//! socket transports. Also the daemon's server and a Rust client.
+//! socket transports. Also a Rust client and, with the feature `server`, the daemon's server.
 //!
 //! [`message`] does no I/O. The services crate uses only that module.
 
@@ -9,6 +9,14 @@
         clippy::disallowed_methods,
         clippy::disallowed_types,
         reason = "tests have no loop"
+    )
+)]
+#![cfg_attr(
+    not(feature = "server"),
+    allow(
+        dead_code,
+        unreachable_pub,
+        reason = "rings and the hello have both of their sides in one type"
     )
 )]
 #![deny(unsafe_code)]
@@ -30,6 +38,7 @@ pub mod client;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 pub mod message;
+#[cfg(feature = "server")]
 pub mod server;
 mod setup;
 #[expect(

@@ -11,6 +11,7 @@ mod mapping;
 mod ring_buffer;
 mod ring_layout;
 mod semaphore;
+#[cfg(feature = "server")]
 pub(crate) mod server;
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,7 @@
 //! server therefore checks the credentials that the kernel attaches to each datagram. This transport has no doorbells:
 //! the stream socket carries nothing after the server's answer.
 
+#[cfg(feature = "server")]
 pub(crate) mod server;
 
 use std::{
