@@ -30,8 +30,8 @@
     target_endian = "little"
 )))]
 compile_error!(
-    "unsupported platform: the corosync-rs daemon and its clients need Linux on x86-64 or arm64 (64-bit, little-endian), \
-     because they share memory with libqb in the layout of those platforms"
+    "unsupported platform: the corosync-rs daemon and its clients need Linux on x86-64 or arm64 \
+     (64-bit, little-endian), because they share memory with libqb in the layout of those platforms"
 );
 
 pub mod client;

@@ -66,7 +66,7 @@ use throttle::Throttle;
 use transport::BufferPool;
 use turns::Turns;
 use user_threads::UserThreads;
-use zero_copy::{UserBuffers, ZeroCopyJob, ZeroCopyOutcome};
+use zero_copy::{UserBuffers, ZeroCopyDone, ZeroCopyJob, ZeroCopyOutcome};
 
 /// The IPC server for all local clients.
 #[derive(Debug)]
@@ -87,9 +87,9 @@ pub struct Server {
     /// Clients with queued events.
     stalled: Vec<ClientId>,
     /// Deadlines of closing connections, oldest first.
-    closing: VecDeque<(Instant, ClientId)>,
+    closing: VecDeque<CloseDeadline>,
     /// Deferred events: earlier ones have used up [`Self::event_budget`].
-    left: VecDeque<(ClientId, Event)>,
+    deferred: VecDeque<DeferredEvent>,
     /// Bytes of events that may still be sent before the next [`Self::catch_up`].
     event_budget: usize,
     /// Events of connections that have ended. Each [`Self::poll`] frees some.
@@ -97,6 +97,18 @@ pub struct Server {
     /// Number of connections that have ended.
     closed: u64,
     cut_log: Throttle<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct CloseDeadline {
+    at: Instant,
+    client: ClientId,
+}
+
+#[derive(Debug)]
+struct DeferredEvent {
+    client: ClientId,
+    event: Event,
 }
 
 impl Server {
@@ -139,7 +151,7 @@ impl Server {
             dirty: Vec::new(),
             stalled: Vec::new(),
             closing: VecDeque::new(),
-            left: VecDeque::new(),
+            deferred: VecDeque::new(),
             event_budget: COPY_BYTES_MAX,
             unread: Vec::new(),
             closed: 0,
@@ -209,7 +221,8 @@ impl Server {
     /// [`Self::is_behind`].
     pub fn notify(&mut self, client: ClientId, event: &Event) {
         if self.is_behind() || self.event_budget == 0 {
-            self.left.push_back((client, event.clone()));
+            let event = event.clone();
+            self.deferred.push_back(DeferredEvent { client, event });
         } else {
             self.send_event(client, event);
         }
@@ -225,7 +238,7 @@ impl Server {
     /// Whether any events are deferred. If so, the owner should not read input that generates many more, because that
     /// queue is unbounded. The server reads no multicasts in this state.
     pub fn is_behind(&self) -> bool {
-        !self.left.is_empty()
+        !self.deferred.is_empty()
     }
 
     /// Sends deferred events, up to the per-call budget. [`Self::poll`] does the same. An owner that does not always poll
@@ -233,8 +246,8 @@ impl Server {
     pub fn catch_up(&mut self) {
         self.event_budget = COPY_BYTES_MAX;
         while self.event_budget > 0 {
-            let Some((client, event)) = self.left.pop_front() else {
-                return self.left.shrink_to(LEFT_KEPT);
+            let Some(DeferredEvent { client, event }) = self.deferred.pop_front() else {
+                return self.deferred.shrink_to(DEFERRED_KEPT);
             };
             self.send_event(client, &event);
         }
@@ -279,8 +292,8 @@ impl Server {
         match connection.state {
             State::Open => {
                 connection.state = State::Closing;
-                self.closing
-                    .push_back((Instant::now() + CLOSING_TIME, client));
+                let at = Instant::now() + CLOSING_TIME;
+                self.closing.push_back(CloseDeadline { at, client });
             }
             State::HungUp { .. } => self.remove(client),
             State::Closing => {}
@@ -349,7 +362,8 @@ impl Server {
         self.slots.len()
     }
 
-    /// Rings the doorbells for all events since the last call. Call it after each batch of inputs.
+    /// Rings the doorbells for all events since the last call. Until then, a client that sleeps
+    /// does not notice them. One system call thus wakes it for a whole batch.
     pub fn flush(&mut self) {
         let mut dirty = std::mem::take(&mut self.dirty);
         for client in dirty.drain(..) {
@@ -431,7 +445,8 @@ impl Server {
             .map_or(Ok(()), |socket| {
                 epoll::add(&self.epoll, socket, key, EventFlags::IN | EventFlags::ET)
             });
-        debug!(client = client.0, %service, pid = credentials.pid, uid = credentials.uid, "client connected");
+        let Credentials { pid, uid, .. } = credentials;
+        debug!(client = client.0, %service, pid, uid, "client connected");
         self.inputs.push(Input::Joined {
             client,
             service,
@@ -472,7 +487,7 @@ impl Server {
             let Some(result) = self.buffers.next_outcome() else {
                 return;
             };
-            let Some((client, outcome)) = result else {
+            let Some(ZeroCopyDone { client, outcome }) = result else {
                 continue;
             };
             let Some(connection) = self.slots.get_mut(client) else {
@@ -508,7 +523,7 @@ impl Server {
             let Some(connection) = self.slots.get_mut(client) else {
                 continue;
             };
-            let is_behind = !self.left.is_empty();
+            let is_behind = !self.deferred.is_empty();
             let turn =
                 connection.take_turn(&mut self.shared, is_behind, &mut poll, &mut self.inputs);
             connection.intake = RequestIntake::Idle;
@@ -547,8 +562,9 @@ impl Server {
 
     /// Handles all expired deadlines.
     fn on_time(&mut self, now: Instant) {
-        while let Some(client) = take_expired(&mut self.closing, now) {
-            self.remove(client);
+        while let Some(&first) = self.closing.front().filter(|first| first.at <= now) {
+            self.closing.pop_front();
+            self.remove(first.client);
         }
         self.retry_stalled(now);
     }
@@ -580,21 +596,26 @@ impl Server {
             return;
         };
         let credentials @ Credentials { pid, uid, .. } = connection.peer.credentials;
-        let (service, name) = (connection.peer.service, connection.name().clone());
-        let said = connection.state != State::Closing;
+        let service = connection.peer.service;
+        let name = connection.name().clone();
+        // The owner has disconnected a closing client itself, and expects no `Input::Gone`.
+        let is_reported = connection.state != State::Closing;
         if matches!(
             cause,
             GoneCause::Closed | GoneCause::Message(crate::message::MessageError::Goodbye)
         ) {
             debug!(client = client.0, %service, pid, uid, "client disconnected");
-        } else if said && cause.is_fault() {
+        } else if is_reported && cause.is_fault() {
             // The owner of the server reports this fault when it gets `Input::Gone`.
-            debug!(client = client.0, %service, pid, uid, "closing the connection of a faulty client");
+            debug!(
+                client = client.0, %service, pid, uid,
+                "closing the connection of a faulty client"
+            );
         } else if let Some(suppressed) = self.cut_log.admit(Instant::now(), ()) {
             warn!(client = client.0, %service, pid, uid, %cause, suppressed, "client disconnected");
         }
         self.remove(client);
-        if said {
+        if is_reported {
             self.inputs.push(Input::Gone {
                 client,
                 credentials,
@@ -633,11 +654,12 @@ impl Server {
     /// Frees unread events of closed connections, up to the per-call limit.
     fn free_unread(&mut self) {
         let mut rest = FREED_MAX;
-        while let Some(unread) = self.unread.last_mut().filter(|_| rest > 0) {
+        while let Some(unread) = self.unread.last_mut() {
             rest -= unread.free(rest);
-            if unread.is_empty() {
-                self.unread.pop();
+            if !unread.is_empty() {
+                return;
             }
+            self.unread.pop();
         }
     }
 
@@ -662,7 +684,7 @@ impl Server {
             .stalled
             .iter()
             .filter_map(|&client| Some(self.slots.get(client)?.next_retry()?.at));
-        let closing = self.closing.front().map(|(deadline, _)| *deadline);
+        let closing = self.closing.front().map(|first| first.at);
         let due = if self.has_work() {
             Some(now)
         } else {
@@ -691,12 +713,6 @@ impl AsFd for Server {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.epoll.as_fd()
     }
-}
-
-/// Removes and returns the first client if its deadline has passed.
-fn take_expired(deadlines: &mut VecDeque<(Instant, ClientId)>, now: Instant) -> Option<ClientId> {
-    deadlines.front().filter(|(deadline, _)| *deadline <= now)?;
-    deadlines.pop_front().map(|(_, client)| client)
 }
 
 /// Rings the doorbells. If the socket did not accept all of them, it is polled for writability.
@@ -733,7 +749,7 @@ const COPY_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// than one loop iteration can queue, so memory stays bounded.
 const FREED_MAX: usize = 32 * 1024;
 /// Capacity that the list of deferred events retains.
-const LEFT_KEPT: usize = 1024;
+const DEFERRED_KEPT: usize = 1024;
 /// Fixed cost of an event, expressed as the number of bytes that could be copied in the same time.
 const EVENT_COST_BYTES: usize = 1024;
 /// How long a client may take to read its last reply.

@@ -81,7 +81,8 @@ impl<T: Reading, K: PartialEq> Throttle<T, K> {
         } else {
             INTERVAL_MIN
         };
-        (known.last, known.debt) = (now, debt + INTERVAL_MAX);
+        known.last = now;
+        known.debt = debt + INTERVAL_MAX;
         Some(std::mem::take(&mut known.suppressed))
     }
 }

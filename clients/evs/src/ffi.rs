@@ -21,7 +21,7 @@ use ipc::message::{
 
 use crate::{
     handles::HandleTable,
-    instance::{Instance, Next, Patience},
+    instance::{DispatchMode, Instance, LocalMembership, Next},
 };
 
 /// `evs_ring_id`. The field `kind` uses the padding of corosync's structure.
@@ -234,13 +234,13 @@ pub(crate) extern "C" fn evs_context_set(handle: u64, context: *mut c_void) -> c
 #[unsafe(no_mangle)]
 pub(crate) extern "C" fn evs_dispatch(handle: u64, dispatch_types: c_int) -> c_int {
     with(handle, |bound| {
-        let patience = match dispatch_types {
-            DISPATCH_ONE | DISPATCH_BLOCKING => Patience::Endless,
-            DISPATCH_ALL | DISPATCH_ONE_NONBLOCKING => Patience::None,
+        let mode = match dispatch_types {
+            DISPATCH_ONE | DISPATCH_BLOCKING => DispatchMode::Blocking,
+            DISPATCH_ALL | DISPATCH_ONE_NONBLOCKING => DispatchMode::NonBlocking,
             _ => return CsError::InvalidParam,
         };
         loop {
-            match bound.instance.next_event(patience) {
+            match bound.instance.next_event(mode) {
                 Ok(Next::Event(event)) => bound.callbacks.tell(handle, &event),
                 Ok(Next::Nothing) if dispatch_types == DISPATCH_ONE_NONBLOCKING => {
                     return CsError::TryAgain;
@@ -347,7 +347,7 @@ pub(crate) unsafe extern "C" fn evs_membership_get(
         if !member_list.is_null() && member_list_entries.is_null() {
             return CsError::InvalidParam;
         }
-        let (local, members) = match bound.instance.membership() {
+        let LocalMembership { local, members } = match bound.instance.membership() {
             Ok(membership) => membership,
             Err(error) => return error,
         };

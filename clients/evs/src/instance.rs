@@ -45,11 +45,17 @@ struct Calls {
 
 /// Whether to wait for an event.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Patience {
+pub(crate) enum DispatchMode {
     /// Without limit.
-    Endless,
+    Blocking,
     /// Return at once.
-    None,
+    NonBlocking,
+}
+
+/// Result of [`Instance::membership`].
+pub(crate) struct LocalMembership {
+    pub(crate) local: u32,
+    pub(crate) members: Vec<u32>,
 }
 
 /// Result of [`Instance::next_event`].
@@ -146,19 +152,19 @@ impl Instance {
     }
 
     /// The id of the local node, and the members of its latest configuration.
-    pub(crate) fn membership(&self) -> Result<(u32, Vec<u32>), CsError> {
+    pub(crate) fn membership(&self) -> Result<LocalMembership, CsError> {
         match self.call(
             &Request::MembershipGet,
             &Request::MembershipGet,
             Urgency::Other,
         )? {
-            Reply::MembershipGet { local, members } => Ok((local, members)),
+            Reply::MembershipGet { local, members } => Ok(LocalMembership { local, members }),
             _ => Err(CsError::Library),
         }
     }
 
     /// The next event. A signal does not interrupt the wait.
-    pub(crate) fn next_event(&self, patience: Patience) -> Result<Next, CsError> {
+    pub(crate) fn next_event(&self, mode: DispatchMode) -> Result<Next, CsError> {
         loop {
             if self.is_finalized() {
                 return Ok(Next::Finalized);
@@ -176,7 +182,7 @@ impl Instance {
                     Ok(message::Event::Evs(event)) => return Ok(Next::Event(event)),
                     _ => return Err(CsError::Library),
                 },
-                Ok(None) if patience == Patience::None => return Ok(Next::Nothing),
+                Ok(None) if mode == DispatchMode::NonBlocking => return Ok(Next::Nothing),
                 Ok(None) => {
                     if let Err(error) = self.readiness.wait(None) {
                         return failed(&error);

@@ -49,7 +49,8 @@ impl Cpg {
     }
 
     fn multicast(&self, message: &[u8], safe: bool) -> Call {
-        let (guarantee, message) = (guarantee(safe), Bytes::copy_from_slice(message));
+        let guarantee = guarantee(safe);
+        let message = Bytes::copy_from_slice(message);
         self.0
             .call(|client| async move { client.multicast(guarantee, message).await })
     }
@@ -91,7 +92,8 @@ pub(crate) fn guarantee(safe: bool) -> Guarantee {
 
 fn name(group: &[u8]) -> PyResult<GroupName> {
     GroupName::new(group).ok_or_else(|| {
-        let (bytes, max) = (group.len(), GroupName::BYTES_MAX);
+        let bytes = group.len();
+        let max = GroupName::BYTES_MAX;
         PyValueError::new_err(format!(
             "a group's name has at most {max} bytes, not {bytes}"
         ))

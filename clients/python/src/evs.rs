@@ -39,11 +39,9 @@ impl Evs {
 
     /// Without groups, the message goes to those that the client has joined.
     fn multicast(&self, message: &[u8], groups: Vec<PyBackedBytes>, safe: bool) -> PyResult<Call> {
-        let (groups, guarantee, message) = (
-            keys(&groups)?,
-            guarantee(safe),
-            Bytes::copy_from_slice(message),
-        );
+        let groups = keys(&groups)?;
+        let guarantee = guarantee(safe);
+        let message = Bytes::copy_from_slice(message);
         Ok(self.0.call(|client| async move {
             if groups.is_empty() {
                 client.multicast(guarantee, message).await
@@ -62,7 +60,8 @@ impl Evs {
 fn keys(groups: &[PyBackedBytes]) -> PyResult<Vec<Group>> {
     let key = |group: &PyBackedBytes| {
         Group::new(group).ok_or_else(|| {
-            let (bytes, max) = (group.len(), Group::BYTES);
+            let bytes = group.len();
+            let max = Group::BYTES;
             PyValueError::new_err(format!(
                 "a group's key has at most {max} bytes, not {bytes}"
             ))

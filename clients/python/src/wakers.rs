@@ -108,8 +108,14 @@ pub(crate) struct TaskWaker(Mutex<Sleep>);
 #[derive(Default)]
 struct Sleep {
     is_over: bool,
-    /// The waker of the task's loop, and the `asyncio.Future` for which the task waits.
-    task: Option<(Arc<Woken>, Py<PyAny>)>,
+    task: Option<SleepingTask>,
+}
+
+struct SleepingTask {
+    /// The waker of the task's loop.
+    woken: Arc<Woken>,
+    /// The `asyncio.Future` for which the task waits.
+    future: Py<PyAny>,
 }
 
 impl TaskWaker {
@@ -127,13 +133,16 @@ impl TaskWaker {
         if sleep.is_over {
             return Ok(py.None());
         }
-        sleep.task = Some((Arc::clone(&notifier.get().0), future.unbind()));
+        sleep.task = Some(SleepingTask {
+            woken: Arc::clone(&notifier.get().0),
+            future: future.unbind(),
+        });
         Ok(yielded.map_or_else(|| py.None(), Bound::unbind))
     }
 
     /// Completes the future, unless the task has been cancelled.
     fn go_on(&self, py: Python<'_>) -> PyResult<()> {
-        let Some((_, future)) = lock(&self.0).task.take() else {
+        let Some(SleepingTask { future, .. }) = lock(&self.0).task.take() else {
             return Ok(());
         };
         if !future
@@ -156,7 +165,7 @@ impl Wake for TaskWaker {
         if std::mem::replace(&mut sleep.is_over, true) {
             return;
         }
-        if let Some((woken, _)) = &sleep.task {
+        if let Some(SleepingTask { woken, .. }) = &sleep.task {
             lock(&woken.tasks).push(Arc::downgrade(self));
             woken.notifier.notify();
         }

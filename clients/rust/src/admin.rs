@@ -123,10 +123,8 @@ impl Client {
     /// # Errors
     /// See [`ClientError`] and [`Command`].
     pub fn run(&self, command: &Command) -> Result<(), ClientError> {
-        let (body, until) = (
-            serde_json::to_vec(command).map_err(failed)?,
-            Instant::now() + self.timeout,
-        );
+        let body = serde_json::to_vec(command).map_err(failed)?;
+        let until = Instant::now() + self.timeout;
         loop {
             match self.request(
                 Method::POST,

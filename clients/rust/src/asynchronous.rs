@@ -130,7 +130,8 @@ impl Watch {
 impl<P: Protocol> EventStream<P> {
     fn new(core: Arc<Core<P>>) -> Result<Self, Error> {
         let readiness = core.readiness();
-        let (events, end) = (readiness.as_fd(), readiness.stream());
+        let events = readiness.as_fd();
+        let end = readiness.stream();
         let end = if end.as_raw_fd() == events.as_raw_fd() {
             None
         } else {

@@ -37,10 +37,11 @@ calls! {
     ///
     /// # Errors
     /// [`CsError::NotExist`]: the local configuration does not contain this node.
-    fn node_addresses(nodeid: u32) -> Vec<IpAddr> = Ask::new(Request::GetNodeAddrs { nodeid }, |reply| match reply {
-        Reply::GetNodeAddrs(addresses) => Some(addresses),
-        _ => None,
-    });
+    fn node_addresses(nodeid: u32) -> Vec<IpAddr>
+        = Ask::new(Request::GetNodeAddrs { nodeid }, |reply| match reply {
+            Reply::GetNodeAddrs(addresses) => Some(addresses),
+            _ => None,
+        });
 
     /// Status of the links from the local node to another node.
     ///
@@ -59,7 +60,9 @@ calls! {
     /// # Errors
     /// [`CsError::NotExist`]: the node is not a member of the cluster now.
     fn kill_node(nodeid: u32, reason: &str) -> ()
-        = Ask::new(Request::KillNode { nodeid, reason: reason.to_owned() }, |reply| command(reply, Command::KillNode));
+        = Ask::new(Request::KillNode { nodeid, reason: reason.to_owned() }, |reply| {
+            command(reply, Command::KillNode)
+        });
 
     /// Asks the local daemon to leave the cluster and exit. Waits for the decision.
     ///
@@ -67,7 +70,9 @@ calls! {
     /// [`CsError::Busy`]: a client objected or did not reply within five seconds; pacemaker objects while it runs.
     /// [`CsError::Exist`]: another shutdown request is pending.
     fn shutdown(how: Shutdown) -> ()
-        = Ask::new(Request::TryShutdown { flags: how as u32 }, |reply| command(reply, Command::TryShutdown));
+        = Ask::new(Request::TryShutdown { flags: how as u32 }, |reply| {
+            command(reply, Command::TryShutdown)
+        });
 
     /// Reloads the configuration on all nodes. Waits for the result. If the membership changes meanwhile, the request is
     /// repeated.
@@ -76,29 +81,35 @@ calls! {
     /// [`CsError::Interrupt`]: the outcome is unknown. With the other codes, the configuration is unchanged on all nodes.
     /// [`CsError::InvalidParam`]: the file of a node is not valid; the logs contain the node and the line.
     /// [`CsError::Busy`]: this connection already waits for a reload. [`CsError::Timeout`]: the ring did not deliver the request.
-    fn reload() -> () = Ask::new(Request::ReloadConfig, |reply| command(reply, Command::ReloadConfig));
+    fn reload() -> ()
+        = Ask::new(Request::ReloadConfig, |reply| command(reply, Command::ReloadConfig));
 
 
     /// Reopens the log files of the local daemon, after they were rotated.
     ///
     /// # Errors
     /// The code of the failure. The daemon continues to write to the old files.
-    fn reopen_log_files() -> () = Ask::new(Request::ReopenLogFiles, |reply| command(reply, Command::ReopenLogFiles));
+    fn reopen_log_files() -> ()
+        = Ask::new(Request::ReopenLogFiles, |reply| command(reply, Command::ReopenLogFiles));
 
     /// Registers this client to be consulted before the local daemon shuts down. The client then receives
     /// [`Event::ShutdownTest`] and must call [`reply_to_shutdown`](Self::reply_to_shutdown) within five seconds. A
     /// missing answer counts as an objection.
-    fn track_start() -> () = Ask::new(Request::TrackStart { flags: 0 }, |reply| command(reply, Command::TrackStart));
+    fn track_start() -> ()
+        = Ask::new(Request::TrackStart { flags: 0 }, |reply| command(reply, Command::TrackStart));
 
     /// Stops the shutdown tests for this client.
-    fn track_stop() -> () = Ask::new(Request::TrackStop, |reply| command(reply, Command::TrackStop));
+    fn track_stop() -> ()
+        = Ask::new(Request::TrackStop, |reply| command(reply, Command::TrackStop));
 
     /// Answers [`Event::ShutdownTest`].
     ///
     /// # Errors
     /// [`CsError::Access`]: no shutdown request is pending.
     fn reply_to_shutdown(agrees: bool) -> ()
-        = Ask::new(Request::ReplyToShutdown { agrees }, |reply| command(reply, Command::ReplyToShutdown));
+        = Ask::new(Request::ReplyToShutdown { agrees }, |reply| {
+            command(reply, Command::ReplyToShutdown)
+        });
 }
 
 /// The message types of the cfg service.

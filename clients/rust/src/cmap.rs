@@ -41,10 +41,11 @@ calls! {
     ///
     /// # Errors
     /// [`CsError::Busy`]: the client tracks keys. [`CsError::NotExist`]: the daemon has no such map.
-    fn use_map(map: MapId) -> () = Ask::new(Request::SetCurrentMap { map: map as i32 }, |reply| match reply {
-        Reply::SetCurrentMap(code) => done(code),
-        _ => None,
-    });
+    fn use_map(map: MapId) -> ()
+        = Ask::new(Request::SetCurrentMap { map: map as i32 }, |reply| match reply {
+            Reply::SetCurrentMap(code) => done(code),
+            _ => None,
+        });
 
     /// The value of a key.
     ///
@@ -77,10 +78,11 @@ calls! {
     /// # Errors
     /// [`CsError::NotExist`]: there is no such key. [`CsError::InvalidParam`]: the value is not an integer.
     /// [`CsError::Access`]: only the daemon may set this key.
-    fn adjust(key: &str, step: i32) -> () = Ask::new(Request::AdjustInt { key: key.into(), step }, |reply| match reply {
-        Reply::AdjustInt(code) => done(code),
-        _ => None,
-    });
+    fn adjust(key: &str, step: i32) -> ()
+        = Ask::new(Request::AdjustInt { key: key.into(), step }, |reply| match reply {
+            Reply::AdjustInt(code) => done(code),
+            _ => None,
+        });
 
     /// The keys with this prefix, ascending; all keys for an empty prefix. The map may change during the call.
     fn keys(prefix: &str) -> Vec<Entry> = Keys::new(prefix);
@@ -97,19 +99,23 @@ calls! {
     /// [`CsError::InvalidParam`]: `kinds` contains unknown bits. [`CsError::NotSupported`]: for a prefix in
     /// [`MapId::Stats`], `kinds` must contain both [`track::ADD`] and [`track::DELETE`].
     fn track(name: &str, kinds: i32, instance: u64) -> Tracker
-        = Ask::new(Request::TrackAdd { name: name.into(), track_type: kinds, instance }, |reply| match reply {
-            Reply::TrackAdd(handle) => Some(handle.map(Tracker)),
-            _ => None,
-        });
+        = Ask::new(
+            Request::TrackAdd { name: name.into(), track_type: kinds, instance },
+            |reply| match reply {
+                Reply::TrackAdd(handle) => Some(handle.map(Tracker)),
+                _ => None,
+            },
+        );
 
     /// Stops tracking a key. Events already sent may still arrive.
     ///
     /// # Errors
     /// [`CsError::BadHandle`]: the handle is unknown.
-    fn untrack(tracker: Tracker) -> () = Ask::new(Request::TrackDelete { handle: tracker.0 }, |reply| match reply {
-        Reply::TrackDelete(instance) => Some(instance.map(drop)),
-        _ => None,
-    });
+    fn untrack(tracker: Tracker) -> ()
+        = Ask::new(Request::TrackDelete { handle: tracker.0 }, |reply| match reply {
+            Reply::TrackDelete(instance) => Some(instance.map(drop)),
+            _ => None,
+        });
 }
 
 /// The message types of the cmap service.

@@ -182,6 +182,8 @@ impl<P: Protocol> Core<P> {
         self.check_process()?;
         // A deadline that overflows the clock means no timeout.
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        // From here on, other threads' calls park no events. One that was parked between the look
+        // into the inbox and the wait would not wake this thread.
         let _reader = Reader::new(&self.readers);
         loop {
             if let Some(event) = lock(&self.inbox).next(Look::Closer)? {
@@ -282,7 +284,7 @@ struct BusyLimit {
 }
 
 impl BusyLimit {
-    /// Returns `CS_ERR_TRY_AGAIN` after the timeout. Call it before each pause.
+    /// Returns `CS_ERR_TRY_AGAIN` if the service has been busy for longer than the timeout.
     fn check(&mut self) -> Result<(), Error> {
         let busy_since = *self.busy_since.get_or_insert_with(Instant::now);
         if self
@@ -299,8 +301,6 @@ impl BusyLimit {
 struct Reader<'a>(&'a AtomicUsize);
 
 impl<'a> Reader<'a> {
-    /// Must be called before the inbox is first checked. Then a later call sees the reader and parks nothing; events that
-    /// were parked earlier are still in the inbox.
     fn new(readers: &'a AtomicUsize) -> Self {
         readers.fetch_add(1, Ordering::SeqCst);
         Self(readers)

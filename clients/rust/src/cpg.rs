@@ -133,7 +133,8 @@ impl Client {
     /// [`Error::WouldBlock`]: nothing was sent; read events, then try again. [`Error::TooBig`].
     /// [`Error::Disconnected`].
     pub fn try_multicast(&self, guarantee: Guarantee, message: &[u8]) -> Result<(), Error> {
-        let (bytes, max) = (message.len(), ATOMIC_MESSAGE_BYTES_MAX);
+        let bytes = message.len();
+        let max = ATOMIC_MESSAGE_BYTES_MAX;
         if bytes > max {
             return Err(Error::TooBig { bytes, max });
         }

@@ -55,19 +55,21 @@ calls! {
     /// # Errors
     /// [`CsError::TooManyGroups`]: more than [`CALL_GROUPS_MAX`] in one call, or more than the daemon allows for a
     /// client.
-    fn join(groups: &[Group]) -> () = Ask::new(Request::Join { groups: groups.to_vec() }, |reply| match reply {
-        Reply::Join(code) => done(code),
-        _ => None,
-    });
+    fn join(groups: &[Group]) -> ()
+        = Ask::new(Request::Join { groups: groups.to_vec() }, |reply| match reply {
+            Reply::Join(code) => done(code),
+            _ => None,
+        });
 
     /// Leaves groups: messages to them are no longer delivered.
     ///
     /// # Errors
     /// [`CsError::NotExist`]: one of the groups was not joined. The groups before it in the list were left.
-    fn leave(groups: &[Group]) -> () = Ask::new(Request::Leave { groups: groups.to_vec() }, |reply| match reply {
-        Reply::Leave(code) => done(code),
-        _ => None,
-    });
+    fn leave(groups: &[Group]) -> ()
+        = Ask::new(Request::Leave { groups: groups.to_vec() }, |reply| match reply {
+            Reply::Leave(code) => done(code),
+            _ => None,
+        });
 
     /// Sends a message to all groups that this client has joined. Waits until the daemon has accepted it. At most
     /// [`PAYLOAD_BYTES_MAX`] bytes. Without a joined group, the call succeeds, and the message is dropped.
@@ -75,7 +77,10 @@ calls! {
     /// # Errors
     /// [`Error::TooBig`].
     fn multicast(guarantee: Guarantee, message: impl Into<Bytes> + Send) -> ()
-        = Multicast::new(Request::MulticastJoined { guarantee: guarantee as u32, message: message.into() })?;
+        = Multicast::new(Request::MulticastJoined {
+            guarantee: guarantee as u32,
+            message: message.into(),
+        })?;
 
     /// Sends a message to these groups, joined or not. Waits until the daemon has accepted it. At most
     /// [`PAYLOAD_BYTES_MAX`] bytes. Without any group, the call succeeds, and the message is dropped.

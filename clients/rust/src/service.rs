@@ -16,8 +16,8 @@ macro_rules! clients {
         }
 
         impl Client {
-            #[doc = concat!("Connects to the ", $service, " service of the local daemon. `instance` is usually")]
-            /// `None`; see [`instance`](crate::instance).
+            #[doc = concat!("Connects to the ", $service, " service of the local daemon.")]
+            /// `instance` is usually `None`; see [`instance`](crate::instance).
             ///
             /// # Errors
             /// [`Error::NotRunning`](crate::Error::NotRunning), [`NotReady`](crate::Error::NotReady) or
@@ -86,13 +86,15 @@ macro_rules! clients {
 
         #[cfg(feature = "async")]
         impl AsyncClient {
-            #[doc = concat!("Connects to the ", $service, " service of the local daemon. `instance` is usually")]
-            /// `None`; see [`instance`](crate::instance).
+            #[doc = concat!("Connects to the ", $service, " service of the local daemon.")]
+            /// `instance` is usually `None`; see [`instance`](crate::instance).
             ///
             /// # Errors
             /// [`Error::NotRunning`](crate::Error::NotRunning), [`NotReady`](crate::Error::NotReady) or
             /// [`Refused`](crate::Error::Refused).
-            pub async fn connect(instance: Option<&str>) -> Result<(Self, Events), crate::Error> {
+            pub async fn connect(
+                instance: Option<&str>,
+            ) -> Result<(Self, Events), crate::Error> {
                 let (core, events) = crate::asynchronous::connect(instance).await?;
                 Ok((Self { core }, Events(events)))
             }

@@ -43,14 +43,16 @@ calls! {
     /// # Errors
     /// [`CsError::InvalidParam`]: the quorum would exceed the present votes, or would not be more than half of the
     /// expected votes.
-    fn set_expected(expected_votes: u32) -> () = Ask::new(Request::SetExpected { expected_votes }, status);
+    fn set_expected(expected_votes: u32) -> ()
+        = Ask::new(Request::SetExpected { expected_votes }, status);
 
     /// Sets the votes of a node, until its next restart. 0 means the local node.
     ///
     /// # Errors
     /// [`CsError::NotExist`] or [`CsError::NameNotFound`]: the node has never been a member. [`CsError::InvalidParam`]:
     /// the quorum would exceed the present votes.
-    fn set_votes(nodeid: u32, votes: u32) -> () = Ask::new(Request::SetVotes { nodeid, votes }, status);
+    fn set_votes(nodeid: u32, votes: u32) -> ()
+        = Ask::new(Request::SetVotes { nodeid, votes }, status);
 
     /// Subscribes to events for quorum, members and expected votes. `flags` select the current state, all changes, or
     /// both. Each event carries `context`.
@@ -72,14 +74,16 @@ calls! {
     /// # Errors
     /// [`CsError::Exist`]: a device with another name is registered. [`CsError::Access`]: the configuration does not
     /// allow a device.
-    fn qdevice_register(name: DeviceName) -> () = Ask::new(Request::QdeviceRegister { name: Some(name) }, status);
+    fn qdevice_register(name: DeviceName) -> ()
+        = Ask::new(Request::QdeviceRegister { name: Some(name) }, status);
 
     /// Removes the registration of the device.
     ///
     /// # Errors
     /// [`CsError::NotExist`]: no device is registered. [`CsError::InvalidParam`]: the registered device has another
     /// name.
-    fn qdevice_unregister(name: DeviceName) -> () = Ask::new(Request::QdeviceUnregister { name: Some(name) }, status);
+    fn qdevice_unregister(name: DeviceName) -> ()
+        = Ask::new(Request::QdeviceUnregister { name: Some(name) }, status);
 
     /// Renames the device.
     ///

@@ -17,7 +17,8 @@ use crate::shm::{Credentials, peer_credentials};
 /// same namespace as its clients.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
-    "@{socket} is held by process {pid} ({program:?}) of user {uid}, which is not the daemon of root or of this user"
+    "@{socket} is held by process {pid} ({program:?}) of user {uid}, which is not the daemon \
+     of root or of this user"
 )]
 pub struct Impostor {
     /// The abstract socket.

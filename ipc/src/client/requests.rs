@@ -67,7 +67,8 @@ impl Requests {
         request: &(impl Encode + ?Sized),
         urgency: Urgency,
     ) -> Result<Sent, ConnectionError> {
-        let (bytes, max) = (request.encoded_bytes(), MESSAGE_BYTES_MAX);
+        let bytes = request.encoded_bytes();
+        let max = MESSAGE_BYTES_MAX;
         if bytes > max {
             return Err(ConnectionError::TooBig { bytes, max });
         }

@@ -518,10 +518,8 @@ impl Connection {
                 max,
             });
         }
-        let (bytes_all, max) = (
-            shared.queued_bytes.all + cost,
-            limits.event_queues_bytes_max,
-        );
+        let bytes_all = shared.queued_bytes.all + cost;
+        let max = limits.event_queues_bytes_max;
         if bytes_all > max {
             return Err(GoneCause::EventQueuesFull {
                 bytes: bytes_all,

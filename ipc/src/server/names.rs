@@ -26,12 +26,12 @@ pub(super) fn user_of(address: &SocketAddrUnix) -> Option<u32> {
             Err(Errno::INTR) => continue,
             Err(_) => return None,
         };
-        for (kind, socket) in messages(data.get(..bytes)?) {
+        for NetlinkItem { kind, value } in messages(data.get(..bytes)?) {
             if kind != SOCK_DIAG_BY_FAMILY {
                 // The end of the list, or an error.
                 return None;
             }
-            if let Some(uid) = user_in(socket, &wanted) {
+            if let Some(uid) = user_in(value, &wanted) {
                 return Some(uid);
             }
         }
@@ -54,14 +54,19 @@ fn request() -> [u8; 40] {
     bytes
 }
 
-/// The kinds and contents of netlink messages.
-fn messages(mut data: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+/// A netlink message or attribute.
+struct NetlinkItem<'a> {
+    kind: u16,
+    value: &'a [u8],
+}
+
+fn messages(mut data: &[u8]) -> impl Iterator<Item = NetlinkItem<'_>> {
     from_fn(move || {
         let bytes = u32::from_ne_bytes(*data.first_chunk()?) as usize;
         let kind = u16::from_ne_bytes(*data.get(4..)?.first_chunk()?);
-        let content = data.get(16..bytes)?;
+        let value = data.get(16..bytes)?;
         data = data.get(bytes.next_multiple_of(4)..).unwrap_or_default();
-        Some((kind, content))
+        Some(NetlinkItem { kind, value })
     })
 }
 
@@ -69,24 +74,25 @@ fn messages(mut data: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
 fn user_in(socket: &[u8], wanted: &[u8]) -> Option<u32> {
     const NAME: u16 = 0;
     const USER: u16 = 7;
-    let (mut is_wanted, mut user) = (false, None);
-    for (kind, value) in attributes(socket.get(16..)?) {
+    let mut is_wanted = false;
+    let mut user = None;
+    for NetlinkItem { kind, value } in attributes(socket.get(16..)?) {
         match kind {
             NAME => is_wanted = value == wanted,
             USER => user = value.first_chunk().copied().map(u32::from_ne_bytes),
             _ => {}
         }
     }
-    user.filter(|_| is_wanted)
+    if is_wanted { user } else { None }
 }
 
-fn attributes(mut data: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+fn attributes(mut data: &[u8]) -> impl Iterator<Item = NetlinkItem<'_>> {
     from_fn(move || {
         let bytes = usize::from(u16::from_ne_bytes(*data.first_chunk()?));
         let kind = u16::from_ne_bytes(*data.get(2..)?.first_chunk()?);
         let value = data.get(4..bytes)?;
         data = data.get(bytes.next_multiple_of(4)..).unwrap_or_default();
-        Some((kind, value))
+        Some(NetlinkItem { kind, value })
     })
 }
 

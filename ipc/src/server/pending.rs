@@ -94,7 +94,9 @@ impl PendingConnection {
 
     /// Waits for the thread of its user in this stage.
     pub(super) fn wait_in(&mut self, stage: Stage, now: Instant) {
-        (self.stage, self.due, self.until) = (stage, now + ATTACH_MAX, now + ATTACH_MAX);
+        self.stage = stage;
+        self.due = now + ATTACH_MAX;
+        self.until = now + ATTACH_MAX;
     }
 
     /// Creates the channel of an authorised client, and tells the client how to reach it.
@@ -106,11 +108,11 @@ impl PendingConnection {
         now: Instant,
         memory: io::Result<ChannelMemory>,
     ) -> Result<(), Errno> {
-        let (channel, welcome) = memory
-            .and_then(|memory| {
-                ClientChannel::create(memory, self.peer.service, self.peer.credentials)
-            })
-            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM))?;
+        let errno = |error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM);
+        let memory = memory.map_err(errno)?;
+        let welcome = memory.hello_reply(self.peer.service);
+        let channel = ClientChannel::create(memory, self.peer.service, self.peer.credentials)
+            .map_err(errno)?;
         let is_answered = self.answer(&welcome);
         // Even if the client is gone: others may have sent something to its channel already.
         self.stage = Stage::Attaching {
@@ -118,7 +120,8 @@ impl PendingConnection {
             pause: LOOK_FIRST,
             named_by: now + NAME_MAX,
         };
-        (self.due, self.until) = (now + LOOK_FIRST, now + ATTACH_MAX);
+        self.due = now + LOOK_FIRST;
+        self.until = now + ATTACH_MAX;
         if is_answered {
             Ok(())
         } else {

@@ -15,14 +15,19 @@ pub(super) type NameLookup = Arc<OnceLock<ProcessName>>;
 
 /// The queue to the thread, which exits when this value is dropped.
 #[derive(Debug)]
-pub(super) struct ProcessNames(mpsc::SyncSender<(u32, NameLookup)>);
+pub(super) struct ProcessNames(mpsc::SyncSender<NameQuery>);
+
+struct NameQuery {
+    pid: u32,
+    name: NameLookup,
+}
 
 impl ProcessNames {
     pub(super) fn start() -> io::Result<Self> {
-        let (sender, lookups) = mpsc::sync_channel::<(u32, NameLookup)>(LOOKUPS_MAX);
+        let (sender, lookups) = mpsc::sync_channel::<NameQuery>(LOOKUPS_MAX);
         let run = move || {
             leave_descriptors(&[]);
-            for (pid, name) in lookups {
+            for NameQuery { pid, name } in lookups {
                 name.get_or_init(|| read(pid));
             }
         };
@@ -35,7 +40,11 @@ impl ProcessNames {
     /// Starts to look up a name. It is empty if the process is not visible.
     pub(super) fn look_up(&self, pid: u32) -> NameLookup {
         let name = NameLookup::default();
-        if self.0.try_send((pid, Arc::clone(&name))).is_err() {
+        let query = NameQuery {
+            pid,
+            name: Arc::clone(&name),
+        };
+        if self.0.try_send(query).is_err() {
             name.get_or_init(ProcessName::default);
         }
         name

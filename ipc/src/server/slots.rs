@@ -6,9 +6,15 @@ use crate::message::ClientId;
 /// that starts at 1.
 #[derive(Debug)]
 pub(super) struct Slots<T> {
-    slots: Vec<Option<(u64, T)>>,
+    slots: Vec<Option<Occupant<T>>>,
     free: Vec<usize>,
     serial: u64,
+}
+
+#[derive(Debug)]
+struct Occupant<T> {
+    id: ClientId,
+    value: T,
 }
 
 impl<T> Default for Slots<T> {
@@ -39,45 +45,39 @@ impl<T> Slots<T> {
         };
         self.serial += 1;
         let id = ClientId(self.serial << SLOT_BITS | index as u64);
-        self.slots[index] = Some((self.serial, make(id)));
+        let value = make(id);
+        self.slots[index] = Some(Occupant { id, value });
         Some(id)
     }
 
     pub(super) fn get(&self, id: ClientId) -> Option<&T> {
-        let (serial, index) = split(id);
-        match self.slots.get(index)? {
-            Some((held, value)) if *held == serial => Some(value),
-            _ => None,
-        }
+        let held = self.slots.get(slot_of(id))?.as_ref()?;
+        (held.id == id).then_some(&held.value)
     }
 
     pub(super) fn get_mut(&mut self, id: ClientId) -> Option<&mut T> {
-        let (serial, index) = split(id);
-        match self.slots.get_mut(index)? {
-            Some((held, value)) if *held == serial => Some(value),
-            _ => None,
-        }
+        let held = self.slots.get_mut(slot_of(id))?.as_mut()?;
+        (held.id == id).then_some(&mut held.value)
     }
 
     pub(super) fn remove(&mut self, id: ClientId) -> Option<T> {
-        let (serial, index) = split(id);
-        let slot = self.slots.get_mut(index)?;
-        let (_, value) = slot.take_if(|(held, _)| *held == serial)?;
-        self.free.push(index);
-        Some(value)
+        let slot = self.slots.get_mut(slot_of(id))?;
+        let held = slot.take_if(|held| held.id == id)?;
+        self.free.push(slot_of(id));
+        Some(held.value)
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &T> {
-        self.slots.iter().flatten().map(|(_, value)| value)
+        self.slots.iter().flatten().map(|held| &held.value)
     }
 
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.slots.iter_mut().flatten().map(|(_, value)| value)
+        self.slots.iter_mut().flatten().map(|held| &mut held.value)
     }
 }
 
-fn split(id: ClientId) -> (u64, usize) {
-    (id.0 >> SLOT_BITS, (id.0 as usize) & (SLOTS - 1))
+fn slot_of(id: ClientId) -> usize {
+    (id.0 as usize) & (SLOTS - 1)
 }
 
 const SLOT_BITS: u32 = 16;

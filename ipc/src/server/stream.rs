@@ -41,8 +41,8 @@ pub(super) fn receive(
     let clean = match descriptors {
         Descriptors::Refused => into.len(),
         Descriptors::Possible => {
-            let (mut pieces, mut control) =
-                ([IoSliceMut::new(into)], RecvAncillaryBuffer::default());
+            let mut pieces = [IoSliceMut::new(into)];
+            let mut control = RecvAncillaryBuffer::default();
             let seen = recvmsg(
                 socket,
                 &mut pieces,
@@ -91,7 +91,7 @@ impl Closer {
         }
     }
 
-    /// Closes the connection. [`Self::finish`] must be called afterwards.
+    /// Closes the connection, or delays that if there are descriptors in its queue.
     pub(super) fn close(&mut self, socket: OwnedFd) {
         if self.descriptors == Descriptors::Possible {
             // After this call, nothing more can be sent to the socket.
@@ -102,7 +102,7 @@ impl Closer {
         }
     }
 
-    /// Closes the datagram sockets of a connection. [`Self::finish`] must be called afterwards. Descriptors can be
+    /// Closes the datagram sockets of a connection. Descriptors can be
     /// anywhere in the queues, so this does not look for them.
     pub(super) fn close_datagrams(&mut self, sockets: [OwnedFd; 2]) {
         if self.descriptors == Descriptors::Possible {
@@ -118,12 +118,16 @@ impl Closer {
     }
 }
 
+impl Drop for Closer {
+    fn drop(&mut self) {
+        self.finish();
+    }
+}
+
 /// Closes the connection of a client that may have passed descriptors. The client controls how long the kernel takes to
 /// close them, so this call does not wait for that. For servers of other protocols on Unix sockets.
 pub fn close_untrusted(socket: OwnedFd) {
-    let mut closer = Closer::new(Descriptors::Possible);
-    closer.close(socket);
-    closer.finish();
+    Closer::new(Descriptors::Possible).close(socket);
 }
 
 fn holds_descriptors(socket: &OwnedFd) -> bool {

@@ -13,12 +13,12 @@ use crate::{
     message::{Encode, Service},
     setup::{HelloReply, Transport},
     shm::{
-        RingError, RingPaths, WriteError,
-        server::{Directory, Mapped, ServerControl, ServerRings},
+        RingError, WriteError,
+        server::{Directory, Mapped, ServerControl, ServerRings, ring_paths},
     },
     socket::{
         Scratch,
-        server::{Read, ServerSockets},
+        server::{Read, ServerSockets, socket_names},
     },
 };
 
@@ -51,10 +51,15 @@ pub(super) enum Sent {
 
 /// The mapped files of a channel. They contain no descriptor, so they can come from a thread with its own descriptors.
 #[derive(Debug)]
-pub(super) enum ChannelMemory {
-    Rings(Box<ServerRings>, RingPaths),
-    /// With the path of its directory.
-    Control(ServerControl, String),
+pub(super) struct ChannelMemory {
+    directory: String,
+    files: MappedFiles,
+}
+
+#[derive(Debug)]
+enum MappedFiles {
+    Rings(Box<ServerRings>),
+    Control(ServerControl),
 }
 
 impl ChannelMemory {
@@ -65,66 +70,61 @@ impl ChannelMemory {
         service: Service,
         client: Credentials,
     ) -> io::Result<Self> {
-        Ok(match transport {
+        let files = match transport {
             Transport::SharedMemory => {
-                let (rings, paths) = ServerRings::create(directory, service, client)?;
-                Self::Rings(Box::new(rings), paths)
+                MappedFiles::Rings(Box::new(ServerRings::create(directory, service, client)?))
             }
-            Transport::Socket => Self::Control(
-                ServerControl::create(directory, service, client)?,
-                directory.path(),
-            ),
-        })
+            Transport::Socket => {
+                MappedFiles::Control(ServerControl::create(directory, service, client)?)
+            }
+        };
+        let directory = directory.path();
+        Ok(Self { directory, files })
     }
 
     pub(super) fn mapped(&self) -> Mapped {
-        match self {
-            Self::Rings(rings, _) => rings.mapped(),
-            Self::Control(control, _) => control.mapped(),
+        match &self.files {
+            MappedFiles::Rings(rings) => rings.mapped(),
+            MappedFiles::Control(control) => control.mapped(),
+        }
+    }
+
+    /// The answer that tells the client how to reach the channel.
+    pub(super) fn hello_reply(&self, service: Service) -> HelloReply {
+        match self.files {
+            MappedFiles::Rings(_) => {
+                let [request, response, event] = ring_paths(&self.directory, service);
+                HelloReply::Granted {
+                    transport: Transport::SharedMemory,
+                    request,
+                    response,
+                    event,
+                }
+            }
+            MappedFiles::Control(_) => {
+                let names = socket_names(&self.directory, service);
+                HelloReply::Granted {
+                    transport: Transport::Socket,
+                    request: names.control,
+                    response: names.base,
+                    event: String::new(),
+                }
+            }
         }
     }
 }
 
 impl ClientChannel {
-    /// Creates a channel, and the answer that describes it to the client.
     pub(super) fn create(
         memory: ChannelMemory,
         service: Service,
         client: Credentials,
-    ) -> io::Result<(Self, HelloReply)> {
-        match memory {
-            ChannelMemory::Rings(
-                rings,
-                RingPaths {
-                    request,
-                    response,
-                    event,
-                },
-            ) => {
-                let transport = Transport::SharedMemory;
-                Ok((
-                    Self::Rings(*rings),
-                    HelloReply::Granted {
-                        transport,
-                        request,
-                        response,
-                        event,
-                    },
-                ))
-            }
-            ChannelMemory::Control(control, directory) => {
-                let (sockets, names) = ServerSockets::create(control, &directory, service, client)?;
-                let (request, response, event) = (names.control, names.base, String::new());
-                let transport = Transport::Socket;
-                Ok((
-                    Self::Sockets(sockets),
-                    HelloReply::Granted {
-                        transport,
-                        request,
-                        response,
-                        event,
-                    },
-                ))
+    ) -> io::Result<Self> {
+        match memory.files {
+            MappedFiles::Rings(rings) => Ok(Self::Rings(*rings)),
+            MappedFiles::Control(control) => {
+                ServerSockets::create(control, &memory.directory, service, client)
+                    .map(Self::Sockets)
             }
         }
     }
@@ -209,12 +209,13 @@ impl ClientChannel {
         reply: &impl Encode,
         memory: &mut BufferPool,
     ) -> Result<(), GoneCause> {
-        match self.write(memory, |channel, memory| match channel {
-            Self::Rings(rings) => rings.write_reply(reply).map_err(Failure::Ring),
-            Self::Sockets(sockets) => sockets
-                .write_reply(reply, &mut memory.scratch)
-                .map_err(Failure::Socket),
-        })? {
+        let sent = match self {
+            Self::Rings(rings) => sent_to_ring(rings.write_reply(reply)),
+            Self::Sockets(sockets) => {
+                sent_to_socket(sockets.write_reply(reply, &mut memory.scratch))
+            }
+        };
+        match sent? {
             Sent::Done => Ok(()),
             Sent::Full => Err(GoneCause::RepliesUnread),
         }
@@ -226,17 +227,14 @@ impl ClientChannel {
         event: &(impl Encode + ?Sized),
         memory: &mut BufferPool,
     ) -> Result<Sent, GoneCause> {
-        let result = self.write(memory, |channel, memory| match channel {
-            Self::Rings(rings) => rings.write_event(event).map_err(Failure::Ring),
-            Self::Sockets(sockets) => sockets
-                .write_event(event, &mut memory.scratch)
-                .map_err(Failure::Socket),
-        });
-        match result {
-            Err(GoneCause::Socket(Errno::MSGSIZE)) => Err(GoneCause::EventTooBig {
-                bytes: event.encoded_bytes(),
-            }),
-            result => result,
+        match self {
+            Self::Rings(rings) => sent_to_ring(rings.write_event(event)),
+            Self::Sockets(sockets) => match sockets.write_event(event, &mut memory.scratch) {
+                Err(Errno::MSGSIZE) => Err(GoneCause::EventTooBig {
+                    bytes: event.encoded_bytes(),
+                }),
+                result => sent_to_socket(result),
+            },
         }
     }
 
@@ -252,22 +250,20 @@ impl ClientChannel {
             Self::Sockets(sockets) => sockets.set_flow_control(value),
         }
     }
+}
 
-    fn write(
-        &mut self,
-        memory: &mut BufferPool,
-        write: impl FnOnce(&mut Self, &mut BufferPool) -> Result<(), Failure>,
-    ) -> Result<Sent, GoneCause> {
-        match write(self, memory) {
-            Ok(()) => Ok(Sent::Done),
-            Err(Failure::Ring(WriteError::Full) | Failure::Socket(Errno::AGAIN)) => Ok(Sent::Full),
-            Err(Failure::Ring(WriteError::Broken(error))) => Err(error.into()),
-            Err(Failure::Socket(errno)) => Err(GoneCause::Socket(errno)),
-        }
+fn sent_to_ring(result: Result<(), WriteError>) -> Result<Sent, GoneCause> {
+    match result {
+        Ok(()) => Ok(Sent::Done),
+        Err(WriteError::Full) => Ok(Sent::Full),
+        Err(WriteError::Broken(error)) => Err(error.into()),
     }
 }
 
-enum Failure {
-    Ring(WriteError),
-    Socket(Errno),
+fn sent_to_socket(result: Result<(), Errno>) -> Result<Sent, GoneCause> {
+    match result {
+        Ok(()) => Ok(Sent::Done),
+        Err(Errno::AGAIN) => Ok(Sent::Full),
+        Err(errno) => Err(GoneCause::Socket(errno)),
+    }
 }

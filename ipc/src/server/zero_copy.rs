@@ -45,6 +45,12 @@ pub(super) enum ZeroCopyJob {
     Forget(ClientId),
 }
 
+#[derive(Debug)]
+pub(super) struct ZeroCopyDone {
+    pub(super) client: ClientId,
+    pub(super) outcome: ZeroCopyOutcome,
+}
+
 /// The result of a request.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum ZeroCopyOutcome {
@@ -66,16 +72,14 @@ impl UserBuffers {
 impl Worker for UserBuffers {
     const NAME: &str = "buffers";
     type Job = ZeroCopyJob;
-    type Outcome = Option<(ClientId, ZeroCopyOutcome)>;
+    type Outcome = Option<ZeroCopyDone>;
 
     fn work(&mut self, job: ZeroCopyJob) -> Self::Outcome {
         match job {
             ZeroCopyJob::Handle(client, credentials, request) => {
                 let buffers = self.clients.entry(client).or_default();
-                Some((
-                    client,
-                    buffers.handle(credentials, &request, self.buffers_max),
-                ))
+                let outcome = buffers.handle(credentials, &request, self.buffers_max);
+                Some(ZeroCopyDone { client, outcome })
             }
             ZeroCopyJob::Forget(client) => {
                 self.clients.remove(&client);

@@ -40,7 +40,8 @@ impl Ring {
             ftruncate(&file, bytes as u64).expect("memory");
             file
         };
-        let (header, data) = (file(HEADER_FILE_BYTES), file(data_bytes));
+        let header = file(HEADER_FILE_BYTES);
+        let data = file(data_bytes);
         let map = [
             (header.as_fd(), HEADER_FILE_BYTES),
             (data.as_fd(), data_bytes),
@@ -48,7 +49,8 @@ impl Ring {
         let [header, data] = Area::map(map).expect("memory");
         Semaphore::of(&header).initialize();
         let areas = || [header.clone(), data.clone()];
-        let (reader, writer) = (reader(areas()), writer(areas()));
+        let reader = reader(areas());
+        let writer = writer(areas());
         Self {
             reader,
             writer,

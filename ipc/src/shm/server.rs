@@ -17,7 +17,7 @@ pub(crate) use directory::{Directory, Protection, SharedMemory, control_file};
 
 pub(crate) use super::ring_layout::data_file_bytes;
 use super::{
-    Credentials, RingPaths, map_one, map_rings,
+    Credentials, map_one, map_rings,
     mapping::Area,
     reader,
     ring_buffer::{self, Reader, RingError, WriteError, Writer},
@@ -54,7 +54,7 @@ impl ServerRings {
         directory: &mut Directory,
         service: Service,
         client: Credentials,
-    ) -> io::Result<(Self, RingPaths)> {
+    ) -> io::Result<Self> {
         let header_bytes = [
             REQUEST_HEADER_FILE_BYTES,
             HEADER_FILE_BYTES,
@@ -78,20 +78,12 @@ impl ServerRings {
         }
         let headers = std::array::from_fn(|ring| areas[ring][0].clone());
         let [requests, replies, events] = areas;
-        let base = |ring: &str| format!("{path}/qb-{ring}-{service}");
-        let [request, response, event] = RINGS;
-        let paths = RingPaths {
-            request: base(request),
-            response: base(response),
-            event: base(event),
-        };
-        let rings = Self {
+        Ok(Self {
             headers,
             requests: reader(requests),
             replies: writer(replies),
             events: writer(events),
-        };
-        Ok((rings, paths))
+        })
     }
 
     /// All rings are in one mapping.
@@ -173,6 +165,11 @@ impl ServerControl {
     pub(crate) fn is_broken(&self) -> bool {
         self.0.is_broken()
     }
+}
+
+/// What the two files of each ring in this directory start with: request, response, event.
+pub(crate) fn ring_paths(directory: &str, service: Service) -> [String; 3] {
+    RINGS.map(|ring| format!("{directory}/qb-{ring}-{service}"))
 }
 
 fn initialize([header, data]: &[Area; 2], header_path: &str, data_path: &str) {

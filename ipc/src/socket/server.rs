@@ -54,16 +54,14 @@ impl ServerSockets {
         directory: &str,
         service: Service,
         client: Credentials,
-    ) -> io::Result<(Self, SocketNames)> {
-        let base = format!("{directory}/qb-{service}");
-        let (requests, events) = (
-            bound(&format!("{base}-request"))?,
-            bound(&format!("{base}-event-tx"))?,
-        );
+    ) -> io::Result<Self> {
+        let base = socket_names(directory, service).base;
+        let requests = bound(&format!("{base}-request"))?;
+        let events = bound(&format!("{base}-event-tx"))?;
         sockopt::set_socket_passcred(&requests, true)?;
         let refuses_descriptors =
             refuse_descriptors(requests.as_fd()) && refuse_descriptors(events.as_fd());
-        let sockets = Self {
+        Ok(Self {
             requests,
             events,
             replies_to: abstract_address(&format!("{base}-response"))?,
@@ -71,9 +69,7 @@ impl ServerSockets {
             client,
             control,
             refuses_descriptors,
-        };
-        let control = format!("{directory}/{}", control_file(service));
-        Ok((sockets, SocketNames { control, base }))
+        })
     }
 
     /// Whether the client has mapped the control file and bound its sockets. From then on, only these sockets can send to
@@ -162,6 +158,14 @@ impl ServerSockets {
     /// Whether the client has truncated the control file.
     pub(crate) fn is_broken(&self) -> bool {
         self.control.is_broken()
+    }
+}
+
+/// The names for the connection whose control file is in this directory.
+pub(crate) fn socket_names(directory: &str, service: Service) -> SocketNames {
+    SocketNames {
+        control: format!("{directory}/{}", control_file(service)),
+        base: format!("{directory}/qb-{service}"),
     }
 }
 

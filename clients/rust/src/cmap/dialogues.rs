@@ -74,8 +74,14 @@ pub(super) struct Entries {
     /// Keys whose values are not read yet, in descending order, so that the next one is at the end.
     left: Vec<Key>,
     /// The key whose value is requested now.
-    current: Option<(Key, Request)>,
+    current: Option<PendingGet>,
     entries: Vec<(Key, Value)>,
+}
+
+#[derive(Debug)]
+struct PendingGet {
+    key: Key,
+    request: Request,
 }
 
 impl Entries {
@@ -97,7 +103,7 @@ impl Entries {
                 Step::Again => return Ok(Step::Again),
                 Step::Later => return Ok(Step::Later),
             },
-            Some((key, _)) => match reply {
+            Some(PendingGet { key, .. }) => match reply {
                 // The key was deleted meanwhile.
                 Reply::Get(Err(CsError::NotExist)) => {}
                 Reply::Get(found) => {
@@ -114,7 +120,7 @@ impl Entries {
             key: (&key).into(),
             room: ROOM,
         };
-        self.current = Some((key, request));
+        self.current = Some(PendingGet { key, request });
         Ok(Step::Again)
     }
 }
@@ -125,7 +131,7 @@ impl Dialogue<Cmap> for Entries {
     fn request(&self) -> &Request {
         self.current
             .as_ref()
-            .map_or(self.keys.request(), |(_, request)| request)
+            .map_or(self.keys.request(), |get| &get.request)
     }
 
     fn handle_reply(&mut self, reply: Result<Reply, CsError>) -> Result<Step<Self::Output>, Error> {

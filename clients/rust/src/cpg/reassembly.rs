@@ -10,7 +10,13 @@ use super::Event;
 /// Incomplete messages, by node and process id of the sender.
 #[derive(Debug, Default)]
 pub(crate) struct Reassembly {
-    messages: BTreeMap<(u32, u32), Message>,
+    messages: BTreeMap<SendingProcess, Message>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+struct SendingProcess {
+    nodeid: u32,
+    pid: u32,
 }
 
 /// An incomplete message: its announced length and the bytes so far.
@@ -32,7 +38,8 @@ impl Reassembly {
                 kind,
                 fragment,
             } => {
-                let message = self.add((nodeid, pid), message_bytes as usize, kind, &fragment)?;
+                let sender = SendingProcess { nodeid, pid };
+                let message = self.add(sender, message_bytes as usize, kind, &fragment)?;
                 Some(Event::Deliver {
                     group,
                     nodeid,
@@ -57,8 +64,8 @@ impl Reassembly {
                 joined,
                 left,
             } => {
-                for gone in &left {
-                    self.messages.remove(&(gone.nodeid, gone.pid));
+                for &cpg::Address { nodeid, pid, .. } in &left {
+                    self.messages.remove(&SendingProcess { nodeid, pid });
                 }
                 Some(Event::ConfigurationChange {
                     group,
@@ -77,7 +84,7 @@ impl Reassembly {
     /// fragment.
     fn add(
         &mut self,
-        sender: (u32, u32),
+        sender: SendingProcess,
         bytes: usize,
         kind: Fragment,
         fragment: &[u8],
@@ -107,7 +114,8 @@ impl Reassembly {
 mod tests {
     use super::*;
 
-    const SENDER: (u32, u32) = (1, 9);
+    const SENDER: SendingProcess = SendingProcess { nodeid: 1, pid: 9 };
+    const OTHER: SendingProcess = SendingProcess { nodeid: 2, pid: 9 };
 
     #[test]
     fn a_message_is_whole_or_not_there() {
@@ -116,13 +124,13 @@ mod tests {
         assert_eq!(reassembly.add(SENDER, 5, Fragment::First, b"ab"), None);
         // The sender was interrupted and starts again.
         assert_eq!(reassembly.add(SENDER, 5, Fragment::First, b"ab"), None);
-        assert_eq!(reassembly.add((2, 9), 9, Fragment::First, b"xy"), None);
+        assert_eq!(reassembly.add(OTHER, 9, Fragment::First, b"xy"), None);
         assert_eq!(reassembly.add(SENDER, 5, Fragment::Continued, b"cd"), None);
         assert_eq!(
             reassembly.add(SENDER, 5, Fragment::Last, b"e").as_deref(),
             Some(&b"abcde"[..])
         );
-        assert_eq!(reassembly.add((2, 9), 9, Fragment::Last, b"z"), None);
+        assert_eq!(reassembly.add(OTHER, 9, Fragment::Last, b"z"), None);
     }
 
     #[test]

@@ -13,7 +13,11 @@ pub struct Key(Cow<'static, str>);
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum KeyError {
     /// The name is too short or too long.
-    #[error("a key has {min} to {max} bytes, not {bytes}", min = Key::BYTES_MIN, max = Key::BYTES_MAX)]
+    #[error(
+        "a key has {} to {} bytes, not {bytes}",
+        Key::BYTES_MIN,
+        Key::BYTES_MAX
+    )]
     Length {
         /// The name's length in bytes.
         bytes: usize,
@@ -69,8 +73,7 @@ const fn check(name: &[u8]) -> Result<(), KeyError> {
     let mut position = 0;
     while position < name.len() {
         let byte = name[position];
-        if !matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b'/' | b':')
-        {
+        if !byte.is_ascii_alphanumeric() && !matches!(byte, b'.' | b'_' | b'-' | b'/' | b':') {
             return Err(KeyError::Byte { byte, position });
         }
         position += 1;

@@ -368,8 +368,8 @@ macro_rules! value_from {
     };
 }
 
-value_from!(i8 => I8, u8 => U8, i16 => I16, u16 => U16, i32 => I32, u32 => U32, i64 => I64, u64 => U64);
-value_from!(f32 => Float, f64 => Double, Text => String, Bytes => Binary);
+value_from!(i8 => I8, u8 => U8, i16 => I16, u16 => U16, i32 => I32, u32 => U32);
+value_from!(i64 => I64, u64 => U64, f32 => Float, f64 => Double, Text => String, Bytes => Binary);
 
 impl From<&str> for Value {
     fn from(text: &str) -> Self {

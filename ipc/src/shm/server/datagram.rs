@@ -80,15 +80,9 @@ fn receive(socket: BorrowedFd<'_>, into: &mut [u8], flags: libc::c_int) -> io::R
         return Ok(received(None));
     }
     // SAFETY: not null, so it points at a whole header in the control buffer.
-    let (level, kind, len) = unsafe {
-        (
-            (*header).cmsg_level,
-            (*header).cmsg_type,
-            (*header).cmsg_len,
-        )
-    };
-    let whole = CONTROL_BYTES.min(len) >= CREDENTIALS_LEN;
-    if level != libc::SOL_SOCKET || kind != libc::SCM_CREDENTIALS || !whole {
+    let found = unsafe { header.read() };
+    let whole = CONTROL_BYTES.min(found.cmsg_len) >= CREDENTIALS_LEN;
+    if found.cmsg_level != libc::SOL_SOCKET || found.cmsg_type != libc::SCM_CREDENTIALS || !whole {
         return Ok(received(None));
     }
     // SAFETY: `whole`: the header's data is inside the control buffer and holds a `ucred`.

@@ -35,7 +35,7 @@ use rustix::{
 use super::{access_list, descriptors::leave_descriptors};
 use crate::{message::Service, shm::Credentials};
 
-/// The directory for the connections of one user.
+/// The directory for the connections of one user, or the base directory above it.
 #[derive(Debug)]
 pub(crate) struct Location {
     directory: OwnedFd,
@@ -73,11 +73,14 @@ impl SharedMemory {
     /// Returns the directory of this user, and creates it if necessary. It is looked up for each connection, because an
     /// administrator may have emptied or replaced the file system.
     pub(crate) fn location_of(&self, uid: u32) -> io::Result<Location> {
-        let (base, path) = match self.has_private.then(private).flatten() {
-            Some(base) => (base, PRIVATE.to_owned()),
+        let base = match self.has_private.then(private).flatten() {
+            Some(directory) => Location {
+                directory,
+                path: PRIVATE.to_owned(),
+            },
             None => self.public_base()?,
         };
-        let directory = claim(base.as_fd(), &uid.to_string())?;
+        let directory = claim(base.directory.as_fd(), &uid.to_string())?;
         if uid != geteuid().as_raw() {
             match access_list::admit(directory.as_fd(), uid, access_list::SEARCH) {
                 Err(Errno::NOTSUP) => fs::fchmod(&directory, SEARCHABLE)?,
@@ -86,21 +89,21 @@ impl SharedMemory {
         }
         Ok(Location {
             directory,
-            path: format!("{path}/{uid}"),
+            path: format!("{}/{uid}", base.path),
         })
     }
 
-    fn public_base(&self) -> io::Result<(OwnedFd, String)> {
+    fn public_base(&self) -> io::Result<Location> {
         let known = || self.public.lock().unwrap_or_else(PoisonError::into_inner);
         let path = known().clone();
-        if let Ok(base) = claim_base(&path) {
-            return Ok((base, path));
+        if let Ok(directory) = claim_base(&path) {
+            return Ok(Location { directory, path });
         }
         // Another user has taken the name.
         let path = format!("{}-{}", usual_location(), random_name()?);
-        let base = claim_base(&path)?;
+        let directory = claim_base(&path)?;
         known().clone_from(&path);
-        Ok((base, path))
+        Ok(Location { directory, path })
     }
 
     /// Starts a thread that creates the directory of the server's own user, and removes the files that dead daemons have left
@@ -190,10 +193,8 @@ fn directory_at(parent: BorrowedFd<'_>, path: &str) -> Result<OwnedFd, Errno> {
 /// Whether this is the root of a tmpfs, and only this process's user can list it and write to it. A plain directory in
 /// `/run` does not count, because clients could fill `/run`.
 fn is_private(location: &OwnedFd) -> Result<bool, Errno> {
-    let (own, parent) = (
-        fs::fstat(location)?,
-        fs::statat(location, "..", AtFlags::empty())?,
-    );
+    let own = fs::fstat(location)?;
+    let parent = fs::statat(location, "..", AtFlags::empty())?;
     // Fails for a file system that is read-only here.
     fs::accessat(location, ".", Access::WRITE_OK, AtFlags::empty())?;
     Ok(is_closed(&own)
@@ -399,7 +400,8 @@ fn is_dead(process: Pid) -> bool {
 
 /// Lets the client read and write a file of the server.
 fn give(file: BorrowedFd<'_>, client: Credentials) -> io::Result<()> {
-    let (uid, gid) = (Uid::from_raw(client.uid), Gid::from_raw(client.gid));
+    let uid = Uid::from_raw(client.uid);
+    let gid = Gid::from_raw(client.gid);
     if uid == rustix::process::geteuid() {
         return Ok(());
     }
