@@ -357,11 +357,6 @@ impl Server {
             .map(|connection| (connection.peer.credentials, connection.name()))
     }
 
-    /// The number of clients that are connected.
-    pub fn connections(&self) -> usize {
-        self.slots.len()
-    }
-
     /// Rings the doorbells for all events since the last call. Until then, a client that sleeps
     /// does not notice them. One system call thus wakes it for a whole batch.
     pub fn flush(&mut self) {

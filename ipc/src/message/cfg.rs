@@ -125,18 +125,6 @@ pub enum Command {
 }
 
 impl Command {
-    /// All commands, in the order of their ids.
-    pub const ALL: [Self; 8] = [
-        Self::RingReenable,
-        Self::KillNode,
-        Self::TryShutdown,
-        Self::ReplyToShutdown,
-        Self::ReloadConfig,
-        Self::ReopenLogFiles,
-        Self::TrackStart,
-        Self::TrackStop,
-    ];
-
     /// The id of the reply, which differs from that of the request.
     const fn reply_id(self) -> i32 {
         match self {

@@ -28,11 +28,6 @@ impl<T> Default for Slots<T> {
 }
 
 impl<T> Slots<T> {
-    /// The number of slots in use.
-    pub(super) fn len(&self) -> usize {
-        self.slots.len() - self.free.len()
-    }
-
     /// Stores the value that `make` returns for its id. `None` if all 65,536 slots are in use.
     pub(super) fn insert(&mut self, make: impl FnOnce(ClientId) -> T) -> Option<ClientId> {
         let index = match self.free.pop() {
@@ -98,7 +93,7 @@ mod tests {
         assert_eq!(slots.get_mut(first), None);
         assert_eq!(slots.remove(first), None);
         assert_eq!(slots.get_mut(second), Some(&mut 'b'));
-        assert_eq!(slots.len(), 1);
+        assert_eq!(slots.values().count(), 1);
         assert_eq!(slots.get_mut(ClientId(0)), None);
     }
 }

@@ -269,7 +269,17 @@ fn a_node_status_that_cannot_be_given_is_short_and_has_a_version() {
 #[test]
 fn each_command_s_answer_has_its_own_id() {
     let ids = [1, 8, 9, 13, 14, 15, 2, 3];
-    for (command, id) in Command::ALL.into_iter().zip(ids) {
+    let commands = [
+        Command::RingReenable,
+        Command::KillNode,
+        Command::TryShutdown,
+        Command::ReplyToShutdown,
+        Command::ReloadConfig,
+        Command::ReopenLogFiles,
+        Command::TrackStart,
+        Command::TrackStop,
+    ];
+    for (command, id) in commands.into_iter().zip(ids) {
         let reply = Reply::Command(command, CsError::NotSupported);
         assert_eq!(
             encoded(&reply),

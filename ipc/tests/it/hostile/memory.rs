@@ -107,7 +107,7 @@ fn rubbish_in_the_request_ring_ends_the_connection() {
         assert!(bad.is_cut_off(), "{expected}");
         works(&good);
     }
-    assert_eq!(daemon.with(|server| server.connections()), 1);
+    assert_eq!(daemon.with(|server| server.stats().clients.len()), 1);
 }
 
 #[test]
@@ -389,7 +389,7 @@ fn a_control_file_that_is_cut_ends_a_connection_over_sockets() {
         socket
     });
     wait_until("the server serves both", || {
-        daemon.with(|server| server.connections()) == 2
+        daemon.with(|server| server.stats().clients.len()) == 2
     });
     control.set_len(0).expect("cut");
     daemon.with(|server| server.set_flow_control(2));

@@ -159,8 +159,8 @@ fn one_busy_client_does_not_keep_others_waiting() {
         let mut raw = Raw::greet(Raw::dial(&instance), &Raw::hello(1_048_576));
         raw.open_files();
         raw.attach();
-        let before = server.connections();
-        while server.connections() == before {
+        let before = server.stats().clients.len();
+        while server.stats().clients.len() == before {
             let mut polled = [PollFd::from_borrowed_fd(server.as_fd(), PollFlags::IN)];
             poll(&mut polled, None).expect("poll");
             while server.poll(inputs) {}
