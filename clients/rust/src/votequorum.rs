@@ -38,7 +38,12 @@ calls! {
         _ => None,
     });
 
-    /// Sets the expected votes on all present nodes, until their next restart.
+    /// Sets the expected votes of the cluster. The change survives restarts; a reload restores the
+    /// value of the configuration file.
+    ///
+    /// **Without quorum, this call forces it**, like `corosyncctl quorum force`: the present nodes
+    /// become the only voters. Make sure that the absent nodes are off, and stay off until they can
+    /// reach this partition. Otherwise both sides can have quorum (split brain).
     ///
     /// # Errors
     /// [`CsError::InvalidParam`]: the quorum would exceed the present votes, or would not be more than half of the
@@ -46,7 +51,10 @@ calls! {
     fn set_expected(expected_votes: u32) -> ()
         = Ask::new(Request::SetExpected { expected_votes }, status);
 
-    /// Sets the votes of a node, until its next restart. 0 means the local node.
+    /// Sets the votes of a node. 0 means the local node. The change survives restarts; a reload
+    /// restores the value of the configuration file.
+    ///
+    /// **Without quorum, this call forces it**: see [`set_expected`](Self::set_expected).
     ///
     /// # Errors
     /// [`CsError::NotExist`] or [`CsError::NameNotFound`]: the node has never been a member. [`CsError::InvalidParam`]:
