@@ -5,11 +5,9 @@
 //! client: each gets exactly one outcome, unless the node stops.
 
 mod announced_pause;
-pub(crate) mod config_sync;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod message;
-mod published;
 pub(crate) mod query;
 mod reload;
 mod restart;
@@ -39,6 +37,7 @@ use self::{
 };
 pub(crate) use self::{restart::Dependents, settlement::VoteFacts};
 use crate::{
+    change::published,
     cmap::Map,
     node::{
         effect::{CheckId, Checked, CommandId, Effect, FileProposal, KeyProposal, Proposal},

@@ -51,10 +51,8 @@ use self::{
     status_line::StatusLine,
 };
 use crate::{
-    admin::{
-        self,
-        config_sync::{self, ConfigSync},
-    },
+    admin::{self},
+    change::transfer::{self, ConfigSync},
     cmap::{NodeStats, well_known::QUORUM_PENDING},
     dispatch::{Services, has_reply, ring_need},
     event::{self, EventPosition, Reporter},
@@ -251,7 +249,7 @@ impl Executive {
                 self.on_link_event(now, event);
             }
             match opened {
-                Ok(Some(opened)) if opened.frame.first() == Some(&config_sync::KIND) => {
+                Ok(Some(opened)) if opened.frame.first() == Some(&transfer::KIND) => {
                     if let Err(error) =
                         self.config_sync
                             .handle_frame(now, opened.from.node, opened.frame)
@@ -1007,14 +1005,14 @@ impl Executive {
         }
     }
 
-    fn on_config_sync(&mut self, now: Instant, output: config_sync::Output) {
+    fn on_config_sync(&mut self, now: Instant, output: transfer::Output) {
         match output {
-            config_sync::Output::Send(node, frame) => {
+            transfer::Output::Send(node, frame) => {
                 self.links
                     .send(now, Destination::Node(node), Routing::Usual, &frame);
                 self.announce_transmits();
             }
-            config_sync::Output::Take(text, agreement) => {
+            transfer::Output::Take(text, agreement) => {
                 self.out.effect(Effect::TakeFile(text, agreement));
             }
         }

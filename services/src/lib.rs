@@ -10,7 +10,7 @@
 //! |---|---|
 //! | connects the links, the ring and the services | [`executive`] |
 //! | routes deliveries and requests to the services | `dispatch` |
-//! | the services | `admin`, `cfg`, `cmap`, `cpg`, `evs`, `quorum`, `votequorum`, `overrun` |
+//! | the services | `admin`, `cfg`, `change`, `cmap`, `cpg`, `evs`, `quorum`, `votequorum`, `overrun` |
 //! | what all services share | `node`, `dlm`, [`event`], [`text`] |
 
 #![forbid(unsafe_code)]
@@ -19,6 +19,7 @@ mod admin;
 #[cfg(test)]
 mod bus;
 mod cfg;
+mod change;
 mod cmap;
 mod cpg;
 mod dispatch;

@@ -2,10 +2,8 @@
 
 use bytes::Bytes;
 
-use super::{
-    config_sync::Note,
-    message::{AdminMessage, LINES_BYTES_MAX},
-};
+use super::message::{AdminMessage, LINES_BYTES_MAX};
+use crate::change::transfer::Note;
 
 /// Decodes an ordered message or a frame about configuration files, encodes it again, and decodes the result. Both
 /// values must be equal.

@@ -9,7 +9,7 @@
 //! - A node leaves for good when all others have installed a distributed file that lacks it, and a remaining disk has
 //!   stored that it has no vote any more.
 //! - A file that an administrator has edited is agreed when a majority uses it. Only agreed files are handed to other
-//!   nodes ([`super::config_sync`]).
+//!   nodes ([`crate::change::transfer`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -33,7 +33,7 @@ const WAITS_FOR: Key = Key::constant("config.reload_waits_for");
 const TEXT_BYTES_MAX: usize = Value::BYTES_MAX - 1;
 
 /// Writes the reasons of a refused reload. Clients see the start and the end of the reload, as for one that is applied.
-pub(super) fn refused(map: &mut Map, error: CsError, reasons: &BTreeMap<NodeId, Vec<String>>) {
+pub(crate) fn refused(map: &mut Map, error: CsError, reasons: &BTreeMap<NodeId, Vec<String>>) {
     map.set(well_known::TOTEM_RELOADING, 1u8);
     map.set(well_known::RELOADING, 1u8);
     forget_reasons(map);
@@ -55,14 +55,14 @@ pub(super) fn refused(map: &mut Map, error: CsError, reasons: &BTreeMap<NodeId, 
 }
 
 /// Writes that a valid configuration takes effect when these nodes have stopped.
-pub(super) fn postponed(map: &mut Map, nodes: &str) {
+pub(crate) fn postponed(map: &mut Map, nodes: &str) {
     forget(map);
     map.set(WAITS_FOR, text(nodes));
     map.set(well_known::RELOAD_STATUS, CsError::Ok as i32);
 }
 
 /// Deletes what earlier reloads have written.
-pub(super) fn forget(map: &mut Map) {
+pub(crate) fn forget(map: &mut Map) {
     forget_reasons(map);
     map.delete(WAITS_FOR.as_str());
 }
