@@ -1,4 +1,548 @@
-//! Changes the configuration file or the cluster key on all nodes.
+//! Changes the configuration file or the cluster key on all nodes, or on none.
+//!
+//! A reload, `corosyncctl config` and `corosyncctl key rotate` are the same protocol. The last two
+//! bring a [`Proposal`]. `docs/internals/changes.md` has the state diagram.
+//!
+//! | step | module | owns |
+//! |---|---|---|
+//! | 1. a node requests the change | [`request`] | its request, and the clients that wait |
+//! | 2. all members check it, and decide | [`round`] | the results of the checks |
+//! | 3. each member says what its disk has | [`reports`] | the last report of each member |
+//! | 4. the command is answered | [`confirmation`] | the commands that wait for reports |
+//! | 5. members that the file lacks leave | [`removal`] | the node list that waits for that |
+//! | 6. absent nodes catch up | [`transfer`] | the file in transit |
+//!
+//! A partition can keep the decision of step 2 from some members. So nothing final depends on it:
+//! the later steps follow from the reports alone, in whichever ring they come true.
 
-pub(crate) mod published;
+mod confirmation;
+mod majority;
+mod outcome;
+mod published;
+mod removal;
+mod reports;
+mod request;
+mod round;
+#[cfg(test)]
+mod tests;
 pub(crate) mod transfer;
+mod vote_facts;
+
+use std::collections::BTreeMap;
+
+use api::{Error, ErrorKind, NodeEvent};
+use bytes::Bytes;
+use ipc::message::ClientId;
+use protocol::{Instant, NodeId, RingId, links::Addresses, mutant};
+use tracing::{info, warn};
+
+pub(crate) use self::vote_facts::VoteFacts;
+use self::{
+    confirmation::Confirmations,
+    outcome::ChangeOutcome,
+    removal::Removal,
+    reports::MemberReports,
+    request::{OwnRequests, Retry},
+    round::{RequestQueue, Round},
+};
+use crate::{
+    admin::message::{AdminMessage, CheckResult, MemberState},
+    cmap::Map,
+    dlm::objection_to_move,
+    node::{
+        dependents::Dependents,
+        effect::{CheckId, Checked, CommandId, Effect, FileProposal, KeyProposal, Proposal},
+        installed_file::InstalledFile,
+        outbox::{Action, Outbox, Requester, cs_error},
+        settings::ExecutiveSettings,
+        sync::{Completion, Effectiveness},
+    },
+};
+
+/// One node's part in all changes.
+#[derive(Debug)]
+pub(crate) struct Changes {
+    me: NodeId,
+    addresses: Addresses,
+    /// The other nodes of the node list in use.
+    peers: Vec<NodeId>,
+    /// The ring whose sync completed last.
+    ring: Option<RingId>,
+    requests: OwnRequests,
+    queue: RequestQueue,
+    round: Option<Round>,
+    reports: MemberReports,
+    confirmations: Confirmations,
+    removal: Removal,
+}
+
+/// Inputs from clients and from the daemon.
+impl Changes {
+    pub(crate) fn new(settings: &ExecutiveSettings) -> Self {
+        Self {
+            me: settings.links.node,
+            addresses: settings.addresses.clone(),
+            peers: settings.links.peers.iter().map(|peer| peer.node).collect(),
+            ring: None,
+            requests: OwnRequests::default(),
+            queue: RequestQueue::default(),
+            round: None,
+            reports: MemberReports::new(settings),
+            confirmations: Confirmations::default(),
+            removal: Removal::default(),
+        }
+    }
+
+    /// Makes all nodes apply their own files. A signal has no `client`.
+    pub(crate) fn reload(&mut self, now: Instant, client: Option<Requester>, out: &mut Outbox) {
+        self.requests.reload(now, client, out);
+        self.check_invariants();
+    }
+
+    /// Proposes a configuration file to all nodes.
+    pub(crate) fn propose_file(
+        &mut self,
+        now: Instant,
+        command: CommandId,
+        text: String,
+        force: bool,
+        out: &mut Outbox,
+    ) {
+        if text.len() > TEXT_BYTES_MAX {
+            let message = format!("the file has more than {TEXT_BYTES_MAX} bytes");
+            return out.conclude(command, Err(Error::new(ErrorKind::BadRequest, message)));
+        }
+        info!("cluster-wide configuration change requested by a client");
+        let proposal = Proposal::File(FileProposal {
+            text: text.into(),
+            base: self.reports.own().settings.parts(),
+            force,
+        });
+        self.requests.propose(now, command, proposal, out);
+        self.check_invariants();
+    }
+
+    /// Proposes a new cluster key to all nodes. `None`: the cluster has no key to replace.
+    pub(crate) fn propose_key(
+        &mut self,
+        now: Instant,
+        command: CommandId,
+        key: Option<KeyProposal>,
+        out: &mut Outbox,
+    ) {
+        match key {
+            Some(key) => self.requests.propose(now, command, Proposal::Key(key), out),
+            None => out.conclude(command, Err(Error::new(ErrorKind::Refused, NO_KEY))),
+        }
+        self.check_invariants();
+    }
+
+    /// Removes a client of libcfg whose connection is gone. Its reload continues.
+    pub(crate) fn disconnect(&mut self, client: ClientId) {
+        self.requests.forget(Requester::Cfg(client));
+        self.check_invariants();
+    }
+
+    /// The daemon has checked the configuration. `votes_objection`: why its votes cannot take
+    /// effect in this ring.
+    pub(crate) fn handle_checked(
+        &mut self,
+        check: CheckId,
+        checked: Checked,
+        votes_objection: Option<String>,
+        dependents: &Dependents,
+        out: &mut Outbox,
+    ) {
+        let objection = match &checked {
+            Checked::Unlisted => dependents.objection_to_stop(),
+            Checked::Good(new) => {
+                objection_to_move(&dependents.dlm, &self.addresses, &new.addresses)
+            }
+            Checked::Bad(_) => None,
+        };
+        let checked = objection.map_or(checked, |line| Checked::Bad(vec![line]));
+        if let Some(round) = &mut self.round {
+            round.on_checked(check, checked, votes_objection, out);
+        }
+        self.check_invariants();
+    }
+
+    /// This file and the cluster key in use are on stable storage.
+    pub(crate) fn handle_installed(&mut self, file: InstalledFile) {
+        self.reports.on_installed(file);
+        self.check_invariants();
+    }
+
+    /// This node has changed to the cluster key of `settings` without a round.
+    pub(crate) fn handle_key_adopted(&mut self, settings: &ExecutiveSettings) {
+        self.reports.on_settings(settings);
+        self.check_invariants();
+    }
+
+    /// The nodes that must stop before the node list in the file applies.
+    pub(crate) fn removal_waits_for(&self) -> Vec<u32> {
+        self.removal.leaving().map(|node| node.get()).collect()
+    }
+
+    pub(crate) fn handle_timeout(&mut self, now: Instant, map: &mut Map, out: &mut Outbox) {
+        if let Some(round) = &mut self.round {
+            round.handle_timeout(now, out);
+        }
+        if self.requests.poll_timeout().is_some_and(|at| at <= now) {
+            self.end_request(now, self.me, ChangeOutcome::Undelivered, map, out);
+        }
+        self.confirmations.handle_timeout(now, out);
+        self.check_invariants();
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        let timeouts = [
+            self.round.as_ref().and_then(Round::poll_timeout),
+            self.requests.poll_timeout(),
+            self.confirmations.poll_timeout(),
+        ];
+        timeouts.into_iter().flatten().min()
+    }
+}
+
+/// Inputs from the ring.
+impl Changes {
+    /// The configuration of the ring ends, so the round decides nothing any more.
+    pub(crate) fn interrupt(&mut self, out: &mut Outbox) {
+        if let Some(round) = &mut self.round {
+            round.interrupt(out);
+        }
+        self.queue.interrupt();
+        self.requests.interrupt();
+        self.check_invariants();
+    }
+
+    /// Starts the sync of a ring, and returns this node's part.
+    pub(crate) fn begin_sync(&mut self) -> Bytes {
+        self.reports.begin_sync().encode()
+    }
+
+    /// Stores the part of `sender`. A malformed one is ignored.
+    pub(crate) fn stage(&mut self, sender: NodeId, part: &[u8]) {
+        if let Ok(state) = MemberState::decode(part) {
+            self.reports.on_report(sender, state);
+        }
+        self.check_invariants();
+    }
+
+    /// Completes the sync, and continues a request that the end of the last ring has interrupted.
+    pub(crate) fn activate(
+        &mut self,
+        now: Instant,
+        completion: &Completion,
+        map: &mut Map,
+        out: &mut Outbox,
+    ) {
+        self.ring = Some(completion.ring);
+        self.reports.on_ring(&completion.members);
+        self.removal.on_ring(&completion.survivors);
+        let round = self.round.take();
+        // With good results from all members, a node that is now elsewhere may have applied them.
+        let mut doubtful = round.filter(|round| self.is_served_by(round) && round.is_accepted());
+        if mutant!(DoubtForgotten) {
+            doubtful = None;
+        }
+        match self.requests.retry(now, doubtful.is_some(), out) {
+            Retry::Continues => {}
+            Retry::Exhausted => {
+                self.end_request(now, self.me, ChangeOutcome::Interrupted, map, out)
+            }
+            Retry::InDoubt => {
+                if let Some(round) = &doubtful {
+                    self.await_reports(now, round);
+                }
+                self.end_request(now, self.me, ChangeOutcome::InDoubt, map, out);
+            }
+        }
+        self.check_invariants();
+    }
+
+    /// Handles a message that the ring has delivered after the sync.
+    pub(crate) fn handle_message(
+        &mut self,
+        now: Instant,
+        sender: NodeId,
+        message: AdminMessage,
+        effectiveness: Effectiveness,
+        map: &mut Map,
+        out: &mut Outbox,
+    ) {
+        match message {
+            AdminMessage::Reload { number, proposal } => {
+                let brings = match &proposal {
+                    None => "nothing",
+                    Some(Proposal::Key(_)) => "a cluster key",
+                    Some(Proposal::File(_)) => "a configuration file",
+                    Some(Proposal::Unknown(_)) => "something unknown",
+                };
+                info!(node = %sender, brings, "reload requested: checking the configuration");
+                if sender == self.me {
+                    self.requests.on_delivered(number, effectiveness);
+                }
+                if effectiveness == Effectiveness::Certain {
+                    self.queue.push(sender, number, proposal);
+                }
+            }
+            AdminMessage::CheckResult { round: id, result } => {
+                if let Some(round) = &mut self.round {
+                    round.on_result(id, sender, result);
+                }
+                if let Some(round) = self.round.take_if(|round| round.is_decided()) {
+                    self.end_round(now, &round, map, out);
+                }
+            }
+            AdminMessage::State(state) => {
+                self.reports.on_report(sender, state);
+                self.removal.on_report();
+            }
+            _ => {}
+        }
+        self.check_invariants();
+    }
+
+    /// A message was delivered during the sync, and is dropped. A request is repeated afterwards.
+    pub(crate) fn handle_dropped(&mut self, sender: NodeId, message: &Bytes) {
+        if sender == self.me
+            && let Ok(AdminMessage::Reload { number, .. }) = AdminMessage::decode(message)
+        {
+            self.requests.on_delivered(number, Effectiveness::Uncertain);
+        }
+        self.check_invariants();
+    }
+
+    /// Takes the steps that follow from the reports and the votes of a synchronised ring. Returns
+    /// whether quorum must be forced now.
+    #[must_use]
+    pub(crate) fn advance(
+        &mut self,
+        now: Instant,
+        votes: &VoteFacts<'_>,
+        dependents: &Dependents,
+        out: &mut Outbox,
+    ) -> bool {
+        let Some(ring) = self.ring else {
+            return false;
+        };
+        self.reports.advance(ring, votes, out);
+        let forces = self.confirmations.advance(ring, &self.reports, votes, out);
+        if self.reports.is_removed(votes) && dependents.objection_to_stop().is_none() {
+            self.removal.retire(out);
+        }
+        let members = self.reports.members();
+        if self.removal.poll_reload(self.me, members, votes) {
+            self.requests.reload(now, None, out);
+        }
+        if self.round.is_none() {
+            self.round = self.begin_round(now, ring, votes, out);
+        }
+        self.check_invariants();
+        forces
+    }
+}
+
+/// The beginning and the end of a round.
+impl Changes {
+    fn begin_round(
+        &mut self,
+        now: Instant,
+        ring: RingId,
+        votes: &VoteFacts<'_>,
+        out: &mut Outbox,
+    ) -> Option<Round> {
+        let mut round = self.queue.next_round(now, ring, &self.reports, votes)?;
+        if self.is_served_by(&round) {
+            self.requests.on_round();
+        }
+        match self.refusal(&round, votes) {
+            Some(result) => round.answer(result, out),
+            None => round.start_check(out),
+        }
+        Some(round)
+    }
+
+    /// Why this node refuses a round before it reads or stores anything.
+    fn refusal(&self, round: &Round, votes: &VoteFacts<'_>) -> Option<CheckResult> {
+        let bad = |line: &str| Some(CheckResult::Bad(vec![line.to_owned()]));
+        // The clients were told that their request has failed, so it must not apply for them alone.
+        if round.serves_only(self.me) && !self.is_served_by(round) {
+            return bad("the request was delivered after its timeout");
+        }
+        let proposal = round.proposal()?;
+        if matches!(proposal, Proposal::Unknown(_)) {
+            return bad(UNSUPPORTED);
+        }
+        let mut may_change = votes.is_quorate() || proposal.is_forced();
+        if mutant!(ProposalWithoutQuorum) {
+            may_change = true;
+        }
+        if !may_change {
+            return Some(CheckResult::NoQuorum(NO_QUORUM.to_owned()));
+        }
+        // A node that the file no longer lists needs the key for as long as it is a voter.
+        let mut needed = self.peers.clone();
+        needed.retain(|node| !votes.voters.contains(node));
+        needed.extend(votes.voters);
+        if mutant!(KeyWithoutVoters) {
+            needed.retain(|node| self.peers.contains(node));
+        }
+        let absent = round.refusal_for_absent(&needed);
+        absent.or_else(|| bad(&self.reports.objection(round.id().by, proposal)?))
+    }
+
+    fn end_round(&mut self, now: Instant, round: &Round, map: &mut Map, out: &mut Outbox) {
+        let outcome = round.outcome();
+        match &outcome {
+            ChangeOutcome::Applied(_) => out.effect(Effect::Apply(round.check())),
+            ChangeOutcome::Postponed(leaving) if !leaving.contains(&self.me) => {
+                out.effect(Effect::KeepFile(round.check()));
+                // The votes change now: a member leaves only when it has lost its vote.
+                if let Some(quorum) = round.new_votes() {
+                    out.push(Action::Wish(Box::new(quorum.clone())));
+                }
+            }
+            _ => out.effect(Effect::DropCheck(round.check())),
+        }
+        if !self.is_served_by(round) {
+            return self.carry_out(round.id().by, outcome, map, out);
+        }
+        if outcome.is_accepted() {
+            self.await_reports(now, round);
+        }
+        self.end_request(now, round.id().by, outcome, map, out);
+    }
+
+    /// Whether this node's request gets the outcome of the round.
+    fn is_served_by(&self, round: &Round) -> bool {
+        let number = self.requests.number();
+        number.is_some_and(|number| round.serves(self.me, number))
+    }
+
+    /// The client of a proposal gets its answer from the members' reports, not from the round.
+    fn await_reports(&mut self, now: Instant, round: &Round) {
+        if let Some(goal) = round.goal() {
+            for client in self.requests.take_clients() {
+                self.confirmations.push(now, client, goal, round);
+            }
+        }
+    }
+
+    fn end_request(
+        &mut self,
+        now: Instant,
+        by: NodeId,
+        mut outcome: ChangeOutcome,
+        map: &mut Map,
+        out: &mut Outbox,
+    ) {
+        // "Nothing has changed" would be wrong if other nodes have applied an earlier attempt.
+        if self.requests.is_in_doubt() && !outcome.is_accepted() {
+            outcome = ChangeOutcome::InDoubt;
+        }
+        let clients = self.requests.finish(now, out);
+        let result = outcome.result();
+        self.carry_out(by, outcome, map, out);
+        for client in clients {
+            out.conclude(client, result.clone());
+        }
+    }
+
+    /// Acts on the outcome of a request of node `by`, and tells the administrator.
+    fn carry_out(&mut self, by: NodeId, outcome: ChangeOutcome, map: &mut Map, out: &mut Outbox) {
+        let code = cs_error(&outcome.result());
+        match outcome {
+            ChangeOutcome::Applied(settings) => {
+                out.event(NodeEvent::Reloaded { by: by.get() });
+                published::forget(map);
+                self.apply(settings, out);
+            }
+            ChangeOutcome::Postponed(leaving) => {
+                published::postponed(map, &leaving);
+                self.removal.postpone(leaving, self.reports.members());
+            }
+            ChangeOutcome::Refused(reasons) => {
+                report_refusal(by, &reasons, out);
+                published::refused(map, code, &reasons);
+            }
+            ChangeOutcome::NoQuorum { node, reason } => {
+                let reasons = BTreeMap::from([(node, vec![reason])]);
+                report_refusal(by, &reasons, out);
+                published::refused(map, code, &reasons);
+            }
+            ChangeOutcome::InDoubt => warn!(
+                "reload interrupted at its last step: not applied on this node, but other nodes \
+                 may have applied it"
+            ),
+            ChangeOutcome::Interrupted => {
+                warn!("reload refused: the membership kept changing; configuration unchanged");
+                published::refused(map, code, &BTreeMap::new());
+            }
+            ChangeOutcome::Undelivered => {
+                warn!("reload timed out: request not delivered; configuration unchanged");
+            }
+        }
+    }
+
+    fn apply(&mut self, settings: Box<ExecutiveSettings>, out: &mut Outbox) {
+        let fingerprint = settings.links.cluster_key();
+        if fingerprint != self.reports.own().key {
+            out.event(NodeEvent::KeyChanged {
+                fingerprint: fingerprint.to_string(),
+                is_adopted: false,
+            });
+        }
+        self.addresses.clone_from(&settings.addresses);
+        self.peers = settings.links.peers.iter().map(|peer| peer.node).collect();
+        self.reports.on_applied(&settings);
+        self.removal.on_applied();
+        out.push(Action::Reconfigure(settings));
+    }
+
+    fn check_invariants(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        self.requests.check_invariants();
+        self.reports.check_invariants();
+        self.confirmations.check_invariants();
+        self.removal.check_invariants();
+        if let Some(round) = &self.round {
+            round.check_invariants();
+            assert_eq!(Some(round.id().ring), self.ring, "a round outlives no ring");
+        }
+        if self.requests.is_in_round() {
+            // It has no timeout of its own now, so only the round can end it.
+            let round = self.round.as_ref();
+            assert!(round.is_some_and(|round| self.is_served_by(round)));
+        }
+    }
+}
+
+fn report_refusal(by: NodeId, reasons: &BTreeMap<NodeId, Vec<String>>, out: &mut Outbox) {
+    for (node, lines) in reasons {
+        lines.iter().for_each(|line| warn!(%node, "reload: {line}"));
+    }
+    let first = reasons.values().flatten().next();
+    out.event(NodeEvent::ReloadRefused {
+        by: by.get(),
+        nodes: reasons.keys().map(|node| node.get()).collect(),
+        reason: first.cloned().unwrap_or_default(),
+    });
+}
+
+/// The largest configuration file that fits into an ordered message.
+const TEXT_BYTES_MAX: usize = 1 << 20;
+
+const NO_KEY: &str =
+    "the cluster has no key: create one with corosync-keygen, and copy it to all nodes";
+
+const UNSUPPORTED: &str =
+    "this node's version does not support the proposed change: upgrade it first";
+
+const NO_QUORUM: &str = "this partition has no quorum, and the absent nodes could make a \
+    conflicting change: start them, or if they are certainly powered off, retry with --force, \
+    which gives quorum to the present nodes";

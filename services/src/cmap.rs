@@ -112,19 +112,6 @@ impl Cmap {
         &mut self.map
     }
 
-    /// The removed nodes for which the last reload waits.
-    pub(crate) fn removal_waits_for(&self) -> Vec<u32> {
-        let nodes = self
-            .map
-            .get("config.reload_waits_for")
-            .and_then(Value::as_str)
-            .unwrap_or_default();
-        nodes
-            .split(", ")
-            .filter_map(|node| node.parse().ok())
-            .collect()
-    }
-
     /// Replaces the keys of the configuration.
     pub(crate) fn configure(&mut self, reason: ConfigureReason, entries: Vec<(Key, Value)>) {
         if reason == ConfigureReason::Start {

@@ -17,18 +17,20 @@ use tracing::{debug, trace, warn};
 use votes::{Change, lease::RingWatch};
 
 use crate::{
-    admin::{Admin, Dependents, VoteFacts, query::Queries},
+    admin::{Admin, CommandFacts, message::AdminMessage, query::Queries},
     cfg::{self, Cfg},
+    change::{Changes, VoteFacts},
     cmap::{self, Cmap, ConfigureReason, trigger::Trigger, well_known},
     cpg::{self, Cpg},
     evs::{self, Evs},
     node::{
         counters::DroppedMessages,
+        dependents::Dependents,
         effect::{CheckId, Checked, ClientChange, ClientProcess, CommandId, Effect},
         installed_file::InstalledFile,
-        outbox::{Action, Outbox, RingNeed, Topic},
+        outbox::{Action, Outbox, Requester, RingNeed, Topic},
         rights::{Admission, Permission, Priority},
-        settings::{Digest, ExecutiveSettings},
+        settings::ExecutiveSettings,
         sync::{Barrier, Completion, Effectiveness, SyncOutput},
         time_limits::earlier,
         view::QuorumView,
@@ -46,6 +48,7 @@ pub(crate) struct Services {
     pub(crate) admission: Admission,
     pub(crate) barrier: Barrier,
     pub(crate) cfg: Cfg,
+    pub(crate) changes: Changes,
     pub(crate) cmap: Cmap,
     pub(crate) cpg: Cpg,
     evs: Evs,
@@ -67,7 +70,8 @@ impl Services {
         absence_max: Duration,
     ) -> Self {
         Self {
-            admin: Admin::new(&settings.addresses, &settings.links, Digest::of(settings)),
+            admin: Admin::new(&settings.links),
+            changes: Changes::new(settings),
             admission: Admission::new(settings.accounts),
             barrier: Barrier::new(this.node),
             cfg: Cfg::new(&settings.addresses, &settings.links),
@@ -124,7 +128,7 @@ impl Services {
         if let Some(votequorum) = &mut self.votequorum {
             parts.push((Service::Votequorum, votequorum.begin_sync(now, ring, out)));
         }
-        parts.push((Service::Cfg, self.admin.begin_sync()));
+        parts.push((Service::Cfg, self.changes.begin_sync()));
         parts.extend(self.cmap.begin_sync().map(|part| (Service::Cmap, part)));
         for part in self.cpg.begin_sync() {
             parts.push((Service::Cpg, part));
@@ -135,7 +139,7 @@ impl Services {
     }
 
     fn interrupt(&mut self, now: Instant, out: &mut Outbox) {
-        self.admin.interrupt(out);
+        self.changes.interrupt(out);
         self.cpg.abort_sync();
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.interrupt(now);
@@ -173,27 +177,13 @@ impl Services {
                 self.dropped.unfit += u64::from(!fits);
             }
             Some(Topic::Admin) if self.barrier.admits_clients() => {
-                let votes = self.votequorum.as_ref().map(Votequorum::votes);
-                self.admin.set_needed_for_quorum(|me| {
-                    votes.is_some_and(|votes| !votes.keeps_quorum_without(me))
-                });
-                self.update_dependents();
-                let effectiveness = self.effectiveness();
-                let to = (self.cmap.map(), &mut *out);
-                let fits = self.admin.handle_message(
-                    now,
-                    delivery.sender,
-                    &delivery.message,
-                    effectiveness,
-                    to,
-                );
+                let fits = self.on_admin_message(now, &delivery, out);
                 self.dropped.unfit += u64::from(!fits);
-                self.settle_pause(out);
                 out.push(Action::AdvanceChange);
             }
             Some(Topic::Admin) => {
                 self.dropped.unsynchronised += 1;
-                self.admin
+                self.changes
                     .handle_dropped(delivery.sender, &delivery.message);
             }
             Some(Topic::Cmap) => {
@@ -220,15 +210,28 @@ impl Services {
         }
     }
 
-    /// If a pause was announced just now, decides whether the members wait.
-    fn settle_pause(&mut self, out: &mut Outbox) {
-        let Some(pause) = self.admin.take_pause() else {
-            return;
+    fn on_admin_message(&mut self, now: Instant, delivery: &Delivery, out: &mut Outbox) -> bool {
+        let Ok(message) = AdminMessage::decode(&delivery.message) else {
+            return false;
         };
-        let can_wait = self.stands_without(pause.member.node);
-        if self.admin.settle_pause(&pause, can_wait, out) {
-            out.push(Action::ExpectPause(pause));
-        }
+        let sender = delivery.sender;
+        let effectiveness = self.effectiveness();
+        self.changes.handle_message(
+            now,
+            sender,
+            message.clone(),
+            effectiveness,
+            self.cmap.map(),
+            out,
+        );
+        let votes = self.votequorum.as_ref().map(Votequorum::votes);
+        let facts = CommandFacts {
+            effectiveness,
+            dependents: &self.dependents(),
+            keeps_quorum_without: &|node| votes.is_none_or(|it| it.keeps_quorum_without(node)),
+            can_wait_for: &|node| votes.is_none_or(|it| it.stands_without(node)),
+        };
+        self.admin.handle_message(now, sender, message, &facts, out)
     }
 
     /// Whether the other members can wait for this one, and nobody else can have quorum meanwhile. Without a quorum
@@ -269,7 +272,7 @@ impl Services {
             }
             ClientChange::Gone => {
                 self.admission.disconnect(client);
-                self.admin.disconnect(client);
+                self.changes.disconnect(client);
                 self.cfg.disconnect(now, client, out);
                 self.cmap.disconnect(client);
                 self.cpg.disconnect(client, out);
@@ -350,7 +353,9 @@ impl Services {
             Request::Cfg(CfgRequest::KillNode { nodeid, reason }) => {
                 self.kill(client, nodeid, reason, out)
             }
-            Request::Cfg(CfgRequest::ReloadConfig) => self.admin.reload(now, Some(client), out),
+            Request::Cfg(CfgRequest::ReloadConfig) => {
+                self.changes.reload(now, Some(Requester::Cfg(client)), out)
+            }
             Request::Cfg(request) => {
                 let dlm = self.cpg.dlm_use();
                 self.cfg.handle_request(now, client, request, &dlm, out);
@@ -467,9 +472,18 @@ impl Services {
                            power it off, and this one gets their vote after 5 s";
             return Err(Error::new(ErrorKind::Refused, message));
         }
-        if command != Command::ForceQuorum {
-            return self.admin.handle_command(now, id, command, out);
+        match command {
+            Command::ForceQuorum => self.force_quorum(id, out)?,
+            Command::Reload => self.changes.reload(now, Some(id.into()), out),
+            Command::ReplaceConfig { text, force } => {
+                self.changes.propose_file(now, id, text, force, out);
+            }
+            command => self.admin.handle_command(now, id, command, out)?,
         }
+        Ok(())
+    }
+
+    fn force_quorum(&mut self, id: CommandId, out: &mut Outbox) -> Result<(), Error> {
         let no_provider = Error::new(ErrorKind::Refused, "no quorum provider is configured");
         let votequorum = self.votequorum.as_mut().ok_or(no_provider)?;
         votequorum
@@ -486,11 +500,11 @@ impl Services {
         Ok(())
     }
 
-    fn update_dependents(&mut self) {
-        self.admin.set_dependents(Dependents {
+    fn dependents(&self) -> Dependents {
+        Dependents {
             trackers: self.cfg.trackers(),
             dlm: self.cpg.dlm_use(),
-        });
+        }
     }
 
     /// Why an action that a client requests through cmap is impossible.
@@ -605,18 +619,18 @@ impl Services {
                 .map(|obstacle| obstacle.to_string()),
             _ => None,
         };
-        self.update_dependents();
-        self.admin.handle_checked(check, checked, obstacle, out);
+        self.changes
+            .handle_checked(check, checked, obstacle, &self.dependents(), out);
     }
 
     /// This file and the cluster key in use are on the disk.
     pub(crate) fn keep_file(&mut self, now: Instant, file: InstalledFile, out: &mut Outbox) {
-        self.admin.keep_file(file);
-        self.advance_admin(now, out);
+        self.changes.handle_installed(file);
+        self.advance_change(now, out);
     }
 
-    /// Lets the admin service take the steps that depend on the votes.
-    pub(crate) fn advance_admin(&mut self, now: Instant, out: &mut Outbox) {
+    /// Lets a change take the steps that depend on the votes.
+    pub(crate) fn advance_change(&mut self, now: Instant, out: &mut Outbox) {
         if !self.barrier.is_complete() {
             return;
         }
@@ -629,8 +643,7 @@ impl Services {
             needs_force: votes.is_some_and(VoteExchange::needs_force),
             voters: &votes.map(VoteExchange::voters).unwrap_or_default(),
         };
-        self.update_dependents();
-        if self.admin.advance(now, &facts, out)
+        if self.changes.advance(now, &facts, &self.dependents(), out)
             && let Some(votequorum) = &mut self.votequorum
         {
             votequorum.propose(Change::Force, out);
@@ -653,7 +666,7 @@ impl Services {
         }
         state.dlm = self.cpg.dlm_use().into();
         state.is_shutdown_tracked = self.cfg.trackers() > 0;
-        state.removal_waits_for = self.cmap.removal_waits_for();
+        state.removal_waits_for = self.changes.removal_waits_for();
     }
 
     /// Applies new settings, at the position of the reload in the total order.
@@ -665,7 +678,7 @@ impl Services {
         out: &mut Outbox,
     ) {
         self.admission.reconfigure(settings.accounts);
-        self.admin.reconfigure(settings);
+        self.admin.reconfigure(&settings.links);
         self.cfg.reconfigure(settings);
         self.cmap.reconfigure(settings.addresses_by_node());
         if let Some(votequorum) = &mut self.votequorum {
@@ -680,7 +693,8 @@ impl Services {
     #[must_use = "a client waits for the statistics"]
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) -> bool {
         self.cfg.decide_shutdown(now, out);
-        self.admin.handle_timeout(now, self.cmap.map(), out);
+        self.changes.handle_timeout(now, self.cmap.map(), out);
+        self.admin.handle_timeout(now, out);
         self.queries.handle_timeout(now, out);
         self.overruns.handle_timeout(now);
         let devices = self
@@ -729,6 +743,7 @@ impl Services {
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let timers = [
             self.admin.poll_timeout(),
+            self.changes.poll_timeout(),
             self.cfg.poll_timeout(),
             self.cmap.poll_timeout(),
             self.queries.poll_timeout(),
@@ -774,7 +789,9 @@ impl Services {
             self.quorum.activate(&completion, out);
             self.publish_quorum(now, announced, out);
             self.cmap.activate(&completion);
-            self.admin.activate(now, &completion, self.cmap.map(), out);
+            self.admin.activate(&completion, out);
+            self.changes
+                .activate(now, &completion, self.cmap.map(), out);
             self.cpg.activate(&completion, out);
         } else {
             self.publish_quorum(now, announced, out);
@@ -804,7 +821,7 @@ impl Services {
         match self.barrier.handle_message(sender, &delivery.message) {
             SyncOutput::Nothing => {}
             SyncOutput::Part { service, data } => match (service, &mut self.votequorum) {
-                (Service::Cfg, _) => self.admin.stage(sender, &data),
+                (Service::Cfg, _) => self.changes.stage(sender, &data),
                 (Service::Cmap, _) => self.cmap.stage(sender, &data),
                 (Service::Cpg, _) => self.cpg.stage(sender, &data),
                 (Service::Votequorum, Some(votequorum)) => votequorum.stage(now, sender, &data),

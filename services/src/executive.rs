@@ -437,8 +437,8 @@ impl Executive {
             }
             Done::KeyDrawn(command, key) => {
                 self.services
-                    .admin
-                    .handle_key(now, command, key, &mut self.out)
+                    .changes
+                    .propose_key(now, command, key, &mut self.out)
             }
             Done::Answered(asked, answer) => {
                 self.services
@@ -457,7 +457,7 @@ impl Executive {
 
     /// These settings are in force after [`Effect::KeyAdopted`]. They differ from the former ones only in the cluster key.
     pub fn adopt_key(&mut self, settings: &ExecutiveSettings) {
-        self.services.admin.adopt(settings);
+        self.services.changes.handle_key_adopted(settings);
     }
 
     /// Asks all members a question. [`Effect::Answers`] follows within seconds. This ends an earlier query without answers.
@@ -499,7 +499,7 @@ impl Executive {
     pub fn reload(&mut self, now: Instant) {
         self.notice_pause(now);
         if !self.departure.has_started() {
-            self.services.admin.reload(now, None, &mut self.out);
+            self.services.changes.reload(now, None, &mut self.out);
         }
         self.settle(now);
     }
@@ -804,7 +804,7 @@ impl Executive {
                 self.config_sync.keep(now, file.clone());
                 self.out.effect(Effect::RecordAgreement(file));
             }
-            Action::AdvanceChange => self.services.advance_admin(now, &mut self.out),
+            Action::AdvanceChange => self.services.advance_change(now, &mut self.out),
             Action::KeepPeers(peers) => self.addresses.set_needed(now, peers, &mut self.links),
             Action::ExpectPause(pause) => self.pause_wait.on_announcement(
                 now,

@@ -1,6 +1,7 @@
 //! What all services of a node share: settings, client rights, time limits, the sync barrier, and the types of their output.
 
 pub(crate) mod counters;
+pub(crate) mod dependents;
 pub(crate) mod effect;
 pub(crate) mod installed_file;
 pub(crate) mod outbox;

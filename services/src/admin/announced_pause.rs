@@ -18,7 +18,7 @@ use tracing::warn;
 use super::message::AdminMessage;
 use crate::node::{
     effect::CommandId,
-    outbox::{ExpectedPause, Outbox},
+    outbox::{Action, ExpectedPause, Outbox},
     time_limits::ANSWER_MAX,
 };
 
@@ -26,8 +26,6 @@ use crate::node::{
 #[derive(Debug, Default)]
 pub(super) struct PauseAnnouncements {
     pending: Option<PendingPause>,
-    /// The announcement that was delivered last, until it is settled.
-    delivered: Option<ExpectedPause>,
     /// The member for which the others wait.
     awaited: Option<Member>,
 }
@@ -49,7 +47,8 @@ impl PauseAnnouncements {
         &mut self,
         now: Instant,
         command: CommandId,
-        (target, seconds): (Member, u32),
+        target: Member,
+        seconds: u32,
         out: &mut Outbox,
     ) -> Result<(), Error> {
         if seconds > PAUSE_SECONDS_MAX {
@@ -65,8 +64,8 @@ impl PauseAnnouncements {
             ));
         }
         if self.pending.is_some() || self.awaited.is_some_and(|awaited| awaited != target) {
-            let message = "the cluster is already waiting for another node (see `corosyncctl status`), or another client \
-                           is announcing a pause";
+            let message = "the cluster is already waiting for another node (see `corosyncctl \
+                           status`), or another client is announcing a pause";
             return Err(Error::new(ErrorKind::InProgress, message));
         }
         self.pending = Some(PendingPause {
@@ -78,31 +77,22 @@ impl PauseAnnouncements {
         Ok(())
     }
 
-    /// An announcement was delivered. It waits for [`settle`](Self::settle).
-    pub(super) fn deliver(&mut self, pause: ExpectedPause) {
-        self.delivered = Some(pause);
-    }
-
-    /// The announcement that was delivered just now.
-    pub(super) fn take_delivered(&mut self) -> Option<ExpectedPause> {
-        self.delivered.take()
-    }
-
     /// Decides about an announcement. `can_wait`: without the member, the others keep quorum, and nobody else can have it.
-    /// Returns whether it takes effect.
-    pub(super) fn settle(
+    pub(super) fn on_announcement(
         &mut self,
-        pause: &ExpectedPause,
+        pause: ExpectedPause,
         can_wait: bool,
         me: NodeId,
         out: &mut Outbox,
-    ) -> bool {
-        let (node, lasts) = (pause.member.node, pause.lasts);
+    ) {
+        let node = pause.member.node;
+        let lasts = pause.lasts;
         let takes_effect = lasts.is_zero() || can_wait;
         if !takes_effect {
             warn!(
                 %node, by = %pause.by,
-                "announced pause of node {node} refused: the other nodes have no majority without it"
+                "announced pause of node {node} refused: the other nodes have no majority without \
+                 it"
             );
         } else if !lasts.is_zero() {
             // An announcement can be renewed repeatedly. That is one event.
@@ -114,7 +104,8 @@ impl PauseAnnouncements {
             }
         }
         if pause.by == me {
-            let needed = "without it, they have no majority of all votes. A pause will be treated as a node failure";
+            let needed = "without it, they have no majority of all votes. A pause will be \
+                          treated as a node failure";
             let answer = if takes_effect {
                 Ok(())
             } else {
@@ -122,7 +113,9 @@ impl PauseAnnouncements {
             };
             self.reply(answer, out, |target| target == pause.member);
         }
-        takes_effect
+        if takes_effect {
+            out.push(Action::ExpectPause(pause));
+        }
     }
 
     /// Ends the wait for the paused member.

@@ -31,7 +31,7 @@
 //! |        |          | configuration file; 1 and 3: the same with force           |
 //! | 11..35 | base     | only with a file: [`FileProposal::base`], 8 bytes each     |
 //! | ..     | content  | [`KeyProposal::wrapped`], or the text of the file          |
-//! |        |          | *good*, *bad*, *no quorum* and *absent*: a verdict         |
+//! |        |          | *good*, *bad*, *no quorum* and *absent*: a result         |
 //! | 2..10  | seq      | ring id: sequence of the ring that delivered the request   |
 //! | 10..14 | rep      | ring id: representative                                    |
 //! | 14..18 | nonce    | ring id: nonce                                             |
@@ -72,12 +72,12 @@ use crate::{
     text::cut,
 };
 
-/// Maximum size in bytes of the lines in one verdict. The last line then gives the number of lines that were left out.
-pub(super) const LINES_BYTES_MAX: usize = 32 * 1024;
+/// Maximum size in bytes of the lines in one result. The last line then gives the number of lines that were left out.
+pub(crate) const LINES_BYTES_MAX: usize = 32 * 1024;
 
 /// A decoded message.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum AdminMessage {
+pub(crate) enum AdminMessage {
     /// The daemon of this incarnation must exit immediately. A later incarnation of the node is not affected.
     Kill {
         /// Node and incarnation.
@@ -106,11 +106,11 @@ pub(super) enum AdminMessage {
         proposal: Option<Proposal>,
     },
     /// Result of the sender's own check.
-    CheckVerdict {
-        /// The reload to which the verdict belongs.
+    CheckResult {
+        /// The reload to which the result belongs.
         round: RoundId,
         /// Whether the sender can apply its configuration.
-        verdict: CheckVerdict,
+        result: CheckResult,
     },
     /// The sender's state has changed.
     State(MemberState),
@@ -118,7 +118,7 @@ pub(super) enum AdminMessage {
 
 /// Whether a member restarts.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum RestartAnswer {
+pub(crate) enum RestartAnswer {
     Agreed,
     /// Another member is restarting.
     Second,
@@ -130,31 +130,31 @@ pub(super) enum RestartAnswer {
 
 /// What a member uses, and what it has on its disk.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct MemberState {
-    pub(super) settings: Digest,
+pub(crate) struct MemberState {
+    pub(crate) settings: Digest,
     /// The cluster key in use; 0 without one.
-    pub(super) key: Fingerprint,
+    pub(crate) key: Fingerprint,
     /// The last key that was written to the key file.
-    pub(super) stored_key: Fingerprint,
-    pub(super) file: InstalledFile,
+    pub(crate) stored_key: Fingerprint,
+    pub(crate) file: InstalledFile,
     /// The number of the decided voter set on its disk; 0 without one.
-    pub(super) stored_votes: u64,
+    pub(crate) stored_votes: u64,
 }
 
 /// Identifies a reload. It is unique: ring ids never repeat, and within a ring each incarnation counts its requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct RoundId {
+pub(crate) struct RoundId {
     /// The ring that delivered the request.
-    pub(super) ring: RingId,
+    pub(crate) ring: RingId,
     /// The node that sent the request.
-    pub(super) by: NodeId,
+    pub(crate) by: NodeId,
     /// That node's counter of requests.
-    pub(super) number: u64,
+    pub(crate) number: u64,
 }
 
 /// The result of a node's check of its own configuration.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum CheckVerdict {
+pub(crate) enum CheckResult {
     /// The configuration can be applied, if these settings are the same on all nodes.
     Good(CommonSettings),
     /// The configuration cannot be applied. The lines give the reasons.
@@ -163,11 +163,13 @@ pub(super) enum CheckVerdict {
     NoQuorum(String),
     /// These listed nodes would miss a new cluster key.
     Absent(Vec<NodeId>),
+    /// The proposed file lacks this node, and none of its clients objects.
+    AgreesToLeave,
 }
 
 /// Why a message was dropped.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-pub(super) enum AdminMessageError {
+pub(crate) enum AdminMessageError {
     #[error("message is truncated")]
     Truncated,
     #[error("unknown message kind {0}")]
@@ -200,11 +202,11 @@ const PROPOSAL_FILE: u8 = 2;
 const PROPOSAL_FILE_FORCED: u8 = 3;
 
 impl AdminMessage {
-    /// Wraps the message for the ring. A verdict is sent as a safe message: a node that acts on the last verdict then
+    /// Wraps the message for the ring. A result is sent as a safe message: a node that acts on the last result then
     /// knows that all members hold it. The same holds for a pause: it may begin as soon as its announcement is delivered.
-    pub(super) fn send(&self) -> OrderedMessage {
+    pub(crate) fn send(&self) -> OrderedMessage {
         let guarantee = match self {
-            Self::CheckVerdict { .. } | Self::ExpectPause { .. } => Guarantee::Safe,
+            Self::CheckResult { .. } | Self::ExpectPause { .. } => Guarantee::Safe,
             _ => Guarantee::Agreed,
         };
         OrderedMessage {
@@ -284,31 +286,32 @@ impl AdminMessage {
                 bytes.put_u8(KIND_STATE);
                 bytes.put_slice(&state.encode());
             }
-            Self::CheckVerdict { round, verdict } => {
-                bytes.put_u8(match verdict {
-                    CheckVerdict::Good(_) => KIND_GOOD,
-                    CheckVerdict::Bad(_) => KIND_BAD,
-                    CheckVerdict::NoQuorum(_) => KIND_NO_QUORUM,
-                    CheckVerdict::Absent(_) => KIND_ABSENT,
+            Self::CheckResult { round, result } => {
+                bytes.put_u8(match result {
+                    CheckResult::Good(_) | CheckResult::AgreesToLeave => KIND_GOOD,
+                    CheckResult::Bad(_) => KIND_BAD,
+                    CheckResult::NoQuorum(_) => KIND_NO_QUORUM,
+                    CheckResult::Absent(_) => KIND_ABSENT,
                 });
                 bytes.put_u64(round.ring.seq.0);
                 bytes.put_u32(round.ring.rep.get());
                 bytes.put_u32(round.ring.nonce);
                 bytes.put_u32(round.by.get());
                 bytes.put_u64(round.number);
-                match verdict {
-                    CheckVerdict::Good(common) => {
+                match result {
+                    CheckResult::Good(common) => {
                         put_nodes(&common.nodes, &mut bytes);
                         let line = |(name, value)| format!("{name}{SEPARATOR}{value}");
                         bytes.put_slice(
                             text(&common.values.iter().map(line).collect::<Vec<_>>()).as_bytes(),
                         );
                     }
-                    CheckVerdict::Bad(lines) => bytes.put_slice(text(lines).as_bytes()),
-                    CheckVerdict::NoQuorum(reason) => {
+                    CheckResult::Bad(lines) => bytes.put_slice(text(lines).as_bytes()),
+                    CheckResult::NoQuorum(reason) => {
                         bytes.put_slice(cut(reason, LINES_BYTES_MAX).as_bytes());
                     }
-                    CheckVerdict::Absent(nodes) => put_nodes(nodes, &mut bytes),
+                    CheckResult::AgreesToLeave => put_nodes(&[], &mut bytes),
+                    CheckResult::Absent(nodes) => put_nodes(nodes, &mut bytes),
                 }
             }
         }
@@ -316,7 +319,7 @@ impl AdminMessage {
     }
 
     /// Decodes a message of [`Topic::Admin`].
-    pub(super) fn decode(message: &Bytes) -> Result<Self, AdminMessageError> {
+    pub(crate) fn decode(message: &Bytes) -> Result<Self, AdminMessageError> {
         let mut rest: &[u8] = message;
         rest.try_get_u8()?; // The topic: the caller has dispatched on it.
         let kind = rest.try_get_u8()?;
@@ -410,16 +413,17 @@ impl AdminMessage {
                     let (name, value) = line.split_once(SEPARATOR).unwrap_or((line, ""));
                     (name.to_owned(), value.to_owned())
                 };
-                let verdict = match kind {
-                    KIND_GOOD => CheckVerdict::Good(CommonSettings {
+                let result = match kind {
+                    KIND_GOOD if nodes.is_empty() => CheckResult::AgreesToLeave,
+                    KIND_GOOD => CheckResult::Good(CommonSettings {
                         nodes,
                         values: lines.map(pair).collect(),
                     }),
-                    KIND_NO_QUORUM => CheckVerdict::NoQuorum(text.to_owned()),
-                    KIND_ABSENT => CheckVerdict::Absent(nodes),
-                    _ => CheckVerdict::Bad(lines.map(str::to_owned).collect()),
+                    KIND_NO_QUORUM => CheckResult::NoQuorum(text.to_owned()),
+                    KIND_ABSENT => CheckResult::Absent(nodes),
+                    _ => CheckResult::Bad(lines.map(str::to_owned).collect()),
                 };
-                Self::CheckVerdict { round, verdict }
+                Self::CheckResult { round, result }
             }
             kind => return Err(AdminMessageError::UnknownKind(kind)),
         })
@@ -427,7 +431,7 @@ impl AdminMessage {
 }
 
 impl MemberState {
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let (mut bytes, file) = (BytesMut::new(), &self.file);
         let others = [
             self.key.0,
@@ -448,7 +452,7 @@ impl MemberState {
     }
 
     /// Ignores what a later version has appended.
-    pub(super) fn decode(mut rest: &[u8]) -> Result<Self, AdminMessageError> {
+    pub(crate) fn decode(mut rest: &[u8]) -> Result<Self, AdminMessageError> {
         let mut number = || rest.try_get_u64();
         let settings = Digest::from_parts([number()?, number()?, number()?]);
         let (key, stored_key) = (Fingerprint(number()?), Fingerprint(number()?));
@@ -528,9 +532,9 @@ mod tests {
     }
 
     fn bad(lines: &[String]) -> AdminMessage {
-        AdminMessage::CheckVerdict {
+        AdminMessage::CheckResult {
             round: round(),
-            verdict: CheckVerdict::Bad(lines.to_vec()),
+            result: CheckResult::Bad(lines.to_vec()),
         }
     }
 
@@ -610,9 +614,9 @@ mod tests {
             nodes: vec![node(1), node(0x0203)],
             values: values.into(),
         };
-        let good = AdminMessage::CheckVerdict {
+        let good = AdminMessage::CheckResult {
             round: round(),
-            verdict: CheckVerdict::Good(common),
+            result: CheckResult::Good(common),
         };
         let common = b"\0\x02\0\0\0\x01\0\0\x02\x03a = 1\nb = 2 ms\n";
         assert_eq!(good.encode()[..], [&b"\x04\x03"[..], head, common].concat());
@@ -623,16 +627,16 @@ mod tests {
             [&b"\x04\x04"[..], head, b"f:1:2: a\nf:3:4: b\n"].concat()
         );
 
-        let verdict = |verdict| AdminMessage::CheckVerdict {
+        let result = |result| AdminMessage::CheckResult {
             round: round(),
-            verdict,
+            result,
         };
-        let no_quorum = verdict(CheckVerdict::NoQuorum("why".to_owned()));
+        let no_quorum = result(CheckResult::NoQuorum("why".to_owned()));
         assert_eq!(
             no_quorum.encode()[..],
             [&b"\x04\x05"[..], head, b"why"].concat()
         );
-        let absent = verdict(CheckVerdict::Absent(vec![node(3)]));
+        let absent = result(CheckResult::Absent(vec![node(3)]));
         assert_eq!(
             absent.encode()[..],
             [&b"\x04\x06"[..], head, b"\0\x01\0\0\0\x03"].concat()
@@ -689,9 +693,9 @@ mod tests {
             nodes: vec![node(1)],
             ..CommonSettings::default()
         };
-        let bytes = AdminMessage::CheckVerdict {
+        let bytes = AdminMessage::CheckResult {
             round: round(),
-            verdict: CheckVerdict::Good(common),
+            result: CheckResult::Good(common),
         }
         .encode();
         for len in 1..bytes.len() {
@@ -718,16 +722,16 @@ mod tests {
     }
 
     #[test]
-    fn a_verdict_has_a_limit_and_says_what_it_leaves_out() {
+    fn a_result_has_a_limit_and_says_what_it_leaves_out() {
         let lines: Vec<String> = (0..10_000).map(|number| format!("line {number}")).collect();
         let message = bad(&lines).encode();
         assert!(message.len() <= 30 + LINES_BYTES_MAX, "{}", message.len());
-        let Ok(AdminMessage::CheckVerdict {
-            verdict: CheckVerdict::Bad(told),
+        let Ok(AdminMessage::CheckResult {
+            result: CheckResult::Bad(told),
             ..
         }) = AdminMessage::decode(&message)
         else {
-            panic!("a verdict");
+            panic!("a result");
         };
         assert_eq!(told[..told.len() - 1], lines[..told.len() - 1]);
         let left_out = 10_000 - (told.len() - 1);
@@ -766,11 +770,11 @@ mod tests {
             nodes: vec![node(1)],
             values: [("name".to_owned(), text())].into(),
         };
-        let verdicts = [
-            CheckVerdict::Good(common),
-            CheckVerdict::Bad(vec![text()]),
-            CheckVerdict::NoQuorum("reason".to_owned()),
-            CheckVerdict::Absent(vec![node(1)]),
+        let results = [
+            CheckResult::Good(common),
+            CheckResult::Bad(vec![text()]),
+            CheckResult::NoQuorum("reason".to_owned()),
+            CheckResult::Absent(vec![node(1)]),
         ];
         let answers = [
             RestartAnswer::Agreed,
@@ -806,9 +810,9 @@ mod tests {
         ];
         let examples = (reloads
             .map(|(number, proposal)| AdminMessage::Reload { number, proposal }))
-        .chain(verdicts.map(|verdict| AdminMessage::CheckVerdict {
+        .chain(results.map(|result| AdminMessage::CheckResult {
             round: round(),
-            verdict,
+            result,
         }))
         .chain(answers.map(AdminMessage::RestartAnswer))
         .chain(others);

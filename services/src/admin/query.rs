@@ -80,10 +80,17 @@ pub(crate) struct Queries {
     query: Option<Query>,
     /// The nodes for which the daemon prepares an answer, each with its latest question if that is another one.
     preparing: BTreeMap<NodeId, Option<Asked>>,
-    /// What is left to send of the answers.
-    uploads: VecDeque<(Asked, Bytes)>,
+
+    uploads: VecDeque<Upload>,
     /// A part of this node waits for the token.
     is_sending: bool,
+}
+
+/// What is left to send of an answer.
+#[derive(Debug)]
+struct Upload {
+    asked: Asked,
+    rest: Bytes,
 }
 
 /// The query of this node.
@@ -97,14 +104,13 @@ struct Query {
 
 impl Queries {
     pub(crate) fn new(this: NodeId) -> Self {
-        let (members, preparing, uploads) = Default::default();
         Self {
             this,
-            members,
+            members: BTreeSet::new(),
             number: 0,
             query: None,
-            preparing,
-            uploads,
+            preparing: BTreeMap::new(),
+            uploads: VecDeque::new(),
             is_sending: false,
         }
     }
@@ -135,7 +141,7 @@ impl Queries {
     pub(crate) fn enter(&mut self, members: &[Member], out: &mut Outbox) {
         self.members = members.iter().map(|member| member.node).collect();
         self.uploads
-            .retain(|(asked, _)| self.members.contains(&asked.by));
+            .retain(|upload| self.members.contains(&upload.asked.by));
         // They are not missing, because they are no members any more.
         self.query
             .iter_mut()
@@ -153,10 +159,9 @@ impl Queries {
     ) -> bool {
         match decode(message) {
             Some(QueryMessage::Question { number, question }) => {
-                if let Some(query) = self
-                    .query
-                    .as_mut()
-                    .filter(|_| (sender, number) == (self.this, self.number))
+                if let Some(query) = &mut self.query
+                    && sender == self.this
+                    && number == self.number
                 {
                     query.until = now + PART_MAX;
                 }
@@ -179,7 +184,7 @@ impl Queries {
                     self.is_sending = false;
                     self.send_next(out);
                 }
-                if (to, number) == (self.this, self.number) {
+                if to == self.this && number == self.number {
                     self.on_part(Some(now), sender, part, is_last, out);
                 }
             }
@@ -192,10 +197,13 @@ impl Queries {
     pub(crate) fn handle_answer(&mut self, asked: Asked, answer: Bytes, out: &mut Outbox) {
         if let Some(Some(later)) = self.preparing.remove(&asked.by) {
             self.prepare(later, out);
-        } else if (asked.by, asked.number) == (self.this, self.number) {
+        } else if asked.by == self.this && asked.number == self.number {
             self.on_part(None, self.this, answer, true, out);
         } else if asked.by != self.this && self.members.contains(&asked.by) {
-            self.uploads.push_back((asked, answer));
+            self.uploads.push_back(Upload {
+                asked,
+                rest: answer,
+            });
             self.send_next(out);
         }
     }
@@ -211,7 +219,7 @@ impl Queries {
     }
 
     fn prepare(&mut self, asked: Asked, out: &mut Outbox) {
-        self.uploads.retain(|(earlier, _)| earlier.by != asked.by);
+        self.uploads.retain(|earlier| earlier.asked.by != asked.by);
         if self
             .preparing
             .entry(asked.by)
@@ -272,12 +280,14 @@ impl Queries {
         if self.is_sending {
             return;
         }
-        let Some((asked, mut rest)) = self.uploads.pop_front() else {
+        let Some(Upload { asked, mut rest }) = self.uploads.pop_front() else {
             return;
         };
         let part = rest.split_to(rest.len().min(PART_BYTES));
         let is_last = rest.is_empty();
-        self.uploads.extend((!is_last).then_some((asked, rest)));
+        if !is_last {
+            self.uploads.push_back(Upload { asked, rest });
+        }
         self.is_sending = true;
         out.send(
             QueryMessage::Part {

@@ -20,13 +20,11 @@ use api::{Error, ErrorKind};
 use protocol::{Instant, Member, NodeId};
 
 use super::message::{AdminMessage, RestartAnswer};
-use crate::{
-    dlm::DlmUse,
-    node::{
-        effect::{CommandId, Effect},
-        outbox::{Action, Outbox},
-        time_limits::ANSWER_MAX,
-    },
+use crate::node::{
+    dependents::Dependents,
+    effect::{CommandId, Effect},
+    outbox::{Action, Outbox},
+    time_limits::ANSWER_MAX,
 };
 
 /// What starts a daemon again.
@@ -41,31 +39,10 @@ pub enum Supervisor {
     Agent,
 }
 
-/// The clients that would be harmed if the daemon stopped.
-#[derive(Debug, Default)]
-pub(crate) struct Dependents {
-    /// The number of clients that must approve a shutdown. Pacemaker has one.
-    pub(crate) trackers: usize,
-    pub(crate) dlm: DlmUse,
-}
-
-impl Dependents {
-    /// Why a command must not stop this node.
-    pub(super) fn objection_to_stop(&self) -> Option<String> {
-        const TRACKED: &str = "clients on this node, such as pacemaker, must approve a shutdown: stop them first \
-                               (`systemctl stop pacemaker`), or stop the whole node";
-        (self.trackers > 0)
-            .then(|| TRACKED.to_owned())
-            .or_else(|| self.dlm.objection_to_stop())
-    }
-}
-
 /// One member's record of restarts.
 #[derive(Debug, Default)]
 pub(super) struct Restarts {
     pub(super) supervisor: Supervisor,
-    /// Whether the other members would have no quorum without this one, at this position in the total order.
-    pub(super) is_needed: bool,
     pending: Option<PendingRestart>,
     /// The member that restarts, and how long the others wait for it.
     away: Option<(Member, Instant)>,
@@ -108,12 +85,15 @@ impl Restarts {
         Ok(())
     }
 
-    /// Handles a delivered request for a member of the ring.
+    /// Handles a delivered request for a member of the ring. `is_needed`: the other members would
+    /// have no quorum without this node.
     pub(super) fn on_request(
         &mut self,
         now: Instant,
         target: Member,
-        (me, dependents): (NodeId, &Dependents),
+        me: NodeId,
+        dependents: &Dependents,
+        is_needed: bool,
         out: &mut Outbox,
     ) {
         // A restart under pacemaker may fail before the member has left. It can then be repeated at once.
@@ -129,7 +109,7 @@ impl Restarts {
         let refused = |reason: &str| RestartAnswer::Refused(reason.to_owned());
         let answer = match (self.supervisor, dependents.trackers) {
             _ if !is_first => RestartAnswer::Second,
-            _ if self.is_needed => RestartAnswer::Needed,
+            _ if is_needed => RestartAnswer::Needed,
             (Supervisor::Agent, 0 | 1) | (Supervisor::Manager, 0) => RestartAnswer::Agreed,
             (Supervisor::None, 0) => {
                 refused("no service manager would start its daemon again. Restart the daemon there")

@@ -1,20 +1,20 @@
 //! Outcomes of commands, and messages between nodes.
 
-use protocol::{BootId, RingSeq};
+use bytes::Bytes;
+use protocol::{BootId, RingId, RingSeq};
 
 use super::*;
-use crate::cfg::tests::{CLIENT, at, errors, ip, links, node, own};
+use crate::cfg::tests::{CLIENT, at, errors, links, node};
 
 mod announced_pause;
-mod reload;
 mod restart;
 
-const COMMAND: CommandId = CommandId(7);
+pub(crate) const COMMAND: CommandId = CommandId(7);
 
 /// The service of node 2, in a cluster of nodes 1, 2, 3 and 10.
 fn service() -> Admin {
     let peers = [(3, "10.0.0.3"), (10, "10.0.0.10"), (1, "10.0.0.1")];
-    Admin::new(&own(), &links(2, &peers), Digest::default())
+    Admin::new(&links(2, &peers))
 }
 
 /// Starts a command as the executive does.
@@ -32,7 +32,7 @@ fn run(admin: &mut Admin, command: Command) -> Outbox {
 }
 
 /// The outcomes of commands.
-fn outcomes(out: &Outbox) -> Vec<Result<(), ErrorKind>> {
+pub(crate) fn outcomes(out: &Outbox) -> Vec<Result<(), ErrorKind>> {
     let outcome = |effect: &Effect| match effect {
         Effect::Outcome(COMMAND, outcome) => Some(outcome.clone().map_err(|error| error.kind)),
         _ => None,
@@ -46,7 +46,7 @@ fn kill(admin: &Admin, nodeid: u32) -> Outbox {
     out
 }
 
-fn completion(nodes: &[u32]) -> Completion {
+pub(crate) fn completion(nodes: &[u32]) -> Completion {
     let member = |&number: &u32| Member {
         node: node(number),
         boot: BootId(u64::from(number) + 100),
@@ -67,12 +67,35 @@ fn completion(nodes: &[u32]) -> Completion {
 
 /// Completes the sync of a ring.
 fn activate(admin: &mut Admin, completion: &Completion) {
-    admin.activate(
-        at(0),
-        completion,
-        &mut Map::default(),
-        &mut Outbox::default(),
-    );
+    admin.activate(completion, &mut Outbox::default());
+}
+
+/// What the other services of a node know.
+#[derive(Default)]
+struct Others {
+    dependents: Dependents,
+    /// The members need the target of a command for quorum.
+    is_needed: bool,
+}
+
+impl Others {
+    fn deliver(
+        &self,
+        admin: &mut Admin,
+        now: Instant,
+        sender: u32,
+        message: &Bytes,
+        out: &mut Outbox,
+    ) -> bool {
+        let facts = CommandFacts {
+            effectiveness: Effectiveness::Certain,
+            dependents: &self.dependents,
+            keeps_quorum_without: &|_| !self.is_needed,
+            can_wait_for: &|_| !self.is_needed,
+        };
+        let message = AdminMessage::decode(message).expect("a message");
+        admin.handle_message(now, node(sender), message, &facts, out)
+    }
 }
 
 #[test]
@@ -100,13 +123,7 @@ fn only_the_life_that_was_meant_is_killed() {
     let message = kill.messages().pop_front().expect("it is ordered").head;
 
     let mut out = Outbox::default();
-    assert!(admin.handle_message(
-        at(0),
-        node(1),
-        &message,
-        Effectiveness::Certain,
-        (&mut Map::default(), &mut out)
-    ));
+    assert!(Others::default().deliver(&mut admin, at(0), 1, &message, &mut out));
     let [Effect::Killed { by, reason }] = &Vec::from(out.effects())[..] else {
         panic!("{:?}", out.effects())
     };
@@ -117,13 +134,7 @@ fn only_the_life_that_was_meant_is_killed() {
     later.members[1].boot = BootId(999);
     activate(&mut admin, &later);
     let mut out = Outbox::default();
-    assert!(!admin.handle_message(
-        at(0),
-        node(1),
-        &message,
-        Effectiveness::Certain,
-        (&mut Map::default(), &mut out)
-    ));
+    assert!(!Others::default().deliver(&mut admin, at(0), 1, &message, &mut out));
     assert!(out.effects().is_empty());
 }
 
@@ -134,31 +145,6 @@ fn another_nodes_end_is_none_of_this_ones() {
     let kill = kill(&admin, 1);
     let message = kill.messages().pop_front().expect("it is ordered").head;
     let mut out = Outbox::default();
-    assert!(admin.handle_message(
-        at(0),
-        node(2),
-        &message,
-        Effectiveness::Certain,
-        (&mut Map::default(), &mut out)
-    ));
+    assert!(Others::default().deliver(&mut admin, at(0), 2, &message, &mut out));
     assert!(out.effects().is_empty());
-}
-
-#[test]
-fn a_file_that_fits_into_no_message_is_refused() {
-    let replace = |bytes| {
-        run(
-            &mut service(),
-            Command::ReplaceConfig {
-                text: "#".repeat(bytes),
-                force: false,
-            },
-        )
-    };
-    assert!(replace(TEXT_BYTES_MAX).messages()[0].len() <= crate::MESSAGE_BYTES_MAX);
-    let out = replace(TEXT_BYTES_MAX + 1);
-    assert_eq!(
-        (outcomes(&out), out.messages().len()),
-        (vec![Err(ErrorKind::BadRequest)], 0)
-    );
 }

@@ -9,13 +9,14 @@
 //!
 //! The reasons exist only if the last reload was refused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ipc::message::{
     CsError,
     cmap::{Key, Value},
 };
 use protocol::NodeId;
+use tracing::warn;
 
 use crate::{
     cmap::{Map, well_known},
@@ -33,7 +34,7 @@ const WAITS_FOR: Key = Key::constant("config.reload_waits_for");
 const TEXT_BYTES_MAX: usize = Value::BYTES_MAX - 1;
 
 /// Writes the reasons of a refused reload. Clients see the start and the end of the reload, as for one that is applied.
-pub(crate) fn refused(map: &mut Map, error: CsError, reasons: &BTreeMap<NodeId, Vec<String>>) {
+pub(super) fn refused(map: &mut Map, error: CsError, reasons: &BTreeMap<NodeId, Vec<String>>) {
     map.set(well_known::TOTEM_RELOADING, 1u8);
     map.set(well_known::RELOADING, 1u8);
     forget_reasons(map);
@@ -54,15 +55,21 @@ pub(crate) fn refused(map: &mut Map, error: CsError, reasons: &BTreeMap<NodeId, 
     map.set(well_known::RELOADING, 0u8);
 }
 
-/// Writes that a valid configuration takes effect when these nodes have stopped.
-pub(crate) fn postponed(map: &mut Map, nodes: &str) {
+/// Logs and writes that a valid configuration takes effect when these nodes have stopped.
+pub(super) fn postponed(map: &mut Map, nodes: &BTreeSet<NodeId>) {
+    let nodes = Vec::from_iter(nodes.iter().map(ToString::to_string)).join(", ");
+    warn!(
+        nodes,
+        "reload: nodes that are not in the new node list are still running; the new configuration \
+         takes effect when corosync has stopped on them"
+    );
     forget(map);
-    map.set(WAITS_FOR, text(nodes));
+    map.set(WAITS_FOR, text(&nodes));
     map.set(well_known::RELOAD_STATUS, CsError::Ok as i32);
 }
 
 /// Deletes what earlier reloads have written.
-pub(crate) fn forget(map: &mut Map) {
+pub(super) fn forget(map: &mut Map) {
     forget_reasons(map);
     map.delete(WAITS_FOR.as_str());
 }

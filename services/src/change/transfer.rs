@@ -77,8 +77,7 @@ pub(crate) struct ConfigSync {
     /// The earliest announcement of all peers.
     due: Option<Instant>,
     coming: Option<Fetch>,
-    /// The digest of the last file that was complete, and when.
-    taken: Option<(u64, Instant)>,
+    taken: Option<TakenFile>,
     outputs: VecDeque<Output>,
 }
 
@@ -87,11 +86,17 @@ pub(crate) struct ConfigSync {
 #[derive(Debug)]
 struct Fetch {
     from: NodeId,
-    digest: u64,
-    agreement: Agreement,
+    news: FileNews,
     /// The text so far, and when it last grew.
     text: BytesMut,
     progress: Instant,
+}
+
+/// The last file that was complete.
+#[derive(Clone, Copy, Debug)]
+struct TakenFile {
+    digest: u64,
+    at: Instant,
 }
 
 #[derive(Debug)]
@@ -117,23 +122,29 @@ pub(crate) enum Output {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Note {
     /// The sender has this file.
-    News {
-        digest: u64,
-        version: u64,
-        agreement: Agreement,
-    },
+    News(FileNews),
     /// The sender does not need this file. `edited`: the version of its own one if that is not agreed, else 0.
     Have { digest: u64, edited: u64 },
     /// The sender wants the text of this file from this offset on.
     Ask(u64, u32),
     /// A part of a text.
-    Piece {
-        digest: u64,
-        offset: u32,
-        /// Bytes of the whole text.
-        total: u32,
-        bytes: Bytes,
-    },
+    Piece(FilePiece),
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct FileNews {
+    digest: u64,
+    version: u64,
+    agreement: Agreement,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct FilePiece {
+    digest: u64,
+    offset: u32,
+    /// Bytes of the whole text.
+    total: u32,
+    bytes: Bytes,
 }
 
 /// Why a frame was dropped.
@@ -155,11 +166,12 @@ impl ConfigSync {
     /// Records that this node now has this file.
     pub(crate) fn keep(&mut self, now: Instant, mut file: InstalledFile) {
         if file.digest == self.file.digest {
-            // Another node may have fetched a part of it.
+            // Another node may have fetched a part of it. A new agreement comes without a text.
             file.text = self.file.text.clone();
         }
         if self.file != file {
-            (self.file, self.coming) = (file, None);
+            self.file = file;
+            self.coming = None;
             // The members of the ring get the file from the change itself.
             self.peers
                 .values_mut()
@@ -169,24 +181,20 @@ impl ConfigSync {
     }
 
     /// The announcement of this node's file. `None`: other nodes must not get it.
-    fn news(&self) -> Option<Note> {
-        let InstalledFile {
-            digest,
-            version,
-            agreement,
-            ..
-        } = self.file;
-        let agreement = agreement.or(mutant!(UnagreedFileSpreads).then(Agreement::default));
-        agreement
-            .filter(|_| version > 0)
-            .map(|agreement| Note::News {
-                digest,
-                version,
-                agreement,
-            })
+    fn news(&self) -> Option<FileNews> {
+        let mut agreement = self.file.agreement;
+        if mutant!(UnagreedFileSpreads) {
+            agreement.get_or_insert_default();
+        }
+        let news = FileNews {
+            digest: self.file.digest,
+            version: self.file.version,
+            agreement: agreement?,
+        };
+        (news.version > 0).then_some(news)
     }
 
-    /// The largest frame that reaches a node has changed. This comes before [`handle_up`](Self::handle_up), too.
+    /// The largest frame that reaches a node has changed. The links also report it for a new session.
     pub(crate) fn handle_path(&mut self, node: NodeId, frame_bytes: usize) {
         let frame_bytes = frame_bytes.clamp(FRAME_BYTES_MIN, FRAME_BYTES_MAX);
         let peer = self.peers.entry(node).or_insert(SyncPeer {
@@ -214,10 +222,10 @@ impl ConfigSync {
 
     /// Sends the announcements that are due.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
-        let Some(news) = self.due.filter(|at| *at <= now).and_then(|_| self.news()) else {
+        if self.due.is_none_or(|at| at > now) {
             return;
-        };
-        let news = news.encode();
+        }
+        let news = Note::News(self.news().expect("only an agreed file is due")).encode();
         for (&node, peer) in &mut self.peers {
             if peer.news_at.is_none_or(|at| at > now) {
                 continue;
@@ -240,9 +248,17 @@ impl ConfigSync {
     }
 
     fn schedule(&mut self) {
-        self.due = self
-            .news()
-            .and_then(|_| self.peers.values().filter_map(|peer| peer.news_at).min());
+        let first = self.peers.values().filter_map(|peer| peer.news_at).min();
+        self.due = self.news().and(first);
+        self.check_invariants();
+    }
+
+    fn check_invariants(&self) {
+        debug_assert!(self.due.is_none() || self.news().is_some());
+        if let Some(coming) = &self.coming {
+            debug_assert!(coming.text.len() < TEXT_BYTES_MAX);
+            debug_assert_ne!(coming.news.digest, self.file.digest);
+        }
     }
 
     /// Returns the next effect to carry out.
@@ -261,77 +277,70 @@ impl ConfigSync {
         frame: &[u8],
     ) -> Result<(), NoteError> {
         match Note::decode(frame)? {
-            Note::News {
-                digest,
-                version,
-                agreement,
-            } => {
-                // A file that the daemon could not use is fetched again at each slow announcement, and at no quick one.
-                let is_taken = |(taken, at): (u64, Instant)| {
-                    taken == digest && now.since(at) < NEWS_INTERVAL_LONG * 3 / 4
-                };
-                if digest == self.file.digest || !self.file.yields_to(version, agreement) {
-                    let edited = if self.file.agreement.is_none() {
-                        self.file.version
-                    } else {
-                        0
-                    };
-                    self.send(from, &Note::Have { digest, edited });
-                } else if !self.taken.is_some_and(is_taken) {
-                    let goes_on = |coming: &Fetch| {
-                        coming.digest == digest
-                            && (coming.from == from || now.since(coming.progress) < NEWS_INTERVAL)
-                    };
-                    if !self.coming.as_ref().is_some_and(goes_on) {
-                        info!(node = %from, version, "node has a newer configuration file: fetching it");
-                        self.coming = Some(Fetch {
-                            from,
-                            digest,
-                            agreement,
-                            text: BytesMut::new(),
-                            progress: now,
-                        });
-                    }
-                    self.fetch(from);
-                }
-            }
+            Note::News(news) => self.on_news(now, from, news),
             // It is about a file that this node no longer has, or must not hand on.
             Note::Have { digest, .. } | Note::Ask(digest, _)
                 if digest != self.file.digest || self.news().is_none() => {}
-            Note::Have { edited, .. } => {
-                let was_due = self
-                    .peers
-                    .get_mut(&from)
-                    .and_then(|peer| peer.news_at.take())
-                    .is_some();
-                if was_due && edited > self.file.version {
-                    warn!(
-                        node = %from, version = edited, own = self.file.version,
-                        "node has a higher config_version, but no quorate ring has agreed on its file, so this node does \
-                         not take it: put the same file on all nodes, and run `corosyncctl reload`"
-                    );
-                }
-                self.schedule();
-            }
+            Note::Have { edited, .. } => self.on_have(from, edited),
             Note::Ask(digest, offset) => self.answer(from, digest, offset),
-            Note::Piece {
-                digest,
-                offset,
-                total,
-                bytes,
-            } => {
-                self.on_piece(now, from, digest, (offset, total, &bytes));
-            }
+            Note::Piece(piece) => self.on_piece(now, from, &piece),
         }
+        self.check_invariants();
         Ok(())
+    }
+
+    fn on_news(&mut self, now: Instant, from: NodeId, news: FileNews) {
+        let digest = news.digest;
+        let version = news.version;
+        if digest == self.file.digest || !self.file.yields_to(version, news.agreement) {
+            let edited = match self.file.agreement {
+                None => self.file.version,
+                Some(_) => 0,
+            };
+            return self.send(from, &Note::Have { digest, edited });
+        }
+        // A file that the daemon could not use is fetched again only at the slow announcements.
+        if let Some(taken) = self.taken
+            && taken.digest == digest
+            && now.since(taken.at) < NEWS_INTERVAL_LONG * 3 / 4
+        {
+            return;
+        }
+        // Another sender of the same file takes over if the first one has stopped answering.
+        let continues = self.coming.as_ref().is_some_and(|coming| {
+            coming.news.digest == digest
+                && (coming.from == from || now.since(coming.progress) < NEWS_INTERVAL)
+        });
+        if !continues {
+            info!(node = %from, version, "node has a newer configuration file: fetching it");
+            self.coming = Some(Fetch {
+                from,
+                news,
+                text: BytesMut::new(),
+                progress: now,
+            });
+        }
+        self.fetch(from);
+    }
+
+    fn on_have(&mut self, from: NodeId, edited: u64) {
+        let peer = self.peers.get_mut(&from);
+        let was_due = peer.and_then(|peer| peer.news_at.take()).is_some();
+        if was_due && edited > self.file.version {
+            warn!(
+                node = %from, version = edited, own = self.file.version,
+                "node has a higher config_version, but no quorate ring has agreed on its file, so \
+                 this node does not take it: put the same file on all nodes, and run `corosyncctl \
+                 reload`"
+            );
+        }
+        self.schedule();
     }
 
     /// Asks for the next part of the newer text, if it comes from this node.
     fn fetch(&mut self, from: NodeId) {
-        if let Some(Fetch { digest, text, .. }) =
-            self.coming.as_ref().filter(|coming| coming.from == from)
-        {
-            let note = Note::Ask(*digest, bytes_u32(text.len()));
+        if let Some(coming) = self.coming.as_ref().filter(|coming| coming.from == from) {
+            let note = Note::Ask(coming.news.digest, bytes_u32(coming.text.len()));
             self.send(from, &note);
         }
     }
@@ -347,51 +356,37 @@ impl ConfigSync {
             .min(self.file.text.len());
         let end = self.file.text.len().min(start.saturating_add(room));
         let bytes = self.file.text.slice(start..end);
-        let note = Note::Piece {
+        let note = Note::Piece(FilePiece {
             digest,
             offset,
             total: bytes_u32(self.file.text.len()),
             bytes,
-        };
+        });
         self.send(to, &note);
     }
 
-    fn on_piece(
-        &mut self,
-        now: Instant,
-        from: NodeId,
-        digest: u64,
-        (offset, total, bytes): (u32, u32, &[u8]),
-    ) {
-        let total = usize::try_from(total).unwrap_or(usize::MAX);
-        let coming = self
-            .coming
-            .as_mut()
-            .filter(|coming| (coming.from, coming.digest) == (from, digest));
-        let Some(Fetch {
-            agreement,
-            text,
-            progress,
-            ..
-        }) = coming
-        else {
-            return;
+    fn on_piece(&mut self, now: Instant, from: NodeId, piece: &FilePiece) {
+        let FilePiece { digest, offset, .. } = *piece;
+        let coming = match &mut self.coming {
+            Some(coming) if coming.from == from && coming.news.digest == digest => coming,
+            _ => return,
         };
-        let is_next = bytes_u32(text.len()) == offset && !bytes.is_empty();
-        if !is_next || total > TEXT_BYTES_MAX || text.len() + bytes.len() > total {
+        let total = usize::try_from(piece.total).unwrap_or(usize::MAX);
+        let is_next = bytes_u32(coming.text.len()) == offset && !piece.bytes.is_empty();
+        if !is_next || total > TEXT_BYTES_MAX || coming.text.len() + piece.bytes.len() > total {
             // A late duplicate, or a fault of the sender. The next announcement starts again here.
             debug!(node = %from, digest, offset, "part of a configuration file dropped");
             return;
         }
-        text.extend_from_slice(bytes);
-        *progress = now;
-        if text.len() < total {
+        coming.text.extend_from_slice(&piece.bytes);
+        coming.progress = now;
+        if coming.text.len() < total {
             return self.fetch(from);
         }
-        self.outputs
-            .push_back(Output::Take(std::mem::take(text).freeze(), *agreement));
+        let whole = Output::Take(coming.text.split().freeze(), coming.news.agreement);
+        self.outputs.push_back(whole);
         self.coming = None;
-        self.taken = Some((digest, now));
+        self.taken = Some(TakenFile { digest, at: now });
     }
 
     fn send(&mut self, to: NodeId, note: &Note) {
@@ -401,7 +396,8 @@ impl ConfigSync {
 
 impl SyncPeer {
     fn announce(&mut self, at: Instant) {
-        (self.news_at, self.quick_left) = (Some(at), NEWS_QUICK);
+        self.news_at = Some(at);
+        self.quick_left = NEWS_QUICK;
     }
 }
 
@@ -410,11 +406,11 @@ impl Note {
         let mut out = BytesMut::with_capacity(HEAD_BYTES);
         out.put_slice(&[KIND, FORMAT]);
         match self {
-            Self::News {
+            Self::News(FileNews {
                 digest,
                 version,
                 agreement,
-            } => {
+            }) => {
                 out.put_u8(1);
                 out.put_u64(*digest);
                 out.put_u64(*version);
@@ -430,12 +426,12 @@ impl Note {
                 out.put_u64(*digest);
                 out.put_u32(*offset);
             }
-            Self::Piece {
+            Self::Piece(FilePiece {
                 digest,
                 offset,
                 total,
                 bytes,
-            } => {
+            }) => {
                 out.put_u8(4);
                 out.put_u64(*digest);
                 out.put_u32(*offset);
@@ -456,22 +452,22 @@ impl Note {
         }
         let digest = rest.try_get_u64()?;
         Ok(match what {
-            1 => Self::News {
+            1 => Self::News(FileNews {
                 digest,
                 version: rest.try_get_u64()?,
                 agreement: Agreement::decode(&mut rest)?,
-            },
+            }),
             2 => Self::Have {
                 digest,
                 edited: rest.try_get_u64()?,
             },
             3 => Self::Ask(digest, rest.try_get_u32()?),
-            4 => Self::Piece {
+            4 => Self::Piece(FilePiece {
                 digest,
                 offset: rest.try_get_u32()?,
                 total: rest.try_get_u32()?,
                 bytes: Bytes::copy_from_slice(rest),
-            },
+            }),
             _ => return Err(NoteError::Unknown(format, what)),
         })
     }
@@ -670,17 +666,19 @@ mod tests {
     fn a_sender_that_breaks_the_rules_costs_no_memory() {
         let mut config_sync = ConfigSync::default();
         config_sync.handle_path(node(1), 1_000);
-        let piece = |offset, total| Note::Piece {
-            digest: 3,
-            offset,
-            total,
-            bytes: Bytes::from_static(b"four"),
+        let piece = |offset, total| {
+            Note::Piece(FilePiece {
+                digest: 3,
+                offset,
+                total,
+                bytes: Bytes::from_static(b"four"),
+            })
         };
-        let news = Note::News {
+        let news = Note::News(FileNews {
             digest: 3,
             version: 1,
             agreement: Agreement::default(),
-        };
+        });
         for note in [
             piece(0, 4),
             news,
@@ -699,16 +697,18 @@ mod tests {
 
     #[test]
     fn all_of_a_text_comes_from_the_node_that_has_announced_it() {
-        let news = Note::News {
+        let news = Note::News(FileNews {
             digest: 3,
             version: 1,
             agreement: Agreement::default(),
-        };
-        let piece = |offset, bytes| Note::Piece {
-            digest: 3,
-            offset,
-            total: 4,
-            bytes: Bytes::from_static(bytes),
+        });
+        let piece = |offset, bytes| {
+            Note::Piece(FilePiece {
+                digest: 3,
+                offset,
+                total: 4,
+                bytes: Bytes::from_static(bytes),
+            })
         };
         let mut config_sync = ConfigSync::default();
         let mut taken = |notes: &[(u64, u32, Note)]| {
@@ -741,15 +741,15 @@ mod tests {
 
     #[test]
     fn bytes_are_where_the_table_says() {
-        let piece = Note::Piece {
+        let piece = Note::Piece(FilePiece {
             digest: 9,
             offset: 2,
             total: 5,
             bytes: Bytes::from_static(b"cde"),
-        };
+        });
         let bytes = b"\x80\x02\x04\0\0\0\0\0\0\0\x09\0\0\0\x02\0\0\0\x05cde";
         assert_eq!(piece.encode()[..], bytes[..]);
-        let news = Note::News {
+        let news = Note::News(FileNews {
             digest: 1,
             version: 2,
             agreement: Agreement {
@@ -758,7 +758,7 @@ mod tests {
                 rep: 4,
                 round: 5,
             },
-        };
+        });
         let numbers = [
             &1_u64.to_be_bytes()[..],
             &2_u64.to_be_bytes(),
@@ -798,7 +798,7 @@ mod tests {
     #[test]
     fn notes_of_earlier_releases_are_read() {
         let examples = [
-            Note::News {
+            Note::News(FileNews {
                 digest: 1,
                 version: 2,
                 agreement: Agreement {
@@ -807,18 +807,18 @@ mod tests {
                     rep: 5,
                     round: 6,
                 },
-            },
+            }),
             Note::Have {
                 digest: 1,
                 edited: 2,
             },
             Note::Ask(1, 2),
-            Note::Piece {
+            Note::Piece(FilePiece {
                 digest: 1,
                 offset: 2,
                 total: 30,
                 bytes: Bytes::from_static(b"text"),
-            },
+            }),
         ];
         samples::check_bytes(
             "wire/config-sync",

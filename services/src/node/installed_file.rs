@@ -60,15 +60,16 @@ impl InstalledFile {
             // A command after force counts, whatever the nodes that were off have.
             return own < agreement;
         }
-        let is_superseded = self.distribution().is_some_and(|own| {
-            if mutant!(EarlierRingWins) {
-                own > agreement
-            } else {
-                own < agreement
-            }
-        });
-        version > self.version
-            || version == self.version && is_superseded && !mutant!(EqualVersionsStay)
+        if version != self.version {
+            return version > self.version;
+        }
+        if mutant!(EqualVersionsStay) {
+            return false;
+        }
+        if mutant!(EarlierRingWins) {
+            return self.distribution().is_some_and(|own| own > agreement);
+        }
+        self.distribution().is_some_and(|own| own < agreement)
     }
 
     /// The agreement, if a command has distributed the file.

@@ -9,20 +9,16 @@ struct Outcome {
     takes_effect: bool,
 }
 
-/// Node 2 in a ring of nodes 1 to 3, with its cmap.
+/// Node 2 in a ring of nodes 1 to 3.
 struct Member2 {
     admin: Admin,
-    map: Map,
 }
 
 impl Member2 {
     fn new() -> Self {
         let mut admin = service();
         activate(&mut admin, &completion(&[1, 2, 3]));
-        Self {
-            admin,
-            map: Map::default(),
-        }
+        Self { admin }
     }
 
     /// A client of this node announces a pause. Returns its reply, if there is one already, and the messages.
@@ -50,16 +46,14 @@ impl Member2 {
 
     fn deliver(&mut self, sender: u32, message: &Bytes, can_wait: bool) -> Outcome {
         let mut out = Outbox::default();
-        let to = (&mut self.map, &mut out);
-        assert!(self.admin.handle_message(
-            at(0),
-            node(sender),
-            message,
-            Effectiveness::Certain,
-            to
-        ));
-        let pause = self.admin.take_pause().expect("a pause was announced");
-        let takes_effect = self.admin.settle_pause(&pause, can_wait, &mut out);
+        let others = Others {
+            is_needed: !can_wait,
+            ..Others::default()
+        };
+        assert!(others.deliver(&mut self.admin, at(0), sender, message, &mut out));
+        let takes_effect = !out
+            .peek(|action| matches!(action, Action::ExpectPause(_)).then_some(()))
+            .is_empty();
         Outcome {
             replies: outcomes(&out),
             events: out.reported(),
@@ -155,16 +149,16 @@ fn what_cannot_be_announced_is_refused_at_once() {
     );
     assert_eq!(member.announce(3, 0).0, Some(Err(ErrorKind::Refused)));
     // An earlier incarnation is no member.
-    let mut old = announcement(3, 30).to_vec();
-    old[13] ^= 1;
-    let mut out = Outbox::default();
-    let to = (&mut member.map, &mut out);
-    assert!(
-        member
-            .admin
-            .handle_message(at(0), node(1), &old.into(), Effectiveness::Certain, to)
-    );
-    assert_eq!(member.admin.take_pause(), None);
+    let target = Member {
+        node: node(3),
+        boot: BootId(102),
+    };
+    let old = AdminMessage::ExpectPause {
+        target,
+        seconds: 30,
+    };
+    let outcome = member.deliver(1, &old.send().head, true);
+    assert!(!outcome.takes_effect && outcome.events.is_empty());
 }
 
 #[test]
@@ -174,14 +168,10 @@ fn a_client_is_answered_although_the_ring_does_not_deliver_its_announcement() {
         assert_eq!(member.announce(3, 30).1.len(), 1);
         let mut out = Outbox::default();
         if is_lost {
-            member
-                .admin
-                .activate(at(1), &completion(&[1, 2]), &mut member.map, &mut out);
+            member.admin.activate(&completion(&[1, 2]), &mut out);
         } else {
             assert_eq!(member.admin.poll_timeout(), Some(at(10_000)));
-            member
-                .admin
-                .handle_timeout(at(10_000), &mut member.map, &mut out);
+            member.admin.handle_timeout(at(10_000), &mut out);
         }
         assert_eq!(
             outcomes(&out),

@@ -10,6 +10,7 @@ type Outcomes = Vec<(u32, Result<(), ErrorKind>)>;
 /// Nodes 1 to 3 in a ring. Each has a client, and messages are delivered to all members in the order in which they are sent.
 struct Ring {
     members: Vec<Admin>,
+    others: [Others; 3],
     now: Instant,
     /// The nodes that have asked for a restart under pacemaker.
     delegated: Vec<u32>,
@@ -18,16 +19,21 @@ struct Ring {
 impl Ring {
     fn new() -> Self {
         let member = |number: u32| {
-            let mut admin = Admin::new(&own(), &links(number, &[]), Digest::default());
+            let mut admin = Admin::new(&links(number, &[]));
             admin.set_supervisor(Supervisor::Manager);
             activate(&mut admin, &completion(&[1, 2, 3]));
             admin
         };
         Self {
             members: (1..=3).map(member).collect(),
+            others: Default::default(),
             now: at(0),
             delegated: Vec::new(),
         }
+    }
+
+    fn others(&mut self, number: u32) -> &mut Others {
+        &mut self.others[number as usize - 1]
     }
 
     fn member(&mut self, number: u32) -> &mut Admin {
@@ -70,14 +76,14 @@ impl Ring {
         }
         while let Some((from, message)) = queue.pop_front() {
             for number in 1..=3 {
-                let (mut map, mut out) = (Map::default(), Outbox::default());
-                let to = (&mut map, &mut out);
-                let fits = self.member(number).handle_message(
+                let mut out = Outbox::default();
+                let index = number as usize - 1;
+                let fits = self.others[index].deliver(
+                    &mut self.members[index],
                     now,
-                    node(from),
+                    from,
                     &message,
-                    Effectiveness::Certain,
-                    to,
+                    &mut out,
                 );
                 assert!(fits);
                 take(number, out, &mut queue);
@@ -148,7 +154,7 @@ fn a_member_that_must_not_stop_or_would_not_come_back_stays() {
         ring.restart(&[(1, 2)]),
         (vec![(1, Err(ErrorKind::Refused))], vec![])
     );
-    ring.member(3).dependents.trackers = 1;
+    ring.others(3).dependents.trackers = 1;
     assert_eq!(
         ring.restart(&[(1, 3)]),
         (vec![(1, Err(ErrorKind::Refused))], vec![]),
@@ -173,23 +179,23 @@ fn a_member_with_an_agent_leaves_its_restart_to_it() {
         },
         Dependents { trackers: 1, dlm },
     ] {
-        ring.member(2).set_dependents(dependents);
+        ring.others(2).dependents = dependents;
         assert_eq!(
             ring.restart(&[(1, 2)]),
             (vec![(1, Err(ErrorKind::Refused))], vec![])
         );
     }
-    ring.member(2).set_dependents(Dependents {
+    ring.others(2).dependents = Dependents {
         trackers: 1,
         ..Dependents::default()
-    });
+    };
     // The first attempt fails before the daemon stops.
     for _ in 0..2 {
         assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Ok(()))], vec![]));
         assert_eq!(ring.restart(&[(1, 3)]).0, [(1, Err(ErrorKind::InProgress))]);
     }
     assert_eq!(ring.delegated, [2, 2]);
-    ring.member(2).set_dependents(Dependents::default());
+    ring.others(2).dependents = Dependents::default();
     assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Ok(()))], vec![]));
     assert_eq!(ring.delegated, [2, 2, 2], "also without pacemaker");
 }
@@ -197,24 +203,24 @@ fn a_member_with_an_agent_leaves_its_restart_to_it() {
 #[test]
 fn a_member_with_dlm_controld_stays() {
     let mut ring = Ring::new();
-    ring.member(2).dependents.dlm = DlmUse::of(2, [(b"dlm:controld\0".as_slice(), 2)]);
+    ring.others(2).dependents.dlm = DlmUse::of(2, [(b"dlm:controld\0".as_slice(), 2)]);
     assert_eq!(
         ring.restart(&[(1, 2)]),
         (vec![(1, Err(ErrorKind::Refused))], vec![])
     );
-    ring.member(2).dependents.dlm = DlmUse::default();
+    ring.others(2).dependents.dlm = DlmUse::default();
     assert_eq!(ring.restart(&[(1, 2)]).1, [2]);
 }
 
 #[test]
 fn a_member_that_the_others_need_for_quorum_stays() {
     let mut ring = Ring::new();
-    ring.member(2).set_needed_for_quorum(|_| true);
+    ring.others(2).is_needed = true;
     assert_eq!(
         ring.restart(&[(1, 2)]),
         (vec![(1, Err(ErrorKind::NoQuorum))], vec![])
     );
-    ring.member(2).set_needed_for_quorum(|_| false);
+    ring.others(2).is_needed = false;
     assert_eq!(ring.restart(&[(1, 2)]).1, [2]);
 }
 
@@ -225,12 +231,12 @@ fn a_client_is_answered_although_the_member_does_not_answer() {
         activate(&mut admin, &completion(&[1, 2, 3]));
         let out = run(&mut admin, Command::Restart { node: 3 });
         assert_eq!(out.messages().len(), 1);
-        let (mut map, mut out) = (Map::default(), Outbox::default());
+        let mut out = Outbox::default();
         if leaves {
-            admin.activate(at(1), &completion(&[1, 2]), &mut map, &mut out);
+            admin.activate(&completion(&[1, 2]), &mut out);
         } else {
             assert_eq!(admin.poll_timeout(), Some(at(10_000)));
-            admin.handle_timeout(at(10_000), &mut map, &mut out);
+            admin.handle_timeout(at(10_000), &mut out);
         }
         assert_eq!(
             outcomes(&out),

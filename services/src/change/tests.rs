@@ -1,20 +1,25 @@
 //! Reloads on several nodes. The test orders their messages.
 
-use std::{collections::VecDeque, net::SocketAddr};
+use std::{collections::VecDeque, net::SocketAddr, time::Duration};
 
-use protocol::ring::RingSettings;
+use ipc::message::Reply;
+use protocol::{RingSeq, ring::RingSettings};
 
 use super::*;
-use crate::node::{effect::Accounts, installed_file::Agreement, outbox::OrderedMessage};
+use crate::{
+    admin::tests::{COMMAND, completion, outcomes},
+    cfg::tests::{at, ip, links, node},
+    node::{effect::Accounts, installed_file::Agreement, outbox::OrderedMessage},
+};
 
-mod settlement;
+mod reports;
 
 const ASKER: ClientId = ClientId(7);
 const OTHER: ClientId = ClientId(8);
 
 /// The services of nodes that are in one ring.
 struct Cluster {
-    nodes: BTreeMap<u32, (Admin, Outbox)>,
+    nodes: BTreeMap<u32, (Changes, Outbox)>,
     now: Instant,
     /// The votes, as all nodes see them.
     quorate: bool,
@@ -22,6 +27,8 @@ struct Cluster {
     voters: Vec<u32>,
     /// The nodes that have forced quorum.
     forced: Vec<u32>,
+    /// The node on which a client must approve a shutdown.
+    tracked: Option<u32>,
 }
 
 fn settings(node_number: u32, nodes: u32, token_ms: u64) -> ExecutiveSettings {
@@ -83,8 +90,8 @@ impl Cluster {
         let mut nodes = BTreeMap::new();
         for number in 1..=3 {
             let own = settings(number, 3, 1_000);
-            let admin = Admin::new(&own.addresses, &own.links, Digest::of(&own));
-            nodes.insert(number, (admin, Outbox::default()));
+            let changes = Changes::new(&own);
+            nodes.insert(number, (changes, Outbox::default()));
         }
         let mut this = Self {
             nodes,
@@ -93,6 +100,7 @@ impl Cluster {
             needs_force: false,
             voters: Vec::new(),
             forced: Vec::new(),
+            tracked: None,
         };
         this.form(&[1, 2, 3], 1);
         this
@@ -113,17 +121,17 @@ impl Cluster {
             .retain(|member| survivors.contains(&member.node.get()));
         let mut parts = Vec::new();
         for &number in members {
-            self.with(number, |admin, out| {
-                admin.interrupt(out);
-                parts.push((node(number), admin.begin_sync()));
+            self.with(number, |changes, out| {
+                changes.interrupt(out);
+                parts.push((node(number), changes.begin_sync()));
             });
         }
         for &number in members {
-            self.with(number, |admin, out| {
+            self.with(number, |changes, out| {
                 parts
                     .iter()
-                    .for_each(|(sender, part)| admin.stage(*sender, part));
-                admin.activate(at(0), &completion, &mut Map::default(), out);
+                    .for_each(|(sender, part)| changes.stage(*sender, part));
+                changes.activate(at(0), &completion, &mut Map::default(), out);
             });
             self.advance(number);
         }
@@ -131,6 +139,7 @@ impl Cluster {
 
     /// A node takes the steps that are due.
     fn advance(&mut self, number: u32) {
+        let dependents = self.dependents(number);
         let voters = &self.voters.iter().copied().map(node).collect();
         let votes = VoteFacts {
             decided: 0,
@@ -140,18 +149,31 @@ impl Cluster {
             needs_force: self.needs_force,
             voters,
         };
-        let (admin, out) = self.nodes.get_mut(&number).expect("it is there");
-        if admin.advance(self.now, &votes, out) {
+        let (changes, out) = self.nodes.get_mut(&number).expect("it is there");
+        if changes.advance(self.now, &votes, &dependents, out) {
             self.forced.push(number);
         }
+    }
+
+    fn dependents(&self, number: u32) -> Dependents {
+        Dependents {
+            trackers: usize::from(self.tracked == Some(number)),
+            ..Dependents::default()
+        }
+    }
+
+    /// The check of a node ends.
+    fn find(&mut self, number: u32, check: u64, checked: Checked) {
+        let dependents = self.dependents(number);
+        self.with(number, |changes, out| {
+            changes.handle_checked(CheckId(check), checked, None, &dependents, out);
+        });
     }
 
     /// The checks of all nodes find good files.
     fn find_good(&mut self, check: u64) {
         for number in 1..=3 {
-            self.with(number, |admin, out| {
-                admin.handle_checked(CheckId(check), good(number), None, out)
-            });
+            self.find(number, check, good(number));
         }
     }
 
@@ -161,9 +183,7 @@ impl Cluster {
         self.form(&[1, 2], 2);
         self.order_at(&[1, 2], Effectiveness::Certain);
         for number in [1, 2] {
-            self.with(number, |admin, out| {
-                admin.handle_checked(CheckId(2), short(number), None, out)
-            });
+            self.find(number, 2, short(number));
         }
         self.order_at(&[1, 2], Effectiveness::Certain);
         for number in [1, 2] {
@@ -177,7 +197,9 @@ impl Cluster {
 
     fn ask_as(&mut self, number: u32, client: ClientId) {
         let now = self.now;
-        self.with(number, |admin, out| admin.reload(now, Some(client), out));
+        self.with(number, |changes, out| {
+            changes.reload(now, Some(Requester::Cfg(client)), out)
+        });
     }
 
     /// The daemon of a node has generated a new cluster key for the client.
@@ -189,8 +211,8 @@ impl Cluster {
                 force,
             },
         );
-        self.with(number, |admin, out| {
-            admin.handle_key(now, COMMAND, Some(key), out)
+        self.with(number, |changes, out| {
+            changes.propose_key(now, COMMAND, Some(key), out)
         });
     }
 
@@ -201,14 +223,14 @@ impl Cluster {
 
     fn replace_with(&mut self, number: u32, force: bool) {
         let (now, text) = (self.now, "a file".to_owned());
-        self.with(number, |admin, out| {
-            start(admin, now, Command::ReplaceConfig { text, force }, out);
+        self.with(number, |changes, out| {
+            changes.propose_file(now, COMMAND, text, force, out);
         });
     }
 
-    fn with(&mut self, number: u32, act: impl FnOnce(&mut Admin, &mut Outbox)) {
-        let (admin, out) = self.nodes.get_mut(&number).expect("it is there");
-        act(admin, out);
+    fn with(&mut self, number: u32, act: impl FnOnce(&mut Changes, &mut Outbox)) {
+        let (changes, out) = self.nodes.get_mut(&number).expect("it is there");
+        act(changes, out);
     }
 
     /// Orders all pending messages and delivers them to the nodes in `at`.
@@ -224,14 +246,16 @@ impl Cluster {
             .collect();
         for (sender, message) in said {
             for number in at {
-                let (admin, out) = self.nodes.get_mut(number).expect("it is there");
-                assert!(admin.handle_message(
+                let (changes, out) = self.nodes.get_mut(number).expect("it is there");
+                let message = AdminMessage::decode(&message.head).expect("a message");
+                changes.handle_message(
                     self.now,
                     node(sender),
-                    &message.head,
+                    message,
                     effectiveness,
-                    (&mut Map::default(), out)
-                ));
+                    &mut Map::default(),
+                    out,
+                );
                 if effectiveness == Effectiveness::Certain {
                     self.advance(*number);
                 }
@@ -306,9 +330,7 @@ impl Cluster {
                 self.take(number).last().map(String::as_str),
                 Some("check 1")
             );
-            self.with(number, |admin, out| {
-                admin.handle_checked(CheckId(1), checked, None, out)
-            });
+            self.find(number, 1, checked);
         }
     }
 }
@@ -320,7 +342,7 @@ fn where_all_are_good_all_apply_and_the_asker_is_told() {
     assert_eq!(
         cluster.take(1),
         [""; 0],
-        "no node applies before all have sent their verdicts"
+        "no node applies before all have sent their results"
     );
     cluster.order();
     assert_eq!(cluster.take(1), ["apply 1", "CS_OK", "token 2000"]);
@@ -344,12 +366,12 @@ fn one_bad_file_keeps_everything_as_it_is_everywhere() {
 #[test]
 fn a_command_gets_the_reasons_of_each_node() {
     let mut cluster = Cluster::new();
-    cluster.with(1, |admin, out| start(admin, at(0), Command::Reload, out));
+    cluster.with(1, |changes, out| {
+        changes.reload(at(0), Some(COMMAND.into()), out)
+    });
     cluster.order();
     for (number, checked) in [(1, good(1)), (2, bad("no")), (3, bad("nor this"))] {
-        cluster.with(number, |admin, out| {
-            admin.handle_checked(CheckId(1), checked, None, out)
-        });
+        cluster.find(number, 1, checked);
     }
     cluster.order();
     let Some(Effect::Outcome(COMMAND, Err(error))) = cluster.nodes[&1].1.effects().pop_back()
@@ -384,15 +406,11 @@ fn a_request_that_a_change_of_the_membership_interrupts_is_repeated() {
     cluster.round([good(1), good(2), good(3)]);
     cluster.form(&[1, 2], 2);
     assert_eq!(cluster.take(1), ["forget 1"]);
-    // The verdicts of the earlier round are delivered, too, and do not count.
+    // The results of the earlier round are delivered, too, and do not count.
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     for number in [1, 2] {
-        cluster.with(number, |admin, out| {
-            admin.handle_checked(CheckId(1), bad("of the old check"), None, out)
-        });
-        cluster.with(number, |admin, out| {
-            admin.handle_checked(CheckId(2), good(number), None, out)
-        });
+        cluster.find(number, 1, bad("of the old check"));
+        cluster.find(number, 2, good(number));
     }
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     assert_eq!(
@@ -484,7 +502,7 @@ fn requests_that_come_during_a_round_share_the_next_one() {
         cluster
             .nodes
             .values()
-            .all(|(admin, out)| admin.poll_timeout().is_none() && out.messages().is_empty())
+            .all(|(changes, out)| changes.poll_timeout().is_none() && out.messages().is_empty())
     );
 }
 
@@ -526,8 +544,8 @@ fn a_list_that_waits_applies_although_the_lowest_node_has_restarted_meanwhile() 
     assert_eq!(cluster.take(2), ["keep 1"]);
     // The new incarnation of node 1 does not know that a list waits.
     let own = settings(1, 2, 1_000);
-    let admin = Admin::new(&own.addresses, &own.links, Digest::of(&own));
-    cluster.nodes.insert(1, (admin, Outbox::default()));
+    let changes = Changes::new(&own);
+    cluster.nodes.insert(1, (changes, Outbox::default()));
     cluster.form_with(&[1, 2, 3], 2, &[2, 3]);
     cluster.form(&[1, 2], 3);
     cluster.order_at(&[1, 2], Effectiveness::Certain);
@@ -565,18 +583,14 @@ fn a_node_that_cannot_check_in_time_says_so() {
     cluster.ask(1);
     cluster.order();
     for number in [1, 3] {
-        cluster.with(number, |admin, out| {
-            admin.handle_checked(CheckId(1), good(number), None, out)
-        });
+        cluster.find(number, 1, good(number));
     }
     assert_eq!(cluster.nodes[&2].0.poll_timeout(), Some(at(10_000)));
-    cluster.with(2, |admin, out| {
-        admin.handle_timeout(at(10_000), &mut Map::default(), out)
+    cluster.with(2, |changes, out| {
+        changes.handle_timeout(at(10_000), &mut Map::default(), out)
     });
     // The result of the late check is ignored.
-    cluster.with(2, |admin, out| {
-        admin.handle_checked(CheckId(1), good(2), None, out)
-    });
+    cluster.find(2, 1, good(2));
     assert_eq!(cluster.nodes[&2].1.messages().len(), 1);
     cluster.order();
     assert_eq!(
@@ -589,15 +603,13 @@ fn a_node_that_cannot_check_in_time_says_so() {
 fn a_request_that_is_not_ordered_in_time_is_given_up_and_never_applied() {
     let mut cluster = Cluster::new();
     cluster.ask(1);
-    cluster.with(1, |admin, out| {
-        admin.handle_timeout(at(10_000), &mut Map::default(), out)
+    cluster.with(1, |changes, out| {
+        changes.handle_timeout(at(10_000), &mut Map::default(), out)
     });
     assert_eq!(cluster.take(1), ["CS_ERR_TIMEOUT"]);
     cluster.order();
     for number in [2, 3] {
-        cluster.with(number, |admin, out| {
-            admin.handle_checked(CheckId(1), good(number), None, out)
-        });
+        cluster.find(number, 1, good(number));
     }
     cluster.order();
     assert_eq!(cluster.take(1), ["forget 1"]);
@@ -608,7 +620,7 @@ fn a_request_that_is_not_ordered_in_time_is_given_up_and_never_applied() {
 fn an_asker_that_goes_away_changes_nothing_for_the_others() {
     let mut cluster = Cluster::new();
     cluster.round([good(1), good(2), good(3)]);
-    cluster.with(1, |admin, _| admin.disconnect(ASKER));
+    cluster.with(1, |changes, _| changes.disconnect(ASKER));
     cluster.order();
     assert_eq!(cluster.take(1), ["apply 1", "token 2000"]);
 }
@@ -616,7 +628,7 @@ fn an_asker_that_goes_away_changes_nothing_for_the_others() {
 #[test]
 fn a_signal_reloads_as_a_client_does() {
     let mut cluster = Cluster::new();
-    cluster.with(2, |admin, out| admin.reload(at(0), None, out));
+    cluster.with(2, |changes, out| changes.reload(at(0), None, out));
     cluster.order();
     for number in 1..=3 {
         assert_eq!(cluster.take(number), ["check 1"]);
@@ -665,7 +677,7 @@ fn a_new_cluster_key_has_a_round_of_its_own() {
         cluster
             .nodes
             .values()
-            .all(|(admin, out)| admin.poll_timeout().is_none() && out.messages().is_empty())
+            .all(|(changes, out)| changes.poll_timeout().is_none() && out.messages().is_empty())
     );
 }
 
@@ -683,9 +695,7 @@ fn a_key_is_not_replaced_while_a_listed_node_is_absent_unless_that_is_allowed() 
         cluster.rotate(1, force);
         cluster.order_at(&[1, 2], Effectiveness::Certain);
         for number in [1, 2] {
-            cluster.with(number, |admin, out| {
-                admin.handle_checked(CheckId(1), good(number), None, out)
-            });
+            cluster.find(number, 1, good(number));
         }
         cluster.order_at(&[1, 2], Effectiveness::Certain);
         assert_eq!(cluster.take(1), expected);
@@ -701,9 +711,7 @@ fn a_key_that_a_loss_interrupts_is_not_replaced_without_the_lost_node() {
     cluster.form(&[1, 2], 2);
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     for number in [1, 2] {
-        cluster.with(number, |admin, out| {
-            admin.handle_checked(CheckId(2), good(number), None, out)
-        });
+        cluster.find(number, 2, good(number));
     }
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     let told = [
@@ -718,7 +726,9 @@ fn a_key_that_a_loss_interrupts_is_not_replaced_without_the_lost_node() {
 #[test]
 fn a_cluster_without_a_key_gets_none() {
     let mut cluster = Cluster::new();
-    cluster.with(1, |admin, out| admin.handle_key(at(0), COMMAND, None, out));
+    cluster.with(1, |changes, out| {
+        changes.propose_key(at(0), COMMAND, None, out)
+    });
     assert!(matches!(&cluster.take(1)[..], [said] if said.starts_with("the cluster has no key")));
 }
 
@@ -768,9 +778,7 @@ fn removing_node_3() -> Cluster {
     cluster.replace(1);
     cluster.order();
     for (number, checked) in [(1, short(1)), (2, short(2)), (3, Checked::Unlisted)] {
-        cluster.with(number, |admin, out| {
-            admin.handle_checked(CheckId(1), checked, None, out)
-        });
+        cluster.find(number, 1, checked);
     }
     cluster.order();
     assert_eq!(cluster.take(1), ["check 1 with a file", "keep 1"]);
@@ -788,18 +796,14 @@ fn a_member_that_a_new_file_lacks_leaves_and_then_the_file_applies() {
 fn a_change_that_is_refused_while_a_member_leaves_does_not_keep_that_member_in_the_list() {
     let refuse = |cluster: &mut Cluster, check| {
         for number in [1, 2] {
-            cluster.with(number, |admin, out| {
-                admin.handle_checked(CheckId(check), bad("an older text"), None, out);
-            });
+            cluster.find(number, check, bad("an older text"));
         }
     };
     let mut cluster = removing_node_3();
     cluster.replace(1);
     cluster.order();
     refuse(&mut cluster, 2);
-    cluster.with(3, |admin, out| {
-        admin.handle_checked(CheckId(2), good(3), None, out)
-    });
+    cluster.find(3, 2, good(3));
     cluster.order();
     assert_eq!(
         cluster.take(1),
@@ -832,13 +836,11 @@ fn a_change_that_is_refused_while_a_member_leaves_does_not_keep_that_member_in_t
 #[test]
 fn a_node_whose_clients_want_to_be_asked_is_not_removed() {
     let mut cluster = Cluster::new();
-    cluster.with(3, |admin, _| admin.dependents.trackers = 1);
+    cluster.tracked = Some(3);
     cluster.replace(1);
     cluster.order();
     for (number, checked) in [(1, short(1)), (2, short(2)), (3, Checked::Unlisted)] {
-        cluster.with(number, |admin, out| {
-            admin.handle_checked(CheckId(1), checked, None, out)
-        });
+        cluster.find(number, 1, checked);
     }
     cluster.order();
     assert_eq!(
@@ -855,9 +857,7 @@ fn a_new_file_does_not_remove_most_of_the_members() {
     cluster.replace(1);
     cluster.order();
     for (number, checked) in [(1, alone), (2, Checked::Unlisted), (3, Checked::Unlisted)] {
-        cluster.with(number, |admin, out| {
-            admin.handle_checked(CheckId(1), checked, None, out)
-        });
+        cluster.find(number, 1, checked);
     }
     cluster.order();
     assert_eq!(
@@ -865,4 +865,25 @@ fn a_new_file_does_not_remove_most_of_the_members() {
         ["check 1 with a file", "forget 1", "CS_ERR_INVALID_PARAM"]
     );
     assert_eq!(cluster.take(2), ["check 1 with a file", "forget 1"]);
+}
+
+#[test]
+fn a_file_that_fits_into_no_message_is_refused() {
+    let replace = |bytes| {
+        let mut out = Outbox::default();
+        Changes::new(&settings(1, 3, 1_000)).propose_file(
+            at(0),
+            COMMAND,
+            "#".repeat(bytes),
+            false,
+            &mut out,
+        );
+        out
+    };
+    assert!(replace(TEXT_BYTES_MAX).messages()[0].len() <= crate::MESSAGE_BYTES_MAX);
+    let out = replace(TEXT_BYTES_MAX + 1);
+    assert_eq!(
+        (outcomes(&out), out.messages().len()),
+        (vec![Err(ErrorKind::BadRequest)], 0)
+    );
 }

@@ -38,21 +38,19 @@ impl Cluster {
     /// These nodes have written a file, and the `members` learn of it.
     fn install(&mut self, numbers: &[u32], file: &InstalledFile, members: &[u32]) {
         for &number in numbers {
-            self.with(number, |admin, _| admin.keep_file(file.clone()));
+            self.with(number, |changes, _| changes.handle_installed(file.clone()));
             self.advance(number);
         }
         self.order_at(members, Effectiveness::Certain);
     }
 
-    /// Node 1 proposes a file, and these members send good verdicts.
+    /// Node 1 proposes a file, and these members send good results.
     fn propose(&mut self, members: &[u32], force: bool) {
         self.replace_with(1, force);
         self.order_at(members, Effectiveness::Certain);
         for &number in members {
             assert_eq!(self.take(number), ["check 1 with a file"]);
-            self.with(number, |admin, out| {
-                admin.handle_checked(CheckId(1), good(number), None, out)
-            });
+            self.find(number, 1, good(number));
         }
     }
 
@@ -113,9 +111,15 @@ fn votes_that_cannot_take_effect_refuse_only_a_proposal_without_force() {
         }
         cluster.order();
         for number in 1..=3 {
-            let obstacle = Some("node 4 must return".to_owned());
-            cluster.with(number, |admin, out| {
-                admin.handle_checked(CheckId(1), good(number), obstacle, out)
+            let objection = Some("node 4 must return".to_owned());
+            cluster.with(number, |changes, out| {
+                changes.handle_checked(
+                    CheckId(1),
+                    good(number),
+                    objection,
+                    &Dependents::default(),
+                    out,
+                );
             });
         }
         cluster.order();
@@ -155,9 +159,7 @@ fn a_rotation_succeeds_when_the_last_member_has_written_the_key() {
     cluster.rotate(1, false);
     cluster.order();
     for number in 1..=3 {
-        cluster.with(number, |admin, out| {
-            admin.handle_checked(CheckId(1), Checked::Good(with_key(number)), None, out);
-        });
+        cluster.find(number, 1, Checked::Good(with_key(number)));
     }
     cluster.order();
     cluster.install(&[1, 2], &InstalledFile::default(), &[1, 2, 3]);
@@ -182,10 +184,10 @@ fn a_later_ring_confirms_a_command_only_if_it_has_quorum() {
 }
 
 #[test]
-fn a_last_verdict_in_the_transitional_configuration_leaves_the_outcome_unknown() {
+fn a_last_result_in_the_transitional_configuration_leaves_the_outcome_unknown() {
     let mut cluster = Cluster::new();
     cluster.propose(&[1, 2, 3], false);
-    cluster.with(1, Admin::interrupt);
+    cluster.with(1, Changes::interrupt);
     cluster.order_at(&[1], Effectiveness::Uncertain);
     cluster.form(&[1, 2], 2);
     assert!(
@@ -194,8 +196,8 @@ fn a_last_verdict_in_the_transitional_configuration_leaves_the_outcome_unknown()
     );
     assert_eq!(cluster.take(1), ["forget 1"]);
     assert_eq!(cluster.nodes[&1].0.poll_timeout(), Some(at(10_000)));
-    cluster.with(1, |admin, out| {
-        admin.handle_timeout(at(10_000), &mut Map::default(), out)
+    cluster.with(1, |changes, out| {
+        changes.handle_timeout(at(10_000), &mut Map::default(), out)
     });
     assert_eq!(cluster.take(1), ["CS_ERR_INTERRUPT"]);
 }
@@ -204,13 +206,11 @@ fn a_last_verdict_in_the_transitional_configuration_leaves_the_outcome_unknown()
 fn a_reload_in_doubt_is_repeated_and_then_never_reported_as_refused() {
     let mut cluster = Cluster::new();
     cluster.round([good(1), good(2), good(3)]);
-    cluster.with(1, Admin::interrupt);
+    cluster.with(1, Changes::interrupt);
     cluster.order_at(&[1], Effectiveness::Uncertain);
     cluster.form(&[1], 2);
     cluster.order_at(&[1], Effectiveness::Certain);
-    cluster.with(1, |admin, out| {
-        admin.handle_checked(CheckId(2), bad("edited again"), None, out)
-    });
+    cluster.find(1, 2, bad("edited again"));
     cluster.order_at(&[1], Effectiveness::Certain);
     assert_eq!(
         cluster.take(1),
@@ -222,8 +222,8 @@ fn a_reload_in_doubt_is_repeated_and_then_never_reported_as_refused() {
 fn a_request_that_is_delivered_during_the_sync_is_repeated() {
     let mut cluster = Cluster::new();
     cluster.ask(1);
-    cluster.with(1, |admin, out| {
-        admin.handle_dropped(
+    cluster.with(1, |changes, out| {
+        changes.handle_dropped(
             node(1),
             &out.take_messages().pop_front().expect("a request").head,
         );
@@ -286,7 +286,7 @@ fn a_forced_rotation_with_quorum_drops_no_voter() {
 #[test]
 fn no_key_is_stored_while_the_members_use_different_ones() {
     let mut cluster = Cluster::new();
-    cluster.with(3, |admin, _| admin.adopt(&with_key(3)));
+    cluster.with(3, |changes, _| changes.handle_key_adopted(&with_key(3)));
     cluster.form(&[1, 2, 3], 2);
     cluster.rotate(1, true);
     cluster.order();
@@ -316,9 +316,7 @@ fn no_change_is_made_from_a_file_that_a_later_ring_has_superseded() {
     cluster.replace(1);
     cluster.order();
     assert_eq!(cluster.take(2), NOTHING);
-    cluster.with(1, |admin, out| {
-        admin.handle_checked(CheckId(1), good(1), None, out)
-    });
+    cluster.find(1, 1, good(1));
     cluster.order();
     assert_eq!(
         cluster.take(1),
@@ -441,7 +439,9 @@ fn a_minority_of_the_listed_nodes_agrees_on_no_file() {
         needs_force: false,
         voters: &std::collections::BTreeSet::new(),
     };
-    cluster.with(1, |admin, out| assert!(!admin.advance(at(0), &votes, out)));
+    cluster.with(1, |changes, out| {
+        assert!(!changes.advance(at(0), &votes, &Dependents::default(), out))
+    });
     assert_eq!(cluster.agreed(), [None; 3]);
 }
 
@@ -453,7 +453,9 @@ fn an_edit_of_the_settings_is_not_agreed_because_its_version_is() {
         &file("distributed", 9, 3, Some(FIRST)),
         &[1, 2, 3],
     );
-    cluster.with(3, |admin, _| admin.adopt(&settings(3, 3, 200)));
+    cluster.with(3, |changes, _| {
+        changes.handle_key_adopted(&settings(3, 3, 200))
+    });
     cluster.install(&[3], &file("edited", 9, 3, None), &[1, 2, 3]);
     assert_eq!(cluster.agreed(), [None; 3]);
 }
@@ -462,7 +464,9 @@ fn an_edit_of_the_settings_is_not_agreed_because_its_version_is() {
 fn a_former_file_does_not_count_for_the_present_one() {
     let mut cluster = Cluster::new();
     cluster.install(&[1, 3], &file("distributed", 9, 3, Some(FIRST)), &[1, 2, 3]);
-    cluster.with(3, |admin, _| admin.keep_file(file("edited", 9, 3, None)));
+    cluster.with(3, |changes, _| {
+        changes.handle_installed(file("edited", 9, 3, None))
+    });
     cluster.advance(3);
     assert_eq!(cluster.agreed(), [None; 3]);
 }
@@ -489,9 +493,7 @@ fn a_key_needs_the_nodes_that_only_the_files_list() {
     cluster.order();
     for number in 1..=3 {
         let checked = Checked::Good(Box::new(settings(number, 4, 1_000)));
-        cluster.with(number, |admin, out| {
-            admin.handle_checked(CheckId(1), checked, None, out)
-        });
+        cluster.find(number, 1, checked);
     }
     cluster.order();
     assert_eq!(
@@ -503,7 +505,7 @@ fn a_key_needs_the_nodes_that_only_the_files_list() {
 #[test]
 fn a_removed_node_stays_while_its_clients_want_to_be_asked() {
     let mut cluster = removing_node_3();
-    cluster.with(3, |admin, _| admin.dependents.trackers = 1);
+    cluster.tracked = Some(3);
     cluster.install(&[1, 2], &file("new", 1, 2, Some(FIRST)), &[1, 2, 3]);
     assert_eq!(cluster.take(3), NOTHING);
 }

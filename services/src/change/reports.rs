@@ -1,0 +1,258 @@
+//! What the members have on their disks, and what follows from that.
+//!
+//! Each member reports its [`MemberState`] in the sync and whenever it changes. A report is
+//! replaced only by the next one of the same member.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use protocol::{Member, NodeId, RingId, crypto::Fingerprint, mutant};
+use tracing::warn;
+
+use super::{majority::is_majority, vote_facts::VoteFacts};
+use crate::{
+    admin::message::{AdminMessage, MemberState},
+    node::{
+        effect::Proposal,
+        installed_file::{Agreement, InstalledFile},
+        outbox::{Action, Outbox},
+        settings::{Digest, ExecutiveSettings},
+    },
+};
+
+/// The state of this node, and the reports of the members.
+#[derive(Debug)]
+pub(super) struct MemberReports {
+    me: NodeId,
+    own: MemberState,
+    /// The last report that this node has sent.
+    sent: MemberState,
+    /// The members of the ring whose sync completed last.
+    members: Vec<NodeId>,
+    /// The last report of each member that the ring has delivered, this node's included.
+    delivered: BTreeMap<NodeId, MemberState>,
+    /// The key that each member uses, from its last report or from a round that was applied since.
+    keys: BTreeMap<NodeId, Fingerprint>,
+}
+
+/// What a command installs.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Goal {
+    File(Agreement),
+    Key(Fingerprint),
+}
+
+impl MemberReports {
+    pub(super) fn new(settings: &ExecutiveSettings) -> Self {
+        let key = settings.links.cluster_key();
+        let own = MemberState {
+            settings: Digest::of(settings),
+            key,
+            stored_key: key,
+            file: InstalledFile::default(),
+            stored_votes: 0,
+        };
+        Self {
+            me: settings.links.node,
+            sent: own.clone(),
+            own,
+            members: Vec::new(),
+            delivered: BTreeMap::new(),
+            keys: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn own(&self) -> &MemberState {
+        &self.own
+    }
+
+    pub(super) fn members(&self) -> &[NodeId] {
+        &self.members
+    }
+
+    /// Forgets the reports of the last ring, and returns this node's report for the sync.
+    pub(super) fn begin_sync(&mut self) -> &MemberState {
+        self.delivered.clear();
+        self.keys.clear();
+        self.sent = self.own.clone();
+        &self.sent
+    }
+
+    pub(super) fn on_report(&mut self, sender: NodeId, state: MemberState) {
+        self.keys.insert(sender, state.key);
+        self.delivered.insert(sender, state);
+    }
+
+    /// The sync of a ring is complete.
+    pub(super) fn on_ring(&mut self, members: &[Member]) {
+        self.members = members.iter().map(|member| member.node).collect();
+        // A node that was absent during a reload may join, but an administrator should correct it.
+        for (&node, state) in &self.delivered {
+            let sections = self.own.settings.differences(state.settings).join(", ");
+            if !sections.is_empty() {
+                warn!(
+                    %node, sections,
+                    "node runs with a different configuration: reload it on all nodes"
+                );
+            }
+        }
+    }
+
+    /// This node uses these settings from now on.
+    pub(super) fn on_settings(&mut self, settings: &ExecutiveSettings) {
+        self.own.settings = Digest::of(settings);
+        self.own.key = settings.links.cluster_key();
+    }
+
+    /// All members have applied a round.
+    pub(super) fn on_applied(&mut self, settings: &ExecutiveSettings) {
+        self.on_settings(settings);
+        // A rotation that begins before all their reports arrive must not see different keys.
+        self.keys.values_mut().for_each(|key| *key = self.own.key);
+    }
+
+    /// This file and the key in use are on this node's disk.
+    pub(super) fn on_installed(&mut self, file: InstalledFile) {
+        self.own.file = file;
+        self.own.file.text = Bytes::new();
+        self.own.stored_key = self.own.key;
+    }
+
+    /// Brings this node's state up to date, and reports it if it has changed.
+    pub(super) fn advance(&mut self, ring: RingId, votes: &VoteFacts<'_>, out: &mut Outbox) {
+        if let Some(agreement) = self.gained_agreement(ring, votes) {
+            self.own.file.agreement = Some(agreement);
+            out.push(Action::Agree(self.own.file.clone()));
+        }
+        self.own.stored_votes = votes.stored;
+        if self.sent != self.own {
+            self.sent = self.own.clone();
+            out.send(AdminMessage::State(self.own.clone()).send());
+        }
+    }
+
+    /// The agreement that a file gains which an administrator has edited. Without one, it is not
+    /// handed to other nodes.
+    fn gained_agreement(&self, ring: RingId, votes: &VoteFacts<'_>) -> Option<Agreement> {
+        let own = &self.own.file;
+        // Until this node's report is delivered, its former file would count for the present one.
+        let is_delivered = self.delivered.get(&self.me) == Some(&self.own);
+        if own.agreement.is_some() || own.version == 0 || !is_delivered {
+            return None;
+        }
+        let same_text = || self.files().filter(|file| file.digest == own.digest);
+        if let Some(known) = same_text().filter_map(|file| file.agreement).max() {
+            return Some(known);
+        }
+        let forced = self.forced(votes);
+        if self.are_enough(same_text().count(), votes) {
+            return Some(Agreement::new(forced, ring, 0));
+        }
+        let same_settings = self.delivered.values().filter(|member| {
+            member.file.version == own.version && member.settings == self.own.settings
+        });
+        let lowest = Agreement {
+            forced,
+            ..Agreement::default()
+        };
+        self.are_enough(same_settings.count(), votes)
+            .then_some(lowest)
+    }
+
+    /// Whether so many members with this node's file speak for the cluster.
+    fn are_enough(&self, count: usize, votes: &VoteFacts<'_>) -> bool {
+        // With a quorum device or unequal votes, a quorate ring may be no majority of the nodes.
+        if votes.quorate == Some(true) && count == self.members.len() {
+            return true;
+        }
+        let nodes = self.members.len().max(self.own.file.nodes.len());
+        votes.is_quorate() && is_majority(count, nodes)
+    }
+
+    /// [`Agreement::forced`] for a file that is agreed now. Without quorum, that takes force.
+    pub(super) fn forced(&self, votes: &VoteFacts<'_>) -> u32 {
+        self.files()
+            .filter_map(|file| Some(file.agreement?.forced))
+            .fold(votes.forced, u32::max)
+            .saturating_add((!votes.is_quorate()).into())
+    }
+
+    /// Why a proposal of node `by` would destroy an earlier change that is still spreading.
+    pub(super) fn objection(&self, by: NodeId, proposal: &Proposal) -> Option<String> {
+        let base = &self.delivered.get(&by)?.file;
+        let own = &self.own.file;
+        let is_rival = own.version == base.version && own.digest != base.digest;
+        match proposal {
+            Proposal::Key(_) if self.keys.values().any(|key| *key != self.keys[&by]) => {
+                Some(DIFFERENT_KEYS.to_owned())
+            }
+            Proposal::File(_) if is_rival && base.yields_to(own.version, own.agreement?) => {
+                Some(format!(
+                    "node {by} has not received the latest configuration yet: retry in a moment, \
+                     or on this node"
+                ))
+            }
+            _ => None,
+        }
+    }
+
+    /// `Some` if all members have installed this, except those that it removes. They are returned.
+    pub(super) fn installed_except(&self, goal: Goal) -> Option<Vec<NodeId>> {
+        let reached = |node: &NodeId| self.delivered.get(node).filter(|it| goal.is_reached(it));
+        let listed = &self.members.iter().find_map(reached)?.file.nodes;
+        let is_removed = |node| matches!(goal, Goal::File(_)) && !listed.contains(node);
+        let mut lacking = self.members.clone();
+        lacking.retain(|node| reached(node).is_none());
+        lacking.iter().all(is_removed).then_some(lacking)
+    }
+
+    /// Whether the others may still need this node for quorum. They do after a restart, unless one
+    /// of them has stored the voter set without it.
+    pub(super) fn is_needed(&self, node: NodeId, votes: &VoteFacts<'_>) -> bool {
+        let mut voters = votes.voters.iter().filter_map(|it| self.delivered.get(it));
+        let is_stored = votes.decided == 0 || voters.any(|it| it.stored_votes == votes.decided);
+        votes.voters.contains(&node) || !is_stored
+    }
+
+    /// Whether this node's removal can no longer be undone by a partition: it has no vote, and all
+    /// others have installed a distributed file that lacks it.
+    pub(super) fn is_removed(&self, votes: &VoteFacts<'_>) -> bool {
+        let mut has_vote = self.is_needed(self.me, votes);
+        if mutant!(RetiresWithVote) {
+            has_vote = false;
+        }
+        if has_vote || !votes.is_quorate() {
+            return false;
+        }
+        self.files()
+            .filter_map(|file| self.installed_except(Goal::File(file.distribution()?)))
+            .any(|removed| removed.contains(&self.me))
+    }
+
+    fn files(&self) -> impl Iterator<Item = &InstalledFile> {
+        self.delivered.values().map(|member| &member.file)
+    }
+
+    pub(super) fn check_invariants(&self) {
+        assert!(self.keys.keys().eq(self.delivered.keys()));
+        // With a text, it would never equal its delivered copy, and no edit would be agreed.
+        assert!(self.own.file.text.is_empty(), "a report has no text");
+    }
+}
+
+impl Goal {
+    fn is_reached(self, member: &MemberState) -> bool {
+        match self {
+            Self::Key(key) => member.stored_key == key,
+            // A later command of the same ring was made from the wanted file, and so contains it.
+            Self::File(wanted) => member.file.agreement.is_some_and(|found| {
+                let round = found.round.min(wanted.round);
+                Agreement { round, ..found } == wanted
+            }),
+        }
+    }
+}
+
+const DIFFERENT_KEYS: &str = "the members use different keys, because the last change of the key \
+    was interrupted: retry in a moment; if `corosyncctl key status` still shows that, run \
+    `corosyncctl reload`";

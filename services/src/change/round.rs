@@ -1,0 +1,380 @@
+//! One round: every member checks its configuration, and then all apply theirs or none does.
+//!
+//! ```text
+//!     A                  B                  C
+//!     | request -------> | ---------------> |   ordered: all begin at one position in the order
+//!   check              check              check at most ANSWER_MAX; a proposal is stored
+//!     | result --------> | ---------------> |   ordered, safe
+//!     | <--------------- | result           |
+//!     | <---------------------------------- | result
+//!   decide             decide             decide
+//! ```
+//!
+//! A round ends with its ring. Results are safe messages: if one node decides, every member gets
+//! all results, at the latest in the transitional configuration. So a node that lacks a result when
+//! the next ring begins knows that no node has applied anything. A node that got the last one in
+//! the transitional configuration does not apply, and does not know whether others have. No number
+//! of rounds can exclude this; [`super::reports`] deals with it.
+//!
+//! No node waits without limit. One that cannot finish its check in time refuses the change, and
+//! one that is lost ends the ring.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::{Instant, NodeId, RingId, mutant};
+
+use super::{
+    majority::is_majority,
+    outcome::ChangeOutcome,
+    reports::{Goal, MemberReports},
+    vote_facts::VoteFacts,
+};
+use crate::{
+    admin::message::{AdminMessage, CheckResult, RoundId},
+    node::{
+        effect::{CheckId, Checked, Effect, Proposal},
+        installed_file::Agreement,
+        outbox::Outbox,
+        settings::{CommonSettings, ExecutiveSettings},
+        time_limits::ANSWER_MAX,
+    },
+};
+
+/// The delivered requests that wait for a round: the same on all members, at most one of each.
+#[derive(Debug, Default)]
+pub(super) struct RequestQueue {
+    requests: BTreeMap<NodeId, QueuedRequest>,
+    /// The rounds of this ring, for [`Agreement::round`].
+    rounds: u32,
+    /// The rounds of this incarnation, for [`CheckId`].
+    checks: u64,
+}
+
+#[derive(Debug)]
+struct QueuedRequest {
+    number: u64,
+    proposal: Option<Proposal>,
+}
+
+impl RequestQueue {
+    pub(super) fn push(&mut self, by: NodeId, number: u64, proposal: Option<Proposal>) {
+        self.requests.insert(by, QueuedRequest { number, proposal });
+    }
+
+    /// The ring ends. Each sender repeats its request in the next one.
+    pub(super) fn interrupt(&mut self) {
+        self.requests.clear();
+        self.rounds = 0;
+    }
+
+    /// The round for all plain reloads, or else for the first proposal. Tools often request a
+    /// reload on each node; one round serves them all, because it reads the files afterwards.
+    pub(super) fn next_round(
+        &mut self,
+        now: Instant,
+        ring: RingId,
+        reports: &MemberReports,
+        votes: &VoteFacts<'_>,
+    ) -> Option<Round> {
+        let plain = self.requests.iter().filter(|(_, it)| it.proposal.is_none());
+        let mut served: BTreeMap<_, _> = plain.map(|(node, it)| (*node, it.number)).collect();
+        let by = *served.keys().chain(self.requests.keys()).next()?;
+        let QueuedRequest { number, proposal } = self.requests.remove(&by)?;
+        served.insert(by, number);
+        self.requests.retain(|node, _| !served.contains_key(node));
+        self.checks += 1;
+        self.rounds = self.rounds.saturating_add(1);
+        Some(Round {
+            id: RoundId { ring, by, number },
+            check: CheckId(self.checks),
+            served,
+            proposal,
+            agreement: Agreement::new(reports.forced(votes), ring, self.rounds),
+            had_quorum: votes.is_quorate(),
+            phase: RoundPhase::Checking {
+                until: now + ANSWER_MAX,
+            },
+            awaited: reports.members().iter().copied().collect(),
+            results: BTreeMap::new(),
+            settings: None,
+        })
+    }
+}
+
+/// The round in progress.
+#[derive(Debug)]
+pub(super) struct Round {
+    id: RoundId,
+    check: CheckId,
+    /// The numbers of the requests that get its outcome.
+    served: BTreeMap<NodeId, u64>,
+    proposal: Option<Proposal>,
+    /// The agreement that a proposed file gets.
+    agreement: Agreement,
+    /// Whether the members had quorum when it began.
+    had_quorum: bool,
+    phase: RoundPhase,
+    /// The members whose results are not delivered yet.
+    awaited: BTreeSet<NodeId>,
+    results: BTreeMap<NodeId, CheckResult>,
+    /// This node's new settings, if its check has found them valid.
+    settings: Option<Box<ExecutiveSettings>>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum RoundPhase {
+    /// This node waits for its own check. At `until`, it refuses the change.
+    Checking { until: Instant },
+    /// It has sent its result.
+    Answered,
+    /// The ring is ending. Results are still recorded, but decide nothing.
+    Interrupted,
+}
+
+impl Round {
+    pub(super) fn id(&self) -> RoundId {
+        self.id
+    }
+
+    pub(super) fn check(&self) -> CheckId {
+        self.check
+    }
+
+    pub(super) fn proposal(&self) -> Option<&Proposal> {
+        self.proposal.as_ref()
+    }
+
+    pub(super) fn new_votes(&self) -> Option<&votes::Settings> {
+        self.settings.as_ref()?.quorum.as_ref()
+    }
+
+    pub(super) fn serves(&self, node: NodeId, number: u64) -> bool {
+        self.served.get(&node) == Some(&number)
+    }
+
+    pub(super) fn serves_only(&self, node: NodeId) -> bool {
+        self.served.keys().eq([&node])
+    }
+
+    /// What the members install if they accept the proposal.
+    pub(super) fn goal(&self) -> Option<Goal> {
+        Some(match self.proposal.as_ref()? {
+            Proposal::Key(_) => Goal::Key(self.settings.as_ref()?.links.cluster_key()),
+            _ => Goal::File(self.agreement),
+        })
+    }
+
+    /// Has the daemon check this node's files, or check and store the proposal.
+    pub(super) fn start_check(&self, out: &mut Outbox) {
+        out.effect(match self.proposal.clone() {
+            Some(Proposal::Key(key)) => Effect::CheckKey(self.check, key),
+            Some(Proposal::File(file)) => Effect::CheckFile(self.check, file, self.agreement),
+            Some(Proposal::Unknown(_)) | None => Effect::Check(self.check),
+        });
+    }
+
+    /// Sends the result of this node's check, unless it comes too late.
+    pub(super) fn on_checked(
+        &mut self,
+        check: CheckId,
+        checked: Checked,
+        mut votes_objection: Option<String>,
+        out: &mut Outbox,
+    ) {
+        if check != self.check || !matches!(self.phase, RoundPhase::Checking { .. }) {
+            return;
+        }
+        // A file that is on the disks already is not refused for its votes: they wait instead.
+        if !matches!(&self.proposal, Some(Proposal::File(file)) if !file.force) {
+            votes_objection = None;
+        }
+        if mutant!(ObstacleIgnored) {
+            votes_objection = None;
+        }
+        let result = match checked {
+            Checked::Good(settings) => {
+                let common = CommonSettings::of(&settings);
+                self.settings = Some(settings);
+                votes_objection
+                    .map(CheckResult::NoQuorum)
+                    .or_else(|| self.refusal_for_absent(&common.nodes))
+                    .unwrap_or(CheckResult::Good(common))
+            }
+            Checked::Bad(lines) => CheckResult::Bad(lines),
+            Checked::Unlisted => CheckResult::AgreesToLeave,
+        };
+        self.answer(result, out);
+    }
+
+    /// The refusal of a new cluster key that some of these nodes would miss.
+    pub(super) fn refusal_for_absent(&self, needed: &[NodeId]) -> Option<CheckResult> {
+        if mutant!(KeyWithoutAll) {
+            return None;
+        }
+        let needs_all = matches!(&self.proposal, Some(Proposal::Key(key)) if !key.force);
+        let mut absent = needed.to_vec();
+        absent.retain(|node| !self.awaited.contains(node) && !self.results.contains_key(node));
+        (needs_all && !absent.is_empty()).then_some(CheckResult::Absent(absent))
+    }
+
+    /// Sends this node's result.
+    pub(super) fn answer(&mut self, result: CheckResult, out: &mut Outbox) {
+        self.phase = RoundPhase::Answered;
+        let round = self.id;
+        out.send(AdminMessage::CheckResult { round, result }.send());
+    }
+
+    /// Records a delivered result. Only the first one of each member counts.
+    pub(super) fn on_result(&mut self, id: RoundId, sender: NodeId, result: CheckResult) {
+        if id == self.id && self.awaited.remove(&sender) {
+            self.results.insert(sender, result);
+        }
+    }
+
+    pub(super) fn interrupt(&mut self, out: &mut Outbox) {
+        if self.phase != RoundPhase::Interrupted {
+            self.phase = RoundPhase::Interrupted;
+            out.effect(Effect::DropCheck(self.check));
+        }
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
+        if self.poll_timeout().is_some_and(|until| until <= now) {
+            let seconds = ANSWER_MAX.as_secs();
+            let line = format!("this node could not check its configuration within {seconds} s");
+            self.answer(CheckResult::Bad(vec![line]), out);
+        }
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        match self.phase {
+            RoundPhase::Checking { until } => Some(until),
+            RoundPhase::Answered | RoundPhase::Interrupted => None,
+        }
+    }
+
+    /// Whether this node may act on the outcome.
+    pub(super) fn is_decided(&self) -> bool {
+        self.awaited.is_empty() && self.phase != RoundPhase::Interrupted
+    }
+
+    /// Whether all results are there and accept the change, even if they came too late.
+    pub(super) fn is_accepted(&self) -> bool {
+        self.awaited.is_empty() && self.outcome().is_accepted()
+    }
+
+    /// Evaluates the results. All members have the same ones; each applies its own settings.
+    pub(super) fn outcome(&self) -> ChangeOutcome {
+        assert!(self.awaited.is_empty(), "a decision needs all members");
+        if let Some(leaving) = self.leaving() {
+            if mutant!(PostponedWithoutQuorum) {
+                return ChangeOutcome::Postponed(leaving);
+            }
+            return match &self.settings {
+                // Without quorum there is nothing to wait for, and the new list may name the nodes
+                // that have it.
+                Some(own) if !self.had_quorum && !leaving.contains(&own.links.node) => {
+                    ChangeOutcome::Applied(own.clone())
+                }
+                _ => ChangeOutcome::Postponed(leaving),
+            };
+        }
+        for (&node, result) in &self.results {
+            if let CheckResult::NoQuorum(reason) = result {
+                let reason = reason.clone();
+                return ChangeOutcome::NoQuorum { node, reason };
+            }
+        }
+        let mut reasons = self.reasons_to_refuse();
+        if mutant!(AppliedDespiteRefusal) && self.settings.is_some() {
+            reasons.clear();
+        }
+        match &self.settings {
+            Some(own) if reasons.is_empty() => ChangeOutcome::Applied(own.clone()),
+            _ => ChangeOutcome::Refused(reasons),
+        }
+    }
+
+    /// The members that an accepted node list lacks. `None`: it lacks none, or is not accepted.
+    fn leaving(&self) -> Option<BTreeSet<NodeId>> {
+        let leaving = self.results.values().find_map(|it| self.removed_by(it))?;
+        let agrees = |node| {
+            matches!(
+                self.results[node],
+                CheckResult::Good(_) | CheckResult::AgreesToLeave
+            )
+        };
+        let is_accepted = match self.proposal {
+            // Tools often edit only the files of the nodes that stay, so the others have no say.
+            None => true,
+            Some(Proposal::File(_)) => leaving.iter().all(agrees),
+            Some(Proposal::Key(_) | Proposal::Unknown(_)) => false,
+        };
+        is_accepted.then_some(leaving)
+    }
+
+    /// The members that one member's node list removes, if all that stay have the same result.
+    fn removed_by(&self, result: &CheckResult) -> Option<BTreeSet<NodeId>> {
+        let CheckResult::Good(common) = result else {
+            return None;
+        };
+        let mut leaving = BTreeSet::new();
+        for (node, other) in &self.results {
+            if !common.nodes.contains(node) {
+                leaving.insert(*node);
+            } else if other != result {
+                return None;
+            }
+        }
+        // Otherwise one node with a wrong file could remove all others.
+        let are_too_many = is_majority(leaving.len(), self.results.len());
+        (!leaving.is_empty() && !are_too_many).then_some(leaving)
+    }
+
+    fn reasons_to_refuse(&self) -> BTreeMap<NodeId, Vec<String>> {
+        let results = self.results.values();
+        let leaving = results.filter(|result| **result == CheckResult::AgreesToLeave);
+        let are_too_many = is_majority(leaving.count(), self.results.len());
+        let mut reasons = BTreeMap::new();
+        let mut first_good = None;
+        for (&node, result) in &self.results {
+            match result {
+                CheckResult::Good(common) => {
+                    let (other, expected) = *first_good.get_or_insert((node, common));
+                    if common != expected {
+                        reasons.insert(node, common.differences(other, expected));
+                    }
+                }
+                CheckResult::Bad(lines) => {
+                    reasons.insert(node, lines.clone());
+                }
+                CheckResult::Absent(nodes) => {
+                    reasons.extend(nodes.iter().map(|&node| (node, vec![ABSENT.to_owned()])));
+                }
+                CheckResult::AgreesToLeave if are_too_many => {
+                    reasons.insert(node, vec![TOO_MANY.to_owned()]);
+                }
+                CheckResult::AgreesToLeave | CheckResult::NoQuorum(_) => {}
+            }
+        }
+        reasons
+    }
+
+    pub(super) fn check_invariants(&self) {
+        assert!(!self.is_decided(), "the last result ends a round");
+        assert!(self.results.keys().all(|node| !self.awaited.contains(node)));
+        if self.proposal.is_some() {
+            assert!(self.serves_only(self.id.by), "a proposal has its own round");
+        }
+        if let RoundPhase::Checking { .. } = self.phase {
+            assert!(self.settings.is_none(), "a finished check is answered");
+        }
+    }
+}
+
+const ABSENT: &str = "it is not in the ring, and could not rejoin with the old key: start it \
+    first, remove it from the node list, or use --force and copy the key file to it before it \
+    starts";
+
+const TOO_MANY: &str =
+    "the new list lacks this node and at least half of the members: remove nodes one at a time";
