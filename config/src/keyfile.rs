@@ -1,17 +1,11 @@
-//! Reads and replaces the file with the cluster's shared key.
-//!
-//! When a new key is distributed (`corosyncctl key rotate`), each node first stores it beside the key file, in the file
-//! [`offered`], encrypted with the current key. When all nodes have it, the key file is replaced, and that file is removed.
-//! No copy of the former key remains. If a change was interrupted, a lost node may use the new key. So the file stays until
-//! the next change, which needs all nodes. Without the current key, it is useless.
+//! Reads the file with the cluster's shared key, and writes that of a new node. A running daemon
+//! replaces it by `services::store`.
 
 use std::{
-    ffi::OsString,
     fs::{self, File, OpenOptions},
-    io::{self, Read, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt},
+    io::{self, Read},
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
 };
 
 use protocol::{
@@ -19,6 +13,8 @@ use protocol::{
     links::LinkSettings,
 };
 use zeroize::Zeroizing;
+
+use crate::durable::{self, allow_missing, with_ending};
 
 /// Minimum length of a key, in bytes.
 pub const KEY_BYTES_MIN: usize = LinkSettings::KEY_BYTES_MIN;
@@ -29,7 +25,7 @@ pub const KEY_BYTES: usize = 256;
 /// The name of the key file in the configuration directory.
 pub const NAME: &str = "authkey";
 /// Maximum length of a key, in bytes.
-pub const KEY_BYTES_MAX: usize = 4096;
+pub const KEY_BYTES_MAX: usize = LinkSettings::KEY_BYTES_MAX;
 
 /// Why a key file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -129,50 +125,27 @@ fn read_key(file: &mut File) -> Result<Zeroizing<Vec<u8>>, KeyFileError> {
 }
 
 /// The file for a new key beside the key file `path`: its name ends in `.new`.
-pub fn offered(path: &Path) -> PathBuf {
+fn offered(path: &Path) -> PathBuf {
     with_ending(path, ".new")
 }
 
-/// A change can start while the previous change's key is still being written.
-static CHANGES: Mutex<()> = Mutex::new(());
-
-/// Stores a new key beside the key file `path`, on stable storage. `wrapped`: the key, encrypted with `present`. That is the
-/// key in use, with its fingerprint.
-///
-/// # Errors
-/// If it cannot be written.
-pub fn offer(path: &Path, present: (&ClusterKey, Fingerprint), wrapped: &[u8]) -> io::Result<()> {
-    let _changes = CHANGES.lock().unwrap_or_else(PoisonError::into_inner);
-    let (key, fingerprint) = present;
-    if stored(path).and_then(|last| Fingerprint::of_wrapped(&last)) == Some(fingerprint)
-        && !has(path, key)
-    {
-        // The last change has not reached the key file yet.
-        write(path, &key.0, KEY_MODE)?;
-    }
-    write(&offered(path), wrapped, KEY_MODE)
-}
-
-/// Writes the key file of a new node. The key of another cluster is kept beside it. `pending`: what [`offer`] has stored on
+/// Writes the key file of a new node. The key of another cluster is kept beside it. `pending`: what is [`stored`] on
 /// the inviting node, or nothing. An absent node may use that key.
 ///
 /// # Errors
 /// If it cannot be written.
 pub fn create(path: &Path, key: &ClusterKey, pending: &[u8]) -> io::Result<()> {
     if !pending.is_empty() {
-        write(&offered(path), pending, KEY_MODE)?;
+        durable::replace(&offered(path), pending, MODE)?;
     }
     if has(path, key) {
         return Ok(());
     }
-    match fs::rename(path, with_ending(path, ".old")) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    write(path, &key.0, KEY_MODE)
+    allow_missing(fs::rename(path, with_ending(path, ".old")))?;
+    durable::replace(path, &key.0, MODE)
 }
 
-/// What [`offer`] has stored. `None` if there is nothing.
+/// The encrypted key of an unfinished rotation. `None` if there is nothing.
 pub fn stored(path: &Path) -> Option<Vec<u8>> {
     const WRAPPED_BYTES_MAX: u64 = 2 * KEY_BYTES_MAX as u64;
     let mut wrapped = Vec::new();
@@ -184,21 +157,6 @@ pub fn stored(path: &Path) -> Option<Vec<u8>> {
     Some(wrapped)
 }
 
-/// Writes the active key to the key file `path`. The replacement is atomic.
-///
-/// # Errors
-/// If it cannot be replaced.
-pub fn install(path: &Path, (key, fingerprint): (&ClusterKey, Fingerprint)) -> io::Result<()> {
-    let _changes = CHANGES.lock().unwrap_or_else(PoisonError::into_inner);
-    if !has(path, key) {
-        write(path, &key.0, KEY_MODE)?;
-    }
-    if stored(path).and_then(|last| Fingerprint::of_wrapped(&last)) == Some(fingerprint) {
-        fs::remove_file(offered(path))?;
-    }
-    Ok(())
-}
-
 /// Whether a file contains this key.
 fn has(path: &Path, key: &ClusterKey) -> bool {
     let file = open_regular(path).ok().flatten();
@@ -207,42 +165,7 @@ fn has(path: &Path, key: &ClusterKey) -> bool {
 }
 
 /// The permissions of a key file.
-const KEY_MODE: u32 = 0o400;
-
-/// Replaces a file atomically and durably, with these permissions.
-pub(crate) fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let temporary = with_ending(path, ".tmp");
-    match fs::remove_file(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o400)
-        .open(&temporary)?;
-    file.write_all(bytes)?;
-    // Override the daemon's umask.
-    file.set_permissions(fs::Permissions::from_mode(mode))?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    sync_directory(path)
-}
-
-/// Appends a suffix to a path.
-pub(crate) fn with_ending(path: &Path, ending: &str) -> PathBuf {
-    let mut name = OsString::from(path);
-    name.push(ending);
-    name.into()
-}
-
-/// Syncs the directory that contains `path`.
-pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
-    let directory = path
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty());
-    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
-}
+pub const MODE: u32 = 0o400;
 
 /// The fingerprint of the key in a file, for a cluster with this name.
 ///
@@ -255,6 +178,8 @@ pub fn fingerprint(path: &Path, cluster_name: &str) -> Result<Fingerprint, KeyFi
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     fn key_file(directory: &tempfile::TempDir, bytes: usize, mode: u32) -> PathBuf {
@@ -274,68 +199,6 @@ mod tests {
             format!("{file:?}"),
             "KeyFile { key: ClusterKey(..), group_mode: None }"
         );
-    }
-
-    /// A key with its fingerprint, and the same as [`offer`] gets it. The key is not encrypted here.
-    fn new_key(byte: u8) -> ((ClusterKey, Fingerprint), Vec<u8>) {
-        let (key, fingerprint) = (
-            ClusterKey(Zeroizing::new(vec![byte; 256])),
-            Fingerprint(byte.into()),
-        );
-        let wrapped = [&fingerprint.0.to_be_bytes()[..], &key.0].concat();
-        ((key, fingerprint), wrapped)
-    }
-
-    #[test]
-    fn a_new_key_replaces_the_key_file_at_once_or_not_at_all() {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let path = key_file(&directory, 64, 0o600);
-        let content = || read(&path).expect("a good key").key.0.to_vec();
-        let names = || {
-            let files = fs::read_dir(directory.path()).expect("the directory is ours");
-            files
-                .map(|file| file.expect("a file").file_name())
-                .collect::<std::collections::BTreeSet<_>>()
-        };
-        let ((present, of_present), _) = new_key(7);
-        // The first change does not get further than this.
-        for byte in [1, 2] {
-            let (_, wrapped) = new_key(byte);
-            offer(&path, (&present, of_present), &wrapped).expect("stored");
-            assert_eq!(stored(&path), Some(wrapped));
-            assert_eq!(content(), [7; 64]);
-        }
-        let ((key, fingerprint), _) = new_key(2);
-        for _ in 0..2 {
-            install(&path, (&key, fingerprint)).expect("replaced");
-            assert_eq!(content(), [2; 256]);
-            assert_eq!(
-                fs::metadata(&path).expect("it exists").mode() & 0o7777,
-                0o400
-            );
-            assert_eq!(
-                names(),
-                [OsString::from("authkey")].into(),
-                "the old key is gone"
-            );
-        }
-        let nowhere = directory.path().join("missing/authkey");
-        offer(&nowhere, (&key, fingerprint), b"wrapped").expect_err("no such directory");
-    }
-
-    #[test]
-    fn a_change_that_overtakes_the_last_one_keeps_both_keys() {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let path = key_file(&directory, 64, 0o600);
-        let ((zeroth, of_zeroth), _) = new_key(7);
-        let ((first, of_first), wrapped_first) = new_key(1);
-        let (_, wrapped_second) = new_key(2);
-        offer(&path, (&zeroth, of_zeroth), &wrapped_first).expect("stored");
-        // The node uses the first key now, and the next change begins before the key file has it.
-        offer(&path, (&first, of_first), &wrapped_second).expect("stored");
-        install(&path, (&first, of_first)).expect("it is there already");
-        assert_eq!(*read(&path).expect("a key").key.0, first.0.to_vec());
-        assert_eq!(stored(&path), Some(wrapped_second));
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod cmap_entries;
 pub mod convert;
 mod delta;
 pub mod diagnostic;
+pub mod durable;
 pub mod edit;
 mod host_lookup;
 pub mod invitation;

@@ -112,7 +112,7 @@ impl<'a> Driver<'a> {
             if let Some(exit) = self.executor.shutdown.exit() {
                 self.executor.io.observer.end(exit);
                 self.executor.io.admin.finish();
-                self.executor.io.reload.finish();
+                self.executor.io.reload.finish(self.clock.now());
                 return exit;
             }
             self.executor.refresh_crash_notice();
@@ -154,6 +154,7 @@ impl<'a> Driver<'a> {
             node.poll_timeout().map(|(at, _)| at),
             service.watchdog_due(),
             shutdown.deadline(),
+            io.reload.poll_timeout(),
             self.intake.readiness.paused_until(),
             io.store.is_busy().then(|| now + DISK_CHECK_INTERVAL),
             self.startup.due(&io.network),
@@ -299,6 +300,7 @@ impl<'a> Driver<'a> {
             // The write may never complete: this reports a disk that does not respond.
             self.executor.publish_status();
         }
+        self.executor.io.reload.handle_timeout(now);
         self.executor.service.handle_timeout(now);
         self.executor.shutdown.handle_timeout(now);
     }

@@ -108,7 +108,7 @@ fn run_node(file: &Path, choice: FileChoice, launch: &mut Launch) -> Exit {
     if config.risks_split_brain() {
         warn!("{NO_PROVIDER}");
     }
-    let exit = start(file, config, launch, &log, signals, locked.is_ok())
+    let exit = start(config, launch, &log, signals, locked.is_ok())
         .unwrap_or_else(|failed| failed.exit(launch));
     log::log_event(&exit.event());
     exit
@@ -140,7 +140,6 @@ fn load(file: &Path, launch: &mut Launch) -> Result<Config, Diagnostics> {
 }
 
 fn start(
-    file: &Path,
     config: Config,
     launch: &mut Launch,
     log: &Log,
@@ -187,10 +186,9 @@ fn start(
     node.set_supervisor(manager.supervisor());
     node.configure(now, ConfigureReason::Start, entries);
     let system = config.system.clone();
-    let mut reload = Reload::new(file.to_owned(), config);
-    node.keep_file(now, reload.file().clone());
-    if let Some(settings) = reload.stored_proposal() {
-        node.propose_key(now, &settings);
+    let mut reload = Reload::new(config);
+    while let Some(done) = reload.poll_done() {
+        node.handle_done(now, done);
     }
     let handles = Handles {
         network,

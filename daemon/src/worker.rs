@@ -44,10 +44,15 @@ impl Worker {
 
     /// Starts the job, or lets it wait. If the system refuses a thread, that is logged, and the next job tries again.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) {
+        lock(&self.state).waiting = Some(Box::new(job));
+        self.resume();
+    }
+
+    /// Starts a thread if a job waits for one. Returns `false` if the system refuses that.
+    pub(crate) fn resume(&self) -> bool {
         let mut state = lock(&self.state);
-        state.waiting = Some(Box::new(job));
-        if state.threads == self.threads_max {
-            return;
+        if state.waiting.is_none() || state.threads == self.threads_max {
+            return true;
         }
         state.threads += 1;
         drop(state);
@@ -63,7 +68,9 @@ impl Worker {
                 "cannot start a thread: check TasksMax= and the free memory, then run \
                  `corosyncctl reload`"
             );
+            return false;
         }
+        true
     }
 }
 

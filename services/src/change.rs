@@ -14,6 +14,8 @@
 //!
 //! A partition can keep the decision of step 2 from some members. So nothing final depends on it:
 //! the later steps follow from the reports alone, in whichever ring they come true.
+//!
+//! [`store`] reads and writes the files for these steps, and says what a power loss leaves behind.
 
 mod confirmation;
 mod majority;
@@ -23,6 +25,7 @@ mod removal;
 mod reports;
 mod request;
 mod round;
+pub mod store;
 #[cfg(test)]
 mod tests;
 pub(crate) mod transfer;
@@ -51,7 +54,9 @@ use crate::{
     dlm::objection_to_move,
     node::{
         dependents::Dependents,
-        effect::{CheckId, Checked, CommandId, Effect, FileProposal, KeyProposal, Proposal},
+        effect::{
+            CheckId, Checked, CommandId, Effect, FileProposal, FileRequest, KeyProposal, Proposal,
+        },
         installed_file::InstalledFile,
         outbox::{Action, Outbox, Requester, cs_error},
         settings::ExecutiveSettings,
@@ -397,15 +402,17 @@ impl Changes {
     fn end_round(&mut self, now: Instant, round: &Round, map: &mut Map, out: &mut Outbox) {
         let outcome = round.outcome();
         match &outcome {
-            ChangeOutcome::Applied(_) => out.effect(Effect::Apply(round.check())),
+            ChangeOutcome::Applied(_) => {
+                out.effect(Effect::File(FileRequest::Apply(round.check())))
+            }
             ChangeOutcome::Postponed(leaving) if !leaving.contains(&self.me) => {
-                out.effect(Effect::KeepFile(round.check()));
+                out.effect(Effect::File(FileRequest::Install(round.check())));
                 // The votes change now: a member leaves only when it has lost its vote.
                 if let Some(quorum) = round.new_votes() {
                     out.push(Action::Wish(Box::new(quorum.clone())));
                 }
             }
-            _ => out.effect(Effect::DropCheck(round.check())),
+            _ => out.effect(Effect::File(FileRequest::DropCheck(round.check()))),
         }
         if !self.is_served_by(round) {
             return self.carry_out(round.id().by, outcome, map, out);

@@ -27,7 +27,6 @@ use crate::{
         counters::DroppedMessages,
         dependents::Dependents,
         effect::{CheckId, Checked, ClientChange, ClientProcess, CommandId, Effect},
-        installed_file::InstalledFile,
         outbox::{Action, Outbox, Requester, RingNeed, Topic},
         rights::{Admission, Permission, Priority},
         settings::ExecutiveSettings,
@@ -621,12 +620,6 @@ impl Services {
         };
         self.changes
             .handle_checked(check, checked, obstacle, &self.dependents(), out);
-    }
-
-    /// This file and the cluster key in use are on the disk.
-    pub(crate) fn keep_file(&mut self, now: Instant, file: InstalledFile, out: &mut Outbox) {
-        self.changes.handle_installed(file);
-        self.advance_change(now, out);
     }
 
     /// Lets a change take the steps that depend on the votes.

@@ -68,9 +68,9 @@ pub use crate::{
     node::{
         counters::{DroppedMessages, ExecutiveStats},
         effect::{
-            Access, Accounts, CheckId, Checked, ClientChange, ClientProcess, CommandId, Denial,
-            DisconnectCause, Done, Effect, FileProposal, FlowControl, KeyProposal, Proposal,
-            Received, RecordId, Right, Verbosity,
+            Access, Accounts, CheckId, CheckSubject, Checked, ClientChange, ClientProcess,
+            CommandId, Denial, DisconnectCause, Done, Effect, FileProposal, FileRequest,
+            FlowControl, KeyProposal, Proposal, Received, RecordId, Right, Verbosity,
         },
         installed_file::{Agreement, InstalledFile},
         settings::{ArbiterList, ExecutiveSettings, KEY_LASTING_BYTES},
@@ -223,14 +223,6 @@ impl Executive {
         }
         self.run_actions(now);
         Restored { ring_seq }
-    }
-
-    /// This configuration file and the cluster key in use are on stable storage. Call this at the start, and when all that
-    /// [`Effect::Apply`], [`Effect::KeepFile`] and [`Effect::KeyAdopted`] have changed so far is written.
-    pub fn keep_file(&mut self, now: Instant, file: InstalledFile) {
-        self.config_sync.keep(now, file.clone());
-        self.services.keep_file(now, file, &mut self.out);
-        self.settle(now);
     }
 
     /// Handles datagrams from the network, in the order in which they arrived.
@@ -435,6 +427,14 @@ impl Executive {
                 }
                 self.services.handle_checked(check, checked, &mut self.out);
             }
+            Done::KeyStored(settings) => self.links.propose_key(now, &settings.links),
+            Done::KeyAdopted(settings) => self.services.changes.handle_key_adopted(&settings),
+            Done::Installed(file) => {
+                self.config_sync.keep(now, file.clone());
+                self.services.changes.handle_installed(file);
+                self.out.push(Action::AdvanceChange);
+            }
+            Done::FileTaken => self.reload(now),
             Done::KeyDrawn(command, key) => {
                 self.services
                     .changes
@@ -447,17 +447,6 @@ impl Executive {
             }
         }
         self.settle(now);
-    }
-
-    /// Another node has distributed the cluster key of `settings`, and it is stored here. From now on this node accepts it,
-    /// and changes to it when a reload is applied or a peer uses it ([`Effect::KeyAdopted`]).
-    pub fn propose_key(&mut self, now: Instant, settings: &ExecutiveSettings) {
-        self.links.propose_key(now, &settings.links);
-    }
-
-    /// These settings are in force after [`Effect::KeyAdopted`]. They differ from the former ones only in the cluster key.
-    pub fn adopt_key(&mut self, settings: &ExecutiveSettings) {
-        self.services.changes.handle_key_adopted(settings);
     }
 
     /// Asks all members a question. [`Effect::Answers`] follows within seconds. This ends an earlier query without answers.
@@ -802,7 +791,8 @@ impl Executive {
             Action::Wish(settings) => self.services.wish(now, &settings, &mut self.out),
             Action::Agree(file) => {
                 self.config_sync.keep(now, file.clone());
-                self.out.effect(Effect::RecordAgreement(file));
+                self.out
+                    .effect(Effect::File(FileRequest::RecordAgreement(file)));
             }
             Action::AdvanceChange => self.services.advance_change(now, &mut self.out),
             Action::KeepPeers(peers) => self.addresses.set_needed(now, peers, &mut self.links),
@@ -999,7 +989,7 @@ impl Executive {
             | LinkEvent::Unanswered { .. }
             | LinkEvent::Losses { .. }
             | LinkEvent::PathMtu { .. } => {}
-            LinkEvent::KeyAdopted => self.out.effect(Effect::KeyAdopted),
+            LinkEvent::KeyAdopted => self.out.effect(Effect::File(FileRequest::AdoptKey)),
             LinkEvent::Cloned => self.out.effect(Effect::Cloned),
             LinkEvent::Refused { .. } => self.out.effect(Effect::Refused),
         }
@@ -1013,7 +1003,8 @@ impl Executive {
                 self.announce_transmits();
             }
             transfer::Output::Take(text, agreement) => {
-                self.out.effect(Effect::TakeFile(text, agreement));
+                self.out
+                    .effect(Effect::File(FileRequest::TakeFile(text, agreement)));
             }
         }
     }

@@ -35,6 +35,7 @@ mod quorum;
 pub mod text;
 mod votequorum;
 
+pub use change::store;
 pub use executive::Executive;
 
 /// Largest ordered message of a service in bytes. The ring's `message_bytes_max` must not be lower.

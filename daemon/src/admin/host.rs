@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     clock::unix_ms,
-    reload::{Preview, Reload},
+    reload::{self, Reload},
     state_dir::{StateDir, Store},
     sys, systemd,
     worker::Worker,
@@ -111,11 +111,11 @@ impl Host {
         files: oneshot::Sender<Files>,
     ) {
         let state_dir = self.state_dir.clone();
-        let preview = reload.preview();
+        let running = reload.running().clone();
         // That thread may hang without keeping descriptors that the next daemon needs.
         store.run(move || drop(disk.send(check_disk(&state_dir))));
         self.checks
-            .run(move || drop(files.send(check_files(preview))));
+            .run(move || drop(files.send(check_files(&running))));
     }
 }
 
@@ -165,8 +165,8 @@ fn check_disk(state_dir: &StateDir) -> Disk {
 
 /// Compares the files with the active configuration. Blocks on the disk and on name resolution.
 #[expect(clippy::disallowed_methods, reason = "runs on a worker")]
-fn check_files(preview: Preview) -> Files {
-    let (running, found) = preview();
+fn check_files(running: &Config) -> Files {
+    let found = reload::preview(running);
     let key = running.executive.links.cluster_key();
     let key_file = match key {
         Fingerprint(0) => None,
@@ -179,7 +179,7 @@ fn check_files(preview: Preview) -> Files {
         restart_step: restart_status("step")
             .or(request.map(|_| "waiting for corosync-restart.path".to_owned())),
         restart_failure: restart_status("failure"),
-        loaded: shared_keys(&running),
+        loaded: shared_keys(running),
         next_file: config::next_file(&running.file, running.choice)
             .map(|next| next.display().to_string()),
         key_age_s: key_file.and_then(|file| Some(file.modified().ok()?.elapsed().ok()?.as_secs())),

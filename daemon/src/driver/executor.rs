@@ -10,7 +10,7 @@ use config::{LogLevel, LoggingSettings};
 use protocol::Instant;
 use services::{
     Executive,
-    executive::{CheckId, Checked, ConfigureReason, Done, Effect, Verbosity},
+    executive::{ConfigureReason, Done, Effect, Verbosity},
 };
 use tracing::{debug, error, info, warn};
 
@@ -25,8 +25,7 @@ use crate::{
     join::{InvitationOutcome, Invitations},
     log::Log,
     observe::Observer,
-    reload::Reload,
-    reload::{Source, Written},
+    reload::{Candidate, Reload},
     state_dir::Store,
     systemd,
     worker::Worker,
@@ -81,7 +80,7 @@ impl<'a> Executor<'a> {
             while let Some(effect) = self.node.poll_effect() {
                 self.carry_out_one(now, effect);
             }
-            let Some(done) = self.done.pop_front() else {
+            let Some(done) = self.done.pop_front().or_else(|| self.io.reload.poll_done()) else {
                 return;
             };
             self.node.handle_done(now, done);
@@ -130,12 +129,13 @@ impl<'a> Executor<'a> {
             }
             Effect::Denied(denial) => clients::log_denial(denial, &self.io.clients),
             Effect::LogLevel(verbosity) => {
-                let level = match verbosity {
-                    Verbosity::Normal => None,
-                    Verbosity::Debug => Some(LogLevel::Debug),
-                    Verbosity::Trace => Some(LogLevel::Trace),
+                let mut settings = self.io.reload.running().logging.clone();
+                settings.level = match verbosity {
+                    Verbosity::Normal => settings.level.min(LogLevel::Info),
+                    Verbosity::Debug => LogLevel::Debug,
+                    Verbosity::Trace => LogLevel::Trace,
                 };
-                self.change_log(self.io.reload.logging(level));
+                self.change_log(settings);
             }
             Effect::Ready => {
                 info!("initial synchronisation complete: the node is ready");
@@ -150,22 +150,10 @@ impl<'a> Executor<'a> {
             Effect::Answers(answers) => {
                 drop(self.io.admin.asker.take().map(|asker| asker.send(answers)))
             }
-            Effect::Check(check) => self.io.reload.check(check, None),
-            Effect::CheckKey(check, key) => self.io.reload.check(check, Some(Source::Key(key))),
-            Effect::CheckFile(check, file, agreement) => {
-                self.io
-                    .reload
-                    .check(check, Some(Source::File(file, agreement)));
-            }
-            Effect::KeepFile(check) => self.io.reload.keep(check),
-            Effect::TakeFile(text, agreement) => self.io.reload.take_newer(text, agreement),
-            Effect::RecordAgreement(file) => self.io.reload.record(file),
-            Effect::Retire => {
-                info!(
-                    "this node was removed: its configuration file will be renamed after it \
-                     leaves the ring"
-                );
-                self.io.reload.retire();
+            Effect::File(request) => {
+                if let Some(applied) = self.io.reload.handle_request(request) {
+                    self.apply(now, applied);
+                }
             }
             Effect::Invite(command, invitation) => {
                 if let Err(error) =
@@ -176,16 +164,9 @@ impl<'a> Executor<'a> {
                 }
             }
             Effect::DrawKey { command, force } => {
-                self.done
-                    .push_back(Done::KeyDrawn(command, self.io.reload.draw_key(force)));
+                let key = cluster_key::draw(self.io.reload.running(), force);
+                self.done.push_back(Done::KeyDrawn(command, key));
             }
-            Effect::KeyAdopted => {
-                if let Some(config) = self.io.reload.adopt_key() {
-                    self.node.adopt_key(&config.executive);
-                }
-            }
-            Effect::Apply(check) => self.apply(now, check),
-            Effect::DropCheck(check) => self.io.reload.forget(check),
             Effect::ReopenLogs => {
                 info!("reopening the log");
                 self.io.log.reopen();
@@ -225,10 +206,8 @@ impl<'a> Executor<'a> {
     }
 
     /// Applies a new configuration to the daemon itself: the log, and the cmap keys.
-    fn apply(&mut self, now: Instant, check: CheckId) {
-        let Some((config, delta)) = self.io.reload.apply(check) else {
-            return;
-        };
+    fn apply(&mut self, now: Instant, applied: Candidate) {
+        let Candidate { config, delta, .. } = applied;
         self.change_log(config.logging.clone());
         self.io.network.configure(&config);
         self.io.observer.configure(&config);
@@ -292,10 +271,9 @@ impl<'a> Executor<'a> {
         let cx = &mut Context::from_waker(waker);
         let found = [
             self.take_stored(now, cx),
-            self.take_checked(now, cx),
+            self.take_file_job(now, cx),
             self.take_call(now, cx),
             self.io.observer.take_news(cx),
-            self.take_written(now, cx),
             self.take_invitation(cx),
             self.take_network(cx),
             self.io.crash_notifier.poll_started(cx),
@@ -319,17 +297,11 @@ impl<'a> Executor<'a> {
         true
     }
 
-    /// A configuration was checked.
-    fn take_checked(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
-        let Poll::Ready((check, checked)) = self.io.reload.poll_checked(cx) else {
-            return false;
-        };
-        if let (Checked::Good(settings), true) = (&checked, self.io.reload.has_proposal(check)) {
-            self.node.propose_key(now, settings);
-        }
-        self.node.handle_done(now, Done::Checked(check, checked));
+    /// The configuration file or the key file was read or written.
+    fn take_file_job(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
+        let has_ended = self.io.reload.take_result(now, cx);
         self.carry_out(now);
-        true
+        has_ended
     }
 
     /// Handles a request of the admin API.
@@ -385,17 +357,6 @@ impl<'a> Executor<'a> {
         changed
             .into_iter()
             .for_each(|link| self.io.observer.note_own(&NodeEvent::Network(link)));
-        true
-    }
-
-    /// The configuration file or the key file was written.
-    fn take_written(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
-        match self.io.reload.poll_written(cx) {
-            Poll::Ready(Written::Installed(file)) => self.node.keep_file(now, file),
-            Poll::Ready(Written::Newer) => self.node.reload(now),
-            Poll::Pending => return false,
-        }
-        self.carry_out(now);
         true
     }
 

@@ -1,71 +1,177 @@
-//! A configuration that may replace the active one, and the checks that it must pass.
+//! Reads a configuration that may replace the one in use, and checks it. All of this may block, on
+//! the disk and on DNS.
 
-use std::io;
+#![allow(clippy::disallowed_methods, reason = "runs on a worker")]
 
-use config::{Config, Delta, Diagnostics, Severity, sbd::Sbd};
-use protocol::crypto::ClusterKey;
-use services::executive::{Checked, InstalledFile, KeyProposal};
+use std::{io, path::Path, sync::Arc};
 
-use super::agreement;
-use crate::cluster_key;
+use bytes::Bytes;
+use config::{
+    Config, Delta, Diagnostics, Severity,
+    edit::{ConfigText, EditError},
+    sbd::Sbd,
+};
+use protocol::{NodeId, crypto::ClusterKey};
+use services::{
+    executive::{Checked, ExecutiveSettings, InstalledFile},
+    store::{FileKind, LoadedConfig, ParsedText},
+};
+use tracing::info;
+
+use super::disk;
 
 /// The result of a check: a valid configuration, or what is wrong.
-pub(crate) type Found = Result<Box<Candidate>, Checked>;
+type Found = Result<Candidate, Checked>;
 
-/// A valid configuration that is not active yet.
-#[derive(Debug)]
+/// A valid configuration.
+#[derive(Clone, Debug)]
 pub(crate) struct Candidate {
-    /// The new configuration. Keys that need a restart keep their active values.
-    pub(crate) config: Config,
-    /// The differences from the active configuration, without a distributed cluster key.
+    /// Keys that need a restart have the values in use.
+    pub(crate) config: Arc<Config>,
+    /// The differences from the configuration before it, without a proposed cluster key.
     pub(crate) delta: Delta,
-    /// The cluster key in `config`, if another node has distributed it.
-    pub(super) proposed: Option<ClusterKey>,
-    /// The file that it comes from.
-    pub(super) file: InstalledFile,
-    /// Its text was distributed, and is stored beside the configuration file.
-    pub(crate) has_new_file: bool,
+    file: InstalledFile,
 }
 
 impl Candidate {
-    /// Decrypts and stores a cluster key that another node has distributed, and uses it in place of the one in the key file.
-    pub(super) fn with_key(mut self: Box<Self>, running: &Config, proposal: &KeyProposal) -> Found {
-        let key = cluster_key::receive(running, &proposal.wrapped)
-            .map_err(|line| Checked::Bad(vec![line]))?;
-        self.config.set_key(key.clone());
-        self.proposed = Some(key);
-        Ok(self)
+    pub(super) fn at_start(config: Config) -> Self {
+        Self {
+            file: file_of(&config),
+            config: Arc::new(config),
+            delta: Delta::default(),
+        }
     }
 }
 
-/// Decides whether a valid configuration can replace the active one.
-pub(super) fn validate(running: &Config, config: Config) -> Found {
-    let (file, installed) = (config.file.clone(), agreement::file_of(&config));
-    let of_file = |problem: String| format!("{}: {problem}", file.display());
-    match config::reload(running, config) {
-        Ok((config, delta)) => {
-            let problems = unavailable(running, &config).chain(trips_watchdog(running, &config));
-            let problems: Vec<String> = problems.map(of_file).collect();
-            if problems.is_empty() {
-                Ok(Box::new(Candidate {
-                    config,
-                    delta,
-                    proposed: None,
-                    file: installed,
-                    has_new_file: false,
-                }))
-            } else {
-                Err(Checked::Bad(problems))
-            }
-        }
-        Err(refusals) => Err(Checked::Bad(
-            refusals
-                .iter()
-                .map(ToString::to_string)
-                .map(of_file)
-                .collect(),
-        )),
+impl LoadedConfig for Candidate {
+    fn settings(&self) -> &ExecutiveSettings {
+        &self.config.executive
     }
+
+    fn file(&self) -> &InstalledFile {
+        &self.file
+    }
+
+    fn path(&self, kind: FileKind) -> &Path {
+        match kind {
+            FileKind::Key => &self.config.key_file,
+            FileKind::Config | FileKind::Agreements => &self.config.file,
+        }
+    }
+
+    fn set_key(&mut self, key: ClusterKey) {
+        Arc::make_mut(&mut self.config).set_key(key);
+    }
+}
+
+/// Reads this node's files again.
+pub(super) fn read(running: &Config) -> Result<Config, Checked> {
+    config::load_for_reload(&running.file, running.choice).map_err(problems)
+}
+
+/// A dry run. It checks the file that the next start would read.
+pub(crate) fn preview(running: &Config) -> Found {
+    let config = match config::next_file(&running.file, running.choice) {
+        Some(next) => config::load(&next).map_err(problems)?,
+        None => read(running)?,
+    };
+    validate(running, config, None)
+}
+
+/// Reads the text of another node, and this node's file.
+pub(super) fn parse(
+    running: &Config,
+    text: &[u8],
+    key: Option<ClusterKey>,
+) -> Result<ParsedText<Candidate>, Checked> {
+    let path = &running.file;
+    let own_stamp = disk::stamp(path);
+    let own = config::text_of(path).ok();
+    let own = own.and_then(|own| ConfigText::new(&own, path).ok());
+    let text = std::str::from_utf8(text)
+        .map_err(|_| refusal(path, ["the new configuration is not UTF-8"]))?;
+    let mut text = ConfigText::new(text, path).map_err(|error| match error {
+        EditError::Syntax(found) => problems(found),
+        error => refusal(path, [error]),
+    })?;
+    let config = adapt(running, own.clone(), &mut text);
+    Ok(ParsedText {
+        file: describe(&text, Vec::new()),
+        config: config.and_then(|config| validate(running, config, key)),
+        own: own.map(|own| describe(&own, Vec::new())),
+        own_stamp,
+    })
+}
+
+/// Gives the text of another node the local settings of this node's file, `own`, and checks it.
+fn adapt(
+    running: &Config,
+    own: Option<ConfigText>,
+    text: &mut ConfigText,
+) -> Result<Config, Checked> {
+    let path = &running.file;
+    // Without a file, the configuration in use says what root has set.
+    let own = own.or_else(|| ConfigText::new(&running.text, path).ok());
+    let kept = text.keep_local(own.as_ref());
+    if !text.lists(&running.cluster.local) {
+        return Err(Checked::Unlisted);
+    }
+    if let Some(found) = config::conflicting_file(path, running.choice) {
+        return Err(problems(found));
+    }
+    let mut kept = kept.map_err(|error| refusal(path, [error]))?;
+    let directory = path.parent().unwrap_or(Path::new("."));
+    let node = running.cluster.local.node.get();
+    let config = text.check_as(node, directory).map_err(problems)?;
+    kept.retain(|name| name != "system.local_nodeid");
+    if !kept.is_empty() {
+        info!(
+            file = %path.display(), settings = kept.join(", "),
+            "the configuration from another node differs in local settings: this node keeps its \
+             own; to change them, edit its file and reload"
+        );
+    }
+    Ok(config)
+}
+
+/// Decides whether a valid configuration can replace the one in use. `key` overrides its key file.
+pub(super) fn validate(running: &Config, mut config: Config, key: Option<ClusterKey>) -> Found {
+    if let Some(key) = key {
+        config.set_key(key);
+    }
+    let path = config.file.clone();
+    let file = file_of(&config);
+    let (config, delta) = config::reload(running, config).map_err(|all| refusal(&path, all))?;
+    let mut reasons: Vec<String> = unavailable(running, &config).collect();
+    reasons.extend(trips_watchdog(running, &config));
+    if !reasons.is_empty() {
+        return Err(refusal(&path, reasons));
+    }
+    Ok(Candidate {
+        config: Arc::new(config),
+        delta,
+        file,
+    })
+}
+
+fn file_of(config: &Config) -> InstalledFile {
+    let nodes = config.cluster.nodes.iter().map(|listed| listed.node);
+    ConfigText::new(&config.text, &config.file)
+        .map(|text| describe(&text, nodes.collect()))
+        .unwrap_or_default()
+}
+
+/// The digest leaves out comments and local settings, in which the files of the nodes may differ.
+pub(super) fn describe(text: &ConfigText, nodes: Vec<NodeId>) -> InstalledFile {
+    InstalledFile {
+        text: Bytes::copy_from_slice(text.as_str().as_bytes()),
+        ..InstalledFile::new(text.shared_settings().into(), text.version(), nodes)
+    }
+}
+
+fn refusal(path: &Path, reasons: impl IntoIterator<Item = impl std::fmt::Display>) -> Checked {
+    let line = |reason| format!("{}: {reason}", path.display());
+    Checked::Bad(reasons.into_iter().map(line).collect())
 }
 
 /// Why sbd would reset this node after the change. If it objects to the running configuration, too, it is evidently not armed.
@@ -121,7 +227,7 @@ fn unavailable(running: &Config, new: &Config) -> impl Iterator<Item = String> {
 }
 
 /// The errors, one per line, without warnings and notes.
-pub(super) fn problems(found: &Diagnostics) -> Vec<String> {
+fn problems(found: Diagnostics) -> Checked {
     let errors = found
         .iter()
         .filter(|problem| problem.severity == Severity::Error);
@@ -129,5 +235,5 @@ pub(super) fn problems(found: &Diagnostics) -> Vec<String> {
     if found.left_out() > 0 {
         lines.push(format!("and {} more problems", found.left_out()));
     }
-    lines
+    Checked::Bad(lines)
 }

@@ -195,6 +195,9 @@ impl LinkSettings {
     /// Minimum length of the cluster key in bytes.
     pub const KEY_BYTES_MIN: usize = 32;
 
+    /// Maximum length of a cluster key, in bytes.
+    pub const KEY_BYTES_MAX: usize = 4096;
+
     /// Settings with default values for the fields that have one.
     pub fn new(
         node: NodeId,

@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::vote_facts::VoteFacts;
 use crate::node::{
-    effect::Effect,
+    effect::{Effect, FileRequest},
     outbox::{Action, Outbox},
 };
 
@@ -90,7 +90,7 @@ impl Removal {
         if !self.is_retired {
             warn!("this node is removed from the cluster: leaving");
             self.is_retired = true;
-            out.effect(Effect::Retire);
+            out.effect(Effect::File(FileRequest::Retire));
             out.push(Action::Leave);
         }
     }

@@ -32,7 +32,7 @@ use super::{
 use crate::{
     admin::message::{AdminMessage, CheckResult, RoundId},
     node::{
-        effect::{CheckId, Checked, Effect, Proposal},
+        effect::{CheckId, CheckSubject, Checked, Effect, FileRequest, Proposal},
         installed_file::Agreement,
         outbox::Outbox,
         settings::{CommonSettings, ExecutiveSettings},
@@ -166,11 +166,12 @@ impl Round {
 
     /// Has the daemon check this node's files, or check and store the proposal.
     pub(super) fn start_check(&self, out: &mut Outbox) {
-        out.effect(match self.proposal.clone() {
-            Some(Proposal::Key(key)) => Effect::CheckKey(self.check, key),
-            Some(Proposal::File(file)) => Effect::CheckFile(self.check, file, self.agreement),
-            Some(Proposal::Unknown(_)) | None => Effect::Check(self.check),
-        });
+        let subject = match self.proposal.clone() {
+            Some(Proposal::Key(key)) => CheckSubject::Key(key),
+            Some(Proposal::File(file)) => CheckSubject::File(file, self.agreement),
+            Some(Proposal::Unknown(_)) | None => CheckSubject::OwnFiles,
+        };
+        out.effect(Effect::File(FileRequest::Check(self.check, subject)));
     }
 
     /// Sends the result of this node's check, unless it comes too late.
@@ -234,7 +235,7 @@ impl Round {
     pub(super) fn interrupt(&mut self, out: &mut Outbox) {
         if self.phase != RoundPhase::Interrupted {
             self.phase = RoundPhase::Interrupted;
-            out.effect(Effect::DropCheck(self.check));
+            out.effect(Effect::File(FileRequest::DropCheck(self.check)));
         }
     }
 

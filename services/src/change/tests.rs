@@ -9,7 +9,11 @@ use super::*;
 use crate::{
     admin::tests::{COMMAND, completion, outcomes},
     cfg::tests::{at, ip, links, node},
-    node::{effect::Accounts, installed_file::Agreement, outbox::OrderedMessage},
+    node::{
+        effect::{Accounts, CheckSubject, FileRequest},
+        installed_file::Agreement,
+        outbox::OrderedMessage,
+    },
 };
 
 mod reports;
@@ -274,19 +278,21 @@ impl Cluster {
             .take_effects()
             .into_iter()
             .map(|effect| match effect {
-                Effect::Check(CheckId(id)) => format!("check {id}"),
-                Effect::CheckKey(CheckId(id), key) => {
+                Effect::File(FileRequest::Check(CheckId(id), CheckSubject::OwnFiles)) => {
+                    format!("check {id}")
+                }
+                Effect::File(FileRequest::Check(CheckId(id), CheckSubject::Key(key))) => {
                     assert_eq!(key.wrapped, b"a key"[..]);
                     format!("check {id} with a key")
                 }
-                Effect::CheckFile(CheckId(id), file, _) => {
+                Effect::File(FileRequest::Check(CheckId(id), CheckSubject::File(file, _))) => {
                     assert_eq!(file.text, b"a file"[..]);
                     format!("check {id} with a file")
                 }
-                Effect::KeepFile(CheckId(id)) => format!("keep {id}"),
-                Effect::Retire => "retire".to_owned(),
-                Effect::Apply(CheckId(id)) => format!("apply {id}"),
-                Effect::DropCheck(CheckId(id)) => format!("forget {id}"),
+                Effect::File(FileRequest::Install(CheckId(id))) => format!("keep {id}"),
+                Effect::File(FileRequest::Retire) => "retire".to_owned(),
+                Effect::File(FileRequest::Apply(CheckId(id))) => format!("apply {id}"),
+                Effect::File(FileRequest::DropCheck(CheckId(id))) => format!("forget {id}"),
                 Effect::Reply {
                     reply: Reply::Cfg(ipc::message::cfg::Reply::Command(_, error)),
                     ..
@@ -766,7 +772,7 @@ fn a_new_file_comes_with_the_settings_that_it_is_to_change() {
     for (_, out) in cluster.nodes.values() {
         let effect = out.effects().pop_back();
         assert!(
-            matches!(&effect, Some(Effect::CheckFile(_, file, _)) if file.base == base),
+            matches!(&effect, Some(Effect::File(FileRequest::Check(_, CheckSubject::File(file, _)))) if file.base == base),
             "{effect:?}"
         );
     }

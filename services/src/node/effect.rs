@@ -40,12 +40,54 @@ pub enum Done {
     RingSeqStored(RingSeq),
     /// [`Effect::StoreVotes`]: this record is on stable storage, and replaces all earlier ones.
     VotesStored(RecordId),
-    /// [`Effect::Check`], [`Effect::CheckKey`] or [`Effect::CheckFile`]: the configuration was checked.
+    /// [`FileRequest::Check`]: the configuration was checked, and a proposal is on stable storage.
     Checked(CheckId, Checked),
+    /// The proposed cluster key of these settings is on stable storage. The node accepts it from
+    /// now on, and changes to it when its round is applied or a peer uses it.
+    KeyStored(Box<ExecutiveSettings>),
+    /// [`FileRequest::AdoptKey`]: the settings in use, which differ only in the cluster key.
+    KeyAdopted(Box<ExecutiveSettings>),
+    /// This configuration file and the cluster key in use are on stable storage.
+    Installed(InstalledFile),
+    /// [`FileRequest::TakeFile`]: the text is in the file. The node requests a reload to apply it.
+    FileTaken,
     /// [`Effect::DrawKey`]: a new cluster key, or `None` if the cluster has no key.
     KeyDrawn(CommandId, Option<KeyProposal>),
     /// [`Effect::Asked`]: this node's answer.
     Answered(Asked, Bytes),
+}
+
+/// What a change needs done with the configuration file and the key file.
+#[derive(Clone, Debug)]
+pub enum FileRequest {
+    /// Check a configuration, and store it if it is a proposal. This replaces any earlier check.
+    Check(CheckId, CheckSubject),
+    /// The result of this check is not needed any more.
+    DropCheck(CheckId),
+    /// Put the proposal of this check in place, for a later reload to find.
+    Install(CheckId),
+    /// The same, and use its configuration from now on. The node itself does so already.
+    Apply(CheckId),
+    /// The node has changed to the stored key, because a peer uses it: put it in place.
+    AdoptKey,
+    /// Write this agreed file of another node, if the one on the disk
+    /// [yields to](InstalledFile::yields_to) it.
+    TakeFile(Bytes, Agreement),
+    /// A quorate ring has agreed on this node's file: store the agreement with the digest.
+    RecordAgreement(InstalledFile),
+    /// This node was removed, and is leaving. It must not start again with its file.
+    Retire,
+}
+
+/// What a check is about.
+#[derive(Clone, Debug)]
+pub enum CheckSubject {
+    /// The node's configuration file and key file.
+    OwnFiles,
+    /// Its configuration file with this key.
+    Key(KeyProposal),
+    /// This text with its key file. If the text is installed, it has this agreement.
+    File(FileProposal, Agreement),
 }
 
 /// A new cluster key that is proposed to all nodes.
@@ -111,7 +153,7 @@ pub enum Checked {
     Good(Box<ExecutiveSettings>),
     /// Errors, and changes that need a restart: one line for each, with its position in the file.
     Bad(Vec<String>),
-    /// The file that is proposed is valid, but its node list lacks this node. Only after [`Effect::CheckFile`].
+    /// The file that is proposed is valid, but its node list lacks this node.
     Unlisted,
 }
 
@@ -244,28 +286,8 @@ pub enum Effect {
     Asked(Asked),
     /// The result of [`Executive::ask_members`](crate::Executive::ask_members).
     Answers(Answers),
-    /// Read the configuration again off the event loop, change nothing, and submit [`Done::Checked`]. This replaces any
-    /// earlier check.
-    Check(CheckId),
-    /// The same with this new cluster key, instead of the one in the key file. Store the key before the result is
-    /// submitted, but do not replace the key file yet. Pass the settings to
-    /// [`Executive::propose_key`](crate::Executive::propose_key) before the result.
-    CheckKey(CheckId, KeyProposal),
-    /// Check the text of a proposed configuration file, as [`Check`](Self::Check) does with the current
-    /// file, and store it beside that file before the result is submitted. If it is installed, it has this agreement.
-    CheckFile(CheckId, FileProposal, Agreement),
-    /// Put the text of this check into the configuration file, unless it is from there, but do not apply it yet. Then call
-    /// [`Executive::keep_file`](crate::Executive::keep_file). A reload follows, and must find it.
-    KeepFile(CheckId),
-    /// This node was removed from the cluster by a new configuration file, and is leaving. Before the daemon exits, move
-    /// its own file away, so that the node does not start again with it.
-    Retire,
-    /// Another node has an agreed file of a higher rank. Check its text. If the file on the disk
-    /// [yields to](InstalledFile::yields_to) it, write text and agreement, and then call
-    /// [`Executive::reload`](crate::Executive::reload). If not, log why.
-    TakeFile(Bytes, Agreement),
-    /// A quorate ring has agreed on this node's file: store the agreement with the digest.
-    RecordAgreement(InstalledFile),
+    /// A request to the node's [`FileStore`](crate::store::FileStore).
+    File(FileRequest),
     /// Let a new machine join, or revoke that, and report the outcome of this command. No [`Effect::Outcome`] follows.
     Invite(CommandId, Invitation),
     /// Generate a new cluster key for this command, and submit [`Done::KeyDrawn`].
@@ -275,16 +297,6 @@ pub enum Effect {
         /// To be copied into the [`KeyProposal`].
         force: bool,
     },
-    /// The key of the last [`Effect::CheckKey`], or the one that was found stored at the start, is in use: replace the key
-    /// file, and then call [`Executive::keep_file`](crate::Executive::keep_file). Pass the settings to
-    /// [`Executive::adopt_key`](crate::Executive::adopt_key) at once.
-    KeyAdopted,
-    /// Apply the daemon's part of a configuration that was checked. The executive's own part has changed already. If the
-    /// check was for a new cluster key or a new configuration file, replace that file. In any case, then call
-    /// [`Executive::keep_file`](crate::Executive::keep_file).
-    Apply(CheckId),
-    /// The result of this check is not needed any more.
-    DropCheck(CheckId),
     /// Open the log files again: they may have been rotated.
     ReopenLogs,
     /// The node is leaving, because [`Executive::leave`](crate::Executive::leave) was called or a client has requested

@@ -4,4 +4,5 @@ mod administration;
 mod diagnosis;
 mod disk;
 mod keys;
+mod power_loss;
 mod upgrade;

@@ -1,20 +1,26 @@
-//! A model of the files in `/etc/corosync`, and of the part of the daemon that reads and writes them
-//! (`daemon/src/reload.rs`, `daemon/src/cluster_key.rs`).
+//! The files in `/etc/corosync`, on which a simulated daemon runs the jobs of the real [`FileStore`].
 //!
 //! A configuration file is a small value, because parsing real ones would take most of a run's time. Keys are real.
 
-use std::{collections::VecDeque, fmt, time::Duration};
+mod directory;
+
+use std::{fmt, path::Path, time::Duration};
 
 use bytes::Bytes;
 use protocol::{
     NodeId,
     crypto::{ClusterKey, ClusterSecret, Fingerprint, Protection},
 };
-use services::executive::{
-    Agreement, CheckId, Checked, ExecutiveSettings, FileProposal, InstalledFile, KeyProposal,
+use services::{
+    executive::{Checked, ExecutiveSettings, InstalledFile},
+    store::{
+        DiskStep, FileKind, FileName, FileStore, Job, JobDone, LoadedConfig, ParsedText, SideFiles,
+        Suffix, WriteError, WriteJob,
+    },
 };
 use votes::{TieBreaker, Voter};
 
+pub use self::directory::Directory;
 use crate::{
     node::Identity,
     rng::Rng,
@@ -94,11 +100,20 @@ impl ConfigFile {
         digits.concat().repeat(COPIES).into()
     }
 
-    /// Reads a text. Fails the test if it is put together from two files.
+    /// Reads a text. Fails the test if it is cut short, or put together from two files.
     fn of(text: &[u8]) -> Self {
+        let file = Self::of_start(text);
+        assert!(
+            file.text() == text,
+            "a node has read a part or a mixture of files"
+        );
+        file
+    }
+
+    fn of_start(text: &[u8]) -> Self {
         let digits = std::str::from_utf8(text).expect("a file is text");
         let byte = |at: usize| u8::from_str_radix(&digits[2 * at..][..2], 16).expect("two digits");
-        let file = Self {
+        Self {
             serial: byte(0),
             version: byte(1),
             token_tenths: byte(2),
@@ -107,12 +122,14 @@ impl ConfigFile {
             votes: std::array::from_fn(|machine| {
                 Some(byte(5 + machine)).filter(|votes| *votes != u8::MAX)
             }),
-        };
-        assert!(
-            file.text() == text,
-            "a node has received a mixture of two files"
-        );
-        file
+        }
+    }
+
+    fn describe(&self) -> InstalledFile {
+        let nodes = self
+            .listed()
+            .filter_map(|machine| NodeId::new(nodeid(machine)));
+        InstalledFile::new(self.text(), self.version.into(), nodes.collect())
     }
 
     fn quorum(&self, machine: usize) -> votes::Options {
@@ -185,58 +202,76 @@ pub struct Loaded {
     pub file: ConfigFile,
     /// The key.
     pub key: ClusterKey,
+    settings: ExecutiveSettings,
+    installed: InstalledFile,
 }
 
-impl Loaded {
-    /// The settings of a machine that the file lists.
-    pub fn settings(
-        &self,
-        options: &Options,
-        identities: &[Identity],
-        machine: usize,
-    ) -> ExecutiveSettings {
-        let protection = Protection::Aes256Gcm(self.key.clone());
+impl LoadedConfig for Loaded {
+    fn settings(&self) -> &ExecutiveSettings {
+        &self.settings
+    }
+
+    fn file(&self) -> &InstalledFile {
+        &self.installed
+    }
+
+    fn path(&self, kind: FileKind) -> &Path {
+        match kind {
+            FileKind::Key => Path::new("authkey"),
+            FileKind::Config | FileKind::Agreements => Path::new("corosync.toml"),
+        }
+    }
+
+    fn set_key(&mut self, key: ClusterKey) {
+        self.settings.links.protection = Protection::Aes256Gcm(key.clone());
+        self.key = key;
+    }
+}
+
+/// What the settings of a machine depend on besides its files.
+#[derive(Debug)]
+pub struct Site {
+    pub(crate) options: Options,
+    pub(crate) identities: Vec<Identity>,
+    pub(crate) machine: usize,
+}
+
+impl Site {
+    /// `None` if the file does not list this machine.
+    fn load(&self, file: ConfigFile, key: ClusterKey) -> Option<Loaded> {
+        let own = file.listed().position(|other| other == self.machine)?;
         let options = Options {
-            timing: self.file.timing(),
-            protection,
+            timing: file.timing(),
+            protection: Protection::Aes256Gcm(key.clone()),
             quorum: None,
-            ..options.clone()
+            ..self.options.clone()
         };
-        let listed: Vec<&Identity> = self
-            .file
+        let listed: Vec<&Identity> = file
             .listed()
-            .map(|machine| &identities[machine])
+            .map(|machine| &self.identities[machine])
             .collect();
-        let own = self
-            .file
-            .listed()
-            .position(|other| other == machine)
-            .expect("the file lists this node");
-        let (quorum, _) = self
-            .file
-            .quorum(machine)
+        let (quorum, _) = file
+            .quorum(self.machine)
             .check()
             .expect("only valid files are written");
-        ExecutiveSettings {
+        let settings = ExecutiveSettings {
             quorum: Some(quorum),
             ..world::settings(&options, &listed, own)
-        }
+        };
+        Some(Loaded {
+            file,
+            key,
+            settings,
+            installed: file.describe(),
+        })
     }
 }
 
 /// The files of one machine.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Files {
-    /// The configuration file. `None` on a new machine, and after the node was removed.
-    pub config: Option<ConfigFile>,
-    /// The proposed configuration that is stored beside it.
-    pub stored_config: Option<ConfigFile>,
-    /// The key file.
-    pub key: ClusterKey,
-    /// The proposed key that is stored beside it, encrypted.
-    pub stored_key: Option<Vec<u8>>,
-    /// The digests of the last texts, the latest first, each with the ring that has agreed on it.
-    pub agreements: Vec<(u64, Agreement)>,
+    /// Their bytes.
+    pub directory: Directory,
     /// No file can be written.
     pub is_full: bool,
 }
@@ -244,315 +279,129 @@ pub struct Files {
 impl Files {
     /// A machine with these two files.
     pub fn new(config: Option<ConfigFile>, key: ClusterKey) -> Self {
-        Self {
-            config,
-            stored_config: None,
-            key,
-            stored_key: None,
-            agreements: Vec::new(),
-            is_full: false,
+        let mut files = Self::default();
+        files.set_key(&key);
+        if let Some(config) = config {
+            files.set_config(config);
         }
+        files
     }
 
-    /// What a daemon reads. `None` if it cannot run with these files.
-    pub fn load(&self, machine: usize) -> Option<Loaded> {
-        Some(Loaded {
-            file: self.config.filter(|file| file.lists(machine))?,
-            key: self.key.clone(),
+    /// The files of a machine that this one has invited.
+    pub fn for_joiner(&self, config: ConfigFile) -> Self {
+        let mut files = Self::new(Some(config), self.key());
+        files.directory.put(NEW_KEY, self.stored_key());
+        files
+    }
+
+    /// The configuration file. `None` on a new machine, and after the node was removed.
+    pub fn config(&self) -> Option<ConfigFile> {
+        self.text().map(|text| ConfigFile::of_start(text))
+    }
+
+    /// Writes the configuration file by hand.
+    pub fn set_config(&mut self, file: ConfigFile) {
+        self.directory.put(CONFIG, file.text());
+    }
+
+    /// The key file.
+    pub fn key(&self) -> ClusterKey {
+        let key = self
+            .directory
+            .read(KEY)
+            .expect("each machine has a key file");
+        ClusterKey(key.to_vec().into())
+    }
+
+    /// Writes the key file by hand.
+    pub fn set_key(&mut self, key: &ClusterKey) {
+        self.directory.put(KEY, key.0.to_vec().into());
+    }
+
+    /// The encrypted key that is stored beside the key file. Empty if there is none.
+    pub fn stored_key(&self) -> Bytes {
+        self.directory.read(NEW_KEY).cloned().unwrap_or_default()
+    }
+
+    /// The stored key, if the key file opens it.
+    pub fn open_stored_key(&self) -> Option<ClusterKey> {
+        secret(&self.key()).unwrap_key(&self.stored_key())
+    }
+
+    /// The store of a daemon that starts now. `None` if it cannot run with these files.
+    pub fn start(&self, site: &Site) -> Option<FileStore<Loaded>> {
+        let agreements = self.directory.read(AGREEMENTS).cloned().unwrap_or_default();
+        let found = SideFiles {
+            agreements: String::from_utf8_lossy(&agreements).into_owned(),
+            new_key: self.stored_key(),
+        };
+        Some(FileStore::new(
+            self.load(site, self.key())?,
+            found,
+            Default::default,
+        ))
+    }
+
+    /// Takes the next step of a job. Returns its result if that was the last one.
+    pub fn step(&mut self, site: &Site, job: &mut Job) -> Option<JobDone<Loaded>> {
+        Some(match job {
+            Job::Load { check, key } => {
+                let loaded = self.load(site, key.take().unwrap_or_else(|| self.key()));
+                let unlisted = Checked::Bad(vec!["the file lacks this node".to_owned()]);
+                JobDone::Loaded(*check, loaded.ok_or(unlisted))
+            }
+            Job::Parse { origin, text, key } => {
+                let file = ConfigFile::of(text);
+                let loaded = site.load(file, key.take().unwrap_or_else(|| self.key()));
+                let parsed = ParsedText {
+                    file: file.describe(),
+                    config: loaded.ok_or(Checked::Unlisted),
+                    own: self.config().map(|own| own.describe()),
+                    own_stamp: self.directory.stamp(FileKind::Config),
+                };
+                JobDone::Parsed(*origin, Ok(Box::new(parsed)))
+            }
+            Job::Write(job) => JobDone::Written(self.write(job)?),
         })
     }
 
-    /// The stored key, if this key opens it.
-    pub fn open_stored_key(&self, key: &ClusterKey) -> Option<ClusterKey> {
-        secret(key).unwrap_key(self.stored_key.as_ref()?)
-    }
-
-    /// A text with its recorded agreement.
-    fn describe(&self, file: ConfigFile) -> InstalledFile {
-        let nodes = file
-            .listed()
-            .filter_map(|machine| NodeId::new(nodeid(machine)))
-            .collect();
-        let file = InstalledFile::new(file.text(), file.version.into(), nodes);
-        let recorded = self
-            .agreements
-            .iter()
-            .find(|(digest, _)| *digest == file.digest);
-        InstalledFile {
-            agreement: recorded.map(|(_, agreement)| *agreement),
-            ..file
+    fn write(&mut self, job: &mut WriteJob) -> Option<Result<(), WriteError>> {
+        let stamp = self.directory.stamp(job.target);
+        if job
+            .expected
+            .take()
+            .is_some_and(|expected| expected != stamp)
+        {
+            return Some(Err(WriteError::Changed));
         }
-    }
-
-    /// Stores the agreement of a text, if there is space.
-    pub fn record(&mut self, file: &InstalledFile) {
-        if let Some(agreement) = file.agreement.filter(|_| !self.is_full) {
-            self.agreements.retain(|(digest, _)| *digest != file.digest);
-            self.agreements.insert(0, (file.digest, agreement));
-            self.agreements.truncate(AGREEMENTS_MAX);
-        }
-    }
-
-    fn has_stored(&self, key: &ClusterKey) -> bool {
-        self.stored_key.as_deref().and_then(Fingerprint::of_wrapped) == Some(fingerprint(key))
-    }
-}
-
-/// Work that the daemon does outside its event loop.
-#[derive(Clone, Debug)]
-pub enum Job {
-    /// Check the files, or a proposal.
-    Check(CheckId, Source),
-    /// Write the changes up to this number to the files.
-    Install(u64),
-    /// Write the newer file of another node.
-    Take(Bytes, Agreement),
-    /// Store the agreement of a file.
-    Record(InstalledFile),
-}
-
-/// What a check is about.
-#[derive(Clone, Debug)]
-pub enum Source {
-    /// The node's own files.
-    Files,
-    /// A proposed key.
-    Key(KeyProposal),
-    /// A proposed file.
-    File(FileProposal, Agreement),
-}
-
-/// A valid configuration that the cluster has not decided on yet.
-#[derive(Debug)]
-pub struct Candidate {
-    /// The check that has found it.
-    pub check: CheckId,
-    /// Its file and key.
-    pub loaded: Loaded,
-    /// Where it comes from.
-    pub source: Source,
-    installed: InstalledFile,
-}
-
-/// What a running daemon knows about its files.
-#[derive(Debug)]
-pub struct Reloader {
-    machine: usize,
-    /// The active configuration.
-    pub running: Loaded,
-    /// The configuration file, once all that is due is written.
-    pub file: InstalledFile,
-    /// Counts the changes to the files.
-    pub changes: u64,
-    /// The work in progress, oldest first.
-    pub jobs: VecDeque<Job>,
-    /// The check that the node waits for.
-    pub wanted: Option<CheckId>,
-    /// The result of that check.
-    pub candidate: Option<Candidate>,
-    /// The last key that another node has distributed.
-    pub proposed: Option<ClusterKey>,
-    /// The stored configuration, if it must replace the file.
-    pub file_due: Option<InstalledFile>,
-    /// The key in use must be written to the key file.
-    is_key_due: bool,
-    /// This node was removed from the cluster.
-    pub is_retired: bool,
-}
-
-impl Reloader {
-    /// A daemon that has just read its files.
-    pub fn new(machine: usize, running: Loaded, files: &Files) -> Self {
-        Self {
-            machine,
-            proposed: files.open_stored_key(&running.key),
-            file: files.describe(running.file),
-            changes: 0,
-            running,
-            jobs: VecDeque::new(),
-            wanted: None,
-            candidate: None,
-            file_due: None,
-            is_key_due: false,
-            is_retired: false,
-        }
-    }
-
-    /// Activates what a check has found, and returns the job that writes it.
-    pub fn apply(&mut self, check: CheckId) -> Option<Job> {
-        let candidate = self
-            .candidate
-            .as_ref()
-            .filter(|candidate| candidate.check == check)?;
-        self.running = candidate.loaded.clone();
-        self.is_key_due |= matches!(candidate.source, Source::Key(_));
-        self.keep(check)
-    }
-
-    /// Returns the job that writes what a check has found.
-    pub fn keep(&mut self, check: CheckId) -> Option<Job> {
-        let Candidate {
-            source,
-            mut installed,
-            ..
-        } = self
-            .candidate
-            .take_if(|candidate| candidate.check == check)?;
-        if matches!(source, Source::File(..)) {
-            self.file_due = Some(installed.clone());
-        } else if installed.digest == self.file.digest {
-            installed.agreement = installed.agreement.max(self.file.agreement);
-        }
-        self.file = installed;
-        self.changes += 1;
-        Some(Job::Install(self.changes))
-    }
-
-    /// Uses the proposed key, and returns the job that writes it.
-    pub fn adopt_key(&mut self) -> Option<Job> {
-        (self.running.key, self.is_key_due) = (self.proposed.clone()?, true);
-        self.changes += 1;
-        Some(Job::Install(self.changes))
-    }
-
-    /// Writes what is due. Returns whether nothing is left.
-    pub fn install(&mut self, files: &mut Files) -> bool {
-        if !files.is_full && std::mem::take(&mut self.is_key_due) {
-            files.key = self.running.key.clone();
-            if files.has_stored(&self.running.key) {
-                files.stored_key = None;
+        match job.steps.first() {
+            None => Some(Ok(())),
+            Some(DiskStep::Write(..) | DiskStep::WriteKey(..)) if self.is_full => {
+                let reason = "the disk is full".to_owned();
+                Some(Err(WriteError::Failed { reason, stamp }))
+            }
+            Some(_) => {
+                self.directory.take(&job.steps.remove(0));
+                None
             }
         }
-        if let Some(file) = self.file_due.take_if(|_| !files.is_full) {
-            files.record(&file);
-            files.config = files.stored_config.take().or(files.config);
-        }
-        self.file_due.is_none() && !self.is_key_due
     }
 
-    /// Checks the files or a proposal, and stores the proposal. `base`: the digest of the active settings.
-    pub fn check(
-        &mut self,
-        files: &mut Files,
-        (check, source): (CheckId, Source),
-        base: [u64; 3],
-    ) -> Result<Candidate, Checked> {
-        self.install(files);
-        if self.file_due.is_some() {
-            return Err(bad("the file cannot be replaced"));
-        }
-        let key = if self.is_key_due {
-            self.running.key.clone()
-        } else {
-            files.key.clone()
-        };
-        let read = files
-            .load(self.machine)
-            .map(|loaded| loaded.file)
-            .ok_or(bad("the file lacks this node"));
-        let loaded = match &source {
-            Source::Files => Loaded { file: read?, key },
-            Source::Key(proposal) => Loaded {
-                file: read?,
-                key: self.receive(files, proposal)?,
-            },
-            Source::File(proposal, _) => Loaded {
-                file: self.store(files, proposal, base)?,
-                key,
-            },
-        };
-        let mut installed = files.describe(loaded.file);
-        if let Source::File(_, agreement) = source {
-            installed.agreement = Some(agreement);
-        }
-        Ok(Candidate {
-            check,
-            loaded,
-            source,
-            installed,
-        })
+    fn load(&self, site: &Site, key: ClusterKey) -> Option<Loaded> {
+        site.load(ConfigFile::of(self.text()?), key)
     }
 
-    /// Writes the newer file of another node. Returns whether a reload can apply it.
-    pub fn take(&mut self, files: &mut Files, text: &[u8], agreement: Agreement) -> bool {
-        self.install(files);
-        let file = ConfigFile::of(text);
-        let yields = |own| {
-            own == file
-                || files
-                    .describe(own)
-                    .yields_to(file.version.into(), agreement)
-        };
-        if files.is_full || !files.config.is_none_or(yields) || !file.lists(self.machine) {
-            return false;
-        }
-        let taken = files.describe(file);
-        files.record(&InstalledFile {
-            agreement: taken.agreement.max(Some(agreement)),
-            ..taken
-        });
-        files.config = Some(file);
-        true
-    }
-
-    fn store(
-        &self,
-        files: &mut Files,
-        proposal: &FileProposal,
-        base: [u64; 3],
-    ) -> Result<ConfigFile, Checked> {
-        let (file, present) = (ConfigFile::of(&proposal.text), self.running.file.version);
-        let in_file = files
-            .config
-            .filter(|own| *own != file)
-            .map_or(0, |own| own.version);
-        if file.version <= present.max(in_file)
-            || file.version == present + 1 && proposal.base != base
-        {
-            return Err(bad("a concurrent change"));
-        }
-        if !file.lists(self.machine) {
-            return Err(Checked::Unlisted);
-        }
-        if files.is_full {
-            return Err(bad("cannot store the new configuration"));
-        }
-        files.stored_config = Some(file);
-        Ok(file)
-    }
-
-    fn receive(&self, files: &mut Files, proposal: &KeyProposal) -> Result<ClusterKey, Checked> {
-        let own = &self.running.key;
-        if Fingerprint::of_wrapped(&proposal.wrapped) == Some(fingerprint(own)) {
-            return Ok(own.clone());
-        }
-        let key = (secret(own).unwrap_key(&proposal.wrapped))
-            .or_else(|| secret(&files.open_stored_key(own)?).unwrap_key(&proposal.wrapped))
-            .ok_or(bad("the new key cannot be decrypted"))?;
-        if files.is_full {
-            return Err(bad("cannot store the new key"));
-        }
-        if files.has_stored(own) {
-            files.key = own.clone();
-        }
-        files.stored_key = Some(wrap(own, &key));
-        Ok(key)
+    /// The file of a removed node has only comments.
+    fn text(&self) -> Option<&Bytes> {
+        self.directory
+            .read(CONFIG)
+            .filter(|text| !text.starts_with(b"#"))
     }
 }
 
-/// Generates a key, as a rotation of `present` does.
-pub fn draw_key(rng: &mut Rng, present: Option<&ClusterKey>) -> ClusterKey {
-    let mut key = ClusterKey(rng.next().to_be_bytes().repeat(4).into());
-    if let Some(present) = present {
-        key.0[..services::executive::KEY_LASTING_BYTES]
-            .copy_from_slice(&present.0[..services::executive::KEY_LASTING_BYTES]);
-    }
-    key
-}
-
-/// Encrypts `key` with `present`.
-pub fn wrap(present: &ClusterKey, key: &ClusterKey) -> Vec<u8> {
-    secret(present).wrap_key(key, fingerprint(key), [0; 12])
+/// Generates a key.
+pub fn draw_key(rng: &mut Rng) -> ClusterKey {
+    ClusterKey(rng.next().to_be_bytes().repeat(4).into())
 }
 
 /// The fingerprint of a key in the simulated cluster.
@@ -569,11 +418,11 @@ fn secret(key: &ClusterKey) -> ClusterSecret {
     ClusterSecret::new(&Protection::Aes256Gcm(key.clone()), world::CLUSTER_NAME)
 }
 
-fn bad(why: &str) -> Checked {
-    Checked::Bad(vec![why.to_owned()])
-}
+const CONFIG: FileName = FileKind::Config.with(Suffix::None);
+const AGREEMENTS: FileName = FileKind::Agreements.with(Suffix::None);
+const KEY: FileName = FileKind::Key.with(Suffix::None);
+const NEW_KEY: FileName = FileKind::Key.with(Suffix::New);
 
 /// How often a text repeats the file's content.
 const COPIES: usize = 75;
-const AGREEMENTS_MAX: usize = 4;
 const LAST_MAN_STANDING_WINDOW: Duration = Duration::from_secs(2);

@@ -25,7 +25,6 @@ use services::{
 
 use crate::{
     client::Client,
-    files::Job,
     history::{End, Fate, History, NodeHistory},
     invariants::views_in_step::Merges,
     network::{Arrival, Network, Quality},
@@ -247,14 +246,10 @@ enum Event {
     },
     /// A scheduled action, mostly a fault, is carried out.
     Apply { action: Box<Action> },
-    /// A daemon with files begins a job.
-    JobDue {
-        node: usize,
-        life: u64,
-        job: Box<Job>,
-    },
-    /// A daemon with files completes its oldest job.
-    JobDone { node: usize, life: u64 },
+    /// A daemon with files takes the next step of a job.
+    JobStep { node: usize, life: u64, number: u64 },
+    /// It may repeat a write that has failed.
+    RetryWrite { node: usize, life: u64 },
     /// A fault strikes a machine with files.
     Fault {
         node: usize,
@@ -763,16 +758,16 @@ impl World {
             } if alive(self, node, life) => {
                 self.connected(node, *group, watcher);
             }
-            Event::JobDue { node, life, job } if alive(self, node, life) => {
-                self.begin_job(node, *job)
+            Event::JobStep { node, life, number } if alive(self, node, life) => {
+                self.step_job(node, number);
             }
-            Event::JobDone { node, life } if alive(self, node, life) => self.finish_job(node),
+            Event::RetryWrite { node, life } if alive(self, node, life) => self.retry_write(node),
             Event::Fault { node, fault, lasts } => self.begin_fault(node, fault, lasts),
             Event::FaultEnds { node, fault } => self.end_fault(node, fault),
             Event::Unreachable { .. }
             | Event::Answer { .. }
-            | Event::JobDue { .. }
-            | Event::JobDone { .. }
+            | Event::JobStep { .. }
+            | Event::RetryWrite { .. }
             | Event::Turn { .. }
             | Event::Wake { .. }
             | Event::Stored { .. }

@@ -10,7 +10,7 @@ use protocol::{
 };
 use services::{
     Executive,
-    executive::{Checked, ClientChange, ClientProcess, Done, Effect, ExecutiveSettings, Received},
+    executive::{FileRequest, Checked, ClientChange, ClientProcess, Done, Effect, ExecutiveSettings, Received},
 };
 
 use super::lies::Known;
@@ -413,7 +413,7 @@ impl Node {
 /// What the daemon hands in after an effect that takes time. Every third file is bad, so that reloads fail, too.
 fn result_of(effect: Effect, index: usize) -> Option<Done> {
     Some(match effect {
-        Effect::Check(check) | Effect::CheckKey(check, _) | Effect::CheckFile(check, ..) => {
+        Effect::File(FileRequest::Check(check, _)) => {
             let checked = match check.0 % 3 {
                 0 => Checked::Bad(vec!["a fault".to_owned()]),
                 _ => Checked::Good(Box::new(settings(index as u32 + 1, 3))),

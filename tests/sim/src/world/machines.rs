@@ -8,16 +8,17 @@ use std::{
 
 use api::Command;
 use protocol::{Instant, crypto::Fingerprint};
-use services::executive::{
-    Checked, CommandId, Done, Effect, Executive, ExecutiveSettings, KeyProposal,
+use services::{
+    executive::{CommandId, Done, Effect, Executive, FileRequest, KeyProposal},
+    store::{self, FileStore, Job, LoadedConfig},
 };
 use votes::{DiskId, StoredVotes};
 
 use super::{Event, World};
 use crate::{
-    files::{self, Files, Job, Loaded, Reloader, Source},
+    files::{self, Files, Loaded, Site},
     history::End,
-    node::{ClientInput, Identity},
+    node::ClientInput,
     schedule::Action,
 };
 
@@ -42,7 +43,7 @@ pub struct Machines {
     pub struck: Vec<Stage>,
     /// Cuts that wait for their stage, each with the time at which it expires.
     cuts: Vec<(Cut, Instant)>,
-    identities: Vec<Identity>,
+    jobs: u64,
     commands: u64,
 }
 
@@ -52,7 +53,10 @@ pub struct Machine {
     /// Its files.
     pub files: Files,
     /// `None` while its daemon does not run.
-    pub daemon: Option<Reloader>,
+    pub daemon: Option<FileStore<Loaded>>,
+    /// The jobs that its daemon has begun, by their numbers.
+    jobs: BTreeMap<u64, Job>,
+    site: Site,
     /// The administrator keeps it switched off.
     pub is_fenced: bool,
 }
@@ -115,40 +119,47 @@ pub enum Fault {
 impl World {
     /// Gives each node a machine with these files.
     pub fn set_files(&mut self, files: impl IntoIterator<Item = Files>) {
-        let machine = |files| Machine {
+        let machine = |(index, files)| Machine {
             files,
             daemon: None,
+            jobs: BTreeMap::new(),
+            site: self.site(index),
             is_fenced: false,
         };
-        self.machines.all = files.into_iter().map(machine).collect();
-        self.machines.identities = self
-            .nodes
-            .iter()
-            .map(|node| node.identity.clone())
-            .collect();
+        self.machines.all = files.into_iter().enumerate().map(machine).collect();
+    }
+
+    /// What the settings of a machine depend on besides its files.
+    pub fn site(&self, machine: usize) -> Site {
+        Site {
+            options: self.options.clone(),
+            identities: self
+                .nodes
+                .iter()
+                .map(|node| node.identity.clone())
+                .collect(),
+            machine,
+        }
     }
 
     /// Starts a machine's daemon, unless it runs, is fenced, or cannot use its files.
     pub fn boot(&mut self, index: usize) {
         let machine = &mut self.machines.all[index];
-        let may_start = machine.daemon.is_none() && !machine.is_fenced;
-        let Some(running) = machine.files.load(index).filter(|_| may_start) else {
+        if machine.daemon.is_some() || machine.is_fenced {
+            return;
+        }
+        machine.daemon = machine.files.start(&machine.site);
+        let Some(store) = &mut machine.daemon else {
             return;
         };
-        let daemon = Reloader::new(index, running.clone(), &machine.files);
-        let file = daemon.file.clone();
-        let proposed = daemon.proposed.clone().map(|key| Loaded {
-            key,
-            ..running.clone()
-        });
-        machine.daemon = Some(daemon);
+        let settings = store.running().settings().clone();
+        let recovered: Vec<Done> = std::iter::from_fn(|| store.poll_done()).collect();
         self.set_powered(index, true);
-        let settings = self.settings_of(index, &running);
-        let proposed = proposed.map(|proposed| self.settings_of(index, &proposed));
         self.start_with(index, |boot, now| {
             let mut executive = Executive::new(settings, boot, now);
-            executive.keep_file(now, file);
-            proposed.inspect(|settings| executive.propose_key(now, settings));
+            for done in recovered {
+                executive.handle_done(now, done);
+            }
             executive
         });
         self.note_use(index);
@@ -159,6 +170,9 @@ impl World {
         self.machines.last_fault = self.now;
         self.set_powered(index, false);
         self.stop(index, End::Crashed);
+        if let Some(machine) = self.machines.all.get_mut(index) {
+            machine.files.directory.lose_power(self.rng.next());
+        }
     }
 
     /// Replaces a machine by a new one that is switched off. Only the ring sequence stays: a node that starts without one
@@ -168,14 +182,16 @@ impl World {
         self.nodes[index].disk.lose_votes();
         self.nodes[index].disk_free = self.now;
         self.machines.all[index].is_fenced = false;
-        self.machines.all[index].files = Files::new(None, files::draw_key(&mut self.rng, None));
+        self.machines.all[index].files = Files::new(None, files::draw_key(&mut self.rng));
     }
 
     /// Sets a blank machine up with these files as `corosync join` does, and starts it.
     pub fn join(&mut self, index: usize, files: Files) {
-        let loaded = files.load(index).expect("the file lists the new node");
+        let store = files
+            .start(&self.machines.all[index].site)
+            .expect("the file lists the new node");
         let record = StoredVotes::joining(
-            self.settings_of(index, &loaded).cluster_id(),
+            store.running().settings().cluster_id(),
             DiskId(self.rng.next()),
         );
         self.nodes[index].disk.set_votes(record);
@@ -280,182 +296,144 @@ impl World {
         let Some(machine) = self.machines.all.get_mut(index) else {
             return;
         };
-        let Some(mut daemon) = machine.daemon.take().filter(|_| end == End::Left) else {
+        let mut jobs = std::mem::take(&mut machine.jobs).into_values();
+        let (Some(mut store), End::Left) = (machine.daemon.take(), end) else {
             return;
         };
-        daemon.install(&mut machine.files);
-        if daemon.is_retired && !machine.files.is_full {
-            machine.files.config = None;
+        store.shut_down();
+        while store.has_vital_writes() {
+            let mut job = jobs
+                .next()
+                .or_else(|| store.poll_job())
+                .expect("a write is due");
+            let done = loop {
+                if let Some(done) = machine.files.step(&machine.site, &mut job) {
+                    break done;
+                }
+            };
+            store.handle_job(self.now, done);
         }
     }
 
-    /// Carries out an effect that concerns files, as `daemon/src/driver/executor.rs` does. Returns any other.
-    pub(super) fn on_files(
-        &mut self,
-        index: usize,
-        executive: &mut Executive,
-        effect: Effect,
-    ) -> Option<Effect> {
-        let Some(daemon) = self
-            .machines
-            .all
-            .get_mut(index)
-            .and_then(|machine| machine.daemon.as_mut())
+    /// Carries out an effect that concerns files. Returns any other.
+    pub(super) fn on_files(&mut self, index: usize, effect: Effect) -> Option<Effect> {
+        let Some(Machine {
+            daemon: Some(store),
+            ..
+        }) = self.machines.all.get_mut(index)
         else {
             return Some(effect);
         };
-        let (job, stage) = match effect {
-            Effect::Check(check) => (Job::Check(check, Source::Files), Stage::Check),
-            Effect::CheckKey(check, key) => (Job::Check(check, Source::Key(key)), Stage::Check),
-            Effect::CheckFile(check, file, agreement) => (
-                Job::Check(check, Source::File(file, agreement)),
-                Stage::Check,
-            ),
-            Effect::TakeFile(text, agreement) => (Job::Take(text, agreement), Stage::Fetch),
-            Effect::DropCheck(check) => {
-                daemon.wanted.take_if(|wanted| *wanted == check);
-                daemon
-                    .candidate
-                    .take_if(|candidate| candidate.check == check);
-                return None;
-            }
-            Effect::KeepFile(check) => (daemon.keep(check)?, Stage::Apply),
-            Effect::Apply(check) => (daemon.apply(check)?, Stage::Apply),
-            Effect::RecordAgreement(file) => {
-                if file.digest == daemon.file.digest {
-                    daemon.file.agreement = file.agreement;
-                }
-                self.begin_job(index, Job::Record(file));
-                return None;
-            }
-            Effect::Retire => {
-                daemon.is_retired = true;
-                self.pass(index, Stage::Apply);
-                return None;
+        match effect {
+            Effect::File(request) => {
+                let stage = match request {
+                    FileRequest::Check(..) => Some(Stage::Check),
+                    FileRequest::TakeFile(..) => Some(Stage::Fetch),
+                    FileRequest::DropCheck(_) | FileRequest::RecordAgreement(_) => None,
+                    _ => Some(Stage::Apply),
+                };
+                store.handle_request(request);
+                self.begin_jobs(index);
+                stage.into_iter().for_each(|stage| self.pass(index, stage));
             }
             Effect::DrawKey { command, force } => {
-                let present = &daemon.running.key;
-                let key = files::draw_key(&mut self.rng, Some(present));
-                let proposal = KeyProposal {
-                    wrapped: files::wrap(present, &key).into(),
-                    force,
-                };
-                self.machines.drawn.insert(
-                    command,
-                    (files::fingerprint(present), files::fingerprint(&key)),
-                );
-                self.nodes[index]
-                    .done
-                    .push_back(Done::KeyDrawn(command, Some(proposal)));
-                return None;
-            }
-            Effect::KeyAdopted => {
-                let job = daemon.adopt_key()?;
-                let running = daemon.running.clone();
-                executive.adopt_key(&self.settings_of(index, &running));
-                (job, Stage::Apply)
+                let links = &store.running().settings().links;
+                let random = files::draw_key(&mut self.rng);
+                let wrapped = store::propose_key(links, random, &Default::default())
+                    .expect("the cluster has a key");
+                let new = Fingerprint::of_wrapped(&wrapped).expect("it is a key");
+                self.machines
+                    .drawn
+                    .insert(command, (links.cluster_key(), new));
+                let drawn = Done::KeyDrawn(command, Some(KeyProposal { wrapped, force }));
+                self.nodes[index].done.push_back(drawn);
             }
             Effect::StoreVotes { .. } => {
                 self.pass(index, Stage::Store);
                 return Some(effect);
             }
             effect => return Some(effect),
-        };
-        self.begin_job(index, job);
-        self.note_use(index);
-        self.pass(index, stage);
+        }
         None
     }
 
-    pub(super) fn begin_job(&mut self, node: usize, job: Job) {
-        let daemon = self.machines.all[node]
+    /// The next result of a daemon's store for its node.
+    pub(super) fn poll_files(&mut self, index: usize) -> Option<Done> {
+        let done = self
+            .machines
+            .all
+            .get_mut(index)?
             .daemon
-            .as_mut()
-            .expect("the daemon runs");
-        if let Job::Check(check, _) = job {
-            (daemon.wanted, daemon.candidate) = (Some(check), None);
+            .as_mut()?
+            .poll_done()?;
+        match &done {
+            Done::Checked(..) => self.pass(index, Stage::Verdict),
+            Done::Installed(_) | Done::FileTaken => self.pass(index, Stage::Install),
+            _ => {}
         }
-        daemon.jobs.push_back(job);
-        let at = self.now + self.rng.duration(self.options.disk.clone());
-        self.schedule(
-            at,
-            Event::JobDone {
-                node,
-                life: self.nodes[node].life,
-            },
-        );
+        Some(done)
     }
 
-    /// Completes the oldest job of a daemon.
-    pub(super) fn finish_job(&mut self, index: usize) {
-        let mut daemon = self.machines.all[index]
-            .daemon
-            .take()
-            .expect("the daemon runs");
-        let mut executive = self.nodes[index].executive.take().expect("the daemon runs");
-        let node = &mut self.nodes[index];
-        node.latest = node.clock.local(self.now).max(node.latest);
-        let now = node.latest;
-        match daemon.jobs.pop_front().expect("each job ends once") {
-            Job::Check(check, source) => {
-                let base = self.settings_of(index, &daemon.running).common_digest();
-                let found =
-                    daemon.check(&mut self.machines.all[index].files, (check, source), base);
-                self.log(index, || {
-                    format!(
-                        "has checked: {:?}",
-                        found.as_ref().map(|good| good.loaded.file.serial)
-                    )
-                });
-                let stored = self.machines.all[index].files.stored_key.as_deref();
-                self.machines
-                    .keys_stored
-                    .extend(stored.and_then(Fingerprint::of_wrapped));
-                if daemon.wanted.take_if(|wanted| *wanted == check).is_some() {
-                    let checked = found.map_or_else(std::convert::identity, |candidate| {
-                        let settings = self.settings_of(index, &candidate.loaded);
-                        if let Source::Key(_) = candidate.source {
-                            daemon.proposed = Some(candidate.loaded.key.clone());
-                            executive.propose_key(now, &settings);
-                        }
-                        daemon.candidate = Some(candidate);
-                        Checked::Good(Box::new(settings))
-                    });
-                    self.nodes[index]
-                        .done
-                        .push_back(Done::Checked(check, checked));
-                    self.pass(index, Stage::Verdict);
-                }
+    /// The steps of a job are spread over its time, so that faults fall between them.
+    fn begin_jobs(&mut self, node: usize) {
+        let life = self.nodes[node].life;
+        while let Some(job) = self.file_store(node).poll_job() {
+            let steps = match &job {
+                Job::Write(write) => write.steps.len() as u32 + 1,
+                Job::Load { .. } | Job::Parse { .. } => 1,
+            };
+            self.machines.jobs += 1;
+            let number = self.machines.jobs;
+            self.machines.all[node].jobs.insert(number, job);
+            let lasts = self.rng.duration(self.options.disk.clone());
+            for step in 1..=steps {
+                self.schedule(
+                    self.now + lasts * step / steps,
+                    Event::JobStep { node, life, number },
+                );
             }
-            Job::Install(changes) => {
-                let is_written = daemon.install(&mut self.machines.all[index].files);
-                if is_written && changes == daemon.changes {
-                    executive.keep_file(now, daemon.file.clone());
-                } else if changes == daemon.changes {
-                    let (life, job) = (self.nodes[index].life, Box::new(Job::Install(changes)));
-                    self.schedule(
-                        self.now + INSTALL_RETRY,
-                        Event::JobDue {
-                            node: index,
-                            life,
-                            job,
-                        },
-                    );
-                }
-                self.pass(index, Stage::Install);
-            }
-            Job::Take(text, agreement) => {
-                if daemon.take(&mut self.machines.all[index].files, &text, agreement) {
-                    executive.reload(now);
-                }
-                self.pass(index, Stage::Install);
-            }
-            Job::Record(file) => self.machines.all[index].files.record(&file),
         }
-        (self.machines.all[index].daemon, self.nodes[index].executive) =
-            (Some(daemon), Some(executive));
-        self.note_use(index);
-        self.wants_turn(index);
+        if let Some(at) = self.file_store(node).poll_timeout() {
+            self.schedule(at.max(self.now), Event::RetryWrite { node, life });
+        }
+        self.note_use(node);
+        self.wants_turn(node);
+    }
+
+    /// Takes the next step of a job, unless an earlier one has failed.
+    pub(super) fn step_job(&mut self, index: usize, number: u64) {
+        let machine = &mut self.machines.all[index];
+        let Some(job) = machine.jobs.get_mut(&number) else {
+            return;
+        };
+        let done = machine.files.step(&machine.site, job);
+        let stored = Fingerprint::of_wrapped(&machine.files.stored_key());
+        self.machines.keys_stored.extend(stored);
+        self.machines
+            .files_used
+            .extend(machine.files.config().map(|file| file.serial));
+        if let Some(done) = done {
+            machine.jobs.remove(&number);
+            let now = self.now;
+            self.file_store(index).handle_job(now, done);
+            self.begin_jobs(index);
+        }
+    }
+
+    pub(super) fn retry_write(&mut self, index: usize) {
+        let now = self.now;
+        let store = self.file_store(index);
+        if store.poll_timeout().is_some_and(|at| at <= now) {
+            store.handle_timeout(now);
+            self.begin_jobs(index);
+        }
+    }
+
+    fn file_store(&mut self, index: usize) -> &mut FileStore<Loaded> {
+        self.machines.all[index]
+            .daemon
+            .as_mut()
+            .expect("the daemon runs")
     }
 
     fn note_use(&mut self, index: usize) {
@@ -467,8 +445,11 @@ impl World {
         else {
             return;
         };
-        let (running, key) = (daemon.running.file, files::fingerprint(&daemon.running.key));
-        let on_disk = files.config;
+        let (running, key) = (
+            daemon.running().file,
+            files::fingerprint(&daemon.running().key),
+        );
+        let on_disk = files.config();
         self.log(index, || {
             format!(
                 "uses {running} and key {key}; file {:?}",
@@ -482,13 +463,7 @@ impl World {
             self.machines.keys_used.push(key);
         }
     }
-
-    fn settings_of(&self, index: usize, loaded: &Loaded) -> ExecutiveSettings {
-        loaded.settings(&self.options, &self.machines.identities, index)
-    }
 }
 
-/// The time after which a daemon repeats a write that has failed. A real one begins with less, and backs off.
-const INSTALL_RETRY: Duration = Duration::from_secs(1);
 /// How long a cut waits for its stage.
 const CUT_WAITS: Duration = Duration::from_secs(5);

@@ -11,8 +11,8 @@ use ipc::message::{
 };
 use protocol::{Instant, crypto::Salt, links::LinkAddress};
 use services::executive::{
-    Checked, ClientChange, ClientProcess, Done, Effect, Executive, ExecutiveSettings, FlowControl,
-    InstalledFile, KeyProposal, Received,
+    CheckSubject, Checked, ClientChange, ClientProcess, Done, Effect, Executive, ExecutiveSettings,
+    FileRequest, FlowControl, InstalledFile, KeyProposal, Received,
 };
 
 use super::{Event, World, settings};
@@ -119,7 +119,11 @@ impl World {
                 return ended;
             }
         }
-        while let Some(done) = self.nodes[index].done.pop_front() {
+        while let Some(done) = self.nodes[index]
+            .done
+            .pop_front()
+            .or_else(|| self.poll_files(index))
+        {
             executive.handle_done(now, done);
             if let ended @ Running::No(_) = self.carry_out(index, executive) {
                 return ended;
@@ -325,7 +329,7 @@ impl World {
                 };
                 *left = less;
             }
-            let Some(effect) = self.on_files(index, executive, effect) else {
+            let Some(effect) = self.on_files(index, effect) else {
                 continue;
             };
             match effect {
@@ -397,7 +401,7 @@ impl World {
                 Effect::Ready => self.ready(index),
                 Effect::Status(line) => self.log(index, || line),
                 // Configuration files are always valid, and equal except for the key files.
-                Effect::Check(check) => {
+                Effect::File(FileRequest::Check(check, CheckSubject::OwnFiles)) => {
                     let identities: Vec<_> = self.nodes.iter().map(|node| &node.identity).collect();
                     let settings = Box::new(settings(&self.options, &identities, index));
                     self.nodes[index]
@@ -416,7 +420,7 @@ impl World {
                         .done
                         .push_back(Done::KeyDrawn(command, Some(offer)));
                 }
-                Effect::CheckKey(check, offer) => {
+                Effect::File(FileRequest::Check(check, CheckSubject::Key(offer))) => {
                     let key = offer.wrapped.first().copied();
                     self.nodes[index].offered_key = key;
                     self.nodes[index].changes_key = true;
@@ -426,34 +430,41 @@ impl World {
                         .done
                         .push_back(Done::Checked(check, Checked::Good(settings)));
                 }
-                Effect::KeyAdopted => {
+                Effect::File(FileRequest::AdoptKey) => {
                     self.install_key(index);
                     let key = self.nodes[index].identity.key;
-                    executive.adopt_key(&self.settings_with(index, key));
-                    executive.keep_file(self.nodes[index].latest, InstalledFile::default());
+                    let adopted = Done::KeyAdopted(Box::new(self.settings_with(index, key)));
+                    executive.handle_done(self.nodes[index].latest, adopted);
+                    executive.handle_done(
+                        self.nodes[index].latest,
+                        Done::Installed(InstalledFile::default()),
+                    );
                 }
-                Effect::Apply(_) => {
+                Effect::File(FileRequest::Apply(_)) => {
                     self.nodes[index].reloads += 1;
                     self.nodes[index].addresses = self.nodes[index].identity.addresses.clone();
                     if std::mem::take(&mut self.nodes[index].changes_key) {
                         self.install_key(index);
                     }
-                    executive.keep_file(self.nodes[index].latest, InstalledFile::default());
+                    executive.handle_done(
+                        self.nodes[index].latest,
+                        Done::Installed(InstalledFile::default()),
+                    );
                 }
                 // These nodes have no configuration files.
-                Effect::CheckFile(check, ..) => {
+                Effect::File(FileRequest::Check(check, CheckSubject::File(..))) => {
                     let checked = Checked::Bad(vec!["there are no files".to_owned()]);
                     self.nodes[index]
                         .done
                         .push_back(Done::Checked(check, checked));
                 }
-                Effect::KeepFile(_)
-                | Effect::Retire
-                | Effect::TakeFile(..)
-                | Effect::RecordAgreement(_)
+                Effect::File(FileRequest::Install(_))
+                | Effect::File(FileRequest::Retire)
+                | Effect::File(FileRequest::TakeFile(..))
+                | Effect::File(FileRequest::RecordAgreement(_))
                 | Effect::Invite(..) => {}
                 // No simulated test stops a node by a command.
-                Effect::DropCheck(_)
+                Effect::File(FileRequest::DropCheck(_))
                 | Effect::ReopenLogs
                 | Effect::Restart
                 | Effect::RestartByAgent => {}
@@ -472,7 +483,8 @@ impl World {
     /// Hands a node the cluster key that is stored beside its key file, if there is one.
     pub(super) fn propose_key(&self, index: usize, executive: &mut Executive) {
         if let Some(key) = self.nodes[index].offered_key {
-            executive.propose_key(self.nodes[index].latest, &self.settings_with(index, key));
+            let stored = Done::KeyStored(Box::new(self.settings_with(index, key)));
+            executive.handle_done(self.nodes[index].latest, stored);
         }
     }
 

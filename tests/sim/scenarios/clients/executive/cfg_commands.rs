@@ -3,7 +3,7 @@
 use api::WaitEnd;
 use bytes::Bytes;
 
-use services::executive::{Agreement, InstalledFile};
+use services::executive::{Agreement, CheckSubject, FileRequest, InstalledFile};
 
 use super::*;
 
@@ -44,7 +44,7 @@ impl Net {
                 .iter()
                 .rev()
                 .find_map(|effect| match effect {
-                    Effect::Check(check) => Some(*check),
+                    Effect::File(FileRequest::Check(check, CheckSubject::OwnFiles)) => Some(*check),
                     _ => None,
                 });
             let Some(check) = check else { continue };
@@ -57,8 +57,8 @@ impl Net {
     /// How the reload ended on a node: applied, not applied, or `None` if it has not ended.
     fn applied(&mut self, node: u32) -> Option<bool> {
         self.take(node).iter().find_map(|effect| match effect {
-            Effect::Apply(_) => Some(true),
-            Effect::DropCheck(_) => Some(false),
+            Effect::File(FileRequest::Apply(_)) => Some(true),
+            Effect::File(FileRequest::DropCheck(_)) => Some(false),
             _ => None,
         })
     }
@@ -117,7 +117,7 @@ fn a_reload_takes_a_new_node_into_the_ring_and_another_one_out_of_the_list() {
     assert!(
         effects
             .iter()
-            .any(|effect| matches!(effect, Effect::Apply(_)))
+            .any(|effect| matches!(effect, Effect::File(FileRequest::Apply(_))))
     );
     assert_eq!(
         answered(&effects, cfg::Command::ReloadConfig),
@@ -178,18 +178,18 @@ fn a_node_that_was_away_gets_the_newer_file_although_it_does_not_know_all_nodes(
     net.start(3, settings(3, 3));
     for node in [1, 3] {
         net.with(node, |executive, now| {
-            executive.keep_file(now, agreed(9, &text))
+            executive.handle_done(now, Done::Installed(agreed(9, &text)))
         });
     }
     net.run_for(Duration::from_secs(3));
     net.start(2, settings(2, 2));
     net.with(2, |executive, now| {
-        executive.keep_file(now, agreed(8, &Bytes::new()))
+        executive.handle_done(now, Done::Installed(agreed(8, &Bytes::new())))
     });
     net.run_for(Duration::from_secs(5));
     let files = |effects: Vec<Effect>| {
         let file = |effect| match effect {
-            Effect::TakeFile(text, _) => Some(text),
+            Effect::File(FileRequest::TakeFile(text, _)) => Some(text),
             _ => None,
         };
         effects.into_iter().filter_map(file).collect::<Vec<Bytes>>()
@@ -205,7 +205,7 @@ fn a_node_with_an_outdated_configuration_joins_and_gets_the_newer_file() {
         net.with(node, |executive, now| {
             let key = Key::new("totem.config_version").unwrap();
             executive.configure(now, ConfigureReason::Start, vec![(key, version.into())]);
-            executive.keep_file(now, agreed(version, text));
+            executive.handle_done(now, Done::Installed(agreed(version, text)));
         });
     };
     let mut net = Net::of(2, |node, _| settings(node, 3));
@@ -229,7 +229,7 @@ fn a_node_with_an_outdated_configuration_joins_and_gets_the_newer_file() {
     );
     for node in 1..=3 {
         let taken = net.take(node).into_iter().find_map(|effect| match effect {
-            Effect::TakeFile(text, _) => Some(text),
+            Effect::File(FileRequest::TakeFile(text, _)) => Some(text),
             _ => None,
         });
         assert_eq!(taken, (node == 3).then(|| text.clone()), "node {node}");

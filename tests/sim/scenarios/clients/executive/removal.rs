@@ -1,5 +1,6 @@
 //! Nodes that a reload takes from the list while they run.
 
+use services::executive::{CheckSubject, FileRequest};
 use votes::{Options, VoteHistory, Voter};
 
 use super::*;
@@ -48,7 +49,7 @@ impl Net {
         for node in self.running() {
             let effects = self.take(node);
             for effect in effects {
-                if let Effect::Check(check) = effect {
+                if let Effect::File(FileRequest::Check(check, CheckSubject::OwnFiles)) = effect {
                     let settings = Box::new(voting(node, if node >= 3 { 3 } else { 1 }));
                     self.with(node, |executive, now| {
                         executive.handle_done(now, Done::Checked(check, Checked::Good(settings)));
@@ -114,9 +115,10 @@ fn a_node_that_was_cut_off_does_not_change_the_configuration_alone() {
     net.run_for(Duration::from_secs(10));
     let effects = net.take(1);
     assert!(
-        !effects
-            .iter()
-            .any(|effect| matches!(effect, Effect::CheckFile(..))),
+        !effects.iter().any(|effect| matches!(
+            effect,
+            Effect::File(FileRequest::Check(_, CheckSubject::File(..)))
+        )),
         "stored without quorum"
     );
     assert_eq!(outcome(&effects), Some(Err(ErrorKind::NoQuorum)));

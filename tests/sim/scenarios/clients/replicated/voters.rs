@@ -74,7 +74,7 @@ pub(super) fn cluster(seed: Seed, nodes: usize, options: Options) -> World {
             ..options
         },
     );
-    let key = files::draw_key(world.rng(), None);
+    let key = files::draw_key(world.rng());
     let files = |machine| Files::new(Some(file).filter(|file| file.lists(machine)), key.clone());
     world.set_files((0..NAMES.len()).map(files));
     (0..NAMES.len()).for_each(|machine| world.boot(machine));
@@ -92,7 +92,7 @@ impl Run {
             .map(|machine| machine.daemon.as_ref());
         let files = daemons
             .enumerate()
-            .filter_map(|(node, daemon)| Some((node, daemon?.running.file)));
+            .filter_map(|(node, daemon)| Some((node, daemon?.running().file)));
         let is_ready =
             |node: usize| self.world.nodes()[node].ready && !self.world.nodes()[node].leaving;
         files
@@ -152,7 +152,7 @@ impl Run {
     }
 
     fn join(&mut self, on: usize, node: usize, file: ConfigFile) {
-        let key = self.world.machines.all[on].files.key.clone();
+        let key = self.world.machines.all[on].files.key();
         self.world.wipe(node);
         self.world.join(node, Files::new(Some(file), key));
         self.processes
@@ -176,7 +176,7 @@ impl Run {
                 self.world.machines.all[node].is_fenced = true;
             } else if self.world.machines.all[node]
                 .files
-                .config
+                .config()
                 .is_some_and(knows_none)
             {
                 self.join(on, node, file);
@@ -190,7 +190,7 @@ impl Run {
             return;
         };
         for node in file.listed() {
-            if self.world.machines.all[node].files.config.is_none() {
+            if self.world.machines.all[node].files.config().is_none() {
                 self.join(on, node, file);
             }
         }

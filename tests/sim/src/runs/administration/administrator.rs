@@ -97,7 +97,7 @@ impl Administrator {
             ..Options::default()
         };
         let mut world = World::with_options(seed, ["n1", "n2", "n3", "n4", "n5", "n6"], options);
-        let key = files::draw_key(world.rng(), None);
+        let key = files::draw_key(world.rng());
         let files = |machine| {
             Files::new(
                 Some(plan.file).filter(|file| file.lists(machine)),
@@ -398,17 +398,9 @@ impl Administrator {
         if !self.is_blank(joiner) {
             self.wipe(joiner);
         }
-        let Files {
-            key, stored_key, ..
-        } = self.world.machines.all[on].files.clone();
+        let files = self.world.machines.all[on].files.for_joiner(file);
         self.may_join[joiner] = false;
-        self.world.join(
-            joiner,
-            Files {
-                stored_key,
-                ..Files::new(Some(file), key)
-            },
-        );
+        self.world.join(joiner, files);
     }
 
     pub(super) fn wipe(&mut self, machine: usize) {
@@ -463,7 +455,8 @@ impl Administrator {
             .find(|machine| !before.lists(*machine) && self.file(*machine).is_none())
             && is_first
         {
-            self.world.machines.all[new].files.key = self.world.machines.all[on].files.key.clone();
+            let key = self.world.machines.all[on].files.key();
+            self.world.machines.all[new].files.set_key(&key);
             self.write(new, file);
             self.world.boot(new);
             self.owes_reload = true;
@@ -504,15 +497,7 @@ impl Administrator {
     pub(super) fn write(&mut self, machine: usize, file: ConfigFile) {
         file.listed()
             .for_each(|listed| self.may_join[listed] = true);
-        let machine = &mut self.world.machines.all[machine];
-        machine.files.config = Some(file);
-        if let Some(daemon) = machine
-            .daemon
-            .as_mut()
-            .filter(|daemon| daemon.jobs.is_empty())
-        {
-            daemon.file_due = None;
-        }
+        self.world.machines.all[machine].files.set_config(file);
     }
 
     /// Forces quorum, with the care that the manual demands: all other machines are switched off first, and no fault
@@ -649,7 +634,7 @@ impl Administrator {
 
     /// The configuration file of a machine.
     pub(super) fn file(&self, machine: usize) -> Option<ConfigFile> {
-        self.world.machines.all[machine].files.config
+        self.world.machines.all[machine].files.config()
     }
 
     /// The configuration that a machine's daemon uses.
@@ -657,7 +642,7 @@ impl Administrator {
         self.world.machines.all[machine]
             .daemon
             .as_ref()
-            .map(|daemon| daemon.running.file)
+            .map(|daemon| daemon.running().file)
     }
 
     /// Whether a machine has no configuration and no daemon.

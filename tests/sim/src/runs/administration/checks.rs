@@ -120,7 +120,7 @@ impl Administrator {
                 .map(|machine| (property, format!("n{} {why}", machine + 1)))
         };
         let (ring, machines) = (self.world.quorate_in(leader), &self.world.machines.all);
-        let key = &machines[leader].daemon.as_ref()?.running.key;
+        let key = &machines[leader].daemon.as_ref()?.running().key;
         let has_all_votes = |machine: usize| {
             let verdict = self.world.nodes()[machine]
                 .executive
@@ -148,11 +148,11 @@ impl Administrator {
         .or_else(|| {
             lacks("one key", "has or uses another key", &|machine| {
                 let machine = &machines[machine];
-                machine.files.key.0 == key.0
+                machine.files.key().0 == key.0
                     && machine
                         .daemon
                         .as_ref()
-                        .is_some_and(|own| own.running.key.0 == key.0)
+                        .is_some_and(|own| own.running().key.0 == key.0)
             })
         })
         .or_else(|| {
@@ -177,7 +177,7 @@ impl Administrator {
             return;
         };
         let machines = &self.world.machines;
-        let last_key = &machines.all[leader].files.key;
+        let last_key = &machines.all[leader].files.key();
         let earlier = |key: &Fingerprint| {
             machines
                 .drawn
@@ -268,21 +268,17 @@ impl Administrator {
                         verdict.total,
                         verdict.expected
                     )),
-                    daemon.running.file,
-                    files::fingerprint(&daemon.running.key),
+                    daemon.running().file,
+                    files::fingerprint(&daemon.running().key),
                 ),
                 _ => write!(text, "{}", if machine.is_fenced { "fenced" } else { "off" }),
             };
-            let stored = machine
-                .files
-                .stored_key
-                .as_deref()
-                .and_then(Fingerprint::of_wrapped);
+            let stored = Fingerprint::of_wrapped(&machine.files.stored_key());
             let _ = write!(
                 text,
                 "; has #{:?} and {}, stored key {:?}; disk {:x?}: {}",
-                machine.files.config.map(|file| file.serial),
-                files::fingerprint(&machine.files.key),
+                machine.files.config().map(|file| file.serial),
+                files::fingerprint(&machine.files.key()),
                 stored.map(|key| key.to_string()),
                 node.disk.id().map(|disk| disk.0),
                 node.disk

@@ -184,14 +184,14 @@ impl Administrator {
             .unwrap_or_default()
             + 1;
         let file = self.make(file, true);
-        let key = self.world.machines.all[on].files.key.clone();
+        let key = self.world.machines.all[on].files.key();
         for machine in file.listed() {
             // While it was not listed, the key may have changed without it.
             let was_unlisted = self.made.iter().any(|made| !made.file.lists(machine));
             if self.file(machine).is_some() {
                 self.write(machine, file);
                 if was_unlisted {
-                    self.world.machines.all[machine].files.key = key.clone();
+                    self.world.machines.all[machine].files.set_key(&key);
                 }
             }
         }
@@ -273,10 +273,10 @@ impl Administrator {
         let [one, other] = [machine, on].map(|machine| &self.world.machines.all[machine].files);
         let knows = |files: &Files, other: &Files| {
             files
-                .open_stored_key(&files.key)
-                .is_some_and(|key| key.0 == other.key.0)
+                .open_stored_key()
+                .is_some_and(|key| key.0 == other.key().0)
         };
-        one.key.0 != other.key.0 && !knows(one, other) && !knows(other, one)
+        one.key().0 != other.key().0 && !knows(one, other) && !knows(other, one)
     }
 
     /// Whether these machines have half of the votes of a voter set on a machine's disk.
