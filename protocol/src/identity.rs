@@ -2,8 +2,10 @@
 
 use std::{fmt, num::NonZeroU32};
 
+use serde::{Deserialize, Serialize};
+
 /// A node's id, unique in the cluster and never zero.
-#[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct NodeId(NonZeroU32);
 
 impl NodeId {
@@ -37,7 +39,7 @@ impl fmt::Display for NodeId {
 ///
 /// The incarnation seals its datagrams under this session number. A frame that opens therefore comes from exactly this
 /// incarnation.
-#[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct BootId(pub u64);
 
 impl fmt::Debug for BootId {
@@ -53,7 +55,7 @@ impl fmt::Display for BootId {
 }
 
 /// A node in one of its incarnations. This is the unit of membership: a restarted node is a different member.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct Member {
     /// The node's configured id.
     pub node: NodeId,

@@ -2,13 +2,17 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::identity::NodeId;
 
 /// The counter inside a [`RingId`].
 ///
 /// It grows by [`RingSeq::STEP`] with each new ring and is kept on stable storage. Without that, a node could
 /// participate in two rings with the same id.
-#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(
+    Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize,
+)]
 pub struct RingSeq(pub u64);
 
 impl RingSeq {
@@ -33,7 +37,7 @@ impl fmt::Display for RingSeq {
 ///
 /// The nonce is random for each attempt to form a ring. It keeps ids distinct even if a node lost its stored sequence
 /// number, for example because its disk was rolled back to a snapshot. Users see only `rep` and `seq`.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct RingId {
     /// The counter. Ids are ordered by it first.
     pub seq: RingSeq,

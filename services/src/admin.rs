@@ -7,7 +7,7 @@
 mod announced_pause;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
-pub(crate) mod message;
+mod message;
 pub(crate) mod query;
 mod restart;
 #[cfg(test)]
@@ -23,6 +23,7 @@ use tracing::{info, warn};
 pub use self::restart::Supervisor;
 use self::{announced_pause::PauseAnnouncements, message::AdminMessage, restart::Restarts};
 use crate::node::{
+    codec,
     dependents::Dependents,
     effect::{CommandId, Effect},
     outbox::{Action, ExpectedPause, Outbox, RingNeed},
@@ -185,11 +186,14 @@ impl Admin {
         &mut self,
         now: Instant,
         sender: NodeId,
-        message: AdminMessage,
+        message: &[u8],
         facts: &CommandFacts<'_>,
         out: &mut Outbox,
     ) -> bool {
         let me = self.node;
+        let Ok(message) = codec::decode(message) else {
+            return false;
+        };
         match message {
             AdminMessage::Kill { target, reason } => {
                 return self.on_kill(sender, target, reason, out);
@@ -221,7 +225,6 @@ impl Admin {
                     by: sender.get(),
                 });
             }
-            _ => {}
         }
         true
     }

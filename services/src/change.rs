@@ -18,7 +18,10 @@
 //! [`store`] reads and writes the files for these steps, and says what a power loss leaves behind.
 
 mod confirmation;
+#[cfg(fuzzing)]
+pub(crate) mod fuzzing;
 mod majority;
+mod message;
 mod outcome;
 mod published;
 mod removal;
@@ -42,6 +45,7 @@ use tracing::{info, warn};
 pub(crate) use self::vote_facts::VoteFacts;
 use self::{
     confirmation::Confirmations,
+    message::{ChangeMessage, CheckResult},
     outcome::ChangeOutcome,
     removal::Removal,
     reports::MemberReports,
@@ -49,7 +53,6 @@ use self::{
     round::{RequestQueue, Round},
 };
 use crate::{
-    admin::message::{AdminMessage, CheckResult, MemberState},
     cmap::Map,
     dlm::objection_to_move,
     node::{
@@ -224,12 +227,12 @@ impl Changes {
 
     /// Starts the sync of a ring, and returns this node's part.
     pub(crate) fn begin_sync(&mut self) -> Bytes {
-        self.reports.begin_sync().encode()
+        ChangeMessage::State(self.reports.begin_sync()).send().head
     }
 
     /// Stores the part of `sender`. A malformed one is ignored.
     pub(crate) fn stage(&mut self, sender: NodeId, part: &[u8]) {
-        if let Ok(state) = MemberState::decode(part) {
+        if let Some(ChangeMessage::State(state)) = ChangeMessage::decode(part) {
             self.reports.on_report(sender, state);
         }
         self.check_invariants();
@@ -267,23 +270,26 @@ impl Changes {
         self.check_invariants();
     }
 
-    /// Handles a message that the ring has delivered after the sync.
+    /// Handles a message that the ring has delivered after the sync. `false`: it was dropped.
     pub(crate) fn handle_message(
         &mut self,
         now: Instant,
         sender: NodeId,
-        message: AdminMessage,
+        message: &[u8],
         effectiveness: Effectiveness,
         map: &mut Map,
         out: &mut Outbox,
-    ) {
+    ) -> bool {
+        let Some(message) = ChangeMessage::decode(message) else {
+            return false;
+        };
         match message {
-            AdminMessage::Reload { number, proposal } => {
+            ChangeMessage::Reload { number, proposal } => {
                 let brings = match &proposal {
                     None => "nothing",
                     Some(Proposal::Key(_)) => "a cluster key",
                     Some(Proposal::File(_)) => "a configuration file",
-                    Some(Proposal::Unknown(_)) => "something unknown",
+                    Some(Proposal::Unknown) => "something unknown",
                 };
                 info!(node = %sender, brings, "reload requested: checking the configuration");
                 if sender == self.me {
@@ -293,7 +299,7 @@ impl Changes {
                     self.queue.push(sender, number, proposal);
                 }
             }
-            AdminMessage::CheckResult { round: id, result } => {
+            ChangeMessage::CheckResult { round: id, result } => {
                 if let Some(round) = &mut self.round {
                     round.on_result(id, sender, result);
                 }
@@ -301,19 +307,19 @@ impl Changes {
                     self.end_round(now, &round, map, out);
                 }
             }
-            AdminMessage::State(state) => {
+            ChangeMessage::State(state) => {
                 self.reports.on_report(sender, state);
                 self.removal.on_report();
             }
-            _ => {}
         }
         self.check_invariants();
+        true
     }
 
     /// A message was delivered during the sync, and is dropped. A request is repeated afterwards.
     pub(crate) fn handle_dropped(&mut self, sender: NodeId, message: &Bytes) {
         if sender == self.me
-            && let Ok(AdminMessage::Reload { number, .. }) = AdminMessage::decode(message)
+            && let Some(ChangeMessage::Reload { number, .. }) = ChangeMessage::decode(message)
         {
             self.requests.on_delivered(number, Effectiveness::Uncertain);
         }
@@ -378,7 +384,7 @@ impl Changes {
             return bad("the request was delivered after its timeout");
         }
         let proposal = round.proposal()?;
-        if matches!(proposal, Proposal::Unknown(_)) {
+        if matches!(proposal, Proposal::Unknown) {
             return bad(UNSUPPORTED);
         }
         let mut may_change = votes.is_quorate() || proposal.is_forced();

@@ -17,7 +17,7 @@ use tracing::{debug, trace, warn};
 use votes::{Change, lease::RingWatch};
 
 use crate::{
-    admin::{Admin, CommandFacts, message::AdminMessage, query::Queries},
+    admin::{Admin, CommandFacts, query::Queries},
     cfg::{self, Cfg},
     change::{Changes, VoteFacts},
     cmap::{self, Cmap, ConfigureReason, trigger::Trigger, well_known},
@@ -180,7 +180,20 @@ impl Services {
                 self.dropped.unfit += u64::from(!fits);
                 out.push(Action::AdvanceChange);
             }
-            Some(Topic::Admin) => {
+            Some(Topic::Admin) => self.dropped.unsynchronised += 1,
+            Some(Topic::Change) if self.barrier.admits_clients() => {
+                let fits = self.changes.handle_message(
+                    now,
+                    delivery.sender,
+                    &delivery.message,
+                    self.effectiveness(),
+                    self.cmap.map(),
+                    out,
+                );
+                self.dropped.unfit += u64::from(!fits);
+                out.push(Action::AdvanceChange);
+            }
+            Some(Topic::Change) => {
                 self.dropped.unsynchronised += 1;
                 self.changes
                     .handle_dropped(delivery.sender, &delivery.message);
@@ -210,27 +223,15 @@ impl Services {
     }
 
     fn on_admin_message(&mut self, now: Instant, delivery: &Delivery, out: &mut Outbox) -> bool {
-        let Ok(message) = AdminMessage::decode(&delivery.message) else {
-            return false;
-        };
-        let sender = delivery.sender;
-        let effectiveness = self.effectiveness();
-        self.changes.handle_message(
-            now,
-            sender,
-            message.clone(),
-            effectiveness,
-            self.cmap.map(),
-            out,
-        );
         let votes = self.votequorum.as_ref().map(Votequorum::votes);
         let facts = CommandFacts {
-            effectiveness,
+            effectiveness: self.effectiveness(),
             dependents: &self.dependents(),
             keeps_quorum_without: &|node| votes.is_none_or(|it| it.keeps_quorum_without(node)),
             can_wait_for: &|node| votes.is_none_or(|it| it.stands_without(node)),
         };
-        self.admin.handle_message(now, sender, message, &facts, out)
+        self.admin
+            .handle_message(now, delivery.sender, &delivery.message, &facts, out)
     }
 
     /// Whether the other members can wait for this one, and nobody else can have quorum meanwhile. Without a quorum

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 pub use crate::{
     admin::{fuzzing::cfg_message, query::query_message},
+    change::fuzzing::change_message,
     cpg::fuzzing::Joinlists,
     evs::fuzzing::evs_message,
     node::sync::fuzzing::sync_message,

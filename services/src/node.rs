@@ -1,5 +1,6 @@
 //! What all services of a node share: settings, client rights, time limits, the sync barrier, and the types of their output.
 
+pub(crate) mod codec;
 pub(crate) mod counters;
 pub(crate) mod dependents;
 pub(crate) mod effect;

@@ -14,6 +14,7 @@
 
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
+use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
@@ -33,7 +34,7 @@ pub type Entropy = fn() -> Key;
 
 /// Identifies a cluster key without revealing it. Equal keys have equal fingerprints in one cluster, and different ones in
 /// clusters with other names.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Fingerprint(pub u64);
 
 impl Fingerprint {

@@ -5,35 +5,27 @@
 //! service does not interpret them.
 //!
 //! Whatever a member sends, a node holds at most one question of it, one answer for it, and [`ANSWER_BYTES_MAX`] from it.
-//!
-//! | bytes  | field  | note, with big-endian integers                      |
-//! |--------|--------|-----------------------------------------------------|
-//! | 0      | topic  | [`Topic::Query`]                                    |
-//! | 1      | kind   | 1 question, 2 part, 3 last part                     |
-//! | 2..10  | number | the asking node's counter                           |
-//! | 10     | flags  | of a question: 1 with checks, 2 with the history    |
-//! | 11..19 | age    | of a question: of the oldest event, in milliseconds |
-//! | 10..14 | to     | of a part: the node that has asked                  |
-//! | 14..   | answer | of a part: [`PART_BYTES`], or fewer in the last one |
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use protocol::{
     Instant, Member, NodeId,
     ring::{Class, Guarantee},
 };
+use serde::{Deserialize, Serialize};
 
 use crate::node::{
+    codec::{self, ByteString},
     effect::Effect,
     outbox::{OrderedMessage, Outbox, Topic},
 };
 
 /// What an answer has besides the state of its node.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Question {
     /// A test of the disk, and a check of the files.
     pub with_checks: bool,
@@ -301,8 +293,8 @@ impl Queries {
     }
 }
 
-/// A message of this topic.
-#[derive(Clone, Debug, Eq, PartialEq)]
+/// A message of [`Topic::Query`], in [`codec`].
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 enum QueryMessage {
     Question {
         number: u64,
@@ -312,95 +304,27 @@ enum QueryMessage {
         to: NodeId,
         number: u64,
         is_last: bool,
+        /// [`PART_BYTES`], or fewer in the last one.
+        #[serde(with = "ByteString")]
         part: Bytes,
     },
 }
 
-const KIND_QUESTION: u8 = 1;
-const KIND_PART: u8 = 2;
-const KIND_LAST: u8 = 3;
-
-const WITH_CHECKS: u8 = 1;
-const WITH_HISTORY: u8 = 2;
-
 impl QueryMessage {
     /// Wraps the message for the ring. It waits like the messages of clients, and behind control messages.
     fn send(self) -> OrderedMessage {
-        let mut head = BytesMut::new();
-        head.put_u8(Topic::Query as u8);
-        let body = match self {
-            Self::Question {
-                number,
-                question:
-                    Question {
-                        with_checks,
-                        history_ms,
-                    },
-            } => {
-                head.put_u8(KIND_QUESTION);
-                head.put_u64(number);
-                head.put_u8(
-                    (u8::from(with_checks) * WITH_CHECKS) | history_ms.map_or(0, |_| WITH_HISTORY),
-                );
-                head.put_u64(history_ms.unwrap_or(0));
-                Bytes::new()
-            }
-            Self::Part {
-                to,
-                number,
-                is_last,
-                part,
-            } => {
-                head.put_u8(if is_last { KIND_LAST } else { KIND_PART });
-                head.put_u64(number);
-                head.put_u32(to.get());
-                part
-            }
-        };
-        let (class, guarantee) = (Class::Client, Guarantee::Agreed);
-        OrderedMessage {
-            class,
-            guarantee,
-            origin: None,
-            process: None,
-            head: head.freeze(),
-            body,
-        }
+        let head = codec::encode(Topic::Query as u8, &self);
+        OrderedMessage::own(Class::Client, Guarantee::Agreed, head)
     }
 }
 
 /// `None` if the message is malformed.
 fn decode(message: &Bytes) -> Option<QueryMessage> {
-    let mut rest: &[u8] = message;
-    rest.try_get_u8().ok()?; // The topic: the caller has dispatched on it.
-    let kind = rest.try_get_u8().ok()?;
-    let number = rest.try_get_u64().ok()?;
-    match kind {
-        KIND_QUESTION => {
-            let (flags, age) = (rest.try_get_u8().ok()?, rest.try_get_u64().ok()?);
-            let (with_checks, history_ms) = (
-                flags & WITH_CHECKS != 0,
-                (flags & WITH_HISTORY != 0).then_some(age),
-            );
-            Some(QueryMessage::Question {
-                number,
-                question: Question {
-                    with_checks,
-                    history_ms,
-                },
-            })
-        }
-        KIND_PART | KIND_LAST => {
-            let (to, is_last) = (NodeId::new(rest.try_get_u32().ok()?)?, kind == KIND_LAST);
-            let fits = rest.len() == PART_BYTES || is_last && rest.len() < PART_BYTES;
-            fits.then(|| QueryMessage::Part {
-                to,
-                number,
-                is_last,
-                part: message.slice_ref(rest),
-            })
-        }
-        _ => None,
+    match codec::decode(message).ok()? {
+        QueryMessage::Part { part, .. } if part.len() > PART_BYTES => None,
+        // Each part extends the wait, so short ones could prolong a query.
+        QueryMessage::Part { part, is_last, .. } if part.len() < PART_BYTES && !is_last => None,
+        message => Some(message),
     }
 }
 
@@ -573,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_where_the_table_says() {
+    fn a_message_has_these_bytes() {
         let question = Question {
             with_checks: true,
             history_ms: Some(6),
@@ -584,20 +508,19 @@ mod tests {
             is_last,
             part: Bytes::from_static(b"rows"),
         };
-        for (message, expected, head) in [
+        for (message, expected) in [
             (
                 QueryMessage::Question {
                     number: 5,
                     question,
                 },
-                &b"\x07\x01\0\0\0\0\0\0\0\x05\x03\0\0\0\0\0\0\0\x06"[..],
-                19,
+                &b"\x07\x00\x05\x01\x01\x06"[..],
             ),
-            (part(true), b"\x07\x03\0\0\0\0\0\0\0\x05\0\0\0\x02rows", 14),
+            (part(true), b"\x07\x01\x02\x05\x01\x04rows"),
         ] {
             let encoded = bytes(&message.clone().send());
             assert_eq!((&encoded[..], decode(&encoded)), (expected, Some(message)));
-            assert!((0..head).all(|length| decode(&encoded.slice(..length)).is_none()));
+            assert!((0..encoded.len()).all(|length| decode(&encoded.slice(..length)).is_none()));
         }
         assert_eq!(
             decode(&bytes(&part(false).send())),

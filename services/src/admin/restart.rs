@@ -149,6 +149,7 @@ impl Restarts {
                 "the cluster would have no quorum without it",
             )),
             RestartAnswer::Refused(reason) => Err(Error::new(ErrorKind::Refused, reason)),
+            RestartAnswer::Unknown => Err(Error::new(ErrorKind::Refused, "it has refused")),
         };
         self.reply(sender, result, out);
         if restarts && self.supervisor == Supervisor::Agent {

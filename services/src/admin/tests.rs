@@ -93,7 +93,6 @@ impl Others {
             keeps_quorum_without: &|_| !self.is_needed,
             can_wait_for: &|_| !self.is_needed,
         };
-        let message = AdminMessage::decode(message).expect("a message");
         admin.handle_message(now, node(sender), message, &facts, out)
     }
 }

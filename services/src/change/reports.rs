@@ -9,15 +9,16 @@ use bytes::Bytes;
 use protocol::{Member, NodeId, RingId, crypto::Fingerprint, mutant};
 use tracing::warn;
 
-use super::{majority::is_majority, vote_facts::VoteFacts};
-use crate::{
-    admin::message::{AdminMessage, MemberState},
-    node::{
-        effect::Proposal,
-        installed_file::{Agreement, InstalledFile},
-        outbox::{Action, Outbox},
-        settings::{Digest, ExecutiveSettings},
-    },
+use super::{
+    majority::is_majority,
+    message::{ChangeMessage, MemberState},
+    vote_facts::VoteFacts,
+};
+use crate::node::{
+    effect::Proposal,
+    installed_file::{Agreement, InstalledFile},
+    outbox::{Action, Outbox},
+    settings::{Digest, ExecutiveSettings},
 };
 
 /// The state of this node, and the reports of the members.
@@ -71,11 +72,11 @@ impl MemberReports {
     }
 
     /// Forgets the reports of the last ring, and returns this node's report for the sync.
-    pub(super) fn begin_sync(&mut self) -> &MemberState {
+    pub(super) fn begin_sync(&mut self) -> MemberState {
         self.delivered.clear();
         self.keys.clear();
         self.sent = self.own.clone();
-        &self.sent
+        self.own.clone()
     }
 
     pub(super) fn on_report(&mut self, sender: NodeId, state: MemberState) {
@@ -127,7 +128,7 @@ impl MemberReports {
         self.own.stored_votes = votes.stored;
         if self.sent != self.own {
             self.sent = self.own.clone();
-            out.send(AdminMessage::State(self.own.clone()).send());
+            out.send(ChangeMessage::State(self.own.clone()).send());
         }
     }
 

@@ -6,14 +6,12 @@
 use api::{Error, ErrorKind};
 use protocol::Instant;
 
-use crate::{
-    admin::message::AdminMessage,
-    node::{
-        effect::{CommandId, Proposal},
-        outbox::{Outbox, Requester},
-        sync::Effectiveness,
-        time_limits::ANSWER_MAX,
-    },
+use super::message::ChangeMessage;
+use crate::node::{
+    effect::{CommandId, Proposal},
+    outbox::{Outbox, Requester},
+    sync::Effectiveness,
+    time_limits::ANSWER_MAX,
 };
 
 /// The current request of this node, and the one after it.
@@ -115,7 +113,7 @@ impl OwnRequests {
         current.progress = RequestProgress::Sent {
             until: now + ANSWER_MAX,
         };
-        let message = AdminMessage::Reload {
+        let message = ChangeMessage::Reload {
             number: self.number,
             proposal: current.proposal.clone(),
         };

@@ -25,19 +25,17 @@ use protocol::{Instant, NodeId, RingId, mutant};
 
 use super::{
     majority::is_majority,
+    message::{ChangeMessage, CheckResult, RoundId},
     outcome::ChangeOutcome,
     reports::{Goal, MemberReports},
     vote_facts::VoteFacts,
 };
-use crate::{
-    admin::message::{AdminMessage, CheckResult, RoundId},
-    node::{
-        effect::{CheckId, CheckSubject, Checked, Effect, FileRequest, Proposal},
-        installed_file::Agreement,
-        outbox::Outbox,
-        settings::{CommonSettings, ExecutiveSettings},
-        time_limits::ANSWER_MAX,
-    },
+use crate::node::{
+    effect::{CheckId, CheckSubject, Checked, Effect, FileRequest, Proposal},
+    installed_file::Agreement,
+    outbox::Outbox,
+    settings::{CommonSettings, ExecutiveSettings},
+    time_limits::ANSWER_MAX,
 };
 
 /// The delivered requests that wait for a round: the same on all members, at most one of each.
@@ -169,7 +167,7 @@ impl Round {
         let subject = match self.proposal.clone() {
             Some(Proposal::Key(key)) => CheckSubject::Key(key),
             Some(Proposal::File(file)) => CheckSubject::File(file, self.agreement),
-            Some(Proposal::Unknown(_)) | None => CheckSubject::OwnFiles,
+            Some(Proposal::Unknown) | None => CheckSubject::OwnFiles,
         };
         out.effect(Effect::File(FileRequest::Check(self.check, subject)));
     }
@@ -222,7 +220,7 @@ impl Round {
     pub(super) fn answer(&mut self, result: CheckResult, out: &mut Outbox) {
         self.phase = RoundPhase::Answered;
         let round = self.id;
-        out.send(AdminMessage::CheckResult { round, result }.send());
+        out.send(ChangeMessage::CheckResult { round, result }.send());
     }
 
     /// Records a delivered result. Only the first one of each member counts.
@@ -309,7 +307,7 @@ impl Round {
             // Tools often edit only the files of the nodes that stay, so the others have no say.
             None => true,
             Some(Proposal::File(_)) => leaving.iter().all(agrees),
-            Some(Proposal::Key(_) | Proposal::Unknown(_)) => false,
+            Some(Proposal::Key(_) | Proposal::Unknown) => false,
         };
         is_accepted.then_some(leaving)
     }

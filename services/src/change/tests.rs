@@ -251,15 +251,14 @@ impl Cluster {
         for (sender, message) in said {
             for number in at {
                 let (changes, out) = self.nodes.get_mut(number).expect("it is there");
-                let message = AdminMessage::decode(&message.head).expect("a message");
-                changes.handle_message(
+                assert!(changes.handle_message(
                     self.now,
                     node(sender),
-                    message,
+                    &message.head,
                     effectiveness,
                     &mut Map::default(),
-                    out,
-                );
+                    out
+                ));
                 if effectiveness == Effectiveness::Certain {
                     self.advance(*number);
                 }

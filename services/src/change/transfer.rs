@@ -17,40 +17,29 @@
 //! Only a file with an [`Agreement`] is announced, so one node's edit never reaches the others. The receiver decides by
 //! [`InstalledFile::yields_to`]. A file without `totem.config_version` is not announced.
 //!
-//! A frame, with big-endian integers:
-//!
-//! | bytes  | field     | note                                                                      |
-//! |--------|-----------|---------------------------------------------------------------------------|
-//! | 0      | kind      | [`KIND`]; the kinds of the ring's frames are below 0x80                   |
-//! | 1      | format    | 2                                                                         |
-//! | 2      | what      | 1 news, 2 have, 3 ask, 4 piece                                            |
-//! | 3..11  | digest    | of the announced file                                                     |
-//! | 11..19 | version   | in *news*: of that file; in *have*: of the sender's, if that is not agreed |
-//! | 19..39 | agreement | in *news*: forced, sequence, representative, round                        |
-//! | 11..15 | offset    | in *ask* and *piece*: of the bytes in the text                            |
-//! | 15..19 | total     | in *piece*: bytes of the whole text                                       |
-//! | 19..   | bytes     | in *piece*                                                                |
+//! A frame is [`KIND`] and a [`Note`], in [`codec`].
 
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
 
-use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
+use bytes::{Bytes, BytesMut};
 use protocol::{Instant, NodeId, mutant};
+use serde::{Deserialize, Serialize};
 use tracing::{debug, info, warn};
 
 use crate::node::{
+    codec::{self, ByteString, DecodeError},
     installed_file::{Agreement, InstalledFile},
     time_limits::INSTALL_MAX,
 };
 
-/// The first byte of each frame.
+/// The first byte of each frame. The kinds of the ring's frames are below it.
 pub(crate) const KIND: u8 = 0x80;
-const FORMAT: u8 = 2;
 
-/// Bytes before those of the text.
-const HEAD_BYTES: usize = 19;
+/// The most bytes of a piece before those of the text: two kinds, and four numbers of any length.
+const HEAD_BYTES: usize = 2 + 10 + 3 * 5;
 
 /// Maximum length of a text in bytes. The daemon does not read longer files.
 const TEXT_BYTES_MAX: usize = 1 << 18;
@@ -119,7 +108,7 @@ pub(crate) enum Output {
 }
 
 /// The content of a frame. Each names a file by its digest.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Note {
     /// The sender has this file.
     News(FileNews),
@@ -131,35 +120,21 @@ pub(crate) enum Note {
     Piece(FilePiece),
 }
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(crate) struct FileNews {
     digest: u64,
     version: u64,
     agreement: Agreement,
 }
 
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(crate) struct FilePiece {
     digest: u64,
     offset: u32,
     /// Bytes of the whole text.
     total: u32,
+    #[serde(with = "ByteString")]
     bytes: Bytes,
-}
-
-/// Why a frame was dropped.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-pub(crate) enum NoteError {
-    #[error("message is truncated")]
-    Truncated,
-    #[error("unknown format {0} or content type {1}")]
-    Unknown(u8, u8),
-}
-
-impl From<TryGetError> for NoteError {
-    fn from(_: TryGetError) -> Self {
-        Self::Truncated
-    }
 }
 
 impl ConfigSync {
@@ -275,8 +250,8 @@ impl ConfigSync {
         now: Instant,
         from: NodeId,
         frame: &[u8],
-    ) -> Result<(), NoteError> {
-        match Note::decode(frame)? {
+    ) -> Result<(), DecodeError> {
+        match codec::decode(frame)? {
             Note::News(news) => self.on_news(now, from, news),
             // It is about a file that this node no longer has, or must not hand on.
             Note::Have { digest, .. } | Note::Ask(digest, _)
@@ -403,73 +378,7 @@ impl SyncPeer {
 
 impl Note {
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(HEAD_BYTES);
-        out.put_slice(&[KIND, FORMAT]);
-        match self {
-            Self::News(FileNews {
-                digest,
-                version,
-                agreement,
-            }) => {
-                out.put_u8(1);
-                out.put_u64(*digest);
-                out.put_u64(*version);
-                agreement.encode(&mut out);
-            }
-            Self::Have { digest, edited } => {
-                out.put_u8(2);
-                out.put_u64(*digest);
-                out.put_u64(*edited);
-            }
-            Self::Ask(digest, offset) => {
-                out.put_u8(3);
-                out.put_u64(*digest);
-                out.put_u32(*offset);
-            }
-            Self::Piece(FilePiece {
-                digest,
-                offset,
-                total,
-                bytes,
-            }) => {
-                out.put_u8(4);
-                out.put_u64(*digest);
-                out.put_u32(*offset);
-                out.put_u32(*total);
-                out.put_slice(bytes);
-            }
-        }
-        out.freeze()
-    }
-
-    /// Decodes a frame that starts with [`KIND`].
-    pub(crate) fn decode(frame: &[u8]) -> Result<Self, NoteError> {
-        let mut rest = frame;
-        rest.try_get_u8()?;
-        let (format, what) = (rest.try_get_u8()?, rest.try_get_u8()?);
-        if format != FORMAT {
-            return Err(NoteError::Unknown(format, what));
-        }
-        let digest = rest.try_get_u64()?;
-        Ok(match what {
-            1 => Self::News(FileNews {
-                digest,
-                version: rest.try_get_u64()?,
-                agreement: Agreement::decode(&mut rest)?,
-            }),
-            2 => Self::Have {
-                digest,
-                edited: rest.try_get_u64()?,
-            },
-            3 => Self::Ask(digest, rest.try_get_u32()?),
-            4 => Self::Piece(FilePiece {
-                digest,
-                offset: rest.try_get_u32()?,
-                total: rest.try_get_u32()?,
-                bytes: Bytes::copy_from_slice(rest),
-            }),
-            _ => return Err(NoteError::Unknown(format, what)),
-        })
+        codec::encode(KIND, self)
     }
 }
 
@@ -740,14 +649,14 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_where_the_table_says() {
+    fn a_note_has_these_bytes() {
         let piece = Note::Piece(FilePiece {
             digest: 9,
             offset: 2,
             total: 5,
             bytes: Bytes::from_static(b"cde"),
         });
-        let bytes = b"\x80\x02\x04\0\0\0\0\0\0\0\x09\0\0\0\x02\0\0\0\x05cde";
+        let bytes = b"\x80\x03\x09\x02\x05\x03cde";
         assert_eq!(piece.encode()[..], bytes[..]);
         let news = Note::News(FileNews {
             digest: 1,
@@ -759,17 +668,7 @@ mod tests {
                 round: 5,
             },
         });
-        let numbers = [
-            &1_u64.to_be_bytes()[..],
-            &2_u64.to_be_bytes(),
-            &[0; 4],
-            &3_u64.to_be_bytes(),
-        ]
-        .concat();
-        assert_eq!(
-            news.encode()[..],
-            [&b"\x80\x02\x01"[..], &numbers, b"\0\0\0\x04\0\0\0\x05"].concat()
-        );
+        assert_eq!(news.encode()[..], [0x80, 0, 1, 2, 0, 3, 4, 5]);
         for note in [
             news,
             Note::Have {
@@ -779,20 +678,16 @@ mod tests {
             Note::Ask(3, 4),
             piece,
         ] {
-            assert_eq!(Note::decode(&note.encode()), Ok(note));
+            assert_eq!(codec::decode::<Note>(&note.encode()), Ok(note));
         }
-        for length in 0..HEAD_BYTES {
+        for length in 0..bytes.len() {
             assert_eq!(
-                Note::decode(&bytes[..length]),
-                Err(NoteError::Truncated),
+                codec::decode::<Note>(&bytes[..length]),
+                Err(DecodeError::DeserializeUnexpectedEnd),
                 "{length}"
             );
         }
-        assert_eq!(Note::decode(b"\x80\x03\x01"), Err(NoteError::Unknown(3, 1)));
-        assert_eq!(
-            Note::decode(b"\x80\x02\x05\0\0\0\0\0\0\0\0"),
-            Err(NoteError::Unknown(2, 5))
-        );
+        assert!(codec::decode::<Note>(b"\x80\x04\0\0\0\0").is_err());
     }
 
     #[test]
@@ -822,9 +717,9 @@ mod tests {
         ];
         samples::check_bytes(
             "wire/config-sync",
-            &[1, 2],
+            &[1],
             examples.map(|note| note.encode()),
-            |bytes| Some(Note::decode(bytes).ok()?.encode().into()),
+            |bytes| Some(codec::decode::<Note>(bytes).ok()?.encode().into()),
         );
     }
 }

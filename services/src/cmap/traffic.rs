@@ -63,7 +63,9 @@ impl Traffic {
             Topic::Sync => (sync::part_of(message)?, 0),
             Topic::Cpg => (Service::Cpg, *message.get(1)?),
             Topic::Votequorum => (Service::Votequorum, *message.get(1)?),
-            Topic::Admin => (Service::Cfg, *message.get(1)?),
+            // Both number their kinds from 0, and share the counters of cfg.
+            Topic::Admin => (Service::Cfg, message.get(1)?.checked_add(1)?),
+            Topic::Change => (Service::Cfg, message.get(1)?.checked_add(10)?),
             Topic::Evs => (Service::Evs, *message.get(1)?),
             Topic::Cmap => (Service::Cmap, *message.get(1)?),
             // These belong to no service that clients connect to.

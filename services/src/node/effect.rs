@@ -4,12 +4,14 @@ use api::{Invitation, NodeEvent};
 use bytes::Bytes;
 use ipc::message::{ClientId, Event, Reply, Service};
 use protocol::{NodeId, RingSeq, links::LinkAddress};
+use serde::{Deserialize, Serialize};
 
 pub use crate::node::rights::{Access, Accounts, ClientProcess, Denial, Right};
 use crate::{
     admin::query::{Answers, Asked},
     event::EventPosition,
     node::{
+        codec::ByteString,
         installed_file::{Agreement, InstalledFile},
         settings::ExecutiveSettings,
     },
@@ -91,18 +93,20 @@ pub enum CheckSubject {
 }
 
 /// A new cluster key that is proposed to all nodes.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct KeyProposal {
     /// The key, encrypted with the current one: see [`ClusterSecret::wrap_key`](protocol::crypto::ClusterSecret::wrap_key).
+    #[serde(with = "ByteString")]
     pub wrapped: Bytes,
     /// The administrator has declared that the absent nodes are off. They keep the old key.
     pub force: bool,
 }
 
 /// A new configuration file that is proposed to all nodes.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct FileProposal {
     /// Its text.
+    #[serde(with = "ByteString")]
     pub text: Bytes,
     /// The [`common_digest`](crate::executive::ExecutiveSettings::common_digest) of the proposing node. The text was made
     /// from that node's file.
@@ -112,14 +116,15 @@ pub struct FileProposal {
 }
 
 /// A change that a reload distributes, so that all nodes have it before any of them uses it.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub enum Proposal {
     /// A new cluster key.
     Key(KeyProposal),
     /// A new configuration file, instead of the files that the nodes have.
     File(FileProposal),
     /// A kind of proposal from a later version. This node refuses the reload.
-    Unknown(u8),
+    #[serde(other)]
+    Unknown,
 }
 
 impl Proposal {

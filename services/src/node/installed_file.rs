@@ -2,14 +2,16 @@
 
 use std::hash::Hasher as _;
 
-use bytes::{Buf, BufMut, Bytes, TryGetError};
+use bytes::Bytes;
 use fnv::FnvHasher;
 use protocol::{NodeId, RingId, mutant};
+use serde::{Deserialize, Serialize};
 
 /// The configuration file on a node's disk.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct InstalledFile {
     /// Its text. Empty for the file of another node.
+    #[serde(skip)]
     pub text: Bytes,
     /// A hash of the settings that the nodes share. Their texts may differ in comments and local settings.
     pub digest: u64,
@@ -24,7 +26,7 @@ pub struct InstalledFile {
 /// The quorate ring that has agreed on a file. Two quorate rings share a node, so the later one has the higher sequence.
 ///
 /// The default is below all others: the members have agreed on the version and the settings, but not on the text.
-#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct Agreement {
     /// How often quorum had been forced. A forced ring shares no node with earlier ones, and may have missed their files.
     pub forced: u32,
@@ -86,23 +88,6 @@ impl Agreement {
             rep: ring.rep.get(),
             round,
         }
-    }
-
-    /// Writes 20 bytes: the fields in their order, big-endian.
-    pub(crate) fn encode(self, out: &mut impl BufMut) {
-        out.put_u32(self.forced);
-        out.put_u64(self.seq);
-        out.put_u32(self.rep);
-        out.put_u32(self.round);
-    }
-
-    pub(crate) fn decode(rest: &mut &[u8]) -> Result<Self, TryGetError> {
-        Ok(Self {
-            forced: rest.try_get_u32()?,
-            seq: rest.try_get_u64()?,
-            rep: rest.try_get_u32()?,
-            round: rest.try_get_u32()?,
-        })
     }
 }
 

@@ -40,6 +40,8 @@ pub(crate) enum Topic {
     Query = 7,
     /// Clients that cannot keep up with their messages.
     Overrun = 8,
+    /// Changes of the configuration or the key.
+    Change = 9,
 }
 
 impl Topic {
@@ -54,6 +56,7 @@ impl Topic {
             6 => Some(Self::Cmap),
             7 => Some(Self::Query),
             8 => Some(Self::Overrun),
+            9 => Some(Self::Change),
             _ => None,
         }
     }
@@ -90,6 +93,18 @@ pub(crate) struct OrderedMessage {
 }
 
 impl OrderedMessage {
+    /// A message of the node itself.
+    pub(crate) fn own(class: Class, guarantee: Guarantee, head: Bytes) -> Self {
+        Self {
+            class,
+            guarantee,
+            origin: None,
+            process: None,
+            head,
+            body: Bytes::new(),
+        }
+    }
+
     /// Bytes of head and body together.
     pub(crate) fn len(&self) -> usize {
         self.head.len() + self.body.len()

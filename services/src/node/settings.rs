@@ -12,7 +12,7 @@ use protocol::{
     ring::RingSettings,
 };
 
-pub(crate) use self::cluster_wide::{CommonSettings, Digest, SEPARATOR};
+pub(crate) use self::cluster_wide::{CommonSettings, Digest};
 use crate::node::rights::Accounts;
 
 /// A rotation keeps this many bytes at the start of the cluster key. They tell a new key from a new cluster, wherever the

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use protocol::NodeId;
 use services::fuzzing::{
-    Joinlists, cfg_message, cpg_message, evs_message, query_message, sync_message, votes,
+    Joinlists, cfg_message, change_message, cpg_message, evs_message, query_message, sync_message,
+    votes,
 };
 
 use crate::input::Input;
@@ -12,6 +13,7 @@ use crate::input::Input;
 pub fn run(bytes: &[u8]) {
     let message = Bytes::copy_from_slice(bytes);
     cfg_message(&message);
+    change_message(&message);
     cpg_message(&message);
     evs_message(&message);
     query_message(&message);

@@ -10,27 +10,24 @@ use std::{collections::BTreeMap, hash::Hasher as _, time::Duration};
 
 use fnv::FnvHasher;
 use protocol::NodeId;
+use serde::{Deserialize, Serialize};
 use votes::TieBreaker;
 
 use super::ExecutiveSettings;
 
 /// The common settings of one node, as human-readable names and values.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub(crate) struct CommonSettings {
     /// The nodes of the node list, ascending.
     pub(crate) nodes: Vec<NodeId>,
-    /// Name and value of each setting, such as `totem.token` and `1000 ms`. Neither contains [`SEPARATOR`] or a line
-    /// break.
+    /// Name and value of each setting, such as `totem.token` and `1000 ms`.
     pub(crate) values: BTreeMap<String, String>,
 }
-
-/// Separates a name from its value in a text.
-pub(crate) const SEPARATOR: &str = " = ";
 
 /// One hash for each section of the configuration. Equal sections have equal hashes. Different sections may collide,
 /// but rarely. That is enough to detect mistakes; the digest does not protect against attacks, because members trust
 /// each other.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Digest([u64; SECTIONS.len()]);
 
 const SECTIONS: [&str; 3] = ["nodelist", "totem", "quorum"];
@@ -184,6 +181,7 @@ impl Digest {
         self.0
     }
 
+    #[cfg(test)]
     pub(crate) fn from_parts(parts: [u64; SECTIONS.len()]) -> Self {
         Self(parts)
     }
@@ -269,7 +267,7 @@ mod tests {
             "wire/settings",
             values
                 .iter()
-                .map(|(name, value)| format!("{name}{SEPARATOR}{value}")),
+                .map(|(name, value)| format!("{name} = {value}")),
         );
     }
 }

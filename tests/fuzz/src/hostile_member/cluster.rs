@@ -10,7 +10,10 @@ use protocol::{
 };
 use services::{
     Executive,
-    executive::{FileRequest, Checked, ClientChange, ClientProcess, Done, Effect, ExecutiveSettings, Received},
+    executive::{
+        Checked, ClientChange, ClientProcess, Done, Effect, ExecutiveSettings, FileRequest,
+        Received,
+    },
 };
 
 use super::lies::Known;

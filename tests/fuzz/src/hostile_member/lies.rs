@@ -544,6 +544,21 @@ fn made_up_regular(known: &Known, ring: RingId, input: &mut Input<'_>) -> Vec<u8
 /// numbers of nodes.
 fn service_message(known: &Known, ring: RingId, input: &mut Input<'_>) -> Vec<u8> {
     let (topic, kind, shape) = (1 + input.u8() % 8, input.u8() % 12, input.u8());
+    if topic == 4 && kind >= 6 {
+        // Commands have fewer kinds. The rest stand for the topic of changes, which has varints.
+        let mut message = vec![9, kind % 3];
+        if shape & 1 == 0 {
+            for mut number in [ring.seq.0, ring.rep.get().into(), ring.nonce.into()] {
+                while number >= 0x80 {
+                    message.push(number as u8 | 0x80);
+                    number >>= 7;
+                }
+                message.push(number as u8);
+            }
+        }
+        message.extend_from_slice(input.chunk());
+        return message;
+    }
     let mut message = vec![topic, kind];
     if shape & 1 == 0 {
         let ring = if shape & 2 == 0 {

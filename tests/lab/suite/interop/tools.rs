@@ -150,7 +150,7 @@ fn cmapctl_lists_the_keys_that_it_lists_with_corosync() {
         "internal_configuration.service.8.",
         "runtime.services.evs.",
         // The counters of the messages by which nodes report what they have stored.
-        "runtime.services.cfg.7.",
+        "runtime.services.cfg.12.",
         "runtime.services.votequorum.9.",
         "runtime.quorum.",
         "runtime.config.file",
