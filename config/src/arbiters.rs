@@ -15,9 +15,8 @@ use std::{
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use protocol::{
     arbiter::{ArbiterKey, ArbiterSettings, PORT},
-    crypto::Protection,
+    crypto::{KEY_LASTING_BYTES, Protection},
 };
-use services::executive::KEY_LASTING_BYTES;
 
 use crate::diagnostic::quoted;
 

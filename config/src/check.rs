@@ -15,13 +15,14 @@ use std::{
     time::Duration,
 };
 
+use api::Right;
 use protocol::{
     Versions,
+    arbiter::ArbiterList,
     crypto::{ClusterKey, Protection},
     links::{FailureDetection, LinkSettings, PeerSettings},
     ring::RingSettings,
 };
-use services::executive::{Accounts, ArbiterList, ExecutiveSettings, Right};
 
 use self::interfaces::{Interfaces, link_mode};
 use crate::{
@@ -36,8 +37,8 @@ use crate::{
         setting::{Found, Setting},
     },
     settings::{
-        ClusterSettings, Config, FileChoice, IpcSettings, IpcTransport, ObserveSettings,
-        SystemSettings,
+        ClusterSettings, Config, ExecutiveConfig, FileChoice, IpcSettings, IpcTransport,
+        ObserveSettings, SystemSettings,
     },
 };
 
@@ -100,17 +101,13 @@ pub(crate) fn check(
         file: PathBuf::from(&*document.start.file),
         choice: FileChoice::default(),
         text: "".into(),
-        executive: ExecutiveSettings {
+        executive: ExecutiveConfig {
             ring,
             links,
             quorum: quorum.votes,
             arbiters,
-            addresses: cluster.local.addresses.clone(),
-            accounts: Accounts {
-                own_uid: rustix::process::geteuid().as_raw(),
-                pacemaker_gid: host.group(PACEMAKER_GROUP).ok().flatten(),
-            },
         },
+        pacemaker_gid: host.group(PACEMAKER_GROUP).ok().flatten(),
         cluster,
         device_model: quorum.device_model,
         arbiters: quorum.arbiters,
@@ -511,7 +508,7 @@ fn ring(totem: &Found, timers: &Timers, max_messages: u32, links: &LinkSettings)
         accelerated: totem.boolean("accelerated_ring").value,
         seqno_unchanged_const: totem.integer("seqno_unchanged_const").narrow(),
         frame_bytes_max: links.frame_bytes_max(),
-        message_bytes_max: services::MESSAGE_BYTES_MAX,
+        message_bytes_max: SEND_QUEUE_BYTES_MAX,
         send_queue_bytes_max: SEND_QUEUE_BYTES_MAX,
         peers: links.peers.len(),
     }

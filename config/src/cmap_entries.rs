@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use services::executive::Right;
+use api::Right;
 
 use crate::{
     keys::{self, Key, MapType, Shape, Support},

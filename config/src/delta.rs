@@ -462,7 +462,7 @@ ring0_addr = "10.0.0.2"
         );
         let restarted = with_totem(lines);
         let (waits, _) = super::reload(&good(BASE), with_totem(lines)).expect("no node is cut off");
-        let digest = |config: &Config| config.executive.common_digest();
+        let digest = |config: &Config| crate::tests::executive(config).common_digest();
         assert_eq!(digest(&restarted), digest(&waits));
         let [one, other] = [restarted, waits]
             .map(|node| super::reload(&node, with_totem(later)).expect("a time").0);

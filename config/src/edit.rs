@@ -23,7 +23,6 @@ use self::outline::Part;
 use protocol::crypto::ClusterKey;
 
 use crate::{
-    Config,
     convert::{toml_name, toml_text, toml_value},
     diagnostic::{Diagnostics, Report, quoted},
     host_lookup::{LOOKUPS_MAX, ThisHost, TimeLimited},
@@ -36,7 +35,7 @@ use crate::{
         toml_syntax,
         tree::{Content, Dialect, Scalar, Table},
     },
-    settings::NodeSettings,
+    settings::{Config, NodeSettings},
 };
 
 /// The text of a configuration file, in one of the two syntaxes.
@@ -260,7 +259,7 @@ impl ConfigText {
             host: &ThisHost,
             until: Instant::now() + LOOKUPS_MAX,
         };
-        let parse = |text: &str| crate::parse_on(&host, text, &self.file_name, directory);
+        let parse = |text: &str| crate::loader::parse_on(&host, text, &self.file_name, directory);
         let found = parse(&self.text);
         if found
             .as_ref()

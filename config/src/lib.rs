@@ -35,8 +35,9 @@ pub use loader::{
     conflicting_file, find, load, load_for_reload, next_file, parse, parse_on, text_of,
 };
 pub use settings::{
-    ClusterSettings, Config, FileChoice, IpcSettings, IpcTransport, LogLevel, LoggingSettings,
-    NodeSettings, ObserveSettings, Subsystem, SystemSettings, Timestamp, TypedValue,
+    ClusterSettings, Config, ExecutiveConfig, FileChoice, IpcSettings, IpcTransport, LogLevel,
+    LoggingSettings, NodeSettings, ObserveSettings, Subsystem, SystemSettings, Timestamp,
+    TypedValue,
 };
 
 use loader::{CONF, NATIVE};

@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use crate::Config;
+use crate::{parser::file::read_text, settings::Config};
 
 /// An sbd that starts with `corosync.service`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -28,7 +28,7 @@ impl Sbd {
         }
         FILES
             .iter()
-            .find_map(|path| crate::text_of(Path::new(path)).ok())
+            .find_map(|path| read_text(Path::new(path)).ok())
             .map(|text| Self::parse(&text))
     }
 

@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeMap, fmt, net::SocketAddr, path::PathBuf, sync::Arc};
 
+use api::Right;
 use protocol::{
     NodeId,
-    arbiter::ArbiterKey,
+    arbiter::{ArbiterKey, ArbiterList},
     crypto::{ClusterKey, Protection},
-    links::{Addresses, FailureDetection},
+    links::{Addresses, FailureDetection, LinkSettings},
+    ring::RingSettings,
 };
-use services::executive::{ExecutiveSettings, Right};
 
 use crate::{arbiters::ListedArbiter, diagnostic::Diagnostic, setting_value::SettingValue};
 
@@ -21,8 +22,8 @@ pub struct Config {
     pub choice: FileChoice,
     /// The text of the file.
     pub text: Arc<str>,
-    /// Settings of the ring and the links.
-    pub executive: ExecutiveSettings,
+    /// Settings of the ring, the links and quorum.
+    pub executive: ExecutiveConfig,
     /// The node list, and which node is this one.
     pub cluster: ClusterSettings,
     /// `quorum.device.model`, or [`arbiters::MODEL`](crate::arbiters::MODEL). `None` without a device.
@@ -31,6 +32,8 @@ pub struct Config {
     pub(crate) arbiters: Vec<ListedArbiter>,
     /// Settings of the IPC server.
     pub ipc: IpcSettings,
+    /// The group of pacemaker's daemons, if this machine has it. It may always connect.
+    pub pacemaker_gid: Option<u32>,
     /// Settings of the log.
     pub logging: LoggingSettings,
     /// Settings of the daemon process.
@@ -59,8 +62,8 @@ impl Config {
 
     /// One sentence on how long a silent node stays a member.
     pub fn failure_detection(&self) -> String {
-        let ring = self.executive.ring_in_use();
         let links = &self.executive.links;
+        let ring = self.executive.ring.for_detection(links);
         let least = links.peer_timeout.min(ring.token_timeout + ring.consensus);
         let most = least.max(ring.token_timeout) + ring.token_hold;
         let other = match links.detection {
@@ -123,6 +126,19 @@ impl Config {
             Protection::Cleartext => Protection::Cleartext,
         };
     }
+}
+
+/// What the file decides about a node's state machine. The daemon adds what comes from elsewhere.
+#[derive(Clone, Debug)]
+pub struct ExecutiveConfig {
+    /// Timeouts and limits of the ring. Only the send queue limits the size of a message here.
+    pub ring: RingSettings,
+    /// Peers, keys and timeouts of the links.
+    pub links: LinkSettings,
+    /// `None` without a quorum provider: then every partition counts as quorate.
+    pub quorum: Option<votes::Settings>,
+    /// The arbiters, with their keys.
+    pub arbiters: ArbiterList,
 }
 
 /// A key with its old and new value.

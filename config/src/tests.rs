@@ -19,10 +19,11 @@ use std::{
 };
 
 use protocol::crypto::ClusterKey;
+use services::executive::{Accounts, ExecutiveSettings};
 use zeroize::Zeroizing;
 
 use crate::{
-    Config, Diagnostics,
+    Config, Diagnostics, ExecutiveConfig,
     host_lookup::Host,
     keyfile::{KeyFile, KeyFileError},
     parse_on,
@@ -194,5 +195,27 @@ fn assert_same(before: &Config, after: &Config) {
             before.cmap_entries().any(|entry| entry == (key, value)),
             "{key} = {value:?} is new"
         );
+    }
+}
+
+/// The settings of the node's state machine, as the daemon assembles them.
+pub(crate) fn executive(config: &Config) -> ExecutiveSettings {
+    let ExecutiveConfig {
+        mut ring,
+        links,
+        quorum,
+        arbiters,
+    } = config.executive.clone();
+    ring.message_bytes_max = services::MESSAGE_BYTES_MAX;
+    ExecutiveSettings {
+        ring,
+        links,
+        quorum,
+        arbiters,
+        addresses: config.cluster.local.addresses.clone(),
+        accounts: Accounts {
+            own_uid: 0,
+            pacemaker_gid: config.pacemaker_gid,
+        },
     }
 }

@@ -23,6 +23,7 @@ mod cmap_keys;
 mod crash_notifier;
 mod dev;
 mod driver;
+mod executive_settings;
 mod exit;
 mod join;
 mod log;

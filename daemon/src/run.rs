@@ -182,7 +182,7 @@ fn start(
     let entries = cmap_keys::of(&config);
     let mut clock = Clock::new();
     let now = clock.now();
-    let mut node = Executive::outside(config.executive.clone(), boot, now);
+    let mut node = Executive::outside(crate::executive_settings::of(&config), boot, now);
     node.set_supervisor(manager.supervisor());
     node.configure(now, ConfigureReason::Start, entries);
     let system = config.system.clone();

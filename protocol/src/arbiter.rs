@@ -32,6 +32,15 @@ pub const LEASE: Duration = Duration::from_secs(5);
 /// The default UDP port of an arbiter.
 pub const PORT: u16 = 5404;
 
+/// The arbiters of a configuration file.
+#[derive(Clone, Debug, Default)]
+pub struct ArbiterList {
+    /// Their keys and addresses.
+    pub arbiters: Vec<ArbiterSettings>,
+    /// The half with this node wins an even split. `None`: the half with the lowest id.
+    pub preferred: Option<crate::identity::NodeId>,
+}
+
 /// How a node reaches one arbiter.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ArbiterSettings {

@@ -48,6 +48,10 @@ pub const TAG_BYTES: usize = 16;
 /// Bytes that sealing adds to a frame.
 pub const OVERHEAD_BYTES: usize = Header::BYTES + TAG_BYTES;
 
+/// A rotation keeps this many bytes at the start of the cluster key. They tell a new key from a new cluster, wherever the
+/// rotation was interrupted.
+pub const KEY_LASTING_BYTES: usize = 16;
+
 /// The cluster's shared secret, from `/etc/corosync/authkey`. `Debug` does not print it.
 #[derive(Clone)]
 pub struct ClusterKey(pub Zeroizing<Vec<u8>>);

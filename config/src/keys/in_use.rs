@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
+use api::Right;
 use protocol::{NodeId, crypto::Protection, links::LinkMode};
-use services::executive::Right;
 use votes::TieBreaker;
 
 use crate::{

@@ -500,7 +500,7 @@ fn a_silent_node_stays_as_long_as_with_corosync() {
         let config = as_conf(&format!("{CONF_NODES}totem {{\n{totem}\n}}\n")).expect("good");
         let (waits, ring) = (
             config.executive.links.peer_timeout,
-            config.executive.ring_in_use(),
+            super::executive(&config).ring_in_use(),
         );
         let window = token + consensus - token / 4..=token + consensus - token * 19 / 100;
         assert!(window.contains(&waits.as_millis()), "{totem}: {waits:?}");
@@ -520,7 +520,10 @@ fn a_silent_node_stays_as_long_as_with_corosync() {
         "{CONF_NODES}totem {{\nfailure_detection: fast\n}}\n"
     ))
     .expect("good");
-    assert_eq!(fast.executive.ring_in_use(), good("").executive.ring);
+    assert_eq!(
+        super::executive(&fast).ring_in_use(),
+        super::executive(&good("")).ring
+    );
     assert_eq!(fast.executive.links.peer_timeout, Duration::from_secs(1));
 }
 

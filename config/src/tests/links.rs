@@ -39,7 +39,7 @@ fn each_link_has_its_address_port_and_priority_and_its_ip_version() {
         "7 198.51.100.1:5412",
     ];
     assert_eq!(listed(&config.cluster.local.addresses), own);
-    assert_eq!(listed(&config.executive.addresses), own);
+    assert_eq!(listed(&super::executive(&config).addresses), own);
     let links = &config.executive.links;
     assert_eq!(
         listed(&links.peers[0].addresses),
@@ -133,14 +133,14 @@ fn a_node_behind_a_router_binds_to_another_address() {
     assert_eq!(local.node.get(), 1, "found by the address of this machine");
     assert_eq!(listed(&local.bound), ["0 192.0.2.1:5405", "1 0.0.0.0:5406"]);
     assert_eq!(
-        config.executive.addresses.on(LinkId::default()),
+        super::executive(&config).addresses.on(LinkId::default()),
         Some(([203, 0, 113, 1], 5405).into())
     );
     // What only concerns the node itself is no difference between the files.
     let other = read(&text.replace("ring0_bind = \"192.0.2.1\"", "ring0_bind = \"0.0.0.0\""));
     assert_eq!(
-        config.executive.common_digest(),
-        other.executive.common_digest()
+        super::executive(&config).common_digest(),
+        super::executive(&other).common_digest()
     );
 
     let wrong = |bind: &str| {

@@ -127,7 +127,8 @@ fn pairs() -> Vec<(String, &'static Key, Config, Config)> {
 #[test]
 fn a_reload_compares_the_keys_that_must_be_the_same_on_all_nodes() {
     for (name, key, one, other) in pairs() {
-        let differs = one.executive.common_digest() != other.executive.common_digest();
+        let differs =
+            super::executive(&one).common_digest() != super::executive(&other).common_digest();
         assert_eq!(differs, key.common, "{name}");
         // Otherwise nodes that have restarted would refuse each reload of the others.
         assert!(!key.common || key.reload != Reloadable::AtRestart, "{name}");

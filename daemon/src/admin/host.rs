@@ -85,7 +85,7 @@ impl Host {
             config: api::Config {
                 file: running.file.display().to_string(),
                 version: running.version(),
-                digest: running.executive.common_digest(),
+                digest: crate::executive_settings::of(running).common_digest(),
                 key: (key != Fingerprint(0)).then(|| key.to_string()),
                 restart_needed: running.restart_needed().map(str::to_owned).collect(),
             },
@@ -187,7 +187,7 @@ fn check_files(running: &Config) -> Files {
     };
     match found {
         Ok(candidate) => Files {
-            digest: Some(candidate.config.executive.common_digest()),
+            digest: Some(crate::executive_settings::of(&candidate.config).common_digest()),
             written: shared_keys(&candidate.config),
             changes: limited(candidate.delta.lines()),
             restart_changes: limited(candidate.delta.at_restart()),

@@ -58,7 +58,7 @@ impl Daemon {
             entropy: Default::default,
             ring_seq: RingSeq::default(),
         };
-        let mut node = Executive::new(config.executive.clone(), boot, Instant::ZERO);
+        let mut node = Executive::new(crate::executive_settings::of(&config), boot, Instant::ZERO);
         while let Some(effect) = node.poll_effect() {
             match effect {
                 Effect::StoreRingSeq(seq) => {

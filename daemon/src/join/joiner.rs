@@ -362,7 +362,8 @@ fn install(directory: &Path, welcome: Welcome) -> Result<Installed, JoinError> {
     if config.executive.quorum.is_some() {
         // Without a record, several new machines could found a second cluster.
         let state = StateDir::new(&config.system.state_dir, config.cluster.local.node);
-        let record = |disk| StoredVotes::joining(config.executive.cluster_id(), DiskId(disk));
+        let cluster = crate::executive_settings::of(&config).cluster_id();
+        let record = |disk| StoredVotes::joining(cluster, DiskId(disk));
         let stored = getrandom::u64()
             .map_err(io::Error::other)
             .and_then(|disk| state.store_votes(&record(disk)));

@@ -19,6 +19,7 @@ use services::{
 use tracing::info;
 
 use super::disk;
+use crate::executive_settings;
 
 /// The result of a check: a valid configuration, or what is wrong.
 type Found = Result<Candidate, Checked>;
@@ -31,12 +32,14 @@ pub(crate) struct Candidate {
     /// The differences from the configuration before it, without a proposed cluster key.
     pub(crate) delta: Delta,
     file: InstalledFile,
+    settings: ExecutiveSettings,
 }
 
 impl Candidate {
     pub(super) fn at_start(config: Config) -> Self {
         Self {
             file: file_of(&config),
+            settings: executive_settings::of(&config),
             config: Arc::new(config),
             delta: Delta::default(),
         }
@@ -45,7 +48,7 @@ impl Candidate {
 
 impl LoadedConfig for Candidate {
     fn settings(&self) -> &ExecutiveSettings {
-        &self.config.executive
+        &self.settings
     }
 
     fn file(&self) -> &InstalledFile {
@@ -61,6 +64,7 @@ impl LoadedConfig for Candidate {
 
     fn set_key(&mut self, key: ClusterKey) {
         Arc::make_mut(&mut self.config).set_key(key);
+        self.settings = executive_settings::of(&self.config);
     }
 }
 
@@ -148,6 +152,7 @@ pub(super) fn validate(running: &Config, mut config: Config, key: Option<Cluster
         return Err(refusal(&path, reasons));
     }
     Ok(Candidate {
+        settings: executive_settings::of(&config),
         config: Arc::new(config),
         delta,
         file,

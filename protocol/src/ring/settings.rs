@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::{
     identity::{BootId, NodeId},
+    links::{FailureDetection, LinkSettings},
     ring_id::RingSeq,
     wire::Terms,
 };
@@ -65,6 +66,18 @@ pub struct RingSettings {
 const CROWD: usize = 16;
 
 impl RingSettings {
+    /// The settings that the ring runs with. corosync gives up its ring after `token`, and waits for `consensus` while it forms the
+    /// next one. This ring is kept for the whole time instead, so that a member that returns costs no membership change and no
+    /// quorum lease.
+    pub fn for_detection(&self, links: &LinkSettings) -> Self {
+        let mut ring = self.clone();
+        if links.detection == FailureDetection::Compatible {
+            ring.token_timeout = ring.token_timeout.max(links.peer_timeout);
+            ring.consensus = ring.consensus.max(links.peer_timeout);
+        }
+        ring
+    }
+
     /// These settings with intervals scaled to the cluster size. Otherwise a ring of 64 nodes would need more CPU time for
     /// joins than one machine has.
     pub(crate) fn paced(mut self) -> Self {

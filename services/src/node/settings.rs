@@ -6,18 +6,14 @@ use std::collections::BTreeMap;
 
 use protocol::{
     NodeId,
-    arbiter::ArbiterSettings,
     crypto::{ClusterKey, ClusterSecret, Protection},
-    links::{Addresses, FailureDetection, LinkSettings},
+    links::{Addresses, LinkSettings},
     ring::RingSettings,
 };
+pub use protocol::{arbiter::ArbiterList, crypto::KEY_LASTING_BYTES};
 
 pub(crate) use self::cluster_wide::{CommonSettings, Digest};
 use crate::node::rights::Accounts;
-
-/// A rotation keeps this many bytes at the start of the cluster key. They tell a new key from a new cluster, wherever the
-/// rotation was interrupted.
-pub const KEY_LASTING_BYTES: usize = 16;
 
 /// Settings of a whole node.
 #[derive(Clone, Debug)]
@@ -34,15 +30,6 @@ pub struct ExecutiveSettings {
     pub addresses: Addresses,
     /// Users and groups of this machine that need no `uidgid` section.
     pub accounts: Accounts,
-}
-
-/// The arbiters of a configuration file.
-#[derive(Clone, Debug, Default)]
-pub struct ArbiterList {
-    /// Their keys and addresses.
-    pub arbiters: Vec<ArbiterSettings>,
-    /// The half with this node wins an even split. `None`: the half with the lowest id.
-    pub preferred: Option<NodeId>,
 }
 
 impl ExecutiveSettings {
@@ -75,16 +62,9 @@ impl ExecutiveSettings {
         }
     }
 
-    /// The settings that the ring runs with. corosync gives up its ring after `token`, and waits for `consensus` while it forms the
-    /// next one. This ring is kept for the whole time instead, so that a member that returns costs no membership change and no
-    /// quorum lease.
+    /// The settings that the ring runs with.
     pub fn ring_in_use(&self) -> RingSettings {
-        let mut ring = self.ring.clone();
-        if self.links.detection == FailureDetection::Compatible {
-            ring.token_timeout = ring.token_timeout.max(self.links.peer_timeout);
-            ring.consensus = ring.consensus.max(self.links.peer_timeout);
-        }
-        ring
+        self.ring.for_detection(&self.links)
     }
 
     /// The addresses of each node, this one included.

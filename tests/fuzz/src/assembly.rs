@@ -251,6 +251,7 @@ fn settings() -> RingSettings {
     let listen = Duration::from_secs(1);
     SETTINGS.with(|settings| RingSettings {
         listen,
+        message_bytes_max: services::MESSAGE_BYTES_MAX,
         ..settings.clone()
     })
 }

@@ -122,5 +122,5 @@ fn parsed(node: u32, nodes: u32) -> ExecutiveSettings {
         text += &format!("[[nodelist.node]]\nnodeid = {node}\nring0_addr = \"192.0.2.{node}\"\n");
     }
     let config = crate::config_host::parse(&text).unwrap_or_else(|problems| panic!("{problems}"));
-    config.executive
+    crate::executive_settings::of(&config)
 }

@@ -28,6 +28,8 @@ pub mod conf_text;
 pub mod config_host;
 pub mod config_text;
 pub mod datagram;
+#[path = "../../../daemon/src/executive_settings.rs"]
+mod executive_settings;
 pub mod handshake;
 pub mod hostile_member;
 pub mod input;

@@ -30,7 +30,7 @@ impl Node {
     }
 
     fn key_in_use(&self) -> Vec<u8> {
-        key_of(&self.reload.running().executive)
+        key_of(&crate::executive_settings::of(self.reload.running()))
     }
 
     fn key_in_file(&self) -> Vec<u8> {

@@ -41,7 +41,10 @@ impl Node {
 
     /// The same, from a node with the same settings.
     fn store(&mut self, text: &str) -> Result<u128, String> {
-        self.store_from(text, self.reload.running().executive.common_digest())
+        self.store_from(
+            text,
+            crate::executive_settings::of(self.reload.running()).common_digest(),
+        )
     }
 
     /// Puts the stored text in place, and does not apply it.
