@@ -44,8 +44,8 @@ pub enum KeyFileError {
     },
     /// All users can read or change it, so it gives no protection.
     #[error(
-        "all users can read or change it (mode {mode:04o}); run chmod 0400 on it, and create a new key if it was \
-         disclosed"
+        "all users can read or change it (mode {mode:04o}); run chmod 0400 on it, and create a \
+         new key if it was disclosed"
     )]
     Exposed {
         /// Permission bits of the file.

@@ -40,9 +40,6 @@ pub use settings::{
     TypedValue,
 };
 
-use loader::{CONF, NATIVE};
-use parser::file::read_text;
-
 /// The corosync version whose files and interfaces this project is compatible with.
 pub const COROSYNC_VERSION: &str = "3.1.10";
 

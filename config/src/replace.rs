@@ -2,10 +2,11 @@
 
 use std::{fs, io, path::Path};
 
-use crate::edit::ConfigText;
 use crate::{
-    NATIVE,
     durable::{self, allow_missing, with_ending},
+    edit::ConfigText,
+    loader::{CONF, NATIVE},
+    parser::file::read_text,
 };
 
 /// Permissions of a configuration file that does not exist yet.
@@ -16,7 +17,7 @@ pub const MODE: u32 = 0o644;
 /// # Errors
 /// If a file cannot be renamed or written.
 pub fn create(path: &Path, text: &str) -> io::Result<()> {
-    for other in [NATIVE, crate::CONF].map(|name| path.with_file_name(name)) {
+    for other in [NATIVE, CONF].map(|name| path.with_file_name(name)) {
         allow_missing(fs::rename(&other, with_ending(&other, ".old")))?;
     }
     durable::replace(path, text.as_bytes(), MODE)
@@ -24,9 +25,9 @@ pub fn create(path: &Path, text: &str) -> io::Result<()> {
 
 /// Whether a directory has no configuration, only comments in its place, or the sample that Debian's corosync package starts.
 pub fn is_vacant(directory: &Path) -> bool {
-    [NATIVE, crate::CONF]
+    [NATIVE, CONF]
         .into_iter()
-        .all(|name| match crate::read_text(&directory.join(name)) {
+        .all(|name| match read_text(&directory.join(name)) {
             Ok(text) => {
                 crate::parser::conf_syntax::is_only_comments(&text) || is_sample(&text, name)
             }
@@ -60,7 +61,7 @@ mod tests {
             sample.replace("debian", "shop"),
         ];
         let are_vacant = texts.map(|text| {
-            fs::write(directory.path().join(crate::CONF), text).expect("the directory is ours");
+            fs::write(directory.path().join(CONF), text).expect("the directory is ours");
             is_vacant(directory.path())
         });
         assert_eq!(are_vacant, [true, false, false]);
