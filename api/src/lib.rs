@@ -53,6 +53,7 @@ mod host;
 mod network;
 mod rights;
 mod ring_id;
+mod setting_value;
 mod state;
 mod time;
 
@@ -62,7 +63,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     cause::*, command::*, dlm::*, event::*, event_text::*, history::*, host::*, network::*,
-    rights::*, ring_id::*, state::*, time::*,
+    rights::*, ring_id::*, setting_value::*, state::*, time::*,
 };
 
 /// The name of the API's abstract Unix socket. `instance` is `system.ipc_instance`.

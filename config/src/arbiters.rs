@@ -139,12 +139,20 @@ pub fn parse_address(text: &str) -> Option<SocketAddr> {
 
 /// The value for [`votes::Rules::arbiters`]. It includes the addresses, because another machine may answer at another one.
 pub(crate) fn id(arbiters: &[ListedArbiter]) -> u64 {
-    let words: BTreeSet<String> = arbiters
-        .iter()
-        .map(|arbiter| format!("{arbiter} "))
-        .collect();
     let mut hasher = fnv::FnvHasher::default();
-    words.iter().for_each(|word| hasher.write(word.as_bytes()));
+    for arbiter in arbiters.iter().collect::<BTreeSet<_>>() {
+        hasher.write(&arbiter.salt);
+        for address in &arbiter.addresses {
+            match address {
+                SocketAddr::V4(address) => hasher.write(&address.ip().octets()),
+                SocketAddr::V6(address) => {
+                    hasher.write(&address.ip().octets());
+                    hasher.write(&address.scope_id().to_be_bytes());
+                }
+            }
+            hasher.write(&address.port().to_be_bytes());
+        }
+    }
     if arbiters.is_empty() {
         0
     } else {

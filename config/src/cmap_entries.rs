@@ -6,12 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use api::Right;
+use api::{Right, SettingValue};
 
 use crate::{
     keys::{self, Key, MapType, Shape, Support},
     parser::{document::Document, scalar::Value, setting::Found},
-    setting_value::SettingValue,
     settings::{Config, LogLevel, TypedValue},
 };
 

@@ -1,11 +1,13 @@
 //! Compares two configurations: what a reload changes, what waits for a restart of the node, and what it refuses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::SettingValue;
 
 use crate::{
     cmap_entries,
-    keys::{self, InUse, Reloadable, STOP_THIS},
-    settings::{Config, KeyChange},
+    keys::{self, Common, InUse, Reloadable, STOP_THIS},
+    settings::{Config, ExecutiveConfig, KeyChange},
 };
 
 /// The changes made by a reload.
@@ -94,6 +96,20 @@ impl Delta {
             .map(|change| format!("{change} when this node restarts"))
             .collect()
     }
+}
+
+/// The values that must be equal on all nodes, by the full names of their keys. The services add
+/// the node list and the cluster key.
+pub fn common_values(config: &ExecutiveConfig) -> BTreeMap<String, SettingValue> {
+    let mut values = BTreeMap::new();
+    for (name, key) in keys::all() {
+        if let Common::Value(get) = key.common
+            && let Some(value) = get(config)
+        {
+            values.insert(name, value);
+        }
+    }
+    values
 }
 
 /// The differences between two configurations in one row of the table.

@@ -1,7 +1,38 @@
 //! The table of all keys of the configuration file.
 //!
-//! The parser, its suggestions ("did you mean"), `corosync.toml.example`, the manual page, the cmap entries and what a
-//! reload can change are all derived from this table. Rules that involve several keys are in `check`.
+//! One row says all about a key. The parser, the reload, the comparison between nodes, cmap, the
+//! example file and the manual page all walk this table, and have no list of their own.
+//!
+//! # Where does a new key go?
+//!
+//! Into the file of its section, for example `keys/totem.rs`. The doc comment becomes its
+//! description in the manual.
+//!
+//! ```text
+//! /// Interval between heartbeats to each other node.
+//! milliseconds("heartbeat", 10, 1000)                 // name, type and range
+//!     .or("100")                                      // default
+//!     .ours()                                         // corosync does not have it
+//!     .reloads()
+//!     .common(|it| it.links.heartbeat.to_value()),
+//! ```
+//!
+//! The end of the row says what a reload does, and names the field that holds the value:
+//!
+//! | the key                                | the row ends with                                 |
+//! |----------------------------------------|---------------------------------------------------|
+//! | changes at once; nodes may differ      | `.reloads().in_use(getter)`                       |
+//! | changes at once; equal on all nodes    | `.reloads().common(getter)`                       |
+//! | changes when the node restarts         | `.at_restart(field!(system.sched_rr))`            |
+//! | cannot change while the cluster runs   | `.never_reloads(STOP_ALL).common(getter)`         |
+//!
+//! The rest is the code that uses the value: add that field, and fill it where the compiler then
+//! asks, in `check`, with `totem.integer("heartbeat").duration()`. Rules that involve several keys
+//! go there, too. `cargo test -p config` fails if the row does not match what the key does, and
+//! `UPDATE=1 cargo test -p generated` rewrites the example file and the manual page.
+//!
+//! The previous release does not know a new key. So the getter of a new `common` key returns `None`
+//! for the default value; otherwise a cluster would refuse all reloads during a rolling upgrade.
 
 mod build;
 mod in_use;
@@ -21,7 +52,11 @@ use self::{
     quorum::QUORUM,
     totem::TOTEM,
 };
-pub(crate) use self::{in_use::InUse, logging_system::FACILITIES, row::STOP_THIS};
+pub(crate) use self::{
+    in_use::{Common, InUse},
+    logging_system::FACILITIES,
+    row::STOP_THIS,
+};
 
 /// All keys in the order of the table, each with its full name, for example `totem.token`.
 pub(crate) fn all() -> impl Iterator<Item = (String, &'static Key)> {

@@ -23,12 +23,11 @@ mod parser;
 pub mod replace;
 pub mod sbd;
 pub mod selection;
-mod setting_value;
 mod settings;
 #[cfg(test)]
 mod tests;
 
-pub use delta::{Delta, Refusal, reload};
+pub use delta::{Delta, Refusal, common_values, reload};
 pub use diagnostic::{Diagnostic, Diagnostics, Location, Severity};
 pub use host_lookup::Host;
 pub use loader::{

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, net::SocketAddr, path::PathBuf, sync::Arc};
 
-use api::Right;
+use api::{Right, SettingValue};
 use protocol::{
     NodeId,
     arbiter::{ArbiterKey, ArbiterList},
@@ -11,7 +11,7 @@ use protocol::{
     ring::RingSettings,
 };
 
-use crate::{arbiters::ListedArbiter, diagnostic::Diagnostic, setting_value::SettingValue};
+use crate::{arbiters::ListedArbiter, diagnostic::Diagnostic};
 
 /// A complete, valid configuration.
 #[derive(Clone, Debug)]

@@ -212,6 +212,7 @@ pub(crate) fn executive(config: &Config) -> ExecutiveSettings {
         links,
         quorum,
         arbiters,
+        common_values: crate::common_values(&config.executive),
         addresses: config.cluster.local.addresses.clone(),
         accounts: Accounts {
             own_uid: 0,

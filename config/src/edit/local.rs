@@ -62,11 +62,14 @@ pub(super) fn differences(text: &ConfigText, own: &ConfigText) -> Vec<String> {
 
 /// See [`ConfigText::shared_settings`].
 pub(super) fn shared(text: &ConfigText) -> String {
-    Settings::of(text)
-        .shared
-        .into_iter()
-        .map(|(key, values)| format!("{key} {values:?}\n"))
-        .collect()
+    let mut lines = String::new();
+    for (key, values) in Settings::of(text).shared {
+        // Nodes compare a hash of this text. `{:?}` would not do: which characters it escapes
+        // depends on the version of Rust.
+        let values: Vec<String> = values.iter().map(|value| quoted_toml(value)).collect();
+        lines += &format!("{key} [{}]\n", values.join(", "));
+    }
+    lines
 }
 
 /// pcs, crmsh and Proxmox read corosync.conf too, and write it back. What ends a line or a value only for them would turn the
@@ -396,7 +399,7 @@ uid = \"own\"
                 let name = full_name(section.path, key.name);
                 assert!(!is_local || key.changed_by == ChangedBy::Root, "{name}");
                 assert!(
-                    !key.common || key.changed_by == ChangedBy::Member,
+                    !key.is_common() || key.changed_by == ChangedBy::Member,
                     "{name} must be the same on all nodes"
                 );
                 let may_manage = services::executive::right_to_set(&name)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    in_use::InUse,
+    in_use::{Common, InUse},
     row::{ChangedBy, Fallback, Key, Kind, MapType, Origin, Reloadable, Section, Support, Unit},
 };
 
@@ -33,7 +33,7 @@ pub(super) const fn key(name: &'static str, kind: Kind) -> Key {
             Kind::Path | Kind::Account | Kind::Text { .. } | Kind::Any => ChangedBy::Root,
             _ => ChangedBy::Member,
         },
-        common: false,
+        common: Common::No,
         any_number: false,
         in_use: InUse::Indirect,
         in_runtime_map: false,
@@ -82,7 +82,7 @@ pub(super) const fn link_address(name: &'static str, example: &'static str) -> K
     address(name)
         .absent("the node does not have this link", example)
         .reloads()
-        .common()
+        .common_indirectly()
 }
 
 /// A key for the address of this machine that a node uses on a link, if the others reach it at another one.

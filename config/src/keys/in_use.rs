@@ -2,14 +2,11 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
-use api::Right;
+use api::{Right, SettingValue};
 use protocol::{NodeId, crypto::Protection, links::LinkMode};
 use votes::TieBreaker;
 
-use crate::{
-    setting_value::SettingValue,
-    settings::{Config, IpcTransport, LogLevel, Timestamp},
-};
+use crate::settings::{Config, ExecutiveConfig, IpcTransport, LogLevel, Timestamp};
 
 /// Reads the value of a key. `None`: it has none, for example because its feature is off.
 pub(crate) type Getter<S> = fn(&S) -> Option<SettingValue>;
@@ -22,6 +19,8 @@ pub(crate) enum InUse {
     Indirect,
     /// There is one value.
     One(Getter<Config>),
+    /// The same, in the part that the simulator builds without a file.
+    Executive(Getter<ExecutiveConfig>),
     /// There is one value for each node or link, by its number.
     Each(fn(&Config) -> BTreeMap<u32, SettingValue>),
     /// In a field that a reload must leave as it is.
@@ -33,10 +32,22 @@ impl InUse {
     pub(crate) fn value(self, config: &Config) -> Option<SettingValue> {
         match self {
             Self::One(get) => get(config),
+            Self::Executive(get) => get(&config.executive),
             Self::UntilRestart(field) => (field.get)(config),
             Self::Indirect | Self::Each(_) => None,
         }
     }
+}
+
+/// Whether a key must be equal on all nodes. A reload is refused if it is not.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Common {
+    /// Nodes may differ.
+    No,
+    /// The nodes compare what results from it: the value of another row, or the node list.
+    Indirectly,
+    /// The nodes compare this value.
+    Value(Getter<ExecutiveConfig>),
 }
 
 /// A field of [`Config`], as `field!` names it.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::SettingValue;
 use protocol::links::LinkId;
 
 use super::{
@@ -9,10 +10,7 @@ use super::{
     in_use::{InUse, ToValue},
     row::{ChangedBy, Section, Unit},
 };
-use crate::{
-    setting_value::SettingValue,
-    settings::{Config, NodeSettings},
-};
+use crate::settings::{Config, NodeSettings};
 
 pub(super) static NODELIST: Section = Section {
     doc: "The list of nodes.",
@@ -31,7 +29,7 @@ static NODE: Section = Section {
                 "1"
             )
             .reloads_for_others()
-            .common()
+            .common_indirectly()
             .any_number()
             .in_use(|it| it.cluster.local.node.to_value()),
         /// The name of the node, unique in the cluster. Usually its host name: a node can use it to
@@ -47,7 +45,7 @@ static NODE: Section = Section {
         address("ring0_addr")
             .absent("the node does not have link 0", "\"192.0.2.1\"")
             .reloads()
-            .common(),
+            .common_indirectly(),
         /// The address of the node on link 1, a second network.
         link_address("ring1_addr", "\"198.51.100.1\""),
         /// The address of the node on link 2.
@@ -86,7 +84,7 @@ static NODE: Section = Section {
         integer("quorum_votes", 0, VOTES_MAX, Unit::None)
             .or("1")
             .reloads()
-            .common(),
+            .common_indirectly(),
     ]),
     in_use: InUse::Each(nodes),
     ..Section::repeated("nodelist.node")

@@ -1,5 +1,7 @@
 //! Keys of the section `quorum`, with the quorum device.
 
+use api::SettingValue;
+
 use super::{
     build::{
         boolean, choice, integer, milliseconds, no_effect, passed_on, rows, text, tie_breaker,
@@ -8,7 +10,7 @@ use super::{
     nodelist::VOTES_MAX,
     row::{ChangedBy, Key, MapType, STOP_ALL, Section, Unit},
 };
-use crate::{setting_value::SettingValue, settings::Config};
+use crate::settings::{Config, ExecutiveConfig};
 
 pub(super) static QUORUM: Section = Section {
     doc: "Quorum prevents split brain: it decides which partition of the cluster may run \
@@ -22,9 +24,8 @@ pub(super) static QUORUM: Section = Section {
                 "every partition counts as quorate",
                 "\"corosync_votequorum\""
             )
-            .common()
             .never_reloads(STOP_ALL)
-            .in_use(|it| it.executive.quorum.as_ref().and(PROVIDER.to_value())),
+            .common(|it| it.quorum.as_ref().and(PROVIDER.to_value())),
         /// The number of votes when all nodes are present. Quorum is a majority of it. If it is
         /// lower than the sum of all votes, the sum counts; allow_downscale is the exception.
         integer("expected_votes", 1, 200 * VOTES_MAX, Unit::None)
@@ -32,21 +33,13 @@ pub(super) static QUORUM: Section = Section {
                 "the sum of quorum_votes, plus the votes of the quorum device",
                 "3"
             )
-            .common()
             .reloads()
             .any_number()
-            .in_use(|it| it
-                .executive
-                .quorum
-                .as_ref()?
-                .voter_set
-                .expected()
-                .to_value()),
+            .common(|it| it.quorum.as_ref()?.voter_set.expected().to_value()),
         /// For clusters of two nodes with one vote each: a single node is quorate. In a network
         /// partition both nodes are quorate (split brain), and fencing must decide which one
         /// continues. Enables wait_for_all, unless that is set explicitly.
-        flag("two_node").common().reloads().in_use(|it| it
-            .executive
+        flag("two_node").reloads().common(|it| it
             .quorum
             .as_ref()?
             .voter_set
@@ -58,13 +51,11 @@ pub(super) static QUORUM: Section = Section {
         boolean("wait_for_all")
             .map(MapType::U8)
             .derived("the value of two_node", "false")
-            .common()
             .reloads()
-            .in_use(|it| it.executive.quorum.as_ref()?.wait_for_all.to_value()),
+            .common(|it| it.quorum.as_ref()?.wait_for_all.to_value()),
         /// Whether one half stays quorate if the cluster splits into two equal halves.
         /// auto_tie_breaker_node selects this half.
-        flag("auto_tie_breaker").common().reloads().in_use(|it| it
-            .executive
+        flag("auto_tie_breaker").reloads().common(|it| it
             .quorum
             .as_ref()?
             .voter_set
@@ -75,13 +66,12 @@ pub(super) static QUORUM: Section = Section {
         /// that have votes, or the one with the first node of a list.
         tie_breaker("auto_tie_breaker_node")
             .or("\"lowest\"")
-            .common()
+            .common_indirectly()
             .reloads(),
         /// Whether expected_votes is reduced after nodes were lost. This happens after
         /// last_man_standing_window, and only while the remaining nodes are quorate. Every node
         /// must have one vote. Use it together with wait_for_all.
-        flag("last_man_standing").common().reloads().in_use(|it| it
-            .executive
+        flag("last_man_standing").reloads().common(|it| it
             .quorum
             .as_ref()?
             .last_man_standing
@@ -90,33 +80,29 @@ pub(super) static QUORUM: Section = Section {
         /// Time between the loss of nodes and the reduction of expected_votes by last_man_standing.
         milliseconds("last_man_standing_window", 1, 3_600_000)
             .or("10000")
-            .common()
             .reloads()
             .any_number()
-            .in_use(|it| it.executive.quorum.as_ref()?.last_man_standing.to_value()),
+            .common(|it| it.quorum.as_ref()?.last_man_standing.to_value()),
         /// Whether expected_votes is reduced when a node leaves the cluster by a normal shutdown,
         /// but not below the configured expected_votes, or else a majority of all votes. Enables
         /// expected_votes_tracking.
-        flag("allow_downscale").common().reloads().in_use(|it| it
-            .executive
-            .quorum
-            .as_ref()?
-            .downscale_floor
-            .is_some()
-            .to_value()),
-        /// Whether the highest expected_votes so far is stored in the state directory. After a
-        /// restart, the node uses at least this value.
-        boolean("expected_votes_tracking")
-            .map(MapType::U8)
-            .derived("the value of allow_downscale", "false")
-            .common()
+        flag("allow_downscale")
+            .common(|it| it.quorum.as_ref()?.downscale_floor.to_value())
             .reloads()
             .in_use(|it| it
                 .executive
                 .quorum
                 .as_ref()?
-                .expected_votes_tracking
+                .downscale_floor
+                .is_some()
                 .to_value()),
+        /// Whether the highest expected_votes so far is stored in the state directory. After a
+        /// restart, the node uses at least this value.
+        boolean("expected_votes_tracking")
+            .map(MapType::U8)
+            .derived("the value of allow_downscale", "false")
+            .reloads()
+            .common(|it| it.quorum.as_ref()?.expected_votes_tracking.to_value()),
         /// Whether a partition that gains quorum informs its clients only after the quorum leases
         /// of the lost nodes have expired. Without it, clients in two partitions can both be
         /// informed for a short time that they are quorate.
@@ -124,9 +110,8 @@ pub(super) static QUORUM: Section = Section {
             .or("true")
             .ours()
             .map(MapType::U8)
-            .common()
             .reloads()
-            .in_use(|it| it.executive.quorum.as_ref()?.lease.to_value()),
+            .common(|it| it.quorum.as_ref()?.lease.to_value()),
         /// Up to 5 arbiters, with semicolons between them; `corosyncctl arbiter add` writes this
         /// key. Each is a random salt for its key, @, and the IP addresses of its machine, with
         /// commas between them. If the nodes have an even number of votes, most arbiters together
@@ -138,7 +123,7 @@ pub(super) static QUORUM: Section = Section {
                 "no arbiters",
                 "\"5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.3:5404\""
             )
-            .common()
+            .common(arbiters_hash)
             .reloads()
             .ours()
             .in_use(listed_arbiters),
@@ -146,10 +131,9 @@ pub(super) static QUORUM: Section = Section {
         /// quorum.
         integer("preferred_node", 1, 4_294_967_295, Unit::None)
             .absent("the member with the lowest nodeid", "1")
-            .common()
             .reloads()
             .ours()
-            .in_use(|it| it.executive.arbiters.preferred.to_value()),
+            .common(|it| it.arbiters.preferred.to_value()),
         no_effect(
             "votes",
             "the votes of a node are set by quorum_votes in nodelist"
@@ -187,7 +171,7 @@ static DEVICE: Section = Section {
                 "the sum of quorum_votes - 1, if every node has one vote",
                 "1",
             )
-            .common()
+            .common(|it| it.quorum.as_ref()?.device?.votes.to_value())
             .reloads()
             .in_use(|it| it.qdevice()?.votes.to_value()),
         /// If corosync-qdevice(8) does not report within this time, the vote of the device does not
@@ -263,4 +247,10 @@ const PROVIDER: &str = "corosync_votequorum";
 fn listed_arbiters(config: &Config) -> Option<SettingValue> {
     let entries: Vec<String> = config.arbiters.iter().map(ToString::to_string).collect();
     entries.join(" ").to_value()
+}
+
+/// The hash does not depend on the order of the list, so the nodes may differ in that.
+fn arbiters_hash(config: &ExecutiveConfig) -> Option<SettingValue> {
+    let hash = config.quorum.as_ref()?.device?.arbiters;
+    (hash != 0).then_some(SettingValue::ListHash(hash))
 }

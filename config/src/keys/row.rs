@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::in_use::{ConfigField, Getter, InUse};
-use crate::{setting_value::SettingValue, settings::Config};
+use api::SettingValue;
+
+use super::in_use::{Common, ConfigField, Getter, InUse};
+use crate::settings::{Config, ExecutiveConfig};
 
 /// A section of the file.
 #[derive(Debug)]
@@ -125,8 +127,8 @@ pub struct Key {
     pub reload: Reloadable,
     /// Who may change it.
     pub changed_by: ChangedBy,
-    /// Whether all nodes must have the same value. A reload compares these values, and is refused if they differ.
-    pub common: bool,
+    /// Whether all nodes must have the same value.
+    pub(crate) common: Common,
     /// Whether corosync accepts any number: 0 then stands for the default, and a number above the maximum is reduced.
     /// This applies only to the syntax of `corosync.conf`.
     pub any_number: bool,
@@ -220,9 +222,18 @@ impl Key {
         self
     }
 
-    /// All nodes must have the same value.
-    pub(super) const fn common(mut self) -> Self {
-        self.common = true;
+    /// All nodes must have the same value. It is also the value in use, unless `in_use` names another.
+    pub(super) const fn common(mut self, get: Getter<ExecutiveConfig>) -> Self {
+        self.common = Common::Value(get);
+        if let InUse::Indirect = self.in_use {
+            self.in_use = InUse::Executive(get);
+        }
+        self
+    }
+
+    /// See [`Common::Indirectly`].
+    pub(super) const fn common_indirectly(mut self) -> Self {
+        self.common = Common::Indirectly;
         self
     }
 
@@ -247,6 +258,11 @@ impl Key {
     pub(super) const fn doc(mut self, doc: &'static str) -> Self {
         self.doc = doc;
         self
+    }
+
+    /// Whether all nodes must have the same value.
+    pub fn is_common(&self) -> bool {
+        !matches!(self.common, Common::No)
     }
 
     /// The value shown in the example file.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::SettingValue;
 use protocol::links::LinkSettings;
 
 use super::{
@@ -12,7 +13,7 @@ use super::{
     in_use::{ToValue, field},
     row::{MapType, STOP_ALL, Section, Support, Unit},
 };
-use crate::{setting_value::SettingValue, settings::Config};
+use crate::settings::Config;
 
 pub(super) static TOTEM: Section = Section {
     doc: "The ring and its links. All nodes of a cluster must have the same values.",
@@ -24,9 +25,8 @@ pub(super) static TOTEM: Section = Section {
         text("cluster_name", 255)
             .shared()
             .absent("the cluster has no name", "\"example\"")
-            .common()
             .never_reloads(STOP_ALL)
-            .in_use(|it| it.executive.links.cluster_name.to_value()),
+            .common(|it| it.links.cluster_name.to_value()),
         /// How long a silent or paused node stays a member. "fast": for token, and a node with
         /// heavy packet loss is evicted within seconds. "compatible": as long as with corosync,
         /// which is about token plus consensus, and token and token_coefficient have corosync's
@@ -35,9 +35,8 @@ pub(super) static TOTEM: Section = Section {
         choice("failure_detection", &["fast", "compatible"])
             .or("\"fast\"")
             .ours()
-            .common()
             .reloads()
-            .in_use(|it| it.executive.links.detection.name().to_value()),
+            .common(|it| it.links.detection.name().to_value()),
         /// Token timeout. If the token does not arrive within this time, a node declares the ring
         /// lost and forms a new one. For each node above two, token_coefficient is added. A longer
         /// timeout tolerates CPU load, pauses and network latency; a shorter one gives faster
@@ -46,17 +45,16 @@ pub(super) static TOTEM: Section = Section {
         milliseconds("token", 30, 600_000)
             .or("1000")
             .theirs("3000")
-            .common()
             .reloads()
             .any_number()
-            .in_use(|it| it.executive.ring.token_timeout.to_value())
+            .common(|it| it.ring.token_timeout.to_value())
             .in_runtime_map(),
         /// This value is added to token for each node above two. With 0, token is the same for all
         /// cluster sizes. With failure_detection "compatible", the default is 650 ms.
         milliseconds("token_coefficient", 0, 60_000)
             .or("125")
             .theirs("650")
-            .common()
+            .common_indirectly()
             .reloads()
             .any_number(),
         /// After a node has passed on the token, it waits this long for a sign that the token has
@@ -66,16 +64,15 @@ pub(super) static TOTEM: Section = Section {
                 "token (including token_coefficient) / (token_retransmits_before_loss_const + 0.2)",
                 "267"
             )
-            .common()
             .reloads()
             .any_number()
-            .in_use(|it| it.executive.ring.token_retransmit.to_value())
+            .common(|it| it.ring.token_retransmit.to_value())
             .in_runtime_map(),
         /// How many times the token is retransmitted before it counts as lost. token_retransmit and
         /// hold are computed from it.
         integer("token_retransmits_before_loss_const", 1, 1000, Unit::None)
             .or("4")
-            .common()
+            .common_indirectly()
             .reloads()
             .any_number(),
         /// Token hold time: how long a node holds the token while the ring is idle, or while only
@@ -88,38 +85,34 @@ pub(super) static TOTEM: Section = Section {
                 "0.8 * token_retransmit - 10 ms, at least half of token_retransmit, at most 180 ms",
                 "180"
             )
-            .common()
             .reloads()
             .any_number()
-            .in_use(|it| it.executive.ring.token_hold.to_value())
+            .common(|it| it.ring.token_hold.to_value())
             .in_runtime_map(),
         /// Time between two join messages of a node while a new ring forms. Must be less than
         /// consensus.
         milliseconds("join", 1, 60_000)
             .or("50")
-            .common()
             .reloads()
             .any_number()
-            .in_use(|it| it.executive.ring.join.to_value())
+            .common(|it| it.ring.join.to_value())
             .in_runtime_map(),
         /// How long nodes that form a new ring wait for nodes that do not respond. After that, they
         /// form the ring without them. At least 1.2 * token; a lower value is raised.
         milliseconds("consensus", 30, 720_000)
             .derived("1.2 * token (including token_coefficient)", "1350")
-            .common()
             .reloads()
             .any_number()
-            .in_use(|it| it.executive.ring.consensus.to_value())
+            .common(|it| it.ring.consensus.to_value())
             .in_runtime_map(),
         /// Interval at which a ring announces itself to nodes outside it. Through these
         /// announcements, separate rings detect each other and merge when a network partition has
         /// ended.
         milliseconds("merge", 30, 600_000)
             .or("200")
-            .common()
             .reloads()
             .any_number()
-            .in_use(|it| it.executive.ring.merge.to_value())
+            .common(|it| it.ring.merge.to_value())
             .in_runtime_map(),
         /// Maximum number of frames that all nodes together send during one rotation of the token.
         /// The kernel's receive buffers must be large enough for them. If nodes have different
@@ -203,7 +196,7 @@ pub(super) static TOTEM: Section = Section {
         integer("mcastport", 1, 65_535, Unit::None)
             .or("5405")
             .ours()
-            .common()
+            .common_indirectly()
             .reloads(),
         /// How traffic uses redundant links. "passive": the link with the best quality, with
         /// failover to the others; ties go to the highest knet_link_priority, then to the lowest
@@ -221,9 +214,8 @@ pub(super) static TOTEM: Section = Section {
         )
         .or("100")
         .ours()
-        .common()
         .reloads()
-        .in_use(|it| it.executive.links.heartbeat.to_value()),
+        .common(|it| it.links.heartbeat.to_value()),
         /// If nothing is received from a node for this long, the node counts as unreachable. With
         /// failure_detection "compatible", the default is token plus consensus, less the time for
         /// which an idle token is held. Must be at least 3 * heartbeat, so that the loss of two
@@ -234,9 +226,8 @@ pub(super) static TOTEM: Section = Section {
                 "1000"
             )
             .ours()
-            .common()
             .reloads()
-            .in_use(|it| it.executive.links.peer_timeout.to_value()),
+            .common(|it| it.links.peer_timeout.to_value()),
         /// The IP version to use if an address in nodelist is a host name. "ipv4-6" and "ipv6-4"
         /// allow both versions and prefer the first one.
         choice("ip_version", &["ipv4", "ipv6", "ipv4-6", "ipv6-4"])
@@ -358,7 +349,7 @@ static INTERFACE: Section = Section {
         integer("mcastport", 1, 65_535, Unit::None)
             .derived("totem.mcastport + linknumber", "5405")
             .map(MapType::U16)
-            .common()
+            .common_indirectly()
             .reloads(),
         /// The priority of the link if link_mode is "passive". Of several good links, the one with
         /// the highest priority carries the packets.

@@ -1,5 +1,7 @@
 //! Compares the table of keys with what a reload does.
 
+use std::collections::BTreeSet;
+
 use super::{CONF_NODES, as_conf};
 use crate::{
     Config, Delta,
@@ -129,9 +131,12 @@ fn a_reload_compares_the_keys_that_must_be_the_same_on_all_nodes() {
     for (name, key, one, other) in pairs() {
         let differs =
             super::executive(&one).common_digest() != super::executive(&other).common_digest();
-        assert_eq!(differs, key.common, "{name}");
+        assert_eq!(differs, key.is_common(), "{name}");
         // Otherwise nodes that have restarted would refuse each reload of the others.
-        assert!(!key.common || key.reload != Reloadable::AtRestart, "{name}");
+        assert!(
+            !key.is_common() || key.reload != Reloadable::AtRestart,
+            "{name}"
+        );
     }
 }
 
@@ -168,6 +173,38 @@ fn a_reload_notices_each_key_that_changes_a_field() {
             );
         }
     }
+}
+
+#[test]
+fn the_common_keys_of_earlier_releases_have_the_same_names_and_digests() {
+    // Together, these files give a value to each key that the nodes compare.
+    let configs = [
+        "",
+        "auto_tie_breaker: 1\nauto_tie_breaker_node: 2 1\nlast_man_standing: 1",
+        "auto_tie_breaker: 1\nallow_downscale: 1\nexpected_votes: 1",
+        &format!("arbiters: {ARBITER}\npreferred_node: 2"),
+    ]
+    .map(|lines| {
+        let quorum = format!("quorum {{\nprovider: corosync_votequorum\n{lines}\n}}\n");
+        let text = format!("{CONF_NODES}totem {{\ncluster_name: test\n}}\n{quorum}");
+        super::executive(&as_conf(&text).expect("a valid file"))
+    });
+    let digests = configs.iter().flat_map(|it| it.common_digest());
+    samples::check_equal("wire/common-keys-digest", digests.map(u64::to_be_bytes));
+    let names: BTreeSet<_> = configs
+        .iter()
+        .flat_map(|it| it.common_values.keys())
+        .collect();
+    samples::check_words("wire/common-keys", names);
+}
+
+#[test]
+fn nodes_agree_if_their_settings_are_equal_in_either_syntax() {
+    let digest = |config: Config| super::executive(&config).common_digest();
+    let conf = digest(as_conf(CONF_NODES).expect("a valid file"));
+    let same = "[totem]\nfailure_detection = \"compatible\"\ntoken = 3000\n";
+    assert_eq!(conf, digest(super::good(same)));
+    assert_ne!(conf, digest(super::good("")));
 }
 
 /// All that the daemon acts on, as text. It includes the fields that are added later.

@@ -194,7 +194,7 @@ mod tests {
         };
         let common = CommonSettings {
             nodes: vec![node(7)],
-            values: [("a".to_owned(), "1".to_owned())].into(),
+            values: [("a".to_owned(), api::SettingValue::Boolean(true))].into(),
         };
         let asks = |proposal, rest: &[u8]| (request(proposal), [&[9, 0, 9], rest].concat());
         let says = |it, rest: &[u8]| (result(it), [&[9, 1, 2, 3, 4, 5, 6], rest].concat());
@@ -205,7 +205,7 @@ mod tests {
                 Some(Proposal::File(file)),
                 b"\x01\x01\x04text\x01\x02\x03\x00",
             ),
-            says(CheckResult::Good(common), b"\x00\x01\x07\x01\x01a\x011"),
+            says(CheckResult::Good(common), b"\x00\x01\x07\x01\x01a\x00\x01"),
             says(
                 CheckResult::Bad(vec!["x".into(), "y".into()]),
                 b"\x01\x04x\ny\n",

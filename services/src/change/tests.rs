@@ -65,7 +65,9 @@ fn settings(node_number: u32, nodes: u32, token_ms: u64) -> ExecutiveSettings {
         peers: peers.len(),
     };
     let address = SocketAddr::new(ip(&format!("10.0.0.{node_number}")), 5405);
+    let token = api::SettingValue::Time(ring.token_timeout);
     ExecutiveSettings {
+        common_values: [("totem.token".to_owned(), token)].into(),
         ring,
         links,
         quorum: None,

@@ -57,6 +57,8 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
         ring,
         links,
         quorum: None,
+        // The simulator fills them in from the table of keys.
+        common_values: Default::default(),
         arbiters: Default::default(),
         addresses,
         accounts,

@@ -4,6 +4,7 @@ mod cluster_wide;
 
 use std::collections::BTreeMap;
 
+use api::SettingValue;
 use protocol::{
     NodeId,
     crypto::{ClusterKey, ClusterSecret, Protection},
@@ -26,6 +27,9 @@ pub struct ExecutiveSettings {
     pub quorum: Option<votes::Settings>,
     /// The arbiters, if `quorum` has a device that consists of them.
     pub arbiters: ArbiterList,
+    /// The values of the keys that must be equal on all nodes, from `config::common_values`. The
+    /// node only compares them with those of its peers.
+    pub common_values: BTreeMap<String, SettingValue>,
     /// The addresses at which the other nodes reach this one. `links` has the peers' addresses.
     pub addresses: Addresses,
     /// Users and groups of this machine that need no `uidgid` section.
@@ -33,15 +37,14 @@ pub struct ExecutiveSettings {
 }
 
 impl ExecutiveSettings {
-    /// What all nodes must have in common: one hash for each of the sections `nodelist`, `totem` and `quorum`. The
-    /// table of keys in the crate `config` says which keys these are, and its tests compare the two.
+    /// What all nodes must have in common: one hash for each of the sections `nodelist`, `totem` and `quorum`.
     pub fn common_digest(&self) -> [u64; 3] {
         Digest::of(self).parts()
     }
 
     /// What tells this cluster from others that the machine has been in.
     pub fn cluster_id(&self) -> votes::ClusterId {
-        let name = cluster_wide::hash(std::iter::once(self.links.cluster_name.as_bytes()));
+        let name = cluster_wide::hash([self.links.cluster_name.as_bytes()]);
         let lasting = |key: &ClusterKey| {
             let part = ClusterKey(
                 key.0

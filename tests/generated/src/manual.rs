@@ -37,7 +37,7 @@ pub(crate) fn manual() -> String {
     page.keys("Cannot be changed by a reload, which is refused", |key| {
         matches!(key.reload, Reloadable::Never(_))
     });
-    page.keys("Must be the same on all nodes", |key| key.common);
+    page.keys("Must be the same on all nodes", |key| key.is_common());
     page.raw(".SH LOCAL SETTINGS");
     page.text(LOCAL);
     page.keys("Only root on this machine can change", |key| {

@@ -254,10 +254,10 @@ impl Site {
             .quorum(self.machine)
             .check()
             .expect("only valid files are written");
-        let settings = ExecutiveSettings {
+        let settings = world::with_common_values(ExecutiveSettings {
             quorum: Some(quorum),
             ..world::settings(&options, &listed, own)
-        };
+        });
         Some(Loaded {
             file,
             key,

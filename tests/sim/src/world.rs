@@ -53,7 +53,7 @@ pub use arbiters::ArbiterMachines;
 pub use connections::{Incoming, RawConnection};
 pub use machines::{Cut, Fault, Machine, Machines, Stage};
 pub use queries::{DeliveryGap, RingsTold};
-pub use settings::{CLUSTER_NAME, Release, Timing, settings};
+pub use settings::{CLUSTER_NAME, Release, Timing, settings, with_common_values};
 
 /// The seed of a run's randomness, and how to repeat the run.
 #[derive(Clone, Debug)]

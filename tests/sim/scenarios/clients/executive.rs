@@ -69,6 +69,7 @@ impl Net {
 
     /// Starts a new incarnation of a node. One that still runs crashes first.
     fn start(&mut self, node: u32, settings: ExecutiveSettings) {
+        let settings = sim::world::with_common_values(settings);
         self.start_with(node, |boot, now| Executive::new(settings, boot, now));
     }
 

@@ -195,14 +195,26 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
         arbiters,
         preferred: options.preferred,
     };
-    ExecutiveSettings {
+    with_common_values(ExecutiveSettings {
         ring,
         links,
         quorum,
         arbiters,
         addresses,
         accounts,
-    }
+        common_values: Default::default(),
+    })
+}
+
+/// Fills in what the nodes compare, from the same table of keys as the daemon.
+pub fn with_common_values(mut settings: ExecutiveSettings) -> ExecutiveSettings {
+    settings.common_values = config::common_values(&config::ExecutiveConfig {
+        ring: settings.ring.clone(),
+        links: settings.links.clone(),
+        quorum: settings.quorum.clone(),
+        arbiters: settings.arbiters.clone(),
+    });
+    settings
 }
 
 fn protection(protection: &Protection, key: u8) -> Protection {

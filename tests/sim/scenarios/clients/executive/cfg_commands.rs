@@ -69,7 +69,11 @@ impl Net {
 }
 
 fn good(node: u32, nodes: u32) -> Checked {
-    Checked::Good(Box::new(settings(node, nodes)))
+    valid(settings(node, nodes))
+}
+
+fn valid(settings: ExecutiveSettings) -> Checked {
+    Checked::Good(Box::new(sim::world::with_common_values(settings)))
 }
 
 fn answered(effects: &[Effect], command: cfg::Command) -> Option<CsError> {
@@ -246,7 +250,7 @@ fn times_that_a_reload_changes_hold_in_the_ring_that_stands() {
         settings.links.peer_timeout = Duration::from_secs(4);
         settings.ring.token_timeout = Duration::from_secs(4);
         settings.ring.consensus = Duration::from_secs(5);
-        Checked::Good(Box::new(settings))
+        valid(settings)
     });
     net.run_for(Duration::from_millis(500));
     assert_eq!(
@@ -267,7 +271,7 @@ fn a_shorter_timeout_applies_to_the_first_failover() {
     net.run_for(second * 20);
     net.command(1, cfg::Request::ReloadConfig);
     net.run_for(second / 5);
-    net.check(|node| Checked::Good(Box::new(voting(node, 3, second))));
+    net.check(|node| valid(voting(node, 3, second)));
     net.run_for(second * 2);
     let before = net.executive(1).quorate_in(net.now()).expect("quorum");
     net.isolate(3);
@@ -287,7 +291,7 @@ fn a_ring_keeps_its_quorum_whatever_becomes_of_its_times() {
         net.run_for(second * 20);
         net.command(1, cfg::Request::ReloadConfig);
         net.run_for(second / 5);
-        net.check(|node| Checked::Good(Box::new(voting(node, 3, after))));
+        net.check(|node| valid(voting(node, 3, after)));
         net.run_for(second / 2);
         assert_eq!(
             [net.applied(1), net.applied(2), net.applied(3)],
@@ -341,7 +345,7 @@ fn a_reload_does_not_shorten_the_lease_of_a_ring_that_needs_a_poor_link() {
     for after in [second, second * 2] {
         net.command(1, cfg::Request::ReloadConfig);
         net.run_for(second / 5);
-        net.check(|node| Checked::Good(Box::new(voting(node, 2, after))));
+        net.check(|node| valid(voting(node, 2, after)));
         net.run_for(second / 2);
         assert_eq!([net.applied(1), net.applied(2)], [Some(true); 2]);
         for node in [1, 2] {

@@ -23,7 +23,7 @@ fn voting(node: u32, first: u32) -> ExecutiveSettings {
     };
     settings.links.peers.retain(|peer| peer.node.get() >= first);
     settings.ring.peers = settings.links.peers.len();
-    settings
+    sim::world::with_common_values(settings)
 }
 
 impl Net {

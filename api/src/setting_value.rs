@@ -2,9 +2,14 @@
 
 use std::{fmt, net::SocketAddr, time::Duration};
 
+use serde::{Deserialize, Serialize};
+
 /// The value of a configuration key, after defaults and the rules between keys were applied.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum SettingValue {
+///
+/// Nodes exchange and hash these values, with the position of the variant as its tag. So a new
+/// variant goes last. The `Display` text is only for people, and may be reworded.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub enum SettingValue {
     /// On or off.
     Boolean(bool),
     /// An integer of any width.
@@ -19,6 +24,8 @@ pub(crate) enum SettingValue {
     Address(SocketAddr),
     /// The fingerprint of a cluster key. The key cannot be derived from it.
     KeyFingerprint(u64),
+    /// The hash of a list.
+    ListHash(u64),
 }
 
 impl fmt::Display for SettingValue {
@@ -31,6 +38,7 @@ impl fmt::Display for SettingValue {
             Self::Nodes(nodes) => write!(f, "{nodes:?}"),
             Self::Address(address) => address.fmt(f),
             Self::KeyFingerprint(key) => write!(f, "a key with fingerprint {key:016x}"),
+            Self::ListHash(hash) => write!(f, "a list with hash {hash:016x}"),
         }
     }
 }
