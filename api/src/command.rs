@@ -41,6 +41,9 @@ pub enum Command {
         /// The member.
         node: u32,
     },
+    /// This node has agreed to restart, but its agent has given up, so another member may restart. It succeeds at once. Only
+    /// for root.
+    CancelRestart,
     /// The others will wait for a member that is about to be paused. It succeeds when all members know.
     ExpectPause {
         /// The member.

@@ -138,6 +138,7 @@ impl Admin {
                 let target = member(node)?;
                 self.restarts.ask(now, id, target, out)?;
             }
+            Command::CancelRestart => Restarts::cancel(id, out),
             Command::ExpectPause { node, seconds } => {
                 let target = member(node)?;
                 self.pauses.ask(now, id, target, seconds, out)?;

@@ -48,6 +48,8 @@ pub(super) enum RestartAnswer {
     Needed,
     /// The text gives the reason and the way out.
     Refused(#[serde(with = "CutText::<REFUSAL_BYTES_MAX>")] String),
+    /// It has agreed earlier, but its agent has given up.
+    Cancelled,
     /// A refusal of a later version.
     #[serde(other)]
     Unknown,
@@ -112,6 +114,7 @@ mod tests {
                 answer(RestartAnswer::Refused(reason())),
                 b"\x04\x03\x03\x03why",
             ),
+            (answer(RestartAnswer::Cancelled), b"\x04\x03\x04"),
         ]
     }
 

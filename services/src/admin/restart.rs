@@ -12,7 +12,7 @@
 //! agree if the others would have no quorum without it, counting the quorum device only if it votes for one of them.
 //!
 //! Under the package's unit, the member does not leave by itself, because systemd restarts no daemon that has exited. Root's
-//! agent restarts the unit, in pacemaker's maintenance mode if that runs.
+//! agent restarts the unit, in pacemaker's maintenance mode if that runs. If it cannot, it cancels the restart.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ struct PendingRestart {
 /// After this time, another member may restart even if the last one is not back.
 const AWAY_MAX: Duration = Duration::from_secs(60);
 
-const SECOND: &str = "another node is restarting. Wait until it is back";
+const SECOND: &str = "another restart is under way. Wait until that node is back";
 
 impl Restarts {
     /// Requests that a member restarts. The reply follows.
@@ -85,6 +85,13 @@ impl Restarts {
         Ok(())
     }
 
+    /// Tells the members that this node stays, although it has agreed to restart.
+    pub(super) fn cancel(command: CommandId, out: &mut Outbox) {
+        let message = AdminMessage::RestartAnswer(RestartAnswer::Cancelled);
+        out.send(message.send());
+        out.conclude(command, Ok(()));
+    }
+
     /// Handles a delivered request for a member of the ring. `is_needed`: the other members would
     /// have no quorum without this node.
     pub(super) fn on_request(
@@ -96,10 +103,8 @@ impl Restarts {
         is_needed: bool,
         out: &mut Outbox,
     ) {
-        // A restart under pacemaker may fail before the member has left. It can then be repeated at once.
-        let is_first = self
-            .away
-            .is_none_or(|(away, until)| until <= now || away == target);
+        // Also for the same member: the cancellation of its first restart would let another one begin during its second.
+        let is_first = self.away.is_none_or(|(_, until)| until <= now);
         if is_first {
             self.away = Some((target, now + AWAY_MAX));
         }
@@ -150,6 +155,8 @@ impl Restarts {
             )),
             RestartAnswer::Refused(reason) => Err(Error::new(ErrorKind::Refused, reason)),
             RestartAnswer::Unknown => Err(Error::new(ErrorKind::Refused, "it has refused")),
+            // A client that waits now has made a later request, which gets an answer of its own.
+            RestartAnswer::Cancelled => return,
         };
         self.reply(sender, result, out);
         if restarts && self.supervisor == Supervisor::Agent {

@@ -183,6 +183,7 @@ impl Admission {
             Command::Reload => (Right::Manage, "corosyncctl reload"),
             Command::RotateKey { .. } => (Right::Manage, "corosyncctl key rotate"),
             Command::Restart { .. } => (Right::Manage, "corosyncctl restart"),
+            Command::CancelRestart => (Right::Own, "corosync-agent restart"),
             Command::ExpectPause { .. } => (Right::Manage, "corosyncctl pause-expected"),
             Command::Admit { .. } => (Right::Manage, "corosyncctl node admit"),
             Command::ForceQuorum => (Right::Manage, "corosyncctl quorum force"),

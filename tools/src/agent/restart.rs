@@ -5,6 +5,7 @@
 
 use std::{fs, thread, time::Duration};
 
+use corosync_client::admin::Command;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +48,8 @@ pub(super) fn run() -> Result<(), Failure> {
         set_step("checking whether it can restart");
         journal::remove(REQUEST)?;
         if let Err(failure) = restart() {
+            // This fails if the daemon is down, and then the other members are right to wait for it.
+            drop(Daemon::default().admin().run(&Command::CancelRestart));
             report_failure(&failure.message);
         }
     }

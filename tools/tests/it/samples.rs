@@ -282,6 +282,7 @@ fn commands_of_earlier_releases_are_read() {
         { "command": "expect_pause", "node": 1, "seconds": 2 },
         { "command": "admit", "node": 1 },
         { "command": "force_quorum" },
+        { "command": "cancel_restart" },
     ]);
     // The error lists all commands in backticks.
     let error = from_value::<Command>(json!({ "command": "" }))

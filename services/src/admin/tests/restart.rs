@@ -43,6 +43,13 @@ impl Ring {
     /// Clients request restarts at the same time: each pair is a node and the node that it names. Returns the replies, and
     /// the nodes that leave for a restart.
     fn restart(&mut self, requests: &[(u32, u32)]) -> (Outcomes, Vec<u32>) {
+        let commands = requests
+            .iter()
+            .map(|&(from, node)| (from, Command::Restart { node }));
+        self.run(commands)
+    }
+
+    fn run(&mut self, commands: impl IntoIterator<Item = (u32, Command)>) -> (Outcomes, Vec<u32>) {
         let (now, mut queue) = (self.now, VecDeque::new());
         let (mut replies, mut leaving, mut delegated) = (Vec::new(), Vec::new(), Vec::new());
         let mut take = |number: u32, out: Outbox, queue: &mut VecDeque<_>| {
@@ -64,14 +71,9 @@ impl Ring {
                     .map(|message| (number, message.head)),
             );
         };
-        for &(from, nodeid) in requests {
+        for (from, command) in commands {
             let mut out = Outbox::default();
-            start(
-                self.member(from),
-                now,
-                Command::Restart { node: nodeid },
-                &mut out,
-            );
+            start(self.member(from), now, command, &mut out);
             take(from, out, &mut queue);
         }
         while let Some((from, message)) = queue.pop_front() {
@@ -193,11 +195,28 @@ fn a_member_with_an_agent_leaves_its_restart_to_it() {
     for _ in 0..2 {
         assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Ok(()))], vec![]));
         assert_eq!(ring.restart(&[(1, 3)]).0, [(1, Err(ErrorKind::InProgress))]);
+        ring.run([(2, Command::CancelRestart)]);
     }
     assert_eq!(ring.delegated, [2, 2]);
     ring.others(2).dependents = Dependents::default();
     assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Ok(()))], vec![]));
     assert_eq!(ring.delegated, [2, 2, 2], "also without pacemaker");
+}
+
+#[test]
+fn a_restart_that_its_member_cancels_blocks_no_other() {
+    let mut ring = Ring::new();
+    ring.member(2).set_supervisor(Supervisor::Agent);
+    assert_eq!(ring.restart(&[(1, 2)]).0, [(1, Ok(()))]);
+    ring.run([(1, Command::CancelRestart)]);
+    for node in [2, 3] {
+        assert_eq!(
+            ring.restart(&[(1, node)]).0,
+            [(1, Err(ErrorKind::InProgress))]
+        );
+    }
+    ring.run([(2, Command::CancelRestart)]);
+    assert_eq!(ring.restart(&[(1, 3)]).1, [3]);
 }
 
 #[test]

@@ -29,11 +29,14 @@ fn an_arbiter_is_added_and_removed_under_diskless_sbd() {
             ..Setup::new(DisklessSbd, TwoNode)
         },
         |testbed| {
-            assert_refused(
-                testbed,
-                "corosyncctl restart node2",
-                "resets a node 5 s after the other one has gone",
-            );
+            // Node 2 has agreed before its agent refuses. That must not count as a restart under way.
+            for command in ["corosyncctl restart node2", "corosyncctl restart node1"] {
+                assert_refused(
+                    testbed,
+                    command,
+                    "resets a node 5 s after the other one has gone",
+                );
+            }
             assert_refused(
                 testbed,
                 "corosyncctl doctor",
