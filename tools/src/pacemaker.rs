@@ -57,9 +57,10 @@ pub(crate) enum Ending {
 const SET: &str = "corosync-maintenance";
 
 /// What an administrator can do about a maintenance that does not end.
-pub(crate) const HOW_TO_END: &str = "The maintenance ends by itself when that is resolved. To end \
-    it anyway, power off any missing node, and run: cibadmin --delete --xml-text \
-    '<cluster_property_set id=\"corosync-maintenance\"/>'";
+pub(crate) const HOW_TO_END: &str = "The maintenance ends by itself when that is resolved. \
+    Ending it by hand can start a resource twice, so first power off every node that is missing, \
+    or that pacemaker does not probe for its resources. Then run: \
+    cibadmin --delete --xml-text '<cluster_property_set id=\"corosync-maintenance\"/>'";
 
 const IDLE_MAX: Duration = Duration::from_secs(60);
 

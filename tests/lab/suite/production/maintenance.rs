@@ -189,6 +189,7 @@ fn the_maintenance_lasts_as_long_as_its_end_would_stop_the_resource() {
                 report.contains(&format!("it may still run on node{node}")),
                 "{report}"
             );
+            assert!(report.contains("that pacemaker does not probe"), "{report}");
             testbed.operate(node, "crm_attribute --name enable-startup-probes --delete")?;
             assert_eq!(testbed.writer().first_write, writer.first_write);
             Ok(())
