@@ -232,6 +232,15 @@ pub(crate) fn idle_cib() -> Result<Cib, Failure> {
     Ok(cib)
 }
 
+/// Whether a restart or takeover has pacemaker in maintenance mode. `false` if pacemaker does not answer this user at once.
+pub(crate) fn is_in_own_maintenance() -> bool {
+    let path = format!("//cluster_property_set[@id='{SET}']");
+    Program::new(&["cibadmin", "--query", "--xpath", &path])
+        .within(Duration::from_secs(1))
+        .run()
+        .is_ok()
+}
+
 fn idle_cib_soon() -> Result<Cib, Failure> {
     poll(IDLE_MAX, idle_cib)
 }

@@ -11,7 +11,7 @@ use super::{
     print,
     style::{Span, Text, Tone, plain},
 };
-use crate::{Failure, local_daemon::Daemon};
+use crate::{Failure, local_daemon::Daemon, pacemaker};
 
 /// This node's state, and what follows from it alone.
 #[derive(Debug, Serialize)]
@@ -25,7 +25,14 @@ pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let status = take(daemon)?;
     let state = &status.state;
     let mut text = Text::default();
-    text.table(summary(state).into_iter().chain(configuration(state)));
+    let mut rows = summary(state);
+    rows.extend(configuration(state));
+    // Pacemaker tracks shutdowns, so without such a client there is nobody to ask.
+    if state.is_shutdown_tracked && pacemaker::is_in_own_maintenance() {
+        let held = "in maintenance mode for a restart or takeover, so nothing fails over";
+        rows.push(field("Pacemaker", Tone::Warning.of(held)));
+    }
+    text.table(rows);
     text.gap();
     text.table(
         state

@@ -174,7 +174,16 @@ fn the_maintenance_lasts_as_long_as_its_end_would_stop_the_resource() {
                 );
                 assert!(report.ends_with("status 4"), "{report}");
                 testbed.machines.run(node, IS_IN_MAINTENANCE);
+                for view in ["status", "doctor"] {
+                    testbed.await_condition(
+                        node,
+                        &format!("corosyncctl {view} | grep 'restart or takeover'"),
+                    )?;
+                }
                 testbed.operate(node, "crm_resource --clear --resource db-clone")?;
+                testbed
+                    .machines
+                    .run(node, "! corosyncctl status | grep maintenance");
                 await_agents(testbed)?;
             }
             // Without a probe, pacemaker would take the resource for stopped, and promote the other instance.
