@@ -270,6 +270,7 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
         BACK_MAX
     };
     let mut lack = not_rejoined(label);
+    let mut has_explained = false;
     while start.elapsed() < limit {
         thread::sleep(POLL_INTERVAL);
         // The local daemon may be busy or down in the meantime.
@@ -303,6 +304,15 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
             match missing(&all, target) {
                 Some(found) => lack = found,
                 None => return Ok(printable(&state.version)),
+            }
+            let awaits_device = has_device_vote(&target.local, state.node)
+                && !has_device_vote(&all.local, state.node);
+            if awaits_device && !has_explained && !as_json {
+                writeln!(
+                    io::stdout(),
+                    "{label} has rejoined, and waits for the vote of the quorum device"
+                )?;
+                has_explained = true;
             }
         }
     }

@@ -8,7 +8,12 @@ mod device;
 mod story;
 mod view;
 
-use std::{fs, os::unix::fs::symlink, process::Command};
+use std::{
+    fs,
+    io::{BufRead as _, BufReader},
+    os::unix::fs::symlink,
+    process::Command,
+};
 
 use lab::{
     Ended, HANG, PORT, Watch, Watched, eventually,
@@ -636,7 +641,7 @@ fn a_rolling_restart_waits_for_the_vote_of_the_device() {
     story.expect([Ring::quorate(&[1, 2]).votes(3, 3)]);
 
     let watch = story.cluster.watch(1, 1, false);
-    let tool = story
+    let mut tool = story
         .command(1, "corosyncctl restart --rolling")
         .spawn()
         .expect("run a tool");
@@ -648,6 +653,11 @@ fn a_rolling_restart_waits_for_the_vote_of_the_device() {
     story
         .run(1, "corosyncctl restart node1")
         .refused("the quorum device does not vote for node 2");
+    let mut progress = String::new();
+    BufReader::new(tool.stdout.as_mut().expect("it is piped"))
+        .read_line(&mut progress)
+        .expect("read a pipe");
+    assert!(progress.contains("waits for the vote"), "{progress}");
     assert_kept_quorum(watch);
 
     let watch = story.cluster.watch(2, 1, false);
