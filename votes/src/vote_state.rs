@@ -50,8 +50,8 @@ pub enum Obstacle {
     NotFounded,
     /// The members would lose quorum.
     #[error(
-        "it would end quorum: {total} votes are present, and {quorum} would be needed; start the missing nodes or the quorum \
-         device, or take the change back"
+        "it would end quorum: the members would have {total} of the {quorum} votes needed; \
+         start the missing nodes or the quorum device, or take the change back"
     )]
     LosesQuorum {
         /// The votes that would be present.
