@@ -24,6 +24,7 @@ pub(super) fn tests() -> Vec<Test> {
         tests.extend(system_tests![
             [MACHINES] a_pair_with_qdevice_and_diskless_sbd_migrates_upgrades_and_rolls_back,
             [MACHINES] two_node_with_an_sbd_disk_migrates_upgrades_and_rolls_back,
+            [MACHINES] takeover_and_restart_are_refused_with_a_remote_node,
             [MACHINES] a_node_that_does_not_return_from_its_restart_keeps_the_resource,
         ]);
     }
@@ -235,6 +236,22 @@ fn a_node_that_does_not_return_from_its_restart_keeps_the_resource() {
     });
 }
 
+/// Nothing answers at the remote node's address, but the attempt to connect gives it a state in the CIB.
+fn takeover_and_restart_are_refused_with_a_remote_node() {
+    on_testbed(Setup::new(Power, TwoNode), |testbed| {
+        let writer = testbed.writer();
+        testbed.machines.run(1, ADD_REMOTE_NODE);
+        testbed.await_condition(1, "cibadmin --query | grep remote_node=")?;
+        testbed.await_health()?;
+        for command in ["takeover --back", "restart node2", "restart node1"] {
+            let report = testbed.operate(1, &format!("! corosyncctl {command}"))?;
+            assert!(report.contains("the remote or guest node far"), "{report}");
+        }
+        assert_eq!(testbed.writer().first_write, writer.first_write);
+        await_agents(testbed)
+    });
+}
+
 fn await_agents(testbed: &mut Testbed) -> Result<(), Violation> {
     for node in testbed.nodes.clone() {
         testbed.await_condition(node, "! ls /var/lib/corosync-agent/*.json")?;
@@ -245,6 +262,11 @@ fn await_agents(testbed: &mut Testbed) -> Result<(), Violation> {
 /// The node with the resource is fenced if the ticket is lost.
 const NEED_TICKET: &str = r#"cibadmin --create --scope constraints \
     --xml-text '<rsc_ticket id="needs-site" rsc="db-clone" ticket="site" loss-policy="fence"/>'"#;
+
+const ADD_REMOTE_NODE: &str = r#"cibadmin --create --scope resources --xml-text '
+    <primitive id="far" class="ocf" provider="pacemaker" type="remote">
+      <operations><op id="far-start" name="start" interval="0" timeout="2s"/></operations>
+    </primitive>'"#;
 
 /// Lets Debian 12's booth run on the host's kernel.
 const WRAP_BOOTH: &str = r#"
