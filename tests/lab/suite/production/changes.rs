@@ -1,8 +1,9 @@
 //! Nodes and arbiters come and go under sbd, pcs and crmsh.
 
 use lab::{
+    NodeNumber,
     production::{
-        Fault,
+        CONFINE_SBD, Fault,
         Fencing::{DisklessSbd, Power},
         Setup, Testbed,
         Topology::{Arbiter, ThreeNodes, TwoNode},
@@ -11,14 +12,18 @@ use lab::{
     system_tests,
 };
 
-use super::{MACHINES, on_testbed};
+use super::{MACHINES, on_testbed, rounds};
 
 pub(super) fn tests() -> Vec<Test> {
-    system_tests![
+    let mut tests = system_tests![
         [MACHINES] pcs_and_crmsh_manage_a_cluster_with_an_arbiter,
         [MACHINES] an_arbiter_is_added_and_removed_under_diskless_sbd,
         [MACHINES] what_would_trip_the_watchdog_is_refused_and_a_node_is_removed_and_added,
-    ]
+    ];
+    if rounds().is_some() {
+        tests.extend(system_tests![[MACHINES] pcs_enables_sbd_beside_an_arbiter]);
+    }
+    tests
 }
 
 /// sbd has started with `two_node`, as pcs and crmsh write it, and must forget that.
@@ -125,13 +130,7 @@ fn pcs_and_crmsh_manage_a_cluster_with_an_arbiter() {
     on_testbed(Setup::new(Power, Arbiter), |testbed| {
         let node = testbed.writer().node;
         let other = 3 - node;
-        testbed.machines.run_on(
-            &[1, 2],
-            "echo hacluster:secret | chpasswd && systemctl start pcsd",
-        );
-        testbed
-            .machines
-            .run(node, "pcs host auth node1 node2 -u hacluster -p secret");
+        start_pcsd(testbed, node);
         for command in [
             "pcs cluster disable --all",
             "pcs cluster enable --all",
@@ -172,6 +171,36 @@ fn pcs_and_crmsh_manage_a_cluster_with_an_arbiter() {
         assert_eq!(testbed.machines.key(node, "quorum.two_node"), "0");
         Ok(())
     });
+}
+
+/// pcs does not see the arbiter, so it turns on `auto_tie_breaker`. With that, node 2 would not outlive node 1.
+fn pcs_enables_sbd_beside_an_arbiter() {
+    const ENABLE: &str = "pcs stonith sbd enable watchdog=/dev/null --no-watchdog-validation";
+    on_testbed(Setup::new(Power, Arbiter), |testbed| {
+        start_pcsd(testbed, 1);
+        assert_refused(testbed, ENABLE, "auto_tie_breaker");
+        testbed
+            .machines
+            .run(1, &format!("pcs cluster stop --all && {ENABLE}"));
+        testbed.machines.run_on(&[1, 2], CONFINE_SBD);
+        testbed.machines.run(1, "pcs cluster start --all");
+        testbed.await_health()?;
+        testbed.operate(
+            1,
+            "pcs property set stonith-watchdog-timeout=10 && pcs stonith delete fence",
+        )?;
+        testbed.fail(1, Fault::PowerLoss).map(drop)
+    });
+}
+
+/// Lets pcs on one node of a pair manage both.
+fn start_pcsd(testbed: &Testbed, node: NodeNumber) {
+    let machines = &testbed.machines;
+    machines.run_on(
+        &[1, 2],
+        "echo hacluster:secret | chpasswd && systemctl start pcsd",
+    );
+    machines.run(node, "pcs host auth node1 node2 -u hacluster -p secret");
 }
 
 /// Runs a command on node 1, which must fail with these words.
