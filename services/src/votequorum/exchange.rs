@@ -13,8 +13,8 @@ use ipc::message::CsError;
 use protocol::{Instant, NodeId, mutant, wire::Stake};
 use tracing::{info, warn};
 use votes::{
-    Change, DiskId, NodeVotes, Obstacle, Refusal, Settings, Version, VoteHistory, VoteState,
-    VoterSet, lease::ReceivedReport,
+    Change, DiskId, NodeVotes, Obstacle, Refusal, Settings, Version, VoteHistory, VoteReport,
+    VoteState, VoterSet, lease::ReceivedReport,
 };
 
 use self::{vote_store::VoteStore, wait_report::WaitReport};
@@ -113,7 +113,7 @@ impl VoteExchange {
     ) {
         let reports: Vec<_> = received.into_iter().map(|it| it.report.votes).collect();
         self.incumbents.retain(|node| completion.has_stayed(*node));
-        if was_cut_off || !self.node.own().quorate {
+        if was_cut_off || !self.node.own().quorate || self.was_left_behind(completion, &reports) {
             for report in &reports {
                 if report.quorate && !completion.has_stayed(report.node) {
                     self.incumbents.insert(report.node);
@@ -124,6 +124,23 @@ impl VoteExchange {
         self.node.assemble(reports);
         self.log_decision(before);
         self.store.begin(lease);
+    }
+
+    /// Whether a member of the last configuration has had quorum in another one since, which the members
+    /// that have stayed together could not rule out. After a pause, only this shows that corosync-qdevice
+    /// has chosen the other side: its last vote still counts here.
+    fn was_left_behind(&self, completion: &Completion, reports: &[VoteReport]) -> bool {
+        let Some(old_votes) = self.node.vote_state() else {
+            return false;
+        };
+        let old = old_votes.tally();
+        let stayed = old.only(|member| completion.has_stayed(member.node));
+        let has_moved_on = |report: &VoteReport| {
+            report.quorate
+                && old.member(report.node).is_some()
+                && !completion.has_stayed(report.node)
+        };
+        !stayed.is_decisive() && reports.iter().any(has_moved_on)
     }
 
     /// Checks a change that a client of this node asks for. All members check it again on delivery.

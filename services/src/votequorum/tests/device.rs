@@ -35,6 +35,19 @@ fn with_device() -> (Cluster, Client, Client) {
 }
 
 #[test]
+fn the_node_that_had_the_device_during_a_pause_of_the_other_is_incumbent() {
+    let (mut cluster, _, second) = with_device();
+    cluster.form(&[2]);
+    let ring = cluster.ring(2);
+    assert_eq!(cluster.ask(second, poll(true, ring)), CsError::Ok);
+    cluster.settle();
+    cluster.form(&[1, 2]);
+    cluster.settle();
+    assert!(cluster.nodes[&1].services.votes().unwrap().is_incumbent(2));
+    assert!(!cluster.nodes[&2].services.votes().unwrap().is_incumbent(1));
+}
+
+#[test]
 fn a_device_has_its_codes() {
     let (mut cluster, first, second) = with_device();
     let (ring, old) = (cluster.ring(1), ClientRingId { nodeid: 1, seq: 1 });

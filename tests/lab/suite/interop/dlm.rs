@@ -5,7 +5,9 @@ use std::{fs, thread, time::Duration};
 
 use lab::{
     Cluster, Ended, Flavour, Network, NodeNumber, Spec,
+    arbiter::{self, Arbiter},
     dlm::Dlm,
+    qdevice::{self, DeviceSpec, Qdevice, Qnetd},
     sandbox::{self, Need},
     system_tests,
 };
@@ -21,6 +23,9 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DLM] a_pause_within_token_and_consensus_changes_nothing,
         [DLM] after_a_long_pause_only_the_paused_node_is_killed,
         [DLM] a_dlm_controld_that_resumes_after_its_daemon_kills_nobody,
+        [DLM] the_paused_node_of_a_pair_with_an_arbiter_kills_nobody,
+        [DLM, Need::Qdevice] the_paused_node_of_a_pair_with_qdevice_kills_nobody,
+        [DLM] the_paused_node_of_a_pair_with_two_node_kills_nobody,
         [DLM] commands_that_would_break_the_dlm_are_refused,
         [DLM] rrp_mode_selects_the_protocol_of_the_dlm,
     ]
@@ -85,6 +90,28 @@ impl Nodes {
         }
         nodes.dlm.wait_running(SPACE, running);
         nodes
+    }
+
+    /// `quorum`: lines of that section.
+    fn pair(flavour: Flavour, quorum: &str) -> Self {
+        let spec = Spec {
+            flavour,
+            nodes: 2,
+            quorum: quorum.to_owned(),
+            ..Spec::default()
+        };
+        Self::start(spec, SHORT, Dlm::new(6), &[1, 2])
+    }
+
+    /// Waits until a node has quorum, with this many votes.
+    fn wait_votes(&self, node: NodeNumber, total: u32) {
+        let line = format!("Total votes:      {total}");
+        self.dlm.wait(&line, || {
+            let output = self
+                .cluster
+                .run_on(node, "/usr/sbin/corosync-quorumtool", ["-s"]);
+            output.status.success() && String::from_utf8_lossy(&output.stdout).contains(&line)
+        });
     }
 
     /// The daemon dies and says so. Then the rest of the node goes, too.
@@ -282,14 +309,7 @@ fn a_dlm_controld_that_resumes_after_its_daemon_kills_nobody() {
         });
         nodes.dlm.pause(node);
     }
-    let has_quorum = || {
-        nodes
-            .cluster
-            .run_on(3, "/usr/sbin/corosync-quorumtool", ["-s"])
-            .status
-            .success()
-    };
-    nodes.dlm.wait("quorum on node 3", has_quorum);
+    nodes.wait_votes(3, 3);
 
     nodes.dlm.stall_before_groups(3);
     nodes.dlm.resume(3);
@@ -324,6 +344,59 @@ fn assert_only_node_3_is_killed(nodes: &mut Nodes) {
     nodes.dlm.confirm_fencing(SPACE, &[1, 2]);
     nodes.assert_alive(&[1, 2]);
     assert_eq!(nodes.dlm.fenced(), [3]);
+}
+
+fn the_paused_node_of_a_pair_with_an_arbiter_kills_nobody() {
+    let mut nodes = Nodes::pair(Flavour::Ours, "");
+    let arbiter = Arbiter::start(&nodes.cluster, arbiter::PORT);
+    arbiter.add_to(&nodes.cluster, &[]);
+    assert_only_the_paused_one_is_killed(&mut nodes, 3);
+}
+
+fn the_paused_node_of_a_pair_with_qdevice_kills_nobody() {
+    let settings = qdevice::settings(&DeviceSpec::default());
+    let mut nodes = Nodes::pair(Flavour::under_test(), &settings);
+    let _qnetd = Qnetd::start(&nodes.cluster);
+    let _devices = [1, 2].map(|node| Qdevice::start(&nodes.cluster, node));
+    assert_only_the_paused_one_is_killed(&mut nodes, 3);
+}
+
+fn the_paused_node_of_a_pair_with_two_node_kills_nobody() {
+    let mut nodes = Nodes::pair(Flavour::under_test(), "two_node: 1\n");
+    assert_only_the_paused_one_is_killed(&mut nodes, 2);
+}
+
+/// The worst case for a pair with so many votes: the paused node has the lower id, which `dlm_controld` prefers, and acts first
+/// after the merge.
+fn assert_only_the_paused_one_is_killed(nodes: &mut Nodes, votes: u32) {
+    nodes.wait_votes(1, votes);
+    nodes.wait_votes(2, votes);
+    nodes.dlm.pause(1);
+    nodes.cluster.node_mut(1).pause();
+    nodes.dlm.confirm_fencing(SPACE, &[2]);
+    nodes.dlm.wait_running(SPACE, &[2]);
+    let before = nodes.dlm.log(2).len();
+    nodes.cluster.node_mut(1).resume();
+    nodes.dlm.wait("the merge", || {
+        nodes.dlm.log(2)[before..].contains("daemon joined 1")
+    });
+    nodes.dlm.pause(2);
+    nodes.wait_votes(1, votes);
+
+    nodes.dlm.stall_before_groups(1);
+    nodes.dlm.resume(1);
+    // With two_node, it kills only a node that it has fenced, and it does not fence before its post_join_delay.
+    nodes.dlm.wait("the decision about node 2", || {
+        let log = nodes.dlm.log(1);
+        log.contains("tell corosync to remove") || log.contains("delay kill")
+    });
+    nodes.dlm.resume(2);
+    nodes.dlm.wait("the end of node 1", || {
+        assert!(nodes.cluster.node_mut(2).runs(), "node 2 was killed");
+        !nodes.cluster.node_mut(1).runs()
+    });
+    nodes.assert_alive(&[2]);
+    assert!(!nodes.dlm.fenced().contains(&2));
 }
 
 fn commands_that_would_break_the_dlm_are_refused() {
