@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use protocol::{Instant, mutant, ring::Visits};
 
-pub use self::holders::{LeaseHolder, LeaseHolders, MemberReport, ReceivedReport};
+pub use self::holders::{LeaseHolder, LeaseHolders, MemberReport, Milliseconds, ReceivedReport};
 use crate::{Settings, Tally};
 
 /// The lease of one node. This is the only place that stores whether its clients have quorum.

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{DiskId, VoterSet, Wish};
 
 /// One member's contribution to the verdict. The verdict depends on the members' vote reports and on nothing else.
-#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Debug, Eq, Hash, PartialEq, Deserialize, Serialize)]
 pub struct VoteReport {
     /// The node's id.
     pub node: u32,
@@ -44,7 +46,7 @@ impl VoteReport {
 
 /// The latest voter set that is known to be decided, and the proposals after it. Any of them may be decided elsewhere, so
 /// all are in force.
-#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq, Deserialize, Serialize)]
 pub struct KnownSets {
     /// `None` until the cluster is founded.
     pub decided: Option<Arc<VoterSet>>,
@@ -98,7 +100,7 @@ impl KnownSets {
 }
 
 /// The state of a quorum device, as one node sees it.
-#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq, Deserialize, Serialize)]
 pub struct Device {
     /// A device is registered at this node.
     pub registered: bool,

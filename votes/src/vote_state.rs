@@ -3,13 +3,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use protocol::mutant;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     Device, KnownSets, Rules, Tally, Verdict, Version, VoteReport, VoterSet, VotesError, Wish, wish,
 };
 
 /// A change of votes within a configuration. Changes are sent in the total order, so all members reach the same state.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, Deserialize, Serialize)]
 pub enum Change {
     /// The state of the sender's quorum device has changed.
     Device(Device),

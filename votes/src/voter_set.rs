@@ -9,9 +9,11 @@
 
 use std::{fmt, str::FromStr, sync::Arc};
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+
 /// Identifies the content of a state directory. A node that loses its stored votes gets a new id, because it no longer knows
 /// the voter sets that it has witnessed.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Deserialize, Serialize)]
 pub struct DiskId(pub u64);
 
 /// A node's place in a voter set.
@@ -261,6 +263,23 @@ impl fmt::Display for VoterSet {
                 Some(DiskId(disk)) => write!(f, " {node}:{votes}:{disk:016x}"),
                 None => write!(f, " {node}:{votes}"),
             })
+    }
+}
+
+/// Nodes exchange the text form, so that a voter set from the network passes [`VoterSet::new`].
+impl Serialize for VoterSet {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(self)
+    }
+}
+
+impl<'a> Deserialize<'a> for VoterSet {
+    fn deserialize<D: Deserializer<'a>>(from: D) -> Result<Self, D::Error> {
+        let text = <&str>::deserialize(from)?;
+        if text.len() > usize::from(u16::MAX) {
+            return Err(D::Error::custom(VotesError::TooLarge));
+        }
+        text.parse().map_err(D::Error::custom)
     }
 }
 

@@ -3,10 +3,12 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{KnownSets, Rules, Seat, Settings, Tally, VoteReport, VoterSet, VotesError};
 
 /// What a node's configuration file asks for.
-#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Debug, Eq, Hash, PartialEq, Deserialize, Serialize)]
 pub struct Wish {
     /// The voter set of the file.
     pub file: Arc<VoterSet>,

@@ -96,6 +96,20 @@ impl DeviceName {
     }
 }
 
+/// Daemons send each other the name of their device.
+impl serde::Serialize for DeviceName {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_bytes(&self.0)
+    }
+}
+
+impl<'a> serde::Deserialize<'a> for DeviceName {
+    fn deserialize<D: serde::Deserializer<'a>>(from: D) -> Result<Self, D::Error> {
+        Self::new(<&[u8]>::deserialize(from)?)
+            .ok_or_else(|| serde::de::Error::custom("invalid device name"))
+    }
+}
+
 impl std::fmt::Display for DeviceName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.0.escape_ascii())

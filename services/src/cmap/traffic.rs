@@ -62,7 +62,7 @@ impl Traffic {
         let (service, kind) = match Topic::of(message)? {
             Topic::Sync => (sync::part_of(message)?, 0),
             Topic::Cpg => (Service::Cpg, *message.get(1)?),
-            Topic::Votequorum => (Service::Votequorum, *message.get(1)?),
+            Topic::Votequorum => (Service::Votequorum, message.get(1)?.checked_add(1)?),
             // Both number their kinds from 0, and share the counters of cfg.
             Topic::Admin => (Service::Cfg, message.get(1)?.checked_add(1)?),
             Topic::Change => (Service::Cfg, message.get(1)?.checked_add(10)?),

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, hash::Hasher as _};
 
-use api::{milliseconds};
+use api::milliseconds;
 use ipc::message::{
     RingId,
     cpg::{GroupName, GroupStatus},

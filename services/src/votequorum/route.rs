@@ -1,6 +1,5 @@
 //! How the messages of votequorum reach the members.
 
-use bytes::Bytes;
 use protocol::{
     RingId,
     ring::{Class, Guarantee},
@@ -57,14 +56,7 @@ impl Route {
             Self::Deciding(_) if guarantee == Guarantee::Agreed => Class::Sync,
             _ => Class::Control,
         };
-        out.send(OrderedMessage {
-            class,
-            guarantee,
-            origin: None,
-            process: None,
-            head: message.encode(&ring),
-            body: Bytes::new(),
-        });
+        out.send(OrderedMessage::own(class, guarantee, message.encode(&ring)));
     }
 
     /// Sends a change of votes.

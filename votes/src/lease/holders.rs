@@ -9,27 +9,30 @@ use std::{
 };
 
 use protocol::{BootId, Instant, Member, NodeId};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{QuorumLease, without_margin};
 use crate::{Tally, VoteReport};
 
 /// What a member tells the others of votes and leases, in the sync of a new configuration.
-#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Debug, Eq, Hash, PartialEq, Deserialize, Serialize)]
 pub struct MemberReport {
     /// Its votes.
     pub votes: VoteReport,
     /// The length of its lease in the new configuration.
+    #[serde(with = "Milliseconds")]
     pub lease: Duration,
     /// Lost members that may still hold a lease, and the sender if its own lease is valid.
     pub holders: Vec<LeaseHolder>,
 }
 
 /// A node that may hold a lease.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, Deserialize, Serialize)]
 pub struct LeaseHolder {
     /// Its incarnation.
     pub member: Member,
     /// How much longer the lease may be valid. Clocks differ, so nodes exchange no points in time.
+    #[serde(with = "Milliseconds")]
     pub remaining: Duration,
 }
 
@@ -53,6 +56,22 @@ impl MemberReport {
         self.holders
             .iter()
             .any(|holder| holder.member.node.get() == node)
+    }
+}
+
+/// For `#[serde(with)]`: a lease time in 32 bits, so that no peer can make a sum overflow.
+pub struct Milliseconds;
+
+impl Milliseconds {
+    /// Rounds up, so that a lease never looks shorter than it is.
+    pub fn serialize<S: Serializer>(time: &Duration, to: S) -> Result<S::Ok, S::Error> {
+        let milliseconds = time.as_nanos().div_ceil(1_000_000);
+        to.serialize_u32(u32::try_from(milliseconds).unwrap_or(u32::MAX))
+    }
+
+    /// Reads what [`Self::serialize`] has written.
+    pub fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Duration, D::Error> {
+        Ok(Duration::from_millis(u32::deserialize(from)?.into()))
     }
 }
 
