@@ -3,7 +3,6 @@
 //! The main map holds the configuration, the node's state, and values of clients. It is local: its keys are not replicated
 //! to other nodes. A second map holds statistics ([`stats`]).
 
-mod access;
 mod connection;
 pub(crate) mod map;
 mod members;
@@ -32,7 +31,6 @@ use protocol::{
 use throttle::Throttle;
 use tracing::{info, trace};
 
-pub use access::right_to_set;
 pub(crate) use map::Map;
 pub(crate) use stats::NodeStats;
 pub use stats::SocketStats;
@@ -43,6 +41,7 @@ use self::{
 };
 use crate::node::{
     effect::{ClientChange, DisconnectCause},
+    key_access,
     outbox::{OrderedMessage, Outbox, RingNeed},
     rights::Access,
     sync::Completion,
@@ -512,7 +511,7 @@ fn code(result: Result<(), CsError>) -> CsError {
 }
 
 fn set(map: &mut Map, name: &Name, value: Result<Value, ValueError>) -> Result<(), CsError> {
-    name.as_str().map_or(Ok(()), access::check_set)?;
+    name.as_str().map_or(Ok(()), key_access::check_set)?;
     let key = name.key().map_err(|_| CsError::NameTooLong)?;
     let value = value
         .ok()
@@ -528,7 +527,7 @@ fn clear(stats: &mut Stats, name: &Name, value: Result<Value, ValueError>) -> Re
 }
 
 fn delete(map: &mut Map, name: &Name) -> Result<(), CsError> {
-    name.as_str().map_or(Ok(()), access::check_delete)?;
+    name.as_str().map_or(Ok(()), key_access::check_delete)?;
     let deleted = name.as_str().is_some_and(|key| map.delete_by_client(key));
     if deleted {
         Ok(())
@@ -556,7 +555,7 @@ fn get(map: &Map, name: &Name, room: u64) -> Result<Found, CsError> {
 }
 
 fn adjust(map: &mut Map, name: &Name, step: i32) -> Result<(), CsError> {
-    name.as_str().map_or(Ok(()), access::check_set)?;
+    name.as_str().map_or(Ok(()), key_access::check_set)?;
     let value = find(map, name)?
         .adjusted(step)
         .ok_or(CsError::InvalidParam)?;

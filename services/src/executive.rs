@@ -60,11 +60,8 @@ use crate::{
     votequorum::{InstalledRing, inquiry},
 };
 pub use crate::{
-    admin::{
-        Supervisor,
-        query::{ANSWER_BYTES_MAX, Answers, Asked, Question},
-    },
-    cmap::{ConfigureReason, SocketStats, right_to_set},
+    admin::{Supervisor, query::ANSWER_BYTES_MAX},
+    cmap::{ConfigureReason, SocketStats},
     node::{
         counters::{DroppedMessages, ExecutiveStats},
         effect::{
@@ -73,6 +70,8 @@ pub use crate::{
             FlowControl, KeyProposal, Proposal, Received, RecordId, Right, Verbosity,
         },
         installed_file::{Agreement, InstalledFile},
+        key_access::right_to_set,
+        question::{Answers, Asked, Question},
         settings::{ArbiterList, ExecutiveSettings, KEY_LASTING_BYTES},
     },
 };

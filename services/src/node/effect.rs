@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::node::rights::{Access, Accounts, ClientProcess, Denial, Right};
 use crate::{
-    admin::query::{Answers, Asked},
     event::EventPosition,
     node::{
         codec::ByteString,
         installed_file::{Agreement, InstalledFile},
+        question::{Answers, Asked},
         settings::ExecutiveSettings,
     },
 };

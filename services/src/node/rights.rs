@@ -11,7 +11,7 @@ use ipc::message::{ClientId, Request, cfg, cmap, cpg, evs, quorum, votequorum};
 use protocol::Instant;
 use throttle::Throttle;
 
-use crate::cmap::right_to_set;
+use super::key_access::right_to_set;
 
 /// A request was refused, because the client's user lacks the right.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -1,11 +1,10 @@
-//! Which keys clients may write.
+//! Which keys of cmap clients may write.
 //!
 //! A write takes effect or fails. Most keys of the configuration can change only by a reload of its file, on all nodes at
 //! once. So a client that writes such a key learns immediately that this has no effect.
 
+use api::Right;
 use ipc::message::CsError;
-
-use crate::node::rights::Right;
 
 /// Prefixes of keys that mean something to the node. All others belong to clients.
 const RESERVED: [&str; 10] = [
@@ -66,7 +65,7 @@ pub fn right_to_set(key: &str) -> Option<Right> {
 ///
 /// # Errors
 /// `Access`: only the node writes the key. `NotSupported`: it belongs to a part that does not exist here.
-pub(super) fn check_set(key: &str) -> Result<(), CsError> {
+pub(crate) fn check_set(key: &str) -> Result<(), CsError> {
     if COMMANDS.contains(&key) {
         Ok(())
     } else {
@@ -78,7 +77,7 @@ pub(super) fn check_set(key: &str) -> Result<(), CsError> {
 ///
 /// # Errors
 /// As [`check_set`].
-pub(super) fn check_delete(key: &str) -> Result<(), CsError> {
+pub(crate) fn check_delete(key: &str) -> Result<(), CsError> {
     if is_under(key, &ABSENT) {
         Err(CsError::NotSupported)
     } else if is_under(key, &RESERVED) && !is_under(key, &LOCAL) && key != SHUTDOWN_TIMEOUT {
