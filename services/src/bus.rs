@@ -174,7 +174,8 @@ impl Bus {
 
     /// Delivers bytes as an ordered message of this node, to its whole ring.
     pub(crate) fn deliver(&mut self, sender: u32, message: Bytes) {
-        let (ring, id) = (self.nodes[&sender].ring, self.nodes[&sender].member.node);
+        let ring = self.nodes[&sender].ring;
+        let id = self.nodes[&sender].member.node;
         for node in self.nodes.values_mut().filter(|node| node.ring == ring) {
             let delivery = Delivery {
                 sender: id,

@@ -51,7 +51,7 @@ use self::{
     status_line::StatusLine,
 };
 use crate::{
-    admin::{self},
+    admin,
     change::transfer::{self, ConfigSync},
     cmap::{NodeStats, well_known::QUORUM_PENDING},
     dispatch::{Services, has_reply, ring_need},
@@ -176,7 +176,7 @@ impl Executive {
             sockets: SocketStats::default(),
         };
         executive.update_status();
-        executive.settle(now);
+        executive.run_until_idle(now);
         executive
     }
 
@@ -193,7 +193,7 @@ impl Executive {
         let map = self.services.cmap.map();
         map.set(QUORUM_PENDING, format!("waiting for {what}"));
         self.update_status();
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// Lets a node [`outside`](Self::outside) start membership.
@@ -207,7 +207,7 @@ impl Executive {
             self.links.handle_pause(now);
             self.ring.start(now, restored.ring_seq);
         }
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// Declares what starts the daemon again. Without that, clients cannot restart this node.
@@ -273,7 +273,7 @@ impl Executive {
             }
         }
         self.ring.handle_drained(now);
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// Handles a datagram that has come back for an [`Effect::Claim`]. Anyone may have sent it.
@@ -282,7 +282,7 @@ impl Executive {
         if let Some(votequorum) = &mut self.services.votequorum {
             votequorum.handle_arbiter(now, datagram, &mut self.out);
         }
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// The network reports that `address` is unreachable; `quoted` is the start of the datagram that it returned.
@@ -290,14 +290,14 @@ impl Executive {
     pub fn handle_unreachable(&mut self, now: Instant, address: LinkAddress, quoted: &[u8]) {
         self.notice_pause(now);
         self.links.handle_unreachable(now, address, quoted);
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// This node's interface sends no IP packet above `mtu` bytes to `address`.
     pub fn handle_interface_mtu(&mut self, now: Instant, address: LinkAddress, mtu: usize) {
         self.notice_pause(now);
         self.links.handle_interface_mtu(now, address, mtu);
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// A router drops IP packets above `mtu` bytes that go to `address`; `quoted` is the start of the datagram
@@ -311,13 +311,13 @@ impl Executive {
     ) {
         self.notice_pause(now);
         self.links.handle_packet_too_big(now, address, mtu, quoted);
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// Replaces the keys that come from the configuration file, and the rights that they give.
     pub fn configure(&mut self, now: Instant, reason: ConfigureReason, entries: Vec<(Key, Value)>) {
         self.services.configure(now, reason, entries, &mut self.out);
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// Handles a client's request.
@@ -345,7 +345,7 @@ impl Executive {
             self.services
                 .handle_request(now, client, request, &mut self.out);
         }
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// Handles a command of the admin API, if the process has the right. One [`Effect::Outcome`] or [`Effect::Invite`]
@@ -382,7 +382,7 @@ impl Executive {
         if started.is_err() {
             self.out.conclude(id, started);
         }
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// A client has connected or disconnected.
@@ -398,7 +398,7 @@ impl Executive {
         }
         self.services
             .handle_client(now, client, change, &mut self.out);
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// An asynchronous effect has completed.
@@ -415,7 +415,7 @@ impl Executive {
             Done::Checked(check, checked) => {
                 if let Checked::Good(settings) = &checked {
                     // Other nodes may apply the reload, and use its key, before this one does. They do so only after
-                    // this node's verdict, which follows now.
+                    // this node's result, which follows now.
                     self.links.accept_key(now, &settings.links);
                     if let Some(votequorum) = &mut self.services.votequorum
                         && let Some(quorum) = &settings.quorum
@@ -445,14 +445,14 @@ impl Executive {
                     .handle_answer(asked, answer, &mut self.out);
             }
         }
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// Asks all members a question. [`Effect::Answers`] follows within seconds. This ends an earlier query without answers.
     pub fn ask_members(&mut self, now: Instant, question: Question) {
         self.notice_pause(now);
         self.services.queries.ask(now, question, &mut self.out);
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// What this node knows now. The daemon adds `host`, `events`, and what only the configuration file says, such as names.
@@ -480,7 +480,7 @@ impl Executive {
         if self.services.handle_timeout(now, &mut self.out) {
             self.refresh_stats(now);
         }
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// Makes all nodes reload their configuration, as if a client had requested it. The result is logged.
@@ -489,7 +489,7 @@ impl Executive {
         if !self.departure.has_started() {
             self.services.changes.reload(now, None, &mut self.out);
         }
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// Stops the node: disconnects all clients, announces the exits of their processes, and leaves the ring.
@@ -503,7 +503,7 @@ impl Executive {
         self.departure = Departure::start(now);
         self.out.effect(Effect::Leaving);
         self.services.shut_down(&mut self.out);
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     /// Whether clients multicast several messages at once. If so, the daemon may read their requests in batches.
@@ -658,7 +658,7 @@ impl Executive {
 
 /// Moves messages and events between the parts until none is left.
 impl Executive {
-    fn settle(&mut self, now: Instant) {
+    fn run_until_idle(&mut self, now: Instant) {
         self.announce_transmits();
         self.services.publish(&mut self.out);
         loop {
@@ -682,7 +682,6 @@ impl Executive {
         };
         self.ring.set_stake(now, stake);
         // Only now, so that clients see all changes of this input together.
-
         self.services.publish(&mut self.out);
         let state = self.send_state();
         self.send_queue.update_flow_control(
@@ -758,7 +757,7 @@ impl Executive {
             self.away =
                 !self.ring.is_operational() && self.services.barrier.configuration().is_some();
         }
-        self.settle(now);
+        self.run_until_idle(now);
     }
 
     fn run_actions(&mut self, now: Instant) {

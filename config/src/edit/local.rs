@@ -514,9 +514,11 @@ uid = \"own\"
         ] {
             let mut second = text(file, first);
             second.keep_local(None).expect("a usual layout");
-            let (mut files, mut lengths) = ([text(file, first), second], Vec::new());
+            let mut files = [text(file, first), second];
+            let mut lengths = Vec::new();
             for round in 0..8 {
-                let (from, to) = (round % 2, 1 - round % 2);
+                let from = round % 2;
+                let to = 1 - from;
                 files[from]
                     .set("totem.token", &(2000 + round).to_string())
                     .expect("a key");

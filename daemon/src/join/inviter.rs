@@ -220,7 +220,8 @@ impl Inviter {
                     let _ = self.done.send(reply).await;
                 }
                 () = expired, if expiry.is_some() => {}
-                (stream, from) = accept(&mut listeners, &mut budget) => {
+                accepted = accept(&mut listeners, &mut budget) => {
+                    let (stream, from) = accepted;
                     strangers.admit(from, self.clone().greet(stream, from));
                     // The task reads a hello that has already arrived before later connections can displace it.
                     yield_now().await;

@@ -414,7 +414,7 @@ impl Reporter {
         (now.since(last.at) < REFUSAL_MAX).then(|| causes::rejection(&last.error))
     }
 
-    /// Records a scheduling delay. Call this with zero if the node was on time.
+    /// Records a scheduling delay. It is zero if the node was on time.
     pub(crate) fn on_late(&mut self, now: Instant, late: Duration) -> Option<NodeEvent> {
         self.lateness
             .add(now, late)

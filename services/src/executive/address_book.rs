@@ -1,12 +1,12 @@
 //! The addresses of all nodes, and address changes at run time.
 //!
-//! A node applies a reload when it has the last verdict, and the others do so up to one rotation of the token later. They
+//! A node applies a reload when it has the last check result, and the others do so up to one rotation of the token later. They
 //! must receive the token until then. If two nodes keep a connected link with its addresses, they do. If this node has no
 //! such link to a peer, all its links keep their old addresses for one more token timeout. The peer reaches the same result,
 //! so both change at about the same time, and their session survives.
 //!
 //! ```text
-//!   last verdict       all nodes have it              addresses change
+//!   last result        all nodes have it              addresses change
 //!        |------ one rotation ------|                        |
 //!        |------------------- token timeout -----------------|
 //! ```

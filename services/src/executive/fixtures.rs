@@ -110,7 +110,7 @@ pub fn replies(effects: &[Effect]) -> Vec<&Reply> {
 pub fn gather_with_poor_link(executive: &mut Executive, now: Instant, peer: NodeId) {
     executive.ring.handle_quality(now, peer, Quality::Poor);
     executive.ring.gather(now);
-    executive.settle(now);
+    executive.run_until_idle(now);
 }
 
 /// Applies settings without a reload.

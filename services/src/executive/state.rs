@@ -22,7 +22,9 @@ pub(super) fn of(
     reporter: &Reporter,
     outside: Option<&str>,
 ) -> NodeState {
-    let (ring, links, position) = (node.ring(), node.links(), reporter.position(now));
+    let ring = node.ring();
+    let links = node.links();
+    let position = reporter.position(now);
     let members: Vec<u32> = reporter
         .members()
         .iter()
@@ -103,10 +105,13 @@ fn peer(now: Instant, status: &PeerStatus, links: &links::Links, reporter: &Repo
         .refused
         .filter(|refusal| now.since(refusal.at) < REFUSAL_MAX)
     {
+        // With a session, the refused packets came from another machine or an earlier run.
+        _ if status.session.is_some() => None,
         Some(links::VersionRefusal { theirs, .. }) => {
             let ours = links.versions();
             let text = format!(
-                "it speaks {theirs} of the protocol between nodes, and this node {ours}; upgrade the older of the two"
+                "it speaks {theirs} of the protocol between nodes, and this node {ours}; upgrade \
+                 the older of the two"
             );
             Some(Rejection {
                 cause: RejectCause::OtherVersion,
@@ -119,14 +124,15 @@ fn peer(now: Instant, status: &PeerStatus, links: &links::Links, reporter: &Repo
         run: status.session.map(|boot| boot.0),
         changed_ms_ago: change.map(|change| milliseconds(now.since(change.since))),
         down: change.and_then(|change| change.down),
-        rejected: rejected.filter(|_| status.session.is_none()),
+        rejected,
         is_poor: status.quality == Quality::Poor,
         ..Node::default()
     }
 }
 
 fn link(now: Instant, status: &LinkStatus) -> Link {
-    let (ago, counted) = (|at| milliseconds(now.since(at)), &status.traffic);
+    let ago = |at| milliseconds(now.since(at));
+    let counted = &status.traffic;
     let traffic = |all: links::Traffic, ring: links::Traffic| Traffic {
         packets: all.datagrams,
         bytes: all.bytes,
@@ -162,7 +168,9 @@ fn link(now: Instant, status: &LinkStatus) -> Link {
 }
 
 fn counters(now: Instant, node: &Executive) -> Counters {
-    let (own, ring, links) = (node.stats(), node.ring().stats(), node.links().stats());
+    let own = node.stats();
+    let ring = node.ring().stats();
+    let links = node.links().stats();
     let pause = |(at, late)| Pause {
         lasted_ms: milliseconds(late),
         ended_ms_ago: milliseconds(now.since(at)),

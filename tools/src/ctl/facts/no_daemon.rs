@@ -28,7 +28,9 @@ pub(super) fn reasons(daemon: &Daemon, error: &ClientError) -> NoDaemon {
     };
     // Other users cannot read the key, and would report that as a fault.
     if daemon.is_the_systems() && rustix::process::geteuid().is_root() {
-        (reasons.file_errors, reasons.may_wait) = check(Path::new(DIRECTORY));
+        let (file_errors, may_wait) = check(Path::new(DIRECTORY));
+        reasons.file_errors = file_errors;
+        reasons.may_wait = may_wait;
     }
     reasons
 }
