@@ -504,7 +504,7 @@ fn ring(totem: &Found, timers: &Timers, max_messages: u32, links: &LinkSettings)
         merge: totem.integer("merge").duration(),
         listen: LISTEN,
         window_size: totem.integer("window_size").narrow(),
-        max_messages: max_messages,
+        max_messages,
         accelerated: totem.boolean("accelerated_ring").value,
         seqno_unchanged_const: totem.integer("seqno_unchanged_const").narrow(),
         frame_bytes_max: links.frame_bytes_max(),

@@ -241,7 +241,7 @@ impl<'a> Driver<'a> {
             match report.reason {
                 Reason::PortClosed => node.handle_unreachable(now, peer, report.quoted()),
                 Reason::PacketTooBig { mtu } => {
-                    node.handle_packet_too_big(now, peer, mtu, report.quoted())
+                    node.handle_packet_too_big(now, peer, mtu, report.quoted());
                 }
                 Reason::Interface { mtu } => node.handle_interface_mtu(now, peer, mtu),
             }

@@ -394,7 +394,7 @@ impl Links {
         let frame = self.peers[index].session.open(&self.local, sealed);
         match copy {
             Some((next, range)) if frame.is_ok() => {
-                self.peers[next].queue(&mut self.local, &range, false)
+                self.peers[next].queue(&mut self.local, &range, false);
             }
             Some((_, range)) => self.local.batch.buffer().take_back(&range),
             None => {}

@@ -520,7 +520,7 @@ impl Inbox {
                 }
                 // A full list may not contain all members.
                 None if members.len() < 128 => {
-                    self.view = Some(members.iter().map(index).collect())
+                    self.view = Some(members.iter().map(index).collect());
                 }
                 None => {}
             }

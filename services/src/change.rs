@@ -258,7 +258,7 @@ impl Changes {
         match self.requests.retry(now, doubtful.is_some(), out) {
             Retry::Continues => {}
             Retry::Exhausted => {
-                self.end_request(now, self.me, ChangeOutcome::Interrupted, map, out)
+                self.end_request(now, self.me, ChangeOutcome::Interrupted, map, out);
             }
             Retry::InDoubt => {
                 if let Some(round) = &doubtful {
@@ -409,7 +409,7 @@ impl Changes {
         let outcome = round.outcome();
         match &outcome {
             ChangeOutcome::Applied(_) => {
-                out.effect(Effect::File(FileRequest::Apply(round.check())))
+                out.effect(Effect::File(FileRequest::Apply(round.check())));
             }
             ChangeOutcome::Postponed(leaving) if !leaving.contains(&self.me) => {
                 out.effect(Effect::File(FileRequest::Install(round.check())));

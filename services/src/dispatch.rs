@@ -213,7 +213,7 @@ impl Services {
                 self.dropped.unfit += u64::from(!fits);
             }
             Some(Topic::Votequorum) if self.votequorum.is_some() => {
-                self.on_votes(now, &delivery, out)
+                self.on_votes(now, &delivery, out);
             }
             Some(Topic::Votequorum) | None => {
                 self.dropped.unknown += 1;
@@ -351,10 +351,10 @@ impl Services {
     ) {
         match request {
             Request::Cfg(CfgRequest::KillNode { nodeid, reason }) => {
-                self.kill(client, nodeid, reason, out)
+                self.kill(client, nodeid, reason, out);
             }
             Request::Cfg(CfgRequest::ReloadConfig) => {
-                self.changes.reload(now, Some(Requester::Cfg(client)), out)
+                self.changes.reload(now, Some(Requester::Cfg(client)), out);
             }
             Request::Cfg(request) => {
                 let dlm = self.cpg.dlm_use();

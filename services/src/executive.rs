@@ -437,7 +437,7 @@ impl Executive {
             Done::KeyDrawn(command, key) => {
                 self.services
                     .changes
-                    .propose_key(now, command, key, &mut self.out)
+                    .propose_key(now, command, key, &mut self.out);
             }
             Done::Answered(asked, answer) => {
                 self.services
@@ -980,7 +980,7 @@ impl Executive {
             }
             LinkEvent::PeerDown { member, .. } => self.on_peer(now, member, PeerChange::Down),
             LinkEvent::QualityChanged { node, quality } => {
-                self.ring.handle_quality(now, node, quality)
+                self.ring.handle_quality(now, node, quality);
             }
             LinkEvent::AddressTaken { .. }
             | LinkEvent::DuplicateNode { .. }

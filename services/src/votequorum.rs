@@ -343,7 +343,7 @@ impl Votequorum {
         }
         match message {
             VoteMessage::Register(name) => {
-                self.device.handle_registration(sender, &name, route, out)
+                self.device.handle_registration(sender, &name, route, out);
             }
             VoteMessage::LeaseLength(length) => self.gate.holders_mut().set_length(sender, length),
             VoteMessage::Addresses(addresses) => {

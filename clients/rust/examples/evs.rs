@@ -24,7 +24,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
                 println!("from here on only {:?}", configuration.members);
             }
             Some(Event::Configuration(configuration)) => {
-                println!("nodes {:?}", configuration.members)
+                println!("nodes {:?}", configuration.members);
             }
             None => {}
         }

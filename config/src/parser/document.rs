@@ -265,13 +265,13 @@ impl Reader<'_> {
                 report.note(at, format!("{name} is only passed on to cmap: {reader}"));
             }
             Support::Moot(reason) => {
-                report.note(at, format!("{name} has no effect here: {reason}"))
+                report.note(at, format!("{name} has no effect here: {reason}"));
             }
             Support::Missing(reason) => {
                 report.warning(at, format!("{name} has no effect here: {reason}"));
             }
             Support::Refused(reason) => {
-                report.error(at, format!("{name} is not allowed: {reason}"))
+                report.error(at, format!("{name} is not allowed: {reason}"));
             }
         }
     }

@@ -76,7 +76,7 @@ pub(super) fn start_local(
         listener.set_nonblocking(true).map(|()| listener)
     });
     spawn("admin", tasks, async move {
-        serve_local(listener.await, routes, &access).await
+        serve_local(listener.await, routes, &access).await;
     })
 }
 
@@ -86,7 +86,7 @@ pub(super) fn start_network(address: SocketAddr, routes: Routes) -> io::Result<(
         crate::net::listen_tcp(address)
     });
     spawn("metrics", Tasks::new()?, async move {
-        serve_network(listener.await, routes).await
+        serve_network(listener.await, routes).await;
     })
 }
 

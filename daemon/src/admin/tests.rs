@@ -62,7 +62,7 @@ impl Daemon {
         while let Some(effect) = node.poll_effect() {
             match effect {
                 Effect::StoreRingSeq(seq) => {
-                    node.handle_done(Instant::ZERO, Done::RingSeqStored(seq))
+                    node.handle_done(Instant::ZERO, Done::RingSeqStored(seq));
                 }
                 Effect::StoreVotes { record, .. } => {
                     node.handle_done(Instant::ZERO, Done::VotesStored(record));
@@ -298,7 +298,7 @@ fn the_queries_of_other_users_than_root_are_spaced() {
     );
     let began = std::time::Instant::now();
     daemon.serve(|_| {
-        (0..2).for_each(|_| drop(tasks.block_on(queries.clone().ask(Right::Read, true, None))))
+        (0..2).for_each(|_| drop(tasks.block_on(queries.clone().ask(Right::Read, true, None))));
     });
     // Each waits half a second for the checks, and the rest between them is at its maximum.
     assert!(

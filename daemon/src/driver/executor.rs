@@ -148,7 +148,7 @@ impl<'a> Executor<'a> {
             Effect::Event(position, event) => self.io.observer.note(position, &event),
             Effect::Asked(asked) => self.io.admin.answer(asked, self.state(now)),
             Effect::Answers(answers) => {
-                drop(self.io.admin.asker.take().map(|asker| asker.send(answers)))
+                drop(self.io.admin.asker.take().map(|asker| asker.send(answers)));
             }
             Effect::File(request) => {
                 if let Some(applied) = self.io.reload.handle_request(request) {
@@ -314,7 +314,7 @@ impl<'a> Executor<'a> {
             Call::Check(disk, files) => {
                 self.io
                     .host
-                    .check(&self.io.store, &self.io.reload, disk, files)
+                    .check(&self.io.store, &self.io.reload, disk, files);
             }
             Call::Ask(question, reply) => {
                 self.io.admin.asker = Some(reply);
@@ -327,7 +327,7 @@ impl<'a> Executor<'a> {
                 }
             }
             Call::Answer(asked, answer) => {
-                self.node.handle_done(now, Done::Answered(asked, answer))
+                self.node.handle_done(now, Done::Answered(asked, answer));
             }
         }
         self.carry_out(now);

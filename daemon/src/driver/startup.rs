@@ -140,7 +140,7 @@ fn log_loaded(state: &StateDir, loaded: &Loaded) {
             info!(ring.seq = %loaded.ring_seq, "loaded the ring sequence from the state directory");
         }
         Origin::Missing => {
-            info!(%file, "no ring sequence is stored: this is the first start of this node")
+            info!(%file, "no ring sequence is stored: this is the first start of this node");
         }
         Origin::Unusable(Unusable::Corosync) => info!(
             %file, ring.seq = %loaded.ring_seq,

@@ -473,7 +473,7 @@ fn listen(listeners: &mut Vec<Listener>, own: &[SocketAddr]) -> bool {
             match net::listen_tcp(address).and_then(TcpListener::from_std) {
                 Ok(socket) => listeners.push(Listener { address, socket }),
                 Err(error) => {
-                    warn!(%address, %error, "cannot accept new nodes on this TCP address")
+                    warn!(%address, %error, "cannot accept new nodes on this TCP address");
                 }
             }
         }

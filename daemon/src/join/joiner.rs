@@ -191,7 +191,7 @@ fn read_invitation() -> Result<InvitationLine, JoinError> {
     let read = loop {
         match rustix::io::read(input, &mut byte) {
             Ok(1) if byte != *b"\n" && line.len() < InvitationLine::TEXT_BYTES_MAX => {
-                line.extend(byte)
+                line.extend(byte);
             }
             end => break end,
         }

@@ -285,7 +285,7 @@ impl<'a> Moment<'a> {
                 .for_each(|(_, certain)| *certain = true),
             Step::Promise(mark) => self.promised = self.promised.max(*mark),
             Step::PromiseVotes(expected) => {
-                self.promised_votes = self.promised_votes.max(*expected)
+                self.promised_votes = self.promised_votes.max(*expected);
             }
         }
     }

@@ -331,7 +331,7 @@ fn each_reason_for_rejected_packets_has_its_remedy() {
             cluster.peer(node, 3).rejected = Some(Rejection {
                 cause,
                 text: String::new(),
-            })
+            });
         });
         assert_eq!(cluster.findings(), [(Cause::Rejected, Warning, vec![3])]);
         let remedy = remedies(&cluster.facts(1));

@@ -93,7 +93,7 @@ impl Pretend {
     fn request(&mut self, client: ClientId, request: Request) {
         match request {
             Request::Join { group: None, .. } => {
-                self.reply(client, Reply::Join(CsError::NameTooLong))
+                self.reply(client, Reply::Join(CsError::NameTooLong));
             }
             Request::Join {
                 group: Some(group),
@@ -171,7 +171,7 @@ impl Pretend {
                 self.reply(client, Reply::MembershipGet(members));
             }
             Request::GroupStatus { .. } => {
-                self.reply(client, Reply::GroupStatus(Err(CsError::NotSupported)))
+                self.reply(client, Reply::GroupStatus(Err(CsError::NotSupported)));
             }
             Request::LocalGet => self.reply(client, Reply::LocalGet { nodeid: NODE }),
             Request::IterationInitialize { group, kind } => {

@@ -218,7 +218,7 @@ impl Peer {
             Kind::KeyRequest => {
                 key_exchange::grant(&mut local.keyring, [claim.member, local.me], rest)
                     .map(|grant| {
-                        local.post_handshake(self.node, claim.source, Kind::KeyGrant, &grant)
+                        local.post_handshake(self.node, claim.source, Kind::KeyGrant, &grant);
                     })
                     .is_some()
             }

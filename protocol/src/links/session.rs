@@ -367,14 +367,14 @@ impl Claim {
         let me = local.me;
         match (self.frame.kind, local.proof(&self.frame, Challenge(0))) {
             (Kind::Refused(_), Some(_)) if !has_peers => {
-                local.stop(LinkEvent::Refused { by: self.member })
+                local.stop(LinkEvent::Refused { by: self.member });
             }
             (Kind::Probe(_), Some(_)) => self.answer(local, Kind::Pong(self.echo())),
             (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) if has_peers => {
-                self.refuse(local, me)
+                self.refuse(local, me);
             }
             (Kind::Hello | Kind::Ping(_), None) if has_peers => {
-                self.answer(local, Kind::Probe(self.echo()))
+                self.answer(local, Kind::Probe(self.echo()));
             }
             (_, Some(_)) | (Kind::Hello | Kind::Ping(_), None) => {
                 return Err(DatagramError::Unproven { node: me.node });

@@ -438,7 +438,7 @@ impl Common {
                     count: total,
                     bytes,
                 }
-                .encode(out)
+                .encode(out);
             });
             self.output(routing, to, part);
         }

@@ -43,7 +43,7 @@ impl State {
         match self {
             Self::Recovery(recovery) => recovery.on_regular(common, regular),
             Self::Operational(operational) if is_installed => {
-                operational.on_regular(common, regular)
+                operational.on_regular(common, regular);
             }
             // Late frames of the installed ring are still delivered in it.
             Self::Gather(_) if is_installed => {

@@ -347,7 +347,7 @@ mod tests {
                 queue: VecDeque::new(),
             };
             (0..3).for_each(|at| {
-                members.with(at, |queries, out| queries.enter(&ring(&[1, 2, 3]), out))
+                members.with(at, |queries, out| queries.enter(&ring(&[1, 2, 3]), out));
             });
             members.ask();
             members
@@ -355,7 +355,7 @@ mod tests {
 
         fn ask(&mut self) {
             self.with(0, |queries, out| {
-                queries.ask(Instant::ZERO, Question::default(), out)
+                queries.ask(Instant::ZERO, Question::default(), out);
             });
         }
 

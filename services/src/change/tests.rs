@@ -204,7 +204,7 @@ impl Cluster {
     fn ask_as(&mut self, number: u32, client: ClientId) {
         let now = self.now;
         self.with(number, |changes, out| {
-            changes.reload(now, Some(Requester::Cfg(client)), out)
+            changes.reload(now, Some(Requester::Cfg(client)), out);
         });
     }
 
@@ -218,7 +218,7 @@ impl Cluster {
             },
         );
         self.with(number, |changes, out| {
-            changes.propose_key(now, COMMAND, Some(key), out)
+            changes.propose_key(now, COMMAND, Some(key), out);
         });
     }
 
@@ -374,7 +374,7 @@ fn one_bad_file_keeps_everything_as_it_is_everywhere() {
 fn a_command_gets_the_reasons_of_each_node() {
     let mut cluster = Cluster::new();
     cluster.with(1, |changes, out| {
-        changes.reload(at(0), Some(COMMAND.into()), out)
+        changes.reload(at(0), Some(COMMAND.into()), out);
     });
     cluster.order();
     for (number, checked) in [(1, good(1)), (2, bad("no")), (3, bad("nor this"))] {
@@ -594,7 +594,7 @@ fn a_node_that_cannot_check_in_time_says_so() {
     }
     assert_eq!(cluster.nodes[&2].0.poll_timeout(), Some(at(10_000)));
     cluster.with(2, |changes, out| {
-        changes.handle_timeout(at(10_000), &mut Map::default(), out)
+        changes.handle_timeout(at(10_000), &mut Map::default(), out);
     });
     // The result of the late check is ignored.
     cluster.find(2, 1, good(2));
@@ -611,7 +611,7 @@ fn a_request_that_is_not_ordered_in_time_is_given_up_and_never_applied() {
     let mut cluster = Cluster::new();
     cluster.ask(1);
     cluster.with(1, |changes, out| {
-        changes.handle_timeout(at(10_000), &mut Map::default(), out)
+        changes.handle_timeout(at(10_000), &mut Map::default(), out);
     });
     assert_eq!(cluster.take(1), ["CS_ERR_TIMEOUT"]);
     cluster.order();
@@ -734,7 +734,7 @@ fn a_key_that_a_loss_interrupts_is_not_replaced_without_the_lost_node() {
 fn a_cluster_without_a_key_gets_none() {
     let mut cluster = Cluster::new();
     cluster.with(1, |changes, out| {
-        changes.propose_key(at(0), COMMAND, None, out)
+        changes.propose_key(at(0), COMMAND, None, out);
     });
     assert!(matches!(&cluster.take(1)[..], [said] if said.starts_with("the cluster has no key")));
 }

@@ -277,7 +277,7 @@ mod tests {
         };
         refuses("node", |report| report.votes.node = 0);
         refuses("version of a file", |report| {
-            report.votes.wish.file = voter_set(1)
+            report.votes.wish.file = voter_set(1);
         });
         refuses("number of voter sets", |report| {
             report.votes.known.pending = (6..23).map(voter_set).collect();

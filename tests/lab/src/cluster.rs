@@ -505,7 +505,7 @@ impl Node {
         match fault {
             StateFault::ReadOnly => self.remount_state("remount,rw"),
             StateFault::Full => {
-                fs::remove_file(self.state().join("ballast")).expect("remove a file")
+                fs::remove_file(self.state().join("ballast")).expect("remove a file");
             }
             StateFault::Hanging => self.end_hang(),
         }

@@ -419,10 +419,10 @@ impl Rings {
         let peers: Vec<Member> = self.nodes.values().map(|node| node.member).collect();
         for peer in peers.into_iter().filter(|peer| *peer != member) {
             self.with(node, |ring, now| {
-                ring.handle_peer(now, peer, PeerChange::Up)
+                ring.handle_peer(now, peer, PeerChange::Up);
             });
             self.with(peer.node.get(), |ring, now| {
-                ring.handle_peer(now, member, PeerChange::Up)
+                ring.handle_peer(now, member, PeerChange::Up);
             });
         }
         self.drain(node);
@@ -742,7 +742,7 @@ impl Rings {
                     .retain(|&(one, other)| one != member && other != member);
                 for node in self.running() {
                     self.with(node, |ring, now| {
-                        ring.handle_peer(now, member, PeerChange::Down)
+                        ring.handle_peer(now, member, PeerChange::Down);
                     });
                 }
             }
@@ -782,10 +782,10 @@ impl Rings {
 
     fn report(&mut self, one: Member, other: Member, change: PeerChange) {
         self.with(one.node.get(), |ring, now| {
-            ring.handle_peer(now, other, change)
+            ring.handle_peer(now, other, change);
         });
         self.with(other.node.get(), |ring, now| {
-            ring.handle_peer(now, one, change)
+            ring.handle_peer(now, one, change);
         });
     }
 

@@ -791,7 +791,7 @@ impl World {
         let timeout = node.executive.as_deref().and_then(Executive::poll_timeout);
         match timeout {
             Some((at, _)) if at > node.clock.local(self.now).max(node.latest) => {
-                self.wake(index, at)
+                self.wake(index, at);
             }
             Some(_) => self.wants_turn(index),
             None => {}

@@ -98,7 +98,7 @@ impl Entries {
         match self.current.take() {
             None => match self.keys.go_on(reply)? {
                 Step::Done(keys) => {
-                    self.left = keys.into_iter().rev().map(|entry| entry.key).collect()
+                    self.left = keys.into_iter().rev().map(|entry| entry.key).collect();
                 }
                 Step::Again => return Ok(Step::Again),
                 Step::Later => return Ok(Step::Later),

@@ -214,7 +214,7 @@ impl Served for Server {
                     self.open.get(&id).into_iter().for_each(|open| {
                         *lock(&open.lease) = until;
                         open.result.send(Ok(token));
-                    })
+                    });
                 }
                 LockEvent::Renewed(id, until) => {
                     if self.open.get(&id).is_some_and(|open| !open.renew(until)) {

@@ -36,7 +36,7 @@ pub(crate) fn watch(common: &mut Common, token: &mut Token) -> Step {
         }
         Some(missing) if missing.is_final => give_up(common, missing),
         Some(missing) if installed.queue.has(missing.seq) => {
-            missing.holders.insert(position(common))
+            missing.holders.insert(position(common));
         }
         Some(missing) => missing.lacking.insert(position(common)),
         None => {}

@@ -197,7 +197,7 @@ fn a_last_result_in_the_transitional_configuration_leaves_the_outcome_unknown() 
     assert_eq!(cluster.take(1), ["forget 1"]);
     assert_eq!(cluster.nodes[&1].0.poll_timeout(), Some(at(10_000)));
     cluster.with(1, |changes, out| {
-        changes.handle_timeout(at(10_000), &mut Map::default(), out)
+        changes.handle_timeout(at(10_000), &mut Map::default(), out);
     });
     assert_eq!(cluster.take(1), ["CS_ERR_INTERRUPT"]);
 }
@@ -440,7 +440,7 @@ fn a_minority_of_the_listed_nodes_agrees_on_no_file() {
         voters: &std::collections::BTreeSet::new(),
     };
     cluster.with(1, |changes, out| {
-        assert!(!changes.advance(at(0), &votes, &Dependents::default(), out))
+        assert!(!changes.advance(at(0), &votes, &Dependents::default(), out));
     });
     assert_eq!(cluster.agreed(), [None; 3]);
 }
@@ -454,7 +454,7 @@ fn an_edit_of_the_settings_is_not_agreed_because_its_version_is() {
         &[1, 2, 3],
     );
     cluster.with(3, |changes, _| {
-        changes.handle_key_adopted(&settings(3, 3, 200))
+        changes.handle_key_adopted(&settings(3, 3, 200));
     });
     cluster.install(&[3], &file("edited", 9, 3, None), &[1, 2, 3]);
     assert_eq!(cluster.agreed(), [None; 3]);
@@ -465,7 +465,7 @@ fn a_former_file_does_not_count_for_the_present_one() {
     let mut cluster = Cluster::new();
     cluster.install(&[1, 3], &file("distributed", 9, 3, Some(FIRST)), &[1, 2, 3]);
     cluster.with(3, |changes, _| {
-        changes.handle_installed(file("edited", 9, 3, None))
+        changes.handle_installed(file("edited", 9, 3, None));
     });
     cluster.advance(3);
     assert_eq!(cluster.agreed(), [None; 3]);

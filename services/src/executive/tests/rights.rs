@@ -42,7 +42,7 @@ impl Single {
             gid,
         };
         self.with(|node, now| {
-            node.handle_client(now, client, ClientChange::Joined(service, program))
+            node.handle_client(now, client, ClientChange::Joined(service, program));
         });
         self.take();
     }

@@ -106,7 +106,7 @@ impl Point {
             "mtu" => self.network.mtu = value.parse().ok()?,
             "senders" if value == "all" => self.senders = Senders::All,
             "senders" => {
-                self.senders = Senders::First(value.parse().ok().filter(|count| *count >= 1)?)
+                self.senders = Senders::First(value.parse().ok().filter(|count| *count >= 1)?);
             }
             "size" => self.size = value.parse().ok().filter(|size| *size >= SIZE_MIN)?,
             "rate" => self.rate = Sending::parse(value).filter(|rate| *rate != Sending::NEVER)?,
@@ -114,7 +114,7 @@ impl Point {
             "stream" => self.stream = Sending::parse(value)?,
             "stream_node" => self.stream_node = value.parse().ok().filter(|node| *node >= 1)?,
             "stream_size" => {
-                self.stream_size = value.parse().ok().filter(|size| *size >= SIZE_MIN)?
+                self.stream_size = value.parse().ok().filter(|size| *size >= SIZE_MIN)?;
             }
             _ => return None,
         }

@@ -198,7 +198,7 @@ impl View {
                     }
                 }
                 _ if line.starts_with("<node ") && section == "resource" => {
-                    view.running_on.extend(node())
+                    view.running_on.extend(node());
                 }
                 _ => {}
             }

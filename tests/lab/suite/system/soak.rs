@@ -88,7 +88,7 @@ fn the_cluster_outlasts_random_faults_and_administration() -> Outcome {
         tokens: vec![TOKEN_MS],
     };
     let result = panic::catch_unwind(AssertUnwindSafe(|| {
-        soak.run(Duration::from_secs(60 * minutes))
+        soak.run(Duration::from_secs(60 * minutes));
     }));
     let table = soak.testbed.figures.table(result.is_ok());
     println!("\n{table}");

@@ -27,9 +27,9 @@ fn half_deaf(case: &Case, hears: bool) {
         .collect();
     for other in &rest {
         if hears {
-            world.cut_one_way(victim, other)
+            world.cut_one_way(victim, other);
         } else {
-            world.cut_one_way(other, victim)
+            world.cut_one_way(other, victim);
         }
     }
     world.each_sends(5, Guarantee::Agreed);

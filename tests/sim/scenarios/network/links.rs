@@ -159,7 +159,7 @@ fn cut_one_of_each_pair(world: &mut World, case: &Case) {
 #[test]
 fn a_switch_that_fails_under_load_changes_no_ring() {
     endure(&usual(seed!()), &Options::default(), |world, _| {
-        world.fail_switch(0)
+        world.fail_switch(0);
     });
 }
 
@@ -188,7 +188,7 @@ fn a_link_that_fails_in_one_direction_changes_no_ring() {
     let matrix = Matrix::new(seed!()).nodes([2, 3, 5]).losses([0]).rounds(2);
     for [from, to] in [[0, 1], [1, 0]] {
         endure(&matrix, &Options::default(), |world, _| {
-            world.link(0).cut(from, to)
+            world.link(0).cut(from, to);
         });
     }
 }
@@ -301,7 +301,7 @@ fn a_switch_that_fails_in_a_large_ring_delays_the_token_once_and_not_at_each_nod
         .losses([0])
         .rounds(if is_deep() { 34 } else { 2 });
     endure(&matrix, &Options::default(), |world, _| {
-        world.fail_switch(0)
+        world.fail_switch(0);
     });
 }
 

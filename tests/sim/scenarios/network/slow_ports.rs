@@ -33,7 +33,7 @@ fn send(world: &mut World, senders: &[&str], bytes: usize) {
             bytes / senders.len() / 10_000,
             10_000,
             Guarantee::Agreed,
-        )
+        );
     });
 }
 
@@ -122,7 +122,7 @@ fn slowed_down(
                 bits_per_second,
                 queue_bytes: 1_500_000,
             },
-        )
+        );
     });
     world
 }

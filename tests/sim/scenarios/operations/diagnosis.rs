@@ -90,7 +90,7 @@ fn the_checker_notices_each_kind_of_false_statement() {
     type Lie = fn(&mut Diagnosis);
     let lies: [(&str, &Fault, Lie); 13] = [
         ("a healthy node", &pause, |it| {
-            problems(it).for_each(|problem| problem.nodes.extend([1]))
+            problems(it).for_each(|problem| problem.nodes.extend([1]));
         }),
         ("a healthy path", &one_way, |it| {
             problems(it)
@@ -132,12 +132,12 @@ fn the_checker_notices_each_kind_of_false_statement() {
         ("no end", &cable, |it| {
             it.incidents
                 .iter_mut()
-                .for_each(|incident| incident.end_ms = None)
+                .for_each(|incident| incident.end_ms = None);
         }),
         ("a wrong count", &cable, |it| {
             it.incidents
                 .iter_mut()
-                .for_each(|incident| incident.count += 1)
+                .for_each(|incident| incident.count += 1);
         }),
         ("an effect before its cause", &cable, |it| {
             it.incidents
@@ -181,7 +181,7 @@ fn the_checker_notices_each_kind_of_false_statement() {
         let honest = play(fault, |_| {});
         assert_eq!([honest.false_statements, honest.misses].concat(), [""; 0]);
         let vague = play(fault, |it| {
-            problems(it).for_each(|problem| problem.cause = Cause::Unexplained)
+            problems(it).for_each(|problem| problem.cause = Cause::Unexplained);
         });
         assert_eq!(
             vague.scored[1], 0,

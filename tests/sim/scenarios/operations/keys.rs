@@ -291,7 +291,7 @@ fn new_sender_keys_do_not_delay_the_token_that_carries_a_reload() {
             .collect()
     };
     for start in [reload, |world: &mut World, name: &str| {
-        rotate(world, name, false)
+        rotate(world, name, false);
     }] {
         let before = numbers(&world)[0];
         start(&mut world, "a");

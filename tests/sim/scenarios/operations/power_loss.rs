@@ -81,13 +81,13 @@ impl Trial {
         while let Some(done) = self.store.poll_done() {
             match done {
                 Done::Installed(file) => {
-                    self.version_min = file.version.try_into().unwrap();
+                    self.version_min = file.version.try_into().expect("a small version");
                     self.key_min = self.store.running().key.0[16];
                 }
                 Done::FileTaken => self.version_min += 1,
                 Done::KeyStored(new) => self
                     .needed_keys
-                    .push(new.links.protection.key().unwrap().0[16]),
+                    .push(new.links.protection.key().expect("a key").0[16]),
                 Done::Checked(_, Checked::Good(_)) => {}
                 other => panic!("{other:?}"),
             }
@@ -148,7 +148,9 @@ impl Trial {
         let mut known = vec![in_file];
         while let Some(done) = store.poll_done() {
             match done {
-                Done::KeyStored(new) => known.push(new.links.protection.key().unwrap().0[16]),
+                Done::KeyStored(new) => {
+                    known.push(new.links.protection.key().expect("a key").0[16])
+                }
                 Done::Installed(file) if version > 1 && file.agreement != Some(AGREEMENT) => {
                     return Some("the agreement is lost");
                 }
@@ -161,7 +163,7 @@ impl Trial {
 
     fn propose_key(&mut self, number: u8) {
         let links = &self.store.running().settings().links;
-        let wrapped = store::propose_key(links, key(number), &Default::default()).unwrap();
+        let wrapped = store::propose_key(links, key(number), &Default::default()).expect("a key");
         let subject = CheckSubject::Key(KeyProposal {
             wrapped,
             force: false,

@@ -252,7 +252,7 @@ fn random() {
             arbitration::run(Seed {
                 value: *value,
                 repeat,
-            })
+            });
         })
         .is_err()
     };

@@ -58,7 +58,7 @@ impl Directory {
                 self.create(*name, content.clone());
             }
             DiskStep::WriteKey(name, key) => {
-                self.take(&DiskStep::Write(*name, key.0.to_vec().into()))
+                self.take(&DiskStep::Write(*name, key.0.to_vec().into()));
             }
             DiskStep::Sync(name) => self.inodes[self.names[name]].is_synced = true,
             DiskStep::Backup(kind) => {
@@ -66,10 +66,10 @@ impl Directory {
                 self.change(vec![(kind.with(Suffix::Old), inode)]);
             }
             DiskStep::Rename(from, to) => {
-                self.change(vec![(*from, None), (*to, Some(self.names[from]))])
+                self.change(vec![(*from, None), (*to, Some(self.names[from]))]);
             }
             DiskStep::Remove(name) if self.names.contains_key(name) => {
-                self.change(vec![(*name, None)])
+                self.change(vec![(*name, None)]);
             }
             DiskStep::Remove(_) => {}
             DiskStep::SyncDirectory(_) | DiskStep::TrySyncDirectory(_) => self.sync_names(),

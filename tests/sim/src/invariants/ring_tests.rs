@@ -79,7 +79,7 @@ impl Rings {
                     ring: ring(4),
                     seq: Seq(seq),
                 },
-            )
+            );
         });
     }
 

@@ -113,7 +113,7 @@ impl World {
                 self.nodes[node].disk_free = self.nodes[node].disk_free.max(until);
             }
             Action::DiskTakes { node, least, most } => {
-                self.nodes[node].disk_takes = Some(least..most)
+                self.nodes[node].disk_takes = Some(least..most);
             }
             Action::Trap { .. } => self.traps.push(action),
         }
@@ -151,7 +151,7 @@ impl World {
             Action::Fix => pairs().for_each(|(a, b)| network.fix(a, b)),
             Action::Everywhere { trouble } => network.set_base(base.troubled(trouble)),
             Action::Path { from, to, trouble } => {
-                network.set_path(from, to, base.troubled(trouble))
+                network.set_path(from, to, base.troubled(trouble));
             }
             Action::From { node, trouble } => {
                 let quality = base.troubled(trouble);

@@ -71,7 +71,7 @@ impl World {
                 }
                 Effect::StoreRingSeq(seq) => node.disk.store(Write::RingSeq(seq)),
                 Effect::StoreVotes { record, votes } => {
-                    node.disk.store(Write::Votes(record, votes))
+                    node.disk.store(Write::Votes(record, votes));
                 }
                 other => node.effects.push(other),
             }

@@ -36,7 +36,7 @@ pub(super) fn run(target: Implementation, nodes: usize) -> Result<Vec<Finding>, 
         State::Stopped | State::Failed => return Err(Failure::new("corosync is not running")),
         State::Quorate { members, .. } if members.len() == nodes => checks.pacemaker(nodes)?,
         _ => {
-            checks.fault("not all nodes are members of a quorate cluster; see corosync-quorumtool")
+            checks.fault("not all nodes are members of a quorate cluster; see corosync-quorumtool");
         }
     }
     checks.quorum()?;

@@ -135,7 +135,7 @@ impl History {
         for (sender, entry, _) in &self.tail {
             match entry {
                 Entry::Start { peers, .. } => {
-                    all.extend(peers.iter().map(|(process, id)| (*id, *process)))
+                    all.extend(peers.iter().map(|(process, id)| (*id, *process)));
                 }
                 Entry::Fetch { transfer, .. } => all.extend([(transfer.0, *sender)]),
                 Entry::Commands { .. } | Entry::Left => {}

@@ -631,7 +631,7 @@ impl Run {
             match line.split(' ').collect::<Vec<_>>()[..] {
                 ["call", operation] => self.operations.push(parse(operation)),
                 ["done", operation] => {
-                    *self.operations.last_mut().expect("a call") = parse(operation)
+                    *self.operations.last_mut().expect("a call") = parse(operation);
                 }
                 ["refused"] => self.operations.truncate(self.operations.len() - 1),
                 ["acquired", token, time] => {

@@ -167,7 +167,7 @@ fn a_daemon_that_finds_no_good_record_says_so_and_repeats_no_ring() {
                 .expect("remove a directory");
         }),
         ("bytes long instead of", |cluster, _| {
-            fs::write(record(cluster), "").expect("write a file")
+            fs::write(record(cluster), "").expect("write a file");
         }),
         ("its content is damaged", |cluster, yesterday| {
             fs::write(record(cluster), vec![b'x'; yesterday.len()]).expect("write a file");

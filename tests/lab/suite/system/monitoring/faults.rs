@@ -131,7 +131,7 @@ fn network(trial: &mut Trial) {
         sample: (1, "corosync_link_up{node=\"2\",link=\"0\"}"),
     };
     trial.play(&link, |cluster| {
-        cluster.network().set_interface(0, 2, false)
+        cluster.network().set_interface(0, 2, false);
     });
     trial.cluster.network().set_interface(0, 2, true);
 

@@ -342,7 +342,7 @@ fn a_clock_is_set_back() {
     let prepare = |cluster: &mut Cluster| {
         cluster
             .node_mut(3)
-            .start_through(["env", &variables[0], &variables[1]])
+            .start_through(["env", &variables[0], &variables[1]]);
     };
     play_with(prepare, |scene| {
         scene.faults = vec![("clock_set", 3), ("clocks", 3), ("stopped", 3)];

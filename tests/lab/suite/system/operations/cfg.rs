@@ -254,7 +254,7 @@ fn a_new_cluster_key_reaches_all_nodes_and_is_there_after_a_restart() {
     (1..=3).for_each(|number| {
         cluster
             .node(number)
-            .wait_log("wrote the new cluster key to the key file")
+            .wait_log("wrote the new cluster key to the key file");
     });
     let new = key_of(&cluster, 1);
     assert_ne!(new, old);

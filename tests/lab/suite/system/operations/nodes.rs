@@ -87,7 +87,7 @@ fn a_corosync_conf_is_changed_in_the_same_way() {
     (1..=3).for_each(|number| {
         cluster
             .node(number)
-            .edit_config(|text| text.replace("logging {\n", logging))
+            .edit_config(|text| text.replace("logging {\n", logging));
     });
     let line = invite(&cluster, &["node", "add", "node4"]);
     let said = join(&cluster, &line).expect("the invitation is valid");
@@ -533,7 +533,7 @@ fn a_change_is_made_neither_from_an_older_file_nor_without_quorum() {
     (1..=3).for_each(|number| {
         cluster
             .node(number)
-            .wait_log("wrote the new configuration file")
+            .wait_log("wrote the new configuration file");
     });
     // A program that manages files puts its own one back.
     cluster.node(1).edit_config(|_| older);

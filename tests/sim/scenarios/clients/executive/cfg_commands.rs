@@ -33,7 +33,7 @@ impl Net {
 
     fn command(&mut self, node: u32, request: cfg::Request) {
         self.with(node, |executive, now| {
-            executive.handle_request(now, ADMIN, Request::Cfg(request))
+            executive.handle_request(now, ADMIN, Request::Cfg(request));
         });
     }
 
@@ -49,7 +49,7 @@ impl Net {
                 });
             let Some(check) = check else { continue };
             self.with(node, |executive, now| {
-                executive.handle_done(now, Done::Checked(check, found(node)))
+                executive.handle_done(now, Done::Checked(check, found(node)));
             });
         }
     }
@@ -182,13 +182,13 @@ fn a_node_that_was_away_gets_the_newer_file_although_it_does_not_know_all_nodes(
     net.start(3, settings(3, 3));
     for node in [1, 3] {
         net.with(node, |executive, now| {
-            executive.handle_done(now, Done::Installed(agreed(9, &text)))
+            executive.handle_done(now, Done::Installed(agreed(9, &text)));
         });
     }
     net.run_for(Duration::from_secs(3));
     net.start(2, settings(2, 2));
     net.with(2, |executive, now| {
-        executive.handle_done(now, Done::Installed(agreed(8, &Bytes::new())))
+        executive.handle_done(now, Done::Installed(agreed(8, &Bytes::new())));
     });
     net.run_for(Duration::from_secs(5));
     let files = |effects: Vec<Effect>| {
@@ -427,7 +427,7 @@ fn a_member_that_never_finds_out_ends_the_reload_by_saying_so() {
     net.run_for(Duration::from_millis(10));
     let check = CheckId(1);
     net.with(1, |executive, now| {
-        executive.handle_done(now, Done::Checked(check, good(1, 2)))
+        executive.handle_done(now, Done::Checked(check, good(1, 2)));
     });
     net.run_for(Duration::from_secs(9));
     assert_eq!(answered(&net.take(1), cfg::Command::ReloadConfig), None);

@@ -32,7 +32,7 @@ impl Net {
     /// Submits a request and returns the reply. Events for clients stay among the effects.
     fn ask_map(&mut self, client: u64, request: cmap::Request) -> cmap::Reply {
         self.with(1, |node, now| {
-            node.handle_request(now, ClientId(client), Request::Cmap(request))
+            node.handle_request(now, ClientId(client), Request::Cmap(request));
         });
         let effects = self.effects.get_mut(&1).expect("node 1 exists");
         let place = effects
@@ -148,7 +148,7 @@ fn versions_of_the_configuration_are_exchanged_when_a_ring_forms_and_after_a_rel
     for (node, version) in [(1, 7_u64), (2, 8)] {
         let key = Key::new("totem.config_version").unwrap();
         net.with(node, |node, now| {
-            node.configure(now, ConfigureReason::Start, vec![(key, version.into())])
+            node.configure(now, ConfigureReason::Start, vec![(key, version.into())]);
         });
     }
     net.run_for(Duration::from_secs(2));
@@ -170,7 +170,7 @@ fn versions_of_the_configuration_are_exchanged_when_a_ring_forms_and_after_a_rel
     // A reload on node 2, and no new ring.
     let key = Key::new("totem.config_version").unwrap();
     net.with(2, |node, now| {
-        node.configure(now, ConfigureReason::Reload, vec![(key, 9_u64.into())])
+        node.configure(now, ConfigureReason::Reload, vec![(key, 9_u64.into())]);
     });
     net.run_for(Duration::from_secs(1));
     assert_eq!(
@@ -190,12 +190,12 @@ fn a_program_lets_another_user_in_at_once_and_a_reload_keeps_him() {
     assert_eq!(net.allowed(), [access(&[])]);
     let entry = (Key::new("uidgid.config.uid.7").unwrap(), Value::U8(1));
     net.with(1, |node, now| {
-        node.configure(now, ConfigureReason::Reload, vec![entry])
+        node.configure(now, ConfigureReason::Reload, vec![entry]);
     });
     assert_eq!(net.allowed(), [access(&[7])]);
     assert_eq!(net.set(A, "uidgid.config.uid.8", 1u8), CsError::Access);
     net.with(1, |node, now| {
-        node.configure(now, ConfigureReason::Reload, vec![])
+        node.configure(now, ConfigureReason::Reload, vec![]);
     });
     assert_eq!(net.allowed(), [access(&[])]);
 }
@@ -208,7 +208,7 @@ fn a_right_applies_before_the_program_that_grants_it_gets_its_reply() {
         value: Ok(1u8.into()),
     };
     net.with(1, |node, now| {
-        node.handle_request(now, ClientId(A), Request::Cmap(request))
+        node.handle_request(now, ClientId(A), Request::Cmap(request));
     });
     let effects = net.take(1);
     assert!(
@@ -302,7 +302,7 @@ fn figures_are_true() {
         );
     });
     net.with(2, |node, now| {
-        node.handle_request(now, ClientId(5), Request::Cpg(join()))
+        node.handle_request(now, ClientId(5), Request::Cpg(join()));
     });
     net.run_for(Duration::from_secs(1));
     assert_eq!(net.count("stats.srp.mcast_rx"), frames + 1);
@@ -471,7 +471,7 @@ fn clients_appear_in_the_figures_while_they_are_connected() {
         closed: 8,
     };
     net.with(1, |node, now| {
-        node.handle_host_stats(now, Duration::from_secs(1_000), server, Default::default())
+        node.handle_host_stats(now, Duration::from_secs(1_000), server, Default::default());
     });
     assert!(!net.executive(1).wants_host_stats(net.now()));
     assert_eq!(
@@ -508,7 +508,7 @@ fn a_client_that_selects_the_figures_again_and_again_does_not_refresh_them_more_
         closed: 0,
     };
     net.with(1, |node, now| {
-        node.handle_host_stats(now, Duration::from_secs(1_000), server, Default::default())
+        node.handle_host_stats(now, Duration::from_secs(1_000), server, Default::default());
     });
     assert_eq!(net.count("stats.ipcs.global.active"), 1);
     let read = Request::Cmap(cmap::Request::Get {
@@ -569,7 +569,7 @@ fn a_client_that_tracks_connections_hears_of_short_ones_and_of_none_that_was_the
         "{told:?}"
     );
     net.with(1, |node, now| {
-        node.handle_client(now, ClientId(17), ClientChange::Gone)
+        node.handle_client(now, ClientId(17), ClientChange::Gone);
     });
     submit(&mut net, vec![busy()]);
     assert!(

@@ -188,7 +188,7 @@ fn the_histories_of_all_members_come_to_the_node_that_wants_them() {
         assert_eq!((request.by, request.question), (id(1), question));
         let rows = vec![b'x'; 100_000 * node as usize].into();
         net.with(node, |executive, now| {
-            executive.handle_done(now, Done::Answered(request, rows))
+            executive.handle_done(now, Done::Answered(request, rows));
         });
     }
     net.run_for(Duration::from_secs(2));

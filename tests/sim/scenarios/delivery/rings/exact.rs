@@ -112,7 +112,7 @@ impl Net {
     fn down(&mut self, member: Member) {
         for node in self.running() {
             self.with(node, |ring, now| {
-                ring.handle_peer(now, member, PeerChange::Down)
+                ring.handle_peer(now, member, PeerChange::Down);
             });
         }
     }
@@ -520,7 +520,7 @@ fn a_restart_in_a_ring_of_two_costs_one_change() {
     net.run_for(secs(1));
     let old = net.crash(2);
     net.with(1, |ring, now| {
-        ring.handle_peer(now, old, PeerChange::Replaced)
+        ring.handle_peer(now, old, PeerChange::Replaced);
     });
     net.start_with(2, RingSeq(8));
     net.run_for(Duration::from_millis(400));

@@ -126,7 +126,7 @@ fn on_a_full_network_an_interactive_program_waits_for_two_rotations_and_the_netw
 fn a_stream_does_not_delay_another_program_of_its_node() {
     let mut rings = wide(&Case::of(3));
     let longest = converse(&mut rings, 300, 100, |rings, _| {
-        _ = rings.send(1, 4_000, Guarantee::Agreed)
+        _ = rings.send(1, 4_000, Guarantee::Agreed);
     });
     assert!(longest <= HOP * 3 / 2 * 3 * 2, "{longest:?}");
     rings.finish();

@@ -63,7 +63,7 @@ fn late_data_of_an_older_ring_changes_nothing() {
 #[test]
 fn late_joins_from_before_the_installation_change_nothing() {
     matrix_from(3, |case| {
-        late_frames(&case, |passing| matches!(passing.frame, Frame::Join(_)))
+        late_frames(&case, |passing| matches!(passing.frame, Frame::Join(_)));
     });
 }
 
@@ -72,7 +72,7 @@ fn late_commit_tokens_change_nothing() {
     matrix_from(3, |case| {
         late_frames(&case, |passing| {
             matches!(passing.frame, Frame::CommitToken(_))
-        })
+        });
     });
 }
 

@@ -690,7 +690,7 @@ fn changed(before: ConfigFile, change: Change) -> Option<ConfigFile> {
     let listed = |first| from(first).find(|machine| before.lists(*machine));
     match change {
         Change::Add(first) => {
-            file.votes[from(first).find(|machine| !before.lists(*machine))?] = Some(1)
+            file.votes[from(first).find(|machine| !before.lists(*machine))?] = Some(1);
         }
         Change::Remove(first) => file.votes[listed(first)?] = None,
         Change::Keep(bits) => {

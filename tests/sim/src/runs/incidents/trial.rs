@@ -405,12 +405,12 @@ impl Trial {
                     FaultKind::Crash if begins => self.end(index, PreviousRun::Crashed),
                     FaultKind::Stop if begins => self.end(index, PreviousRun::Stopped),
                     FaultKind::PowerLoss if begins => {
-                        self.end(index, PreviousRun::MachineRestarted)
+                        self.end(index, PreviousRun::MachineRestarted);
                     }
                     FaultKind::Pause if begins => self.world.pause_node(index, lasts),
                     FaultKind::Freeze if begins => self.world.stall_node(index, lasts),
                     FaultKind::Slow if now % 200 == 100 => {
-                        self.world.pause_node(index, duration(3 * TICK))
+                        self.world.pause_node(index, duration(3 * TICK));
                     }
                     FaultKind::WrongKey if begins || fault.end == now => {
                         self.world

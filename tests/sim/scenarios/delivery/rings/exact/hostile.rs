@@ -151,7 +151,7 @@ fn a_commit_token_comes_from_the_predecessor_or_not_at_all() {
         });
         let proposal = proposal.expect("1 passes it to 2");
         net.with(3, |ring, _| {
-            ring.handle_frame(at, sender, &proposal).unwrap()
+            ring.handle_frame(at, sender, &proposal).unwrap();
         });
         net.phase(3)
     };
@@ -224,11 +224,11 @@ fn a_member_that_has_gone_another_way_is_not_waited_for_in_commit() {
     let seq = fixtures::ring_seq(net.ring(1));
     let before = said(RingSeq(seq.0 - 1));
     net.with(1, |ring, _| {
-        ring.handle_frame(now, second, &before).unwrap()
+        ring.handle_frame(now, second, &before).unwrap();
     });
     assert_eq!(net.phase(1), Some(Phase::Commit), "an older ring");
     net.with(1, |ring, _| {
-        ring.handle_frame(now, second, &said(seq)).unwrap()
+        ring.handle_frame(now, second, &said(seq)).unwrap();
     });
     assert!(net.phase(1).is_some_and(Phase::is_gather));
 }

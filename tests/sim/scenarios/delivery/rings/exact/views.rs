@@ -179,7 +179,7 @@ fn what_another_said_in_a_members_name_does_not_outlive_the_members_own_word() {
 fn replaced(net: &mut Net, at: u32, old: Member) {
     let new = net.member(old.node.get());
     net.with(at, |ring, now| {
-        ring.handle_peer(now, old, PeerChange::Replaced)
+        ring.handle_peer(now, old, PeerChange::Replaced);
     });
     link(net, at, new.node.get(), PeerChange::Up);
 }
