@@ -332,7 +332,7 @@ fn messages_of_earlier_releases_are_read() {
     });
 
     // A new topic needs a test like this one.
-    samples::check_bytes("wire/topics", &[0], (1..=8).map(|topic| [topic]), |bytes| {
+    samples::check_bytes("wire/topics", &[0], (1..=9).map(|topic| [topic]), |bytes| {
         Some(vec![Topic::of(bytes)? as u8])
     });
 }
