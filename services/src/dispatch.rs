@@ -803,9 +803,6 @@ impl Services {
             self.cpg
                 .progress
                 .handle_quorum(now, &view, votequorum.votes().node());
-            self.cmap
-                .map()
-                .set(well_known::QUORATE, u8::from(view.is_quorate));
         }
         votequorum.published().write(self.cmap.map());
     }
@@ -847,13 +844,17 @@ impl Services {
         let Some(votequorum) = &mut self.votequorum else {
             return self.follow_votes(now, None, out);
         };
-        let announcements = votequorum.complete_sync(now, completion, out);
-        self.barrier.start_deadline(announcements.devices_due);
-        // A node that was cut off says so before it names the new members.
-        if announcements.withdrawn.is_some() {
-            self.publish_quorum(now, announcements.withdrawn, out);
+        let mut counted = votequorum.complete_sync(now, completion, out);
+        self.barrier.start_deadline(counted.devices_due);
+        // A node that was cut off says so in all services, before any of them has the new view.
+        if let Some(view) = counted.withdrawn.take() {
+            self.publish_quorum(now, Some(view), out);
         }
-        self.follow_votes(now, announcements.decided, out);
+        let announced = self
+            .votequorum
+            .as_mut()
+            .and_then(|votequorum| votequorum.decide_view(now, counted, out));
+        self.follow_votes(now, announced, out);
     }
 }
 

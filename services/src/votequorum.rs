@@ -76,13 +76,12 @@ struct StagedPart {
     device: Option<DeviceName>,
 }
 
-/// What the end of a sync means to clients.
+/// The votes of a new ring are counted, but the gate has not acted on them.
 #[derive(Debug)]
-pub(crate) struct SyncAnnouncements {
+#[must_use]
+pub(crate) struct CountedSync {
     /// The old view without quorum, if this node was cut off.
     pub(crate) withdrawn: Option<QuorumView>,
-    /// What follows from the new votes.
-    pub(crate) decided: Option<QuorumView>,
     /// When quorum devices must have voted.
     pub(crate) devices_due: Instant,
 }
@@ -257,7 +256,7 @@ impl Votequorum {
         now: Instant,
         completion: &Completion,
         out: &mut Outbox,
-    ) -> SyncAnnouncements {
+    ) -> CountedSync {
         let mut received = Vec::new();
         let mut devices = BTreeMap::new();
         for (node, part) in std::mem::take(&mut self.staged) {
@@ -288,11 +287,20 @@ impl Votequorum {
         }
         self.device.complete_sync(now, node, self.gate.route(), out);
         self.votes.share_addresses(self.gate.route(), out);
-        SyncAnnouncements {
+        CountedSync {
             withdrawn,
             devices_due: now + device::sync_timeout(node.settings()),
-            decided: self.decide(now, VoteOutcome::Undecided, out),
         }
+    }
+
+    /// Lets the gate act on the votes of a new ring.
+    pub(crate) fn decide_view(
+        &mut self,
+        now: Instant,
+        _: CountedSync,
+        out: &mut Outbox,
+    ) -> Option<QuorumView> {
+        self.decide(now, VoteOutcome::Undecided, out)
     }
 
     /// Whether the members that have stayed together had no quorum by themselves. Then others may have

@@ -32,8 +32,6 @@ pub(crate) const RELOAD_STATUS: Key = Key::constant("config.reload_status");
 
 /// Why there is no verdict on quorum yet. Empty if there is one.
 pub(crate) const QUORUM_PENDING: Key = Key::constant("runtime.quorum.pending");
-/// Whether clients were last told that there is quorum.
-pub(crate) const QUORATE: Key = Key::constant("runtime.quorum.quorate");
 
 /// A key for a node that is or was in a ring with this one.
 pub(crate) fn member(node: NodeId, name: &str) -> Key {

@@ -6,10 +6,7 @@ use protocol::{Instant, NodeId};
 use votes::VoteState;
 
 use super::{device::QuorumDevice, exchange::VoteExchange, gate::ViewGate};
-use crate::cmap::{
-    Map,
-    well_known::{QUORATE, QUORUM_PENDING},
-};
+use crate::cmap::{Map, well_known::QUORUM_PENDING};
 
 /// The parts of votequorum, to be read.
 pub(crate) struct Published<'a> {
@@ -137,6 +134,7 @@ impl Published<'_> {
         const DEVICE_ALLOWED: Key = Key::constant("runtime.votequorum.qdevice_can_operate");
         const DEVICE_MASTER: Key = Key::constant("runtime.votequorum.qdevice_master_wins");
 
+        const QUORATE: Key = Key::constant("runtime.quorum.quorate");
         const REASON: Key = Key::constant("runtime.quorum.reason");
         const MISSING: Key = Key::constant("runtime.quorum.missing_votes");
         const WITHOUT_VOTE: Key = Key::constant("runtime.quorum.without_vote");
