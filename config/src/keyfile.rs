@@ -158,7 +158,7 @@ pub fn stored(path: &Path) -> Option<Vec<u8>> {
 }
 
 /// Whether a file contains this key.
-fn has(path: &Path, key: &ClusterKey) -> bool {
+pub fn has(path: &Path, key: &ClusterKey) -> bool {
     let file = open_regular(path).ok().flatten();
     file.and_then(|mut file| read_key(&mut file).ok())
         .is_some_and(|stored| stored == key.0)

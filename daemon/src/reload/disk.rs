@@ -35,7 +35,11 @@ pub(super) fn write(config: &Config, job: &WriteJob) -> Result<(), WriteError> {
     if job.expected.is_some_and(|known| known != stamp(&target)) {
         return Err(WriteError::Changed);
     }
-    let result = job.steps.iter().try_for_each(|step| take(config, step));
+    let steps = match &job.if_in_place {
+        Some(other) if keyfile::has(&target, &other.key) => &other.steps,
+        _ => &job.steps,
+    };
+    let result = steps.iter().try_for_each(|step| take(config, step));
     result.map_err(|error| WriteError::Failed {
         reason: error.to_string(),
         stamp: stamp(&target),

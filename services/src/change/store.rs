@@ -35,8 +35,8 @@ use tracing::{info, warn};
 
 pub use self::{
     job::{
-        DiskStep, FileKind, FileName, FileStamp, Job, JobDone, LoadedConfig, ParsedText, Suffix,
-        TextOrigin, WriteError, WriteJob,
+        DiskStep, FileKind, FileName, FileStamp, Job, JobDone, KeyInPlace, LoadedConfig,
+        ParsedText, Suffix, TextOrigin, WriteError, WriteJob,
     },
     keys::propose_key,
     plan::SideFiles,

@@ -374,6 +374,14 @@ impl Files {
         {
             return Some(Err(WriteError::Changed));
         }
+        if let Some(other) = job.if_in_place.take()
+            && self
+                .directory
+                .read(KEY)
+                .is_some_and(|key| key[..] == other.key.0[..])
+        {
+            job.steps = other.steps;
+        }
         match job.steps.first() {
             None => Some(Ok(())),
             Some(DiskStep::Write(..) | DiskStep::WriteKey(..)) if self.is_full => {

@@ -164,3 +164,14 @@ fn a_failed_installation_is_retried_without_a_reload() {
     assert_eq!(node.key_in_file(), node.key_in_use());
     assert_eq!(node.reload.poll_timeout(), None);
 }
+
+#[test]
+fn a_key_file_that_was_copied_by_hand_keeps_its_mode() {
+    let mut node = Node::with_key(7);
+    node.offer(&node.draw()).expect("a good key");
+    fs::write(node.path("authkey"), node.stored_key().unwrap()).unwrap();
+    node.apply();
+    node.installed().expect("it is in place");
+    assert_eq!(node.mode("authkey"), 0o600);
+    assert!(!node.path("authkey.new").exists());
+}

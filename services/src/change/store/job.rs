@@ -96,6 +96,18 @@ pub struct WriteJob {
     pub expected: Option<FileStamp>,
     /// The steps.
     pub steps: Vec<DiskStep>,
+    /// Other steps, for a key file that has the new key already.
+    pub if_in_place: Option<KeyInPlace>,
+}
+
+/// An administrator may have copied the key by hand. That file keeps its owner and mode, and needs no
+/// free space.
+#[derive(Debug)]
+pub struct KeyInPlace {
+    /// The new key.
+    pub key: ClusterKey,
+    /// The steps that are left then.
+    pub steps: Vec<DiskStep>,
 }
 
 /// Why a [`WriteJob`] was not completed.

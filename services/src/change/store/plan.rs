@@ -13,7 +13,7 @@ use super::{
     job::{
         DiskStep,
         FileKind::{self, Agreements, Config, Key},
-        FileName, LoadedConfig, Suffix, WriteError,
+        FileName, KeyInPlace, LoadedConfig, Suffix, WriteError,
     },
 };
 use crate::node::{effect::CheckId, installed_file::InstalledFile};
@@ -64,13 +64,18 @@ pub(super) struct NamedKey {
 /// The steps of a write, and what the side files contain after them.
 pub(super) struct WritePlan {
     pub(super) steps: Vec<DiskStep>,
+    pub(super) if_in_place: Option<KeyInPlace>,
     pub(super) side_files: SideFiles,
 }
 
 impl WritePlan {
     pub(super) fn new(write: &FileWrite, side_files: SideFiles) -> Self {
         let steps = Vec::new();
-        let mut plan = Self { steps, side_files };
+        let mut plan = Self {
+            steps,
+            if_in_place: None,
+            side_files,
+        };
         match write {
             FileWrite::NewConfig { text, .. } => plan.replace(Config.with(Suffix::New), text),
             FileWrite::NewKey {
@@ -114,11 +119,18 @@ impl WritePlan {
     /// There is no backup: the former key must not remain on the disk.
     fn install_key(&mut self, key: &NamedKey) {
         self.replace_key(key);
+        let mut steps = vec![
+            DiskStep::Sync(Key.with(Suffix::None)),
+            DiskStep::SyncDirectory(Key),
+        ];
         // Otherwise a later change has stored its key there.
         if self.is_stored(key) {
             self.steps.push(DiskStep::Remove(Key.with(Suffix::New)));
+            steps.push(DiskStep::Remove(Key.with(Suffix::New)));
             self.side_files.new_key.clear();
         }
+        let key = key.key.clone();
+        self.if_in_place = Some(KeyInPlace { key, steps });
     }
 
     fn is_stored(&self, key: &NamedKey) -> bool {

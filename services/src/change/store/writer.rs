@@ -134,6 +134,7 @@ impl FileWriter {
             target: queued.write.target(),
             expected: queued.expected,
             steps: plan.steps,
+            if_in_place: plan.if_in_place,
         };
         let side_files = plan.side_files;
         self.started = Some(StartedWrite { queued, side_files });
