@@ -472,7 +472,9 @@ impl<C: LoadedConfig> FileStore<C> {
         let mut file = self.with_agreement(&parsed.file);
         file.agreement = file.agreement.max(Some(agreement));
         let write = FileWrite::Fetched { file, is_in_place };
-        self.writer.push(write, Some(parsed.own_stamp));
+        // The stamp guards against overwriting an edit. pmxcfs may rewrite a file that is in place.
+        let expected = (!is_in_place).then_some(parsed.own_stamp);
+        self.writer.push(write, expected);
         Ok(())
     }
 }
