@@ -4,22 +4,25 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
-/// A command to the cluster. Its effect does not depend on the connection: it continues if the client disconnects.
+/// A command to the cluster. Its effect does not depend on the connection: it continues if the
+/// client disconnects.
 ///
 /// After an [`Error`](super::Error), nothing has changed, unless its kind is
-/// [`OutcomeUnknown`](super::ErrorKind::OutcomeUnknown). After a success, [`NodeState`](super::NodeState) shows what is not in
-/// effect yet: `removal_waits_for`, `quorum.obstacle` and `host.config.restart_needed`.
+/// [`OutcomeUnknown`](super::ErrorKind::OutcomeUnknown). After a success,
+/// [`NodeState`](super::NodeState) shows what is not in effect yet: `removal_waits_for`,
+/// `quorum.obstacle` and `host.config.restart_needed`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "command", deny_unknown_fields)]
 pub enum Command {
     /// All nodes read their configuration files, and all apply them or none does.
     Reload,
-    /// All nodes replace their configuration files, and apply them. It succeeds when all members have written the file. Only
-    /// for root.
+    /// All nodes replace their configuration files, and apply them. It succeeds when all members
+    /// have written the file. Only for root.
     ReplaceConfig {
         /// The new file, in the syntax of the present ones, with a higher `totem.config_version`.
         text: String,
-        /// The absent nodes are off. If they are needed for quorum or for the change, they lose their votes.
+        /// The absent nodes are off. If they are needed for quorum or for the change, they lose
+        /// their votes.
         #[serde(default)]
         force: bool,
     },
@@ -41,23 +44,25 @@ pub enum Command {
         /// The member.
         node: u32,
     },
-    /// This node has agreed to restart, but its agent has given up, so another member may restart. It succeeds at once. Only
-    /// for root.
+    /// This node has agreed to restart, but its agent has given up, so another member may restart.
+    /// It succeeds at once. Only for root.
     CancelRestart,
-    /// The others will wait for a member that is about to be paused. It succeeds when all members know.
+    /// The others will wait for a member that is about to be paused. It succeeds when all members
+    /// know.
     ExpectPause {
         /// The member.
         node: u32,
         /// How long they wait, up to [`PAUSE_SECONDS_MAX`]. 0 cancels an announcement.
         seconds: u32,
     },
-    /// The members end flap damping for a node. It succeeds at once, and is lost if the membership changes meanwhile.
+    /// The members end flap damping for a node. It succeeds at once, and is lost if the membership
+    /// changes meanwhile.
     Admit {
         /// The node that waits.
         node: u32,
     },
-    /// The absent nodes are off, and the members become the only voters. It succeeds at once, and is lost if the membership
-    /// changes meanwhile.
+    /// The absent nodes are off, and the members become the only voters. It succeeds at once, and
+    /// is lost if the membership changes meanwhile.
     ForceQuorum,
 }
 

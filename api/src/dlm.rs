@@ -1,7 +1,8 @@
 //! Which commands would break the kernel's DLM, as the process groups of `dlm_controld` show it.
 //!
-//! `dlm_controld` does not ask to be consulted before a shutdown. It exits with the daemon, the other nodes then fence its
-//! node, and its lockspaces stay in the kernel until a reboot. It also reads a node's addresses only when that node joins.
+//! `dlm_controld` does not ask to be consulted before a shutdown. It exits with the daemon, the
+//! other nodes then fence its node, and its lockspaces stay in the kernel until a reboot. It also
+//! reads a node's addresses only when that node joins.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -39,8 +40,8 @@ impl DlmUse {
         this
     }
 
-    /// Whether a kill of this node, with this reason, is `dlm_controld`'s way to end a merge of two partitions that both have
-    /// lock state. It also kills a node whose `dlm_controld` has died.
+    /// Whether a kill of this node, with this reason, is `dlm_controld`'s way to end a merge of two
+    /// partitions that both have lock state. It also kills a node whose `dlm_controld` has died.
     pub fn is_kill_after_merge(&self, target: u32, reason: &str) -> bool {
         reason == "dlm_controld" && self.nodes.contains(&target)
     }

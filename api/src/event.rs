@@ -314,7 +314,8 @@ events! {
         /// Whether the other nodes had switched without this one.
         is_adopted: bool,
     },
-    /// Packets from a node of this cluster are rejected. Reported at most every ten minutes for each node and cause.
+    /// Packets from a node of this cluster are rejected. Reported at most every ten minutes for
+    /// each node and cause.
     Rejected "rejected" {
         /// The node, judging by its address or its packets.
         peer: u32,

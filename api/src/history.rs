@@ -11,7 +11,8 @@ use crate::{
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub struct Event {
-    /// Unix time by the node's clock. It comes first, so that the history can be searched without parsing its rows.
+    /// Unix time by the node's clock. It comes first, so that the history can be searched without
+    /// parsing its rows.
     pub time_ms: u64,
     /// The node that has recorded it.
     pub node: u32,
@@ -22,7 +23,8 @@ pub struct Event {
     /// The last ring that the node had installed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ring: Option<RingId>,
-    /// How many messages that ring had delivered. This orders the events of its members, whatever their clocks say.
+    /// How many messages that ring had delivered. This orders the events of its members, whatever
+    /// their clocks say.
     pub message: u64,
     /// What has happened.
     #[serde(flatten, deserialize_with = "or_unknown")]

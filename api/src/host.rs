@@ -10,7 +10,8 @@ use crate::network::LocalLink;
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub struct Host {
-    /// Unix time. For one query, all members read their clocks at the same position in the total order.
+    /// Unix time. For one query, all members read their clocks at the same position in the total
+    /// order.
     pub time_ms: u64,
     /// Unix time of the daemon's start.
     pub started_ms: u64,
@@ -120,7 +121,8 @@ pub struct Disk {
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub struct Files {
-    /// The file that the next start reads, if it is not the one in use. The other fields then describe it.
+    /// The file that the next start reads, if it is not the one in use. The other fields then
+    /// describe it.
     pub next_file: Option<String>,
     /// Its shared settings. `None` if it has errors.
     pub digest: Option<Digest>,

@@ -1,8 +1,8 @@
-//! The types of the admin API: what the daemon serves as JSON over HTTP, and `corosyncctl --json` prints.
-//! `docs/reference/admin-api.md` describes the requests.
+//! The types of the admin API: what the daemon serves as JSON over HTTP, and `corosyncctl --json`
+//! prints. `docs/reference/admin-api.md` describes the requests.
 //!
-//! The nodes of a cluster may run different releases. So readers ignore unknown fields, missing fields take their defaults,
-//! and an unknown word of an enum becomes its variant `Unknown`.
+//! The nodes of a cluster may run different releases. So readers ignore unknown fields, missing
+//! fields take their defaults, and an unknown word of an enum becomes its variant `Unknown`.
 //!
 //! Names end with their unit. `_ms_ago` counts back from the moment at which a state was taken.
 
@@ -82,7 +82,8 @@ pub struct Members {
     pub local: NodeState,
     /// The states of the other members that have answered, ascending by node.
     pub others: Vec<NodeState>,
-    /// The members that have not answered in time, or not intelligibly. Nodes outside the ring are not asked.
+    /// The members that have not answered in time, or not intelligibly. Nodes outside the ring are
+    /// not asked.
     pub missing: Vec<u32>,
 }
 
@@ -103,7 +104,8 @@ pub struct Health {
     pub reason: String,
 }
 
-/// Why the daemon has not done what a request asks for: the body of each response with an error status.
+/// Why the daemon has not done what a request asks for: the body of each response with an error
+/// status.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 #[error("{message}")]
 #[serde(default)]

@@ -13,8 +13,8 @@ pub struct LocalLink {
     pub address: IpAddr,
     /// The interface that has this address, or last had it.
     pub interface: Option<String>,
-    /// What is wrong on this host. `None` proves nothing about the network behind the interface, or about a filter for
-    /// incoming packets.
+    /// What is wrong on this host. `None` proves nothing about the network behind the interface, or
+    /// about a filter for incoming packets.
     pub fault: Option<NetworkFault>,
 }
 

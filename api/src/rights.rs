@@ -13,8 +13,9 @@ pub enum Right {
     Use,
     /// Also stop nodes, reload, change votes, vote as a quorum device, and write to cmap.
     Manage,
-    /// Also write local settings in cmap, replace the configuration files of all nodes, and let machines join. Only root
-    /// and the daemon's own user have this right: it is a right on the machines themselves.
+    /// Also write local settings in cmap, replace the configuration files of all nodes, and let
+    /// machines join. Only root and the daemon's own user have this right: it is a right on the
+    /// machines themselves.
     Own,
 }
 
@@ -48,7 +49,8 @@ pub struct Access {
 }
 
 impl Access {
-    /// The highest right that the user or group of a process has. `None`: it may not connect. `own_uid` runs the daemon.
+    /// The highest right that the user or group of a process has. `None`: it may not connect.
+    /// `own_uid` runs the daemon.
     pub fn right_of(
         &self,
         ClientProcess { uid, gid, .. }: ClientProcess,
@@ -72,16 +74,18 @@ impl Access {
 pub struct Accounts {
     /// The user that runs the daemon. Like root's, its clients have all rights.
     pub own_uid: u32,
-    /// The group of pacemaker's daemons, if this machine has it. Its clients may always [use](Right::Use) the cluster:
-    /// pacemakerd admits them through cmap, but when the daemon restarts under them, they connect before that, and would
-    /// exit without a retry if they were refused.
+    /// The group of pacemaker's daemons, if this machine has it. Its clients may always
+    /// [use](Right::Use) the cluster: pacemakerd admits them through cmap, but when the daemon
+    /// restarts under them, they connect before that, and would exit without a retry if they were
+    /// refused.
     pub pacemaker_gid: Option<u32>,
 }
 
 /// The credentials of a client's process. All ids are the kernel's, at the time of the connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ClientProcess {
-    /// Process id as the daemon sees it. 0: the process is in a namespace that the daemon cannot see.
+    /// Process id as the daemon sees it. 0: the process is in a namespace that the daemon cannot
+    /// see.
     pub pid: u32,
     /// Effective user id.
     pub uid: u32,

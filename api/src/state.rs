@@ -37,7 +37,8 @@ pub struct NodeState {
     pub quorum: Option<Quorum>,
     /// The configured nodes, the voters, the members, and this node.
     pub nodes: BTreeMap<u32, Node>,
-    /// Nodes that were removed from the node list but still run. The new list applies when they have stopped.
+    /// Nodes that were removed from the node list but still run. The new list applies when they
+    /// have stopped.
     pub removal_waits_for: Vec<u32>,
     /// The use of the kernel's DLM.
     pub dlm: Dlm,
@@ -47,9 +48,11 @@ pub struct NodeState {
     pub counters: Counters,
     /// Its machine, process and files.
     pub host: Host,
-    /// Its events, the oldest first: the latest of this run, or those of its history since the time that was asked for.
+    /// Its events, the oldest first: the latest of this run, or those of its history since the time
+    /// that was asked for.
     pub events: Vec<Event>,
-    /// Earlier events are missing in `events`, because of a limit or because the disk did not respond.
+    /// Earlier events are missing in `events`, because of a limit or because the disk did not
+    /// respond.
     pub events_omitted: bool,
 }
 
@@ -220,7 +223,8 @@ pub struct Quorum {
     pub reason: Option<String>,
     /// The members whose loss alone would end quorum.
     pub decisive: Vec<u32>,
-    /// The voter sets in force, ascending, in the format of the state directory. Empty before the first ring.
+    /// The voter sets in force, ascending, in the format of the state directory. Empty before the
+    /// first ring.
     pub voter_sets: Vec<String>,
     /// How often quorum has been forced.
     pub forced: u32,
@@ -263,7 +267,8 @@ pub struct Device {
     pub casts_vote: bool,
     /// Its vote alone gives quorum.
     pub master_wins: bool,
-    /// The arbiters that the device consists of. Empty with corosync-qdevice. `is_alive` then means that most of them answer.
+    /// The arbiters that the device consists of. Empty with corosync-qdevice. `is_alive` then means
+    /// that most of them answer.
     pub arbiters: Vec<Arbiter>,
 }
 
@@ -285,7 +290,8 @@ pub struct Arbiter {
 pub enum ArbiterStatus {
     /// It votes for this node.
     Votes,
-    /// It answers, and this node does not ask for its vote: the vote would not give quorum, or the node is about to ask.
+    /// It answers, and this node does not ask for its vote: the vote would not give quorum, or the
+    /// node is about to ask.
     Idle,
     /// It votes for nodes in another partition.
     Taken,
@@ -328,7 +334,8 @@ pub struct Node {
     pub has_device_vote: bool,
     /// The [run](Event::run) of its daemon, while packets pass in both directions on some link.
     pub run: Option<u64>,
-    /// When it last became reachable or unreachable. `None`: it has not been reachable since this daemon started.
+    /// When it last became reachable or unreachable. `None`: it has not been reachable since this
+    /// daemon started.
     pub changed_ms_ago: Option<u64>,
     /// Why it became unreachable. A node that was stopped falls `silent` or `unreachable`, too.
     pub down: Option<PeerLoss>,
@@ -382,7 +389,8 @@ pub struct Link {
     pub heard_ms_ago: Option<u64>,
     /// It has been losing packets for several seconds.
     pub is_lossy: bool,
-    /// When the other machine last answered "port unreachable": no daemon listens there, or a firewall rejects packets.
+    /// When the other machine last answered "port unreachable": no daemon listens there, or a
+    /// firewall rejects packets.
     pub refused_ms_ago: Option<u64>,
     /// Its quality.
     pub quality: Quality,

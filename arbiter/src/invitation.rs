@@ -1,4 +1,5 @@
-//! The line that `corosyncctl arbiter add` prints and `corosync-arbiter join` reads. It is in base32, like that for a node.
+//! The line that `corosyncctl arbiter add` prints and `corosync-arbiter join` reads. It is in
+//! base32, like that for a node.
 //!
 //! | bytes  | field   | note                                        |
 //! |--------|---------|---------------------------------------------|
@@ -48,7 +49,8 @@ impl Invitation {
     /// The limit for the text, with white space around it.
     pub const TEXT_BYTES_MAX: usize = 512;
 
-    /// The name is made one word of at most 64 printable ASCII characters, because it appears in logs and on command lines.
+    /// The name is made one word of at most 64 printable ASCII characters, because it appears in
+    /// logs and on command lines.
     pub fn new(cluster: &str, key: ArbiterKey) -> Self {
         let printable = |letter: char| {
             if letter.is_ascii_graphic() {

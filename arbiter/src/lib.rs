@@ -1,6 +1,7 @@
 //! An arbiter that serves many clusters. The rule for one cluster is in [`protocol::arbiter`].
 //!
-//! This library is pure. The program `corosync-arbiter` adds the socket, the clock and the state directory.
+//! This library is pure. The program `corosync-arbiter` adds the socket, the clock and the state
+//! directory.
 
 #![forbid(unsafe_code)]
 
@@ -19,7 +20,8 @@ use tracing::{info, warn};
 
 pub use self::invitation::{Invitation, InvitationError};
 
-/// The clusters of one arbiter. Only an invitation adds one, so datagrams cannot make its memory grow without bound.
+/// The clusters of one arbiter. Only an invitation adds one, so datagrams cannot make its memory
+/// grow without bound.
 #[derive(Debug, Default)]
 pub struct Arbiter {
     clusters: BTreeMap<ArbiterKeyId, Cluster>,
@@ -36,8 +38,9 @@ struct Cluster {
 }
 
 impl Arbiter {
-    /// Serves exactly these clusters from now on. Those that it serves already keep their grants. A new one gets its first vote
-    /// after [`LEASE`](protocol::arbiter::LEASE). `instance` must be a new random number in each call.
+    /// Serves exactly these clusters from now on. Those that it serves already keep their grants. A
+    /// new one gets its first vote after [`LEASE`](protocol::arbiter::LEASE). `instance` must be a
+    /// new random number in each call.
     pub fn serve(&mut self, now: Instant, instance: u64, invitations: &[Invitation]) {
         let mut former = std::mem::take(&mut self.clusters);
         for invitation in invitations {
@@ -60,8 +63,8 @@ impl Arbiter {
         }
     }
 
-    /// The answer to a datagram, which is never longer than that. Only an authentic claim gets one, and it affects only its own
-    /// cluster. `from` is for the log.
+    /// The answer to a datagram, which is never longer than that. Only an authentic claim gets one,
+    /// and it affects only its own cluster. `from` is for the log.
     pub fn handle_datagram(
         &mut self,
         now: Instant,

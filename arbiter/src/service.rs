@@ -1,5 +1,5 @@
-//! `corosync-arbiter serve`: one thread answers claims, and another watches the state directory, so that a slow disk delays no
-//! answer.
+//! `corosync-arbiter serve`: one thread answers claims, and another watches the state directory, so
+//! that a slow disk delays no answer.
 
 use std::{
     convert::Infallible,
@@ -27,7 +27,8 @@ const VARIABLE: &str = "COROSYNC_ARBITER_INVITATIONS";
 /// How soon `join` and `leave` take effect.
 const SCAN_PERIOD: Duration = Duration::from_secs(1);
 
-/// The arbiter with its clock. The clock is read under the lock, so that the arbiter never sees it go backwards.
+/// The arbiter with its clock. The clock is read under the lock, so that the arbiter never sees it
+/// go backwards.
 struct Service {
     arbiter: Mutex<Arbiter>,
     origin: time::Instant,

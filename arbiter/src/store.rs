@@ -78,8 +78,8 @@ impl Store {
         self.open()?.sync_all()
     }
 
-    /// Keeps other processes from serving these keys while the result lives: two arbiters with one key could vote for both sides.
-    /// `None` if another process serves them.
+    /// Keeps other processes from serving these keys while the result lives: two arbiters with one
+    /// key could vote for both sides. `None` if another process serves them.
     pub(crate) fn lock(&self) -> io::Result<Option<File>> {
         let directory = self.open()?;
         // `is_served` holds the lock for a moment.

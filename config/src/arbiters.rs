@@ -1,8 +1,8 @@
 //! The value of `quorum.arbiters`: a list of entries such as
 //! `5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.3:5404,198.51.100.3:5404`.
 //!
-//! It is not in `quorum.device`, because other programs take that section for corosync-qdevice: pcs would start its unit, and sbd
-//! would apply its timeouts.
+//! It is not in `quorum.device`, because other programs take that section for corosync-qdevice: pcs
+//! would start its unit, and sbd would apply its timeouts.
 
 use std::{
     collections::BTreeSet,
@@ -137,7 +137,8 @@ pub fn parse_address(text: &str) -> Option<SocketAddr> {
     (!ip.is_unspecified() && !ip.is_multicast() && address.port() != 0).then_some(address)
 }
 
-/// The value for [`votes::Rules::arbiters`]. It includes the addresses, because another machine may answer at another one.
+/// The value for [`votes::Rules::arbiters`]. It includes the addresses, because another machine may
+/// answer at another one.
 pub(crate) fn id(arbiters: &[ListedArbiter]) -> u64 {
     let mut hasher = fnv::FnvHasher::default();
     for arbiter in arbiters.iter().collect::<BTreeSet<_>>() {

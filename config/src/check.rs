@@ -1,7 +1,8 @@
 //! Turns the values of a file into a configuration, and checks the rules that involve several keys.
 //!
-//! Rules that report two locations are checked here. Settings with their own check ([`LinkSettings::check`]) are checked
-//! by that as well, which catches everything else. Several rules come from `corosync.conf(5)`.
+//! Rules that report two locations are checked here. Settings with their own check
+//! ([`LinkSettings::check`]) are checked by that as well, which catches everything else. Several
+//! rules come from `corosync.conf(5)`.
 
 mod interfaces;
 mod logging;
@@ -58,8 +59,8 @@ pub(crate) fn check(
     report: &mut Report,
 ) -> Option<Config> {
     if !document.complete {
-        // A key that seems to be missing may be in a line with a syntax error. Further checks would report false
-        // errors.
+        // A key that seems to be missing may be in a line with a syntax error. Further checks would
+        // report false errors.
         return None;
     }
     let totem = document.once("totem");
@@ -182,10 +183,12 @@ impl Timers {
         let base = totem.integer("token");
         let heartbeat = totem.integer("heartbeat");
         let (silence, how) = match detection {
-            // Without `token_coefficient`: the detection of a lost peer does not depend on the size of the cluster.
+            // Without `token_coefficient`: the detection of a lost peer does not depend on the size
+            // of the cluster.
             FailureDetection::Fast => (base.value, "computed from token and heartbeat"),
-            // corosync counts from the last visit of the token, which may be a hold time before the node fell silent. So only
-            // this much is certain there. Here, the time counts from the end of a hold.
+            // corosync counts from the last visit of the token, which may be a hold time before the
+            // node fell silent. So only this much is certain there. Here, the time counts from the
+            // end of a hold.
             FailureDetection::Compatible => (
                 (token.value + consensus_there)
                     .saturating_sub(hold_there + hold.value / 2)
@@ -221,8 +224,8 @@ impl Timers {
     }
 }
 
-/// `given`, or `usual` if the file has no value. corosync accepts a value that is not less than `limit`; here `usual`
-/// then replaces it, with a note.
+/// `given`, or `usual` if the file has no value. corosync accepts a value that is not less than
+/// `limit`; here `usual` then replaces it, with a note.
 fn below(
     given: Setting<u64>,
     usual: Setting<u64>,
@@ -242,8 +245,9 @@ fn below(
     usual
 }
 
-/// `given`, or `least` if the file has no value or a lower one. corosync accepts a `consensus` that is too short for the
-/// token timeout, and such files are common: `token_coefficient` is easily forgotten.
+/// `given`, or `least` if the file has no value or a lower one. corosync accepts a `consensus` that
+/// is too short for the token timeout, and such files are common: `token_coefficient` is easily
+/// forgotten.
 fn at_least(
     given: Setting<u64>,
     least: Setting<u64>,
@@ -317,7 +321,8 @@ fn is_local(cluster: &ClusterSettings) -> bool {
     addresses.all(|(_, address)| address.ip().is_loopback())
 }
 
-/// Determines the protection of packets, and reads the key file. `is_local`: no packet leaves this machine.
+/// Determines the protection of packets, and reads the key file. `is_local`: no packet leaves this
+/// machine.
 fn protection(
     totem: &Found,
     is_local: bool,
@@ -421,8 +426,8 @@ fn with_key(
     }
 }
 
-/// The maximum default for `hold`, regardless of cluster size. The links ping all nodes if the token is absent for longer
-/// than 300 ms.
+/// The maximum default for `hold`, regardless of cluster size. The links ping all nodes if the
+/// token is absent for longer than 300 ms.
 const HOLD_MAX_MS: u64 = 180;
 
 /// The keys whose defaults depend on `failure_detection`.
@@ -532,7 +537,8 @@ fn observe(system: &Found, report: &mut Report) -> ObserveSettings {
     }
 }
 
-/// The nice value of `system.priority`. As in corosync, a number outside the range counts as its nearer end.
+/// The nice value of `system.priority`. As in corosync, a number outside the range counts as its
+/// nearer end.
 fn nice(system: &Found, report: &mut Report) -> i32 {
     let priority = system.text("priority");
     let nice = match priority.value.as_str() {

@@ -1,8 +1,8 @@
 //! Converts the configuration to cmap entries, with corosync's names and types.
 //!
-//! corosync copies every key of its file to cmap, with the section names as prefix. If a section can occur more than
-//! once, the name also contains an index or a name: for a node its position in the list, for a link its number, for a
-//! subsystem its name.
+//! corosync copies every key of its file to cmap, with the section names as prefix. If a section
+//! can occur more than once, the name also contains an index or a name: for a node its position in
+//! the list, for a link its number, for a subsystem its name.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,8 @@ fn prefix(found: &Found, index: usize) -> String {
     }
 }
 
-/// Converts a name to a valid part of a cmap key: characters other than letters, digits and `-` become `_`.
+/// Converts a name to a valid part of a cmap key: characters other than letters, digits and `-`
+/// become `_`.
 fn map_name(name: &str) -> String {
     name.chars()
         .map(|letter| {
@@ -132,8 +133,8 @@ impl Entries {
                 u32::try_from(device.timeout.as_millis()).unwrap_or(u32::MAX),
             );
         }
-        // pcs and crmsh write two_node for any pair, and sbd does not notice when the key is deleted. As long as it believes in
-        // two_node, it resets the survivor of a failure.
+        // pcs and crmsh write two_node for any pair, and sbd does not notice when the key is
+        // deleted. As long as it believes in two_node, it resets the survivor of a failure.
         if !config.executive.arbiters.arbiters.is_empty() {
             self.map
                 .insert("quorum.two_node".to_owned(), TypedValue::U8(0));
@@ -145,8 +146,8 @@ impl Entries {
         let name = "token_retransmits_before_loss_const";
         let retransmits = document.once("totem").integer(name).narrow();
         self.number(&format!("runtime.config.totem.{name}"), retransmits);
-        // Always `knet`, regardless of the file: clients then use the calls for the status of nodes and links, which
-        // this daemon supports.
+        // Always `knet`, regardless of the file: clients then use the calls for the status of nodes
+        // and links, which this daemon supports.
         self.text("totem.transport", "knet");
         for (link, address) in config.cluster.local.addresses.iter() {
             self.text(
@@ -191,8 +192,8 @@ impl Entries {
     }
 }
 
-/// Converts a value to the cmap type of its key. `None` if the type cannot hold it; this occurs only for keys without
-/// an effect.
+/// Converts a value to the cmap type of its key. `None` if the type cannot hold it; this occurs
+/// only for keys without an effect.
 fn typed(key: &Key, value: &Value) -> Option<TypedValue> {
     let text = value.to_conf(key);
     Some(match key.map_type {

@@ -1,7 +1,7 @@
 //! Converts `corosync.conf` to `corosync.toml`, and lists everything that is not copied unchanged.
 //!
-//! The result has the same settings; tests compare the two. Comments are not copied. Keys without an effect become
-//! comments.
+//! The result has the same settings; tests compare the two. Comments are not copied. Keys without
+//! an effect become comments.
 
 use std::{collections::BTreeMap, fmt, fmt::Write, path::Path};
 
@@ -28,8 +28,8 @@ const DETECTION: &str = "failure_detection";
 pub struct Conversion {
     /// The text of `corosync.toml`.
     pub text: String,
-    /// The differences: first all changed or dropped keys in the order of the old file, then all unset keys whose default
-    /// differs.
+    /// The differences: first all changed or dropped keys in the order of the old file, then all
+    /// unset keys whose default differs.
     pub changes: Vec<Change>,
 }
 
@@ -58,15 +58,18 @@ pub enum Fate {
         /// The value in the new file.
         value: String,
     },
-    /// The key has no effect, for this reason. The new file contains it as a comment, or not at all.
+    /// The key has no effect, for this reason. The new file contains it as a comment, or not at
+    /// all.
     Dropped(&'static str),
     /// The old file does not have the key, and this daemon has a different default, given here.
     OtherDefault(String),
-    /// The old file does not have the key. The new one has its former default, because the default differs there.
+    /// The old file does not have the key. The new one has its former default, because the default
+    /// differs there.
     Added,
 }
 
-/// Prints one line, for example `corosync.conf:3:5: changed: logging.to_stderr: "no" becomes false`.
+/// Prints one line, for example `corosync.conf:3:5: changed: logging.to_stderr: "no" becomes
+/// false`.
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -109,7 +112,8 @@ impl fmt::Display for Change {
 /// Converts the text of a `corosync.conf`. `file_name` is used in messages.
 ///
 /// # Errors
-/// All errors in syntax, names, types and ranges. Rules that involve several keys or this machine are not checked.
+/// All errors in syntax, names, types and ranges. Rules that involve several keys or this machine
+/// are not checked.
 pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
     let mut report = Report::default();
     let document = Document::read(text, Dialect::Conf, file_name, &keys::ROOT, &mut report);
@@ -157,8 +161,8 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
     })
 }
 
-/// The replacement text for the old file after conversion: comments that say which file is in use. `kept` is the name
-/// that the old file has now.
+/// The replacement text for the old file after conversion: comments that say which file is in use.
+/// `kept` is the name that the old file has now.
 pub fn pointer(new: &Path, kept: &Path) -> String {
     let name = |path: &Path| path.to_string_lossy().replace(char::is_control, "");
     format!(
@@ -176,7 +180,8 @@ struct OldFile {
 }
 
 impl OldFile {
-    /// Collects the changes of a section. If the whole section has no effect, `dropped` is the reason.
+    /// Collects the changes of a section. If the whole section has no effect, `dropped` is the
+    /// reason.
     fn table(
         &mut self,
         table: &Table<'_>,
@@ -272,7 +277,8 @@ fn other_defaults(document: &Document) -> Vec<OtherDefault> {
     defaults
 }
 
-/// One line about all keys that are unset and whose default differs from corosync's. `None` if there are none.
+/// One line about all keys that are unset and whose default differs from corosync's. `None` if
+/// there are none.
 pub(crate) fn defaults_note(document: &Document) -> Option<String> {
     let describe = |OtherDefault { key, theirs, ours }| format!("{key} {ours} ({theirs})");
     let listed: Vec<String> = other_defaults(document).into_iter().map(describe).collect();
@@ -356,7 +362,8 @@ pub(crate) fn toml_value(key: &Key, value: &Value) -> String {
     }
 }
 
-/// Formats a text for another program: as a number if this gives the same text, otherwise as a string.
+/// Formats a text for another program: as a number if this gives the same text, otherwise as a
+/// string.
 pub(crate) fn toml_text(text: &str) -> String {
     match text.parse::<i64>() {
         Ok(number) if number.to_string() == text => text.to_owned(),
@@ -375,7 +382,8 @@ pub(crate) fn toml_name(name: &str) -> String {
     }
 }
 
-/// A TOML basic string. Values of a configuration contain no control characters, so only two characters need escapes.
+/// A TOML basic string. Values of a configuration contain no control characters, so only two
+/// characters need escapes.
 pub(crate) fn quoted_toml(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }

@@ -1,4 +1,5 @@
-//! Compares two configurations: what a reload changes, what waits for a restart of the node, and what it refuses.
+//! Compares two configurations: what a reload changes, what waits for a restart of the node, and
+//! what it refuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +19,8 @@ pub struct Delta {
     at_restart: Vec<KeyChange>,
 }
 
-/// A change that no reload can make: nodes with the old and the new value would not form one cluster, or the node's clients
-/// could not connect.
+/// A change that no reload can make: nodes with the old and the new value would not form one
+/// cluster, or the node's clients could not connect.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{change}, but a reload cannot change it: {remedy}")]
 pub struct Refusal {
@@ -37,8 +38,9 @@ impl Refusal {
 
 /// The configuration that the node uses after a reload of `file`, and the changes.
 ///
-/// Some keys change only when the node restarts. They keep their active values, so that the next reload is compared with
-/// the running configuration. [`Config::cmap_entries`] lists their names in `config.restart_needed`.
+/// Some keys change only when the node restarts. They keep their active values, so that the next
+/// reload is compared with the running configuration. [`Config::cmap_entries`] lists their names in
+/// `config.restart_needed`.
 ///
 /// # Errors
 /// All changes that no reload can make. In this case no change may be applied.
@@ -88,8 +90,8 @@ impl Delta {
         self.applied.iter().map(KeyChange::to_string).collect()
     }
 
-    /// The changes that take effect when the node restarts, one line for each. A change is listed only by the first
-    /// reload that finds it.
+    /// The changes that take effect when the node restarts, one line for each. A change is listed
+    /// only by the first reload that finds it.
     pub fn at_restart(&self) -> Vec<String> {
         self.at_restart
             .iter()

@@ -25,7 +25,8 @@ impl Location {
 
     /// The position that follows the text `before` on this line.
     pub(crate) fn after(file: &Arc<str>, line: usize, before: &str) -> Self {
-        // If the whole file is one line, counting its characters for each position would take seconds.
+        // If the whole file is one line, counting its characters for each position would take
+        // seconds.
         let column = if before.len() > 4096 {
             before.len()
         } else {
@@ -78,8 +79,8 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// All problems of a configuration that cannot be used, sorted by position: at least one error, and the warnings
-/// found with it. Prints one line each.
+/// All problems of a configuration that cannot be used, sorted by position: at least one error, and
+/// the warnings found with it. Prints one line each.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Diagnostics {
     list: Vec<Diagnostic>,
@@ -93,8 +94,8 @@ impl Diagnostics {
         self.list.iter()
     }
 
-    /// Whether a later attempt may succeed without a change to the file: the name server or an address of this machine is
-    /// missing, and there is no other error.
+    /// Whether a later attempt may succeed without a change to the file: the name server or an
+    /// address of this machine is missing, and there is no other error.
     pub fn may_pass(&self) -> bool {
         self.may_pass
     }
@@ -138,11 +139,12 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Maximum number of problems that are listed. The rest is only counted: an invalid file can have tens of
-    /// thousands.
+    /// Maximum number of problems that are listed. The rest is only counted: an invalid file can
+    /// have tens of thousands.
     pub(crate) const LEN_MAX: usize = 100;
 
-    /// Adds an error. Ignored on a line with a syntax error, because it is probably a consequence of it.
+    /// Adds an error. Ignored on a line with a syntax error, because it is probably a consequence
+    /// of it.
     pub(crate) fn error(&mut self, location: &Location, message: impl Into<String>) {
         self.errors += 1;
         if !self
@@ -159,8 +161,8 @@ impl Report {
         self.error(location, message);
     }
 
-    /// Adds a syntax error, only the first one of each line: the others are mostly consequences. `message` is called
-    /// only if the error is listed.
+    /// Adds a syntax error, only the first one of each line: the others are mostly consequences.
+    /// `message` is called only if the error is listed.
     pub(crate) fn syntax_error(&mut self, location: &Location, message: impl FnOnce() -> String) {
         self.errors += 1;
         if !self

@@ -1,8 +1,9 @@
-//! Edits individual keys and nodes in the text of a configuration file. Comments, order and layout are preserved.
+//! Edits individual keys and nodes in the text of a configuration file. Comments, order and layout
+//! are preserved.
 //!
-//! A change is made at the byte offsets of the affected parts (`edit/outline.rs`). Then the daemon's parser reads the new
-//! text. If it finds any other difference, the change is refused. So an unusual layout leads to an error, and never to a
-//! wrong file.
+//! A change is made at the byte offsets of the affected parts (`edit/outline.rs`). Then the
+//! daemon's parser reads the new text. If it finds any other difference, the change is refused. So
+//! an unusual layout leads to an error, and never to a wrong file.
 
 mod local;
 mod outline;
@@ -67,7 +68,8 @@ pub fn check_key(key: &str) -> Result<(), EditError> {
     look_up(key).map(drop)
 }
 
-/// Checks the name for a new or renamed node. Pacemaker and the shell need it as one word; a file may have any name.
+/// Checks the name for a new or renamed node. Pacemaker and the shell need it as one word; a file
+/// may have any name.
 ///
 /// # Errors
 /// See [`EditError`].
@@ -134,7 +136,8 @@ const LOCAL_NODEID: &str = "system.local_nodeid";
 const EXPECTED_VOTES: &str = "quorum.expected_votes";
 
 impl ConfigText {
-    /// Takes the text of a file. The name of the file determines the syntax, as for [`load`](crate::load).
+    /// Takes the text of a file. The name of the file determines the syntax, as for
+    /// [`load`](crate::load).
     ///
     /// # Errors
     /// The text has syntax errors, or is too long.
@@ -183,7 +186,8 @@ impl ConfigText {
         self.put(section.path, 0, name, Some(&written))
     }
 
-    /// Removes a key, or a section with all its keys, so that the defaults apply. Does nothing if the file does not have it.
+    /// Removes a key, or a section with all its keys, so that the defaults apply. Does nothing if
+    /// the file does not have it.
     ///
     /// # Errors
     /// See [`EditError`].
@@ -210,7 +214,8 @@ impl ConfigText {
             .unwrap_or(0)
     }
 
-    /// Raises the version above `last`, and above its present value. All distributed files have different versions.
+    /// Raises the version above `last`, and above its present value. All distributed files have
+    /// different versions.
     ///
     /// # Errors
     /// See [`EditError`].
@@ -219,8 +224,8 @@ impl ConfigText {
         self.set(VERSION, &next.to_string())
     }
 
-    /// Replaces the local settings in this text, which comes from another machine, by those of `own`. Without `own`, removes
-    /// them. Returns the names of those that differed.
+    /// Replaces the local settings in this text, which comes from another machine, by those of
+    /// `own`. Without `own`, removes them. Returns the names of those that differed.
     ///
     /// # Errors
     /// The text must not be used. It is left unchanged.
@@ -233,7 +238,8 @@ impl ConfigText {
         local::differences(self, own)
     }
 
-    /// The settings that the nodes share, in a form that does not depend on comments, layout and local settings.
+    /// The settings that the nodes share, in a form that does not depend on comments, layout and
+    /// local settings.
     pub fn shared_settings(&self) -> String {
         local::shared(self)
     }
@@ -249,8 +255,8 @@ impl ConfigText {
         }
     }
 
-    /// Checks the text on this machine, which is the node with this id. If neither addresses nor names identify the node,
-    /// `system.local_nodeid` is added to the text.
+    /// Checks the text on this machine, which is the node with this id. If neither addresses nor
+    /// names identify the node, `system.local_nodeid` is added to the text.
     ///
     /// # Errors
     /// As for [`parse`](crate::parse).
@@ -277,8 +283,8 @@ impl ConfigText {
         found
     }
 
-    /// The same before the key file exists, so that a text that cannot be used replaces no file. The key is in
-    /// [`SCRATCH_FILE`] meanwhile.
+    /// The same before the key file exists, so that a text that cannot be used replaces no file.
+    /// The key is in [`SCRATCH_FILE`] meanwhile.
     ///
     /// # Errors
     /// The outer one if that file cannot be written, the inner one if the text is invalid.
@@ -303,7 +309,8 @@ impl ConfigText {
         Ok(checked)
     }
 
-    /// Keeps the state and the key beside the file, so that its daemon shares no files with the system's service.
+    /// Keeps the state and the key beside the file, so that its daemon shares no files with the
+    /// system's service.
     ///
     /// # Errors
     /// See [`EditError`].
@@ -412,7 +419,8 @@ impl ConfigText {
         self.change_expected(i64::from(node.votes))
     }
 
-    /// Removes the node at this index of the list, and its votes from `quorum.expected_votes` if the file has that key.
+    /// Removes the node at this index of the list, and its votes from `quorum.expected_votes` if
+    /// the file has that key.
     ///
     /// # Errors
     /// See [`EditError`].
@@ -471,8 +479,9 @@ impl ConfigText {
         self.put(NODE, index, name, written.as_deref())
     }
 
-    /// The links for `count` addresses of the node at this index, or of a new node: those that the node has, then those of
-    /// the other nodes, then further ones. Links that are in use come first, each kind ascending.
+    /// The links for `count` addresses of the node at this index, or of a new node: those that the
+    /// node has, then those of the other nodes, then further ones. Links that are in use come
+    /// first, each kind ascending.
     pub fn links(&self, index: Option<usize>, count: usize) -> Vec<u8> {
         let nodes = self.nodes();
         let own = index.and_then(|index| nodes.get(index)).into_iter();
@@ -497,7 +506,8 @@ impl ConfigText {
         links
     }
 
-    /// Changes the addresses of the node at this index of the list, in the order of its links. Other links are unchanged.
+    /// Changes the addresses of the node at this index of the list, in the order of its links.
+    /// Other links are unchanged.
     ///
     /// # Errors
     /// See [`EditError`].
@@ -737,8 +747,9 @@ fn link_of(key: &str) -> Option<u8> {
         .ok()
 }
 
-/// Collects the keys of a section and its subsections. The section has this path, and this index among those of its name.
-/// `counts`: how many sections that can occur more than once were found so far.
+/// Collects the keys of a section and its subsections. The section has this path, and this index
+/// among those of its name. `counts`: how many sections that can occur more than once were found so
+/// far.
 fn flatten(
     table: &Table<'_>,
     path: &str,

@@ -62,8 +62,8 @@ impl Host for ThisHost {
     }
 }
 
-/// A machine that resolves names for a limited time. A text from another machine may have thousands of names, whose name
-/// server answers as slowly as the sender likes.
+/// A machine that resolves names for a limited time. A text from another machine may have thousands
+/// of names, whose name server answers as slowly as the sender likes.
 pub(crate) struct TimeLimited<'a> {
     pub(crate) host: &'a dyn Host,
     pub(crate) until: Instant,
@@ -104,8 +104,8 @@ impl Host for TimeLimited<'_> {
     }
 }
 
-/// Whether an interface has this address. With `net.ipv4.ip_nonlocal_bind`, which load balancers need, a socket can be bound
-/// to any address, including those of the other nodes.
+/// Whether an interface has this address. With `net.ipv4.ip_nonlocal_bind`, which load balancers
+/// need, a socket can be bound to any address, including those of the other nodes.
 fn has_interface(address: IpAddr) -> bool {
     // All of 127.0.0.0/8 belongs to this machine, and only 127.0.0.1 is listed.
     if address.is_loopback() {

@@ -1,8 +1,8 @@
-//! The invitation string that a new machine uses to join a cluster: the addresses on which a node listens, and a
-//! single-use secret.
+//! The invitation string that a new machine uses to join a cluster: the addresses on which a node
+//! listens, and a single-use secret.
 //!
-//! `corosyncctl node add` prints it, and `corosync-rs join` reads it. It consists of lower-case letters and digits, 5 bits
-//! each, so that it can be pasted, or read over the phone:
+//! `corosyncctl node add` prints it, and `corosync-rs join` reads it. It consists of lower-case
+//! letters and digits, 5 bits each, so that it can be pasted, or read over the phone:
 //!
 //! | bytes | field     | note                                                         |
 //! |--------|-----------|--------------------------------------------------------------|
@@ -124,7 +124,8 @@ fn addresses(mut bytes: &[u8]) -> Option<Vec<(u8, SocketAddr)>> {
     bytes.is_empty().then_some(addresses)
 }
 
-/// Base32 without padding, and without the look-alikes l, o, 0 and 1. Decoding also accepts upper case.
+/// Base32 without padding, and without the look-alikes l, o, 0 and 1. Decoding also accepts upper
+/// case.
 fn base32() -> Encoding {
     const SYMBOLS: &str = "abcdefghijkmnpqrstuvwxyz23456789";
     let letters = SYMBOLS.trim_end_matches(|symbol: char| symbol.is_ascii_digit());

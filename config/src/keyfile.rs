@@ -105,7 +105,8 @@ pub(crate) fn open_regular(path: &Path) -> io::Result<Option<File>> {
 }
 
 fn read_key(file: &mut File) -> Result<Zeroizing<Vec<u8>>, KeyFileError> {
-    // One allocation of the maximum size: a growing buffer would leave copies of the key in freed memory.
+    // One allocation of the maximum size: a growing buffer would leave copies of the key in freed
+    // memory.
     let mut key = Zeroizing::new(vec![0; KEY_BYTES_MAX + 1]);
     let mut len = 0;
     while let Some(free) = key.get_mut(len..).filter(|free| !free.is_empty()) {
@@ -129,8 +130,8 @@ fn offered(path: &Path) -> PathBuf {
     with_ending(path, ".new")
 }
 
-/// Writes the key file of a new node. The key of another cluster is kept beside it. `pending`: what is [`stored`] on
-/// the inviting node, or nothing. An absent node may use that key.
+/// Writes the key file of a new node. The key of another cluster is kept beside it. `pending`: what
+/// is [`stored`] on the inviting node, or nothing. An absent node may use that key.
 ///
 /// # Errors
 /// If it cannot be written.

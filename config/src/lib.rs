@@ -1,8 +1,10 @@
-//! Reads `corosync.toml` or `corosync.conf`: returns either a valid configuration or all errors with their positions.
+//! Reads `corosync.toml` or `corosync.conf`: returns either a valid configuration or all errors
+//! with their positions.
 //!
-//! [`load`] reads a file and the files that belong to it: the key file and the directory `uidgid.d`. It resolves names,
-//! and determines which entry is the local node. All problems are reported at once, each with its position. A
-//! configuration with errors is never partly used. [`keys`] is the table of all keys.
+//! [`load`] reads a file and the files that belong to it: the key file and the directory
+//! `uidgid.d`. It resolves names, and determines which entry is the local node. All problems are
+//! reported at once, each with its position. A configuration with errors is never partly used.
+//! [`keys`] is the table of all keys.
 
 #![forbid(unsafe_code)]
 
@@ -42,5 +44,6 @@ pub use settings::{
 /// The corosync version whose files and interfaces this project is compatible with.
 pub const COROSYNC_VERSION: &str = "3.1.10";
 
-/// The history's place in the state directory. It is hidden, because crmsh fails unless `rm -f` can delete all that is visible.
+/// The history's place in the state directory. It is hidden, because crmsh fails unless `rm -f` can
+/// delete all that is visible.
 pub const HISTORY_DIRECTORY: &str = ".history";

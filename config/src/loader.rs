@@ -21,11 +21,12 @@ use crate::{
     settings::{Config, FileChoice},
 };
 
-/// Reads and checks a configuration file for the start of a node. The syntax is determined by its name, `.toml` or
-/// `.conf`. For any other name, the first line that is neither empty nor a comment determines it.
+/// Reads and checks a configuration file for the start of a node. The syntax is determined by its
+/// name, `.toml` or `.conf`. For any other name, the first line that is neither empty nor a comment
+/// determines it.
 ///
-/// Blocks on the file system, and on name resolution if the node list or the `uidgid` sections contain names. Do not
-/// call it in the daemon's main loop.
+/// Blocks on the file system, and on name resolution if the node list or the `uidgid` sections
+/// contain names. Do not call it in the daemon's main loop.
 ///
 /// # Errors
 /// All problems, sorted by position. A problem of the whole file is reported at line 1.
@@ -71,8 +72,8 @@ pub fn load_for_reload(path: &Path, choice: FileChoice) -> Result<Config, Diagno
     conflicting_file(path, choice).map_or_else(|| load(path), Err)
 }
 
-/// The `corosync.toml` that has appeared beside a `corosync.conf` in use: the next start reads it. `choice`: how the daemon
-/// chose `path`.
+/// The `corosync.toml` that has appeared beside a `corosync.conf` in use: the next start reads it.
+/// `choice`: how the daemon chose `path`.
 pub fn next_file(path: &Path, choice: FileChoice) -> Option<PathBuf> {
     let next = path.with_file_name(NATIVE);
     let is_read =
@@ -82,8 +83,9 @@ pub fn next_file(path: &Path, choice: FileChoice) -> Option<PathBuf> {
 
 /// Why the file in use must be neither reloaded nor replaced, if the daemon chose it by default.
 ///
-/// A [`next_file`] would undo the change. And a program that has changed a `corosync.conf` after the `corosync.toml` in use
-/// would believe that the cluster has its change; a new `corosync.toml` would hide that.
+/// A [`next_file`] would undo the change. And a program that has changed a `corosync.conf` after
+/// the `corosync.toml` in use would believe that the cluster has its change; a new `corosync.toml`
+/// would hide that.
 pub fn conflicting_file(path: &Path, choice: FileChoice) -> Option<Diagnostics> {
     if choice == FileChoice::Named {
         return None;
@@ -110,8 +112,8 @@ const OTHER_FILE: &str =
 const WHAT_TO_DO: &str = "make the change in corosync.toml, which `corosyncctl convert` can \
                           regenerate, or remove one of the two files";
 
-/// The `corosync.conf` beside this `corosync.toml`, if it was changed later. A file that has only comments is ignored:
-/// `corosyncctl convert` leaves one that names the file in use.
+/// The `corosync.conf` beside this `corosync.toml`, if it was changed later. A file that has only
+/// comments is ignored: `corosyncctl convert` leaves one that names the file in use.
 fn newer_conf(path: &Path) -> Option<PathBuf> {
     if path.file_name()? != NATIVE {
         return None;
@@ -131,8 +133,8 @@ pub(crate) const NATIVE: &str = "corosync.toml";
 /// The name of a configuration file in corosync's syntax.
 pub(crate) const CONF: &str = "corosync.conf";
 
-/// The configuration file of a directory: `corosync.toml`, or `corosync.conf` if the former does not exist. If
-/// neither exists, `corosync.toml`, which [`load`] then reports as missing.
+/// The configuration file of a directory: `corosync.toml`, or `corosync.conf` if the former does
+/// not exist. If neither exists, `corosync.toml`, which [`load`] then reports as missing.
 pub fn find(directory: &Path) -> PathBuf {
     let native = directory.join(NATIVE);
     let conf = directory.join(CONF);
@@ -164,8 +166,8 @@ fn unreadable(file_name: &str, error: &io::Error) -> Diagnostics {
     Diagnostics::from(report)
 }
 
-/// Checks the text of a configuration. Relative file names are resolved against `directory`, which may also contain
-/// `uidgid.d`.
+/// Checks the text of a configuration. Relative file names are resolved against `directory`, which
+/// may also contain `uidgid.d`.
 ///
 /// # Errors
 /// As for [`load`].

@@ -1,5 +1,5 @@
-//! From text to typed values: the two syntaxes produce one [`tree`], and [`document`] assigns types from the table of
-//! keys.
+//! From text to typed values: the two syntaxes produce one [`tree`], and [`document`] assigns types
+//! from the table of keys.
 
 pub(crate) mod conf_syntax;
 pub(crate) mod document;

@@ -12,7 +12,8 @@ use crate::{
 /// Permissions of a configuration file that does not exist yet.
 pub const MODE: u32 = 0o644;
 
-/// Writes the file of a new node. Files of both syntaxes in its directory become backups. A symlink is renamed, not followed.
+/// Writes the file of a new node. Files of both syntaxes in its directory become backups. A symlink
+/// is renamed, not followed.
 ///
 /// # Errors
 /// If a file cannot be renamed or written.
@@ -23,7 +24,8 @@ pub fn create(path: &Path, text: &str) -> io::Result<()> {
     durable::replace(path, text.as_bytes(), MODE)
 }
 
-/// Whether a directory has no configuration, only comments in its place, or the sample that Debian's corosync package starts.
+/// Whether a directory has no configuration, only comments in its place, or the sample that
+/// Debian's corosync package starts.
 pub fn is_vacant(directory: &Path) -> bool {
     [NATIVE, CONF]
         .into_iter()

@@ -1,4 +1,5 @@
-//! The settings of sbd on this machine, and what it concludes from ours. The rules are those of sbd 1.5.
+//! The settings of sbd on this machine, and what it concludes from ours. The rules are those of sbd
+//! 1.5.
 
 use std::{path::Path, time::Duration};
 
@@ -54,7 +55,8 @@ impl Sbd {
         }
     }
 
-    /// The longest time from a hang of the daemon, or a membership without quorum, to the reset by a diskless sbd.
+    /// The longest time from a hang of the daemon, or a membership without quorum, to the reset by
+    /// a diskless sbd.
     pub fn reset_max(self) -> Duration {
         self.watchdog + REACTION
     }

@@ -1,11 +1,13 @@
-//! Which implementation `corosync.service` starts, where the distribution's corosync is installed, too.
+//! Which implementation `corosync.service` starts, where the distribution's corosync is installed,
+//! too.
 
 use std::{io, process::Command};
 
 /// The package's program that owns the selection.
 const SELECT: &str = "/usr/sbin/corosync-select";
 
-/// Makes the next start of `corosync.service` start this daemon. It does nothing on a machine without the package.
+/// Makes the next start of `corosync.service` start this daemon. It does nothing on a machine
+/// without the package.
 ///
 /// # Errors
 /// If `corosync-select` fails. It has then printed the reason.

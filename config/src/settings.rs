@@ -26,7 +26,8 @@ pub struct Config {
     pub executive: ExecutiveConfig,
     /// The node list, and which node is this one.
     pub cluster: ClusterSettings,
-    /// `quorum.device.model`, or [`arbiters::MODEL`](crate::arbiters::MODEL). `None` without a device.
+    /// `quorum.device.model`, or [`arbiters::MODEL`](crate::arbiters::MODEL). `None` without a
+    /// device.
     pub device_model: Option<String>,
     /// `quorum.arbiters`, as the file lists them.
     pub(crate) arbiters: Vec<ListedArbiter>,
@@ -42,20 +43,24 @@ pub struct Config {
     pub observe: ObserveSettings,
     /// `totem.keyfile`: the file with the cluster key. It need not exist if the cluster has no key.
     pub key_file: PathBuf,
-    /// `totem.ip_dscp`: the differentiated services code point of all packets, 0 to 63. With 0, they are not marked.
+    /// `totem.ip_dscp`: the differentiated services code point of all packets, 0 to 63. With 0,
+    /// they are not marked.
     pub ip_dscp: u8,
-    /// `totem.udp_offload`: whether the sockets use segmentation offload and generic receive offload.
+    /// `totem.udp_offload`: whether the sockets use segmentation offload and generic receive
+    /// offload.
     pub udp_offload: bool,
     /// Warnings and notes, sorted by position in the file.
     pub warnings: Vec<Diagnostic>,
-    /// Differences between the file and the values in use, since a reload: they take effect when the node restarts.
+    /// Differences between the file and the values in use, since a reload: they take effect when
+    /// the node restarts.
     pub(crate) at_restart: Vec<KeyChange>,
     /// See [`Config::cmap_entries`].
     pub(crate) entries: BTreeMap<String, TypedValue>,
 }
 
 impl Config {
-    /// Whether a network partition would cause split brain: there are several nodes and no quorum provider.
+    /// Whether a network partition would cause split brain: there are several nodes and no quorum
+    /// provider.
     pub fn risks_split_brain(&self) -> bool {
         self.executive.quorum.is_none() && self.cluster.nodes.len() > 1
     }
@@ -97,16 +102,18 @@ impl Config {
 
     /// The configuration as cmap entries, with corosync's names and types, sorted by name.
     ///
-    /// Contains all keys of the file, including those without an effect. Of the keys that the file does not have, only
-    /// those that clients rely on are included. `runtime.config.totem.*` are the values in use, and
-    /// `config.restart_needed` names the keys whose values in the file take effect only when the node restarts.
+    /// Contains all keys of the file, including those without an effect. Of the keys that the file
+    /// does not have, only those that clients rely on are included. `runtime.config.totem.*` are
+    /// the values in use, and `config.restart_needed` names the keys whose values in the file take
+    /// effect only when the node restarts.
     pub fn cmap_entries(&self) -> impl Iterator<Item = (&str, &TypedValue)> {
         self.entries
             .iter()
             .map(|(name, value)| (name.as_str(), value))
     }
 
-    /// The key that this cluster shares with an arbiter. A rotation of the cluster key does not change it.
+    /// The key that this cluster shares with an arbiter. A rotation of the cluster key does not
+    /// change it.
     pub fn arbiter_key(&self, arbiter: &ListedArbiter) -> ArbiterKey {
         arbiter.settings(&self.executive.links.protection).key
     }
@@ -117,7 +124,8 @@ impl Config {
         device.filter(|device| device.arbiters == 0)
     }
 
-    /// Uses this cluster key in place of the one in the key file. Does nothing if the cluster has no key.
+    /// Uses this cluster key in place of the one in the key file. Does nothing if the cluster has
+    /// no key.
     pub fn set_key(&mut self, key: ClusterKey) {
         let protection = &mut self.executive.links.protection;
         *protection = match protection {
@@ -167,7 +175,8 @@ impl fmt::Display for KeyChange {
 /// How the configuration file was chosen.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum FileChoice {
-    /// It is the one that [`find`](crate::find) returns. After its next start, the daemon may find the other one.
+    /// It is the one that [`find`](crate::find) returns. After its next start, the daemon may find
+    /// the other one.
     #[default]
     Found,
     /// An option or an environment variable names it. The next start reads it again.
@@ -211,10 +220,11 @@ pub struct NodeSettings {
     pub name: String,
     /// Whether it has `name`.
     pub is_named: bool,
-    /// `ring0_addr` to `ring7_addr`: the addresses at which the other nodes reach the node. At least one address, each
-    /// with the port of its link.
+    /// `ring0_addr` to `ring7_addr`: the addresses at which the other nodes reach the node. At
+    /// least one address, each with the port of its link.
     pub addresses: Addresses,
-    /// Where the node binds its sockets: the same, except for links with `ring0_bind` to `ring7_bind`.
+    /// Where the node binds its sockets: the same, except for links with `ring0_bind` to
+    /// `ring7_bind`.
     pub bound: Addresses,
     /// `quorum_votes`, 0 or more.
     pub votes: u32,
@@ -227,8 +237,8 @@ pub struct IpcSettings {
     pub transport: IpcTransport,
     /// `system.ipc_instance`: prefix of the socket names, for several daemons on one machine.
     pub instance: Option<String>,
-    /// Users that may connect in addition to root, with their access levels. If several sections name a user, the highest
-    /// applies.
+    /// Users that may connect in addition to root, with their access levels. If several sections
+    /// name a user, the highest applies.
     pub uids: BTreeMap<u32, Right>,
     /// Groups that may connect, in the same way.
     pub gids: BTreeMap<u32, Right>,
@@ -356,7 +366,8 @@ pub struct SystemSettings {
     pub sched_rr: bool,
     /// `sched_rr_priority`: the real-time priority, from 1 to 99.
     pub sched_rr_priority: i32,
-    /// `priority`: the nice value without `sched_rr`, from -20 to 19. With 0, as in corosync, it is not changed.
+    /// `priority`: the nice value without `sched_rr`, from -20 to 19. With 0, as in corosync, it is
+    /// not changed.
     pub nice: i32,
 }
 

@@ -1,7 +1,9 @@
-//! The admin API: HTTP on a Unix socket, and the metrics also on TCP. See `docs/reference/admin-api.md`.
+//! The admin API: HTTP on a Unix socket, and the metrics also on TCP. See
+//! `docs/reference/admin-api.md`.
 //!
-//! Requests are tasks of a tokio runtime in a normal-priority thread. They send [`Call`]s to the loop, which never waits for
-//! them. The tasks touch no file either: the threads that own a file do that for them.
+//! Requests are tasks of a tokio runtime in a normal-priority thread. They send [`Call`]s to the
+//! loop, which never waits for them. The tasks touch no file either: the threads that own a file do
+//! that for them.
 
 mod answer;
 mod exposition;
@@ -64,8 +66,8 @@ pub(crate) struct Caller {
 
 /// The runtime of the API, before it runs.
 ///
-/// Create it before the threads that have their own descriptor tables. Otherwise they could not wake its tasks: see
-/// [`crate::sys::separate_descriptors`].
+/// Create it before the threads that have their own descriptor tables. Otherwise they could not
+/// wake its tasks: see [`crate::sys::separate_descriptors`].
 pub(crate) struct Tasks(Runtime);
 
 impl Tasks {
@@ -90,7 +92,8 @@ pub(crate) struct Admin {
     last_command: CommandId,
 }
 
-/// The limit for those commands. Reloads wait for each other, and a client can disconnect and send another one.
+/// The limit for those commands. Reloads wait for each other, and a client can disconnect and send
+/// another one.
 const COMMANDS_MAX: usize = 256;
 
 /// The capacity of the call queue. Tasks wait when it is full.
@@ -100,8 +103,8 @@ const CALLS_MAX: usize = 8;
 const LOOP_MAX: Duration = Duration::from_secs(5);
 
 impl Admin {
-    /// Starts to serve. Call this once the IPC sockets are bound: they prove that no other daemon is running. Clients can
-    /// connect as soon as it returns.
+    /// Starts to serve. Call this once the IPC sockets are bound: they prove that no other daemon
+    /// is running. Clients can connect as soon as it returns.
     ///
     /// # Errors
     /// If a thread cannot be started. A socket that cannot be bound is tried again.
@@ -168,11 +171,12 @@ impl Admin {
         );
     }
 
-    /// Waits until the outcomes so far are sent: that of a restart or a removal comes just before the daemon exits. Call this
-    /// after the loop.
+    /// Waits until the outcomes so far are sent: that of a restart or a removal comes just before
+    /// the daemon exits. Call this after the loop.
     pub(crate) fn finish(&self) {
         let (done, is_done) = std::sync::mpsc::channel();
-        // The runtime has one thread, and a task that yields runs after those that were woken before.
+        // The runtime has one thread, and a task that yields runs after those that were woken
+        // before.
         self.tasks.spawn(async move {
             tokio::task::yield_now().await;
             done.send(())

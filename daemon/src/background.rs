@@ -1,10 +1,10 @@
 //! Daemonisation and the PID file.
 //!
-//! Without `-f`, `corosync` re-executes itself in a new session, and exits once that process has started or failed, with
-//! its exit status. That tells an init script whether the start succeeded.
+//! Without `-f`, `corosync` re-executes itself in a new session, and exits once that process has
+//! started or failed, with its exit status. That tells an init script whether the start succeeded.
 //!
-//! The child's standard error is a pipe to the parent, which forwards it to the caller. The byte [`END`] followed by the
-//! exit status terminates the output.
+//! The child's standard error is a pipe to the parent, which forwards it to the caller. The byte
+//! [`END`] followed by the exit status terminates the output.
 
 #![allow(
     clippy::disallowed_methods,
@@ -38,8 +38,8 @@ pub(crate) const PID_FILE: &str = "/run/corosync.pid";
 /// Comes before the exit status.
 const END: u8 = 0;
 
-/// Starts the daemon in the background. Returns its exit status, or 0 once it has started. `config_file` is set if an
-/// option or the environment names one.
+/// Starts the daemon in the background. Returns its exit status, or 0 once it has started.
+/// `config_file` is set if an option or the environment names one.
 pub(crate) fn start(config_file: Option<&Path>, pid_file: &Path) -> ExitCode {
     match try_start(config_file, pid_file) {
         Ok(status) => status.into(),
@@ -81,8 +81,8 @@ fn exit_status(mut daemon: Child) -> io::Result<u8> {
         .unwrap_or(Exit::System as u8))
 }
 
-/// Forwards the daemon's output until it has started or failed. Returns the exit status, or `None` if the daemon exited
-/// without sending one.
+/// Forwards the daemon's output until it has started or failed. Returns the exit status, or `None`
+/// if the daemon exited without sending one.
 fn forward(from: impl Read, to: &mut impl Write) -> io::Result<Option<u8>> {
     let mut from = BufReader::new(from);
     let mut text = Vec::new();
@@ -126,7 +126,8 @@ impl Launch {
 
     /// The start of the process that [`start`] has created.
     pub(crate) fn in_background(pid_file: Option<PathBuf>) -> Self {
-        // This fails only for a process group leader. Signals from the caller's terminal then reach the daemon.
+        // This fails only for a process group leader. Signals from the caller's terminal then reach
+        // the daemon.
         let _ = setsid();
         Self {
             mode: Mode::Awaited,
@@ -150,8 +151,8 @@ impl Launch {
         }
     }
 
-    /// Reports a successful start: clients are served, and no other daemon has the address. Only the first call has an
-    /// effect.
+    /// Reports a successful start: clients are served, and no other daemon has the address. Only
+    /// the first call has an effect.
     pub(crate) fn succeed(&mut self) {
         if std::mem::replace(&mut self.has_succeeded, true) {
             return;

@@ -7,9 +7,9 @@ use config::FileChoice;
 
 /// Cluster membership, quorum and ordered messaging for high-availability clusters.
 ///
-/// Without -f, the daemon runs in the background: the command exits with status 0 once the daemon has started, or with the
-/// daemon's exit status if it fails. A started daemon serves local clients, but may still be waiting for this node's
-/// address or for other nodes.
+/// Without -f, the daemon runs in the background: the command exits with status 0 once the daemon
+/// has started, or with the daemon's exit status if it fails. A started daemon serves local
+/// clients, but may still be waiting for this node's address or for other nodes.
 #[derive(Debug, Parser)]
 #[command(
     name = "corosync",
@@ -30,8 +30,9 @@ pub(crate) struct Cli {
 
     /// The configuration file.
     ///
-    /// Defaults to $COROSYNC_MAIN_CONFIG_FILE if that is set, otherwise to /etc/corosync/corosync.toml, or to
-    /// /etc/corosync/corosync.conf if corosync.toml does not exist.
+    /// Defaults to $COROSYNC_MAIN_CONFIG_FILE if that is set, otherwise to
+    /// /etc/corosync/corosync.toml, or to /etc/corosync/corosync.conf if corosync.toml does not
+    /// exist.
     ///
     /// If the file name ends in .toml or .conf, it determines the syntax of the file. Otherwise the
     /// first line of the file determines it.
@@ -64,8 +65,8 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a temporary demo cluster on this machine.
     ///
-    /// Shows ordered messaging, a node failure and a rejoin. Takes a few seconds, and needs neither root nor a
-    /// configuration.
+    /// Shows ordered messaging, a node failure and a rejoin. Takes a few seconds, and needs neither
+    /// root nor a configuration.
     Demo {
         /// Number of nodes, 2 to 8.
         #[arg(long, value_name = "N", default_value_t = 3)]
@@ -74,14 +75,15 @@ pub(crate) enum Command {
     },
     /// Run a cluster on this machine to develop clients against, or inject a fault into it.
     ///
-    /// Without a command, this starts the cluster and runs until Ctrl-C. It needs neither root nor a configuration. The
-    /// commands can be typed at its prompt, or given from another terminal or a script.
+    /// Without a command, this starts the cluster and runs until Ctrl-C. It needs neither root nor
+    /// a configuration. The commands can be typed at its prompt, or given from another terminal or
+    /// a script.
     Dev(crate::dev::Options),
     /// Join this machine to an existing cluster.
     ///
-    /// Run `corosyncctl node add` on a cluster node to get an invitation. This command asks for it, or reads it from
-    /// standard input. It then downloads the configuration and the cluster key from that node, and starts the daemon if
-    /// systemd is running.
+    /// Run `corosyncctl node add` on a cluster node to get an invitation. This command asks for it,
+    /// or reads it from standard input. It then downloads the configuration and the cluster key
+    /// from that node, and starts the daemon if systemd is running.
     Join {
         /// Refused, with advice: it is probably an invitation.
         #[arg(hide = true)]

@@ -1,4 +1,5 @@
-//! The IPC server: passes clients' requests to the node, and the node's replies and events to clients.
+//! The IPC server: passes clients' requests to the node, and the node's replies and events to
+//! clients.
 
 use std::{
     os::fd::{AsFd, BorrowedFd},
@@ -39,13 +40,15 @@ struct Turn {
     leaves_events: bool,
 }
 
-/// The maximum number of events that the requests of one turn should cause. Sending them takes about a millisecond.
+/// The maximum number of events that the requests of one turn should cause. Sending them takes
+/// about a millisecond.
 const TURN_EVENTS_MAX: usize = 4096;
 
 /// The time budget for the requests of one turn. The network is not served meanwhile.
 const TURN_TIME_MAX: Duration = Duration::from_millis(5);
 
-/// The clock is read once per this many requests, because most requests are cheaper than reading it.
+/// The clock is read once per this many requests, because most requests are cheaper than reading
+/// it.
 const REQUESTS_TIMED: u32 = 8;
 
 impl Turn {
@@ -67,14 +70,15 @@ impl Turn {
 }
 
 impl Clients {
-    /// Binds the IPC sockets. Until [`accept`](Self::accept), clients that connect get `CS_ERR_TRY_AGAIN`.
-    /// [`authorise`](Self::authorise) sets which users may connect. As in corosync, the votequorum service exists only if
-    /// a quorum provider is configured.
+    /// Binds the IPC sockets. Until [`accept`](Self::accept), clients that connect get
+    /// `CS_ERR_TRY_AGAIN`. [`authorise`](Self::authorise) sets which users may connect. As in
+    /// corosync, the votequorum service exists only if a quorum provider is configured.
     ///
     /// # Errors
     ///
-    /// If another daemon uses the socket names, for example a running corosync, or a socket cannot be created. If another
-    /// user's process has taken a name, the server waits for it and serves the other services.
+    /// If another daemon uses the socket names, for example a running corosync, or a socket cannot
+    /// be created. If another user's process has taken a name, the server waits for it and serves
+    /// the other services.
     pub(crate) fn bind(settings: &IpcSettings, votequorum: bool) -> Result<Self, BindError> {
         let mut services = vec![
             Service::Cfg,
@@ -123,8 +127,8 @@ impl Clients {
         }
     }
 
-    /// Sends events left over from earlier turns. Returns whether some still remain; if so, this turn should not read
-    /// anything that causes many more.
+    /// Sends events left over from earlier turns. Returns whether some still remain; if so, this
+    /// turn should not read anything that causes many more.
     pub(crate) fn catch_up(&mut self) -> bool {
         self.unflushed |= self.server.is_behind();
         self.server.catch_up();
@@ -136,7 +140,8 @@ impl Clients {
         self.server.is_behind()
     }
 
-    /// Whether requests caused these events. If so, further requests must wait, or the backlog could grow without bound.
+    /// Whether requests caused these events. If so, further requests must wait, or the backlog
+    /// could grow without bound.
     pub(crate) fn is_behind_with_requests(&self) -> bool {
         self.turn.leaves_events && self.server.is_behind()
     }
@@ -146,8 +151,9 @@ impl Clients {
         self.turn = Turn::new(Instant::now());
     }
 
-    /// Counts a handled request, and returns whether further ones should wait for the next turn. A client can choose
-    /// requests that take a thousand times longer than others, or that cause thousands of events.
+    /// Counts a handled request, and returns whether further ones should wait for the next turn. A
+    /// client can choose requests that take a thousand times longer than others, or that cause
+    /// thousands of events.
     pub(crate) fn is_turn_full(&mut self) -> bool {
         self.turn.leaves_events = self.turn.events > 0 && self.server.is_behind();
         self.turn.leaves_events || self.turn.is_full(Instant::now)
@@ -174,14 +180,16 @@ impl Clients {
         self.unflushed = true;
     }
 
-    /// Queues an event for a client. If this turn has used up its budget, the event is deferred to the next one.
+    /// Queues an event for a client. If this turn has used up its budget, the event is deferred to
+    /// the next one.
     pub(crate) fn notify(&mut self, client: ClientId, event: &Event) {
         self.server.notify(client, event);
         self.unflushed = true;
         self.turn.events += 1;
     }
 
-    /// Closes a connection after the client has had time to read its last reply. Events that were not sent yet are dropped.
+    /// Closes a connection after the client has had time to read its last reply. Events that were
+    /// not sent yet are dropped.
     pub(crate) fn disconnect(&mut self, client: ClientId) {
         self.server.disconnect(client);
         self.unflushed = true;

@@ -1,11 +1,12 @@
 //! The node's clock.
 //!
-//! The system clock can miss a pause of the machine: after a virtual machine is paused and resumed, its clock often shows
-//! the old time. The node would then act on expired state, although the other nodes have already formed a ring without it.
-//! The CPU's time-stamp counter usually counts such a pause, so [`PauseDetector`] compares the two.
+//! The system clock can miss a pause of the machine: after a virtual machine is paused and resumed,
+//! its clock often shows the old time. The node would then act on expired state, although the other
+//! nodes have already formed a ring without it. The CPU's time-stamp counter usually counts such a
+//! pause, so [`PauseDetector`] compares the two.
 //!
-//! Pauses that the counter misses as well go undetected: live migration, a restore from a snapshot, and all pauses on CPUs
-//! other than x86-64.
+//! Pauses that the counter misses as well go undetected: live migration, a restore from a snapshot,
+//! and all pauses on CPUs other than x86-64.
 
 use std::time::{Duration, SystemTime};
 
@@ -59,8 +60,8 @@ impl Clock {
     }
 }
 
-/// The kernel lists the time-stamp counter (`tsc`) here while it has a constant rate, never stops, and is
-/// synchronised between all CPUs.
+/// The kernel lists the time-stamp counter (`tsc`) here while it has a constant rate, never stops,
+/// and is synchronised between all CPUs.
 const CLOCK_SOURCES: &str = "/sys/devices/system/clocksource/clocksource0/available_clocksource";
 
 fn boot_time() -> Instant {
@@ -84,9 +85,9 @@ pub(crate) fn unix_ms() -> u64 {
 
 /// Detects pauses: compares the clock with the CPU's counter, from one reading to the next.
 ///
-/// The counter's rate is measured continuously. A rate is used once two successive measurements agree, and is
-/// discarded after any inconsistency. This prevents false pauses when the clock is slewed, or when the counter is set
-/// or changes its rate.
+/// The counter's rate is measured continuously. A rate is used once two successive measurements
+/// agree, and is discarded after any inconsistency. This prevents false pauses when the clock is
+/// slewed, or when the counter is set or changes its rate.
 #[derive(Debug, Default)]
 struct PauseDetector {
     last: Option<Reading>,
@@ -113,8 +114,8 @@ struct Rate {
     time: Duration,
 }
 
-/// Shorter pauses are not detected. In addition, [`PauseDetector::look`] allows the clock to be slewed by an eighth; chrony
-/// slews by a twelfth at most.
+/// Shorter pauses are not detected. In addition, [`PauseDetector::look`] allows the clock to be
+/// slewed by an eighth; chrony slews by a twelfth at most.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// Minimum duration of one measurement of the rate.
 const MEASURED_MIN: Duration = Duration::from_millis(100);
@@ -124,7 +125,8 @@ const READING_MAX: Duration = Duration::from_millis(1);
 const MISMATCHES_MAX: u32 = 3;
 
 impl PauseDetector {
-    /// The pause since the last reading: time that the counter shows and the clock does not. Zero if there was none.
+    /// The pause since the last reading: time that the counter shows and the clock does not. Zero
+    /// if there was none.
     fn look(&mut self, reading: Reading) -> Duration {
         let Some(last) = self.last else {
             self.start(reading);
@@ -212,7 +214,8 @@ mod tests {
     }
 
     impl Machine {
-        /// Clock and counter advance by `ms`, with a reading every 50 ms. Returns the sum of the detected pauses.
+        /// Clock and counter advance by `ms`, with a reading every 50 ms. Returns the sum of the
+        /// detected pauses.
         fn run(&mut self, ms: u64) -> Duration {
             (0..ms / 50).map(|_| self.step(50, 150_000_000)).sum()
         }
@@ -299,7 +302,8 @@ mod tests {
     #[test]
     fn this_machines_clock_runs_like_the_systems() {
         let mut clock = Clock::new();
-        // The thread may be preempted between any two readings, so these bound the time from the first to the last one.
+        // The thread may be preempted between any two readings, so these bound the time from the
+        // first to the last one.
         let before = std::time::Instant::now();
         let first = clock.now();
         let after = std::time::Instant::now();

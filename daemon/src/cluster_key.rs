@@ -9,14 +9,16 @@ use crate::sys;
 
 /// A salt for a batch of packets.
 ///
-/// If a virtual machine is restored from a snapshot and its hypervisor does not notify the kernel, the kernel repeats its
-/// random numbers for a while. The time-stamp counter, which differs by then, is therefore mixed in. If the kernel has no
-/// random numbers, that counter and the packet numbers must suffice.
+/// If a virtual machine is restored from a snapshot and its hypervisor does not notify the kernel,
+/// the kernel repeats its random numbers for a while. The time-stamp counter, which differs by
+/// then, is therefore mixed in. If the kernel has no random numbers, that counter and the packet
+/// numbers must suffice.
 pub(crate) fn salt() -> Salt {
     Salt(getrandom::u64().unwrap_or_default() ^ sys::ticks().unwrap_or_default())
 }
 
-/// Random bytes for a sender key or an ephemeral key. The time-stamp counter is mixed in as for a salt.
+/// Random bytes for a sender key or an ephemeral key. The time-stamp counter is mixed in as for a
+/// salt.
 pub(crate) fn entropy() -> Key {
     let mut key = Key::default();
     getrandom::fill(&mut *key)

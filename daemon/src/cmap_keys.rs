@@ -7,8 +7,8 @@ use tracing::warn;
 /// The key from which tools read the name of the configuration file.
 const FILE: Key = Key::constant("runtime.config.file");
 
-/// The configuration's keys and values, and the name of its file. If a name is not a valid cmap key, it is left out
-/// with a warning.
+/// The configuration's keys and values, and the name of its file. If a name is not a valid cmap
+/// key, it is left out with a warning.
 pub(crate) fn of(config: &Config) -> Vec<(Key, Value)> {
     let entry = |(name, value): (&str, &TypedValue)| match Key::new(name.to_owned()) {
         Ok(key) => Some((key, typed(value))),

@@ -1,15 +1,15 @@
 //! The crash notifier: a small process that notifies the other nodes when the daemon has crashed.
 //!
-//! The daemon sends it an encrypted [`CrashNotice`] over a socket. When the daemon exits, the kernel closes that socket,
-//! and the notifier sends the last notice that it received. A daemon that leaves the ring cleanly withdraws the notice
-//! first. The other nodes thus learn of a crash within milliseconds; without the notifier, they must first probe the dead
-//! node's machine.
+//! The daemon sends it an encrypted [`CrashNotice`] over a socket. When the daemon exits, the
+//! kernel closes that socket, and the notifier sends the last notice that it received. A daemon
+//! that leaves the ring cleanly withdraws the notice first. The other nodes thus learn of a crash
+//! within milliseconds; without the notifier, they must first probe the dead node's machine.
 //!
-//! A thread of the daemon starts the notifier and restarts it whenever it exits. The main loop receives the socket of each
-//! new process, and never waits.
+//! A thread of the daemon starts the notifier and restarts it whenever it exits. The main loop
+//! receives the socket of each new process, and never waits.
 //!
-//! The notifier has no key and makes no decisions. It is the same binary under another name, with the same service manager
-//! restrictions.
+//! The notifier has no key and makes no decisions. It is the same binary under another name, with
+//! the same service manager restrictions.
 
 use std::{
     env,
@@ -40,7 +40,8 @@ use crate::{exit::Exit, sys};
 /// The process name. `pkill corosync` does not match it, and `ps` shows what it is for.
 const NAME: &str = "crash-notifier";
 
-/// The delay before each copy of a notice. If all are lost, the other nodes wait for the peer timeout.
+/// The delay before each copy of a notice. If all are lost, the other nodes wait for the peer
+/// timeout.
 const COPIES: [Duration; 3] = [
     Duration::ZERO,
     Duration::from_millis(2),
@@ -75,7 +76,8 @@ struct Started {
 }
 
 impl CrashNotifier {
-    /// Starts the thread that supervises the process. Failures are logged, and the daemon works without it.
+    /// Starts the thread that supervises the process. Failures are logged, and the daemon works
+    /// without it.
     pub(crate) fn start() -> Self {
         let (sockets, started) = mpsc::channel(1);
         let supervise = move || supervise(start, &sockets);
@@ -124,13 +126,14 @@ impl CrashNotifier {
 
     fn tell(&mut self, message: &[u8]) {
         let Some(socket) = &self.socket else { return };
-        // If the notifier is stopped and its queue is full, the next notice follows soon enough. If it has exited, its
-        // successor gets a notice.
+        // If the notifier is stopped and its queue is full, the next notice follows soon enough. If
+        // it has exited, its successor gets a notice.
         let _ = send(socket, message, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
     }
 }
 
-/// Restarts the crash notifier whenever it exits, until the main loop has finished. The loop gets its sockets.
+/// Restarts the crash notifier whenever it exits, until the main loop has finished. The loop gets
+/// its sockets.
 fn supervise(start: impl Fn() -> io::Result<Started>, sockets: &mpsc::Sender<OwnedFd>) {
     let mut pause = Duration::ZERO;
     loop {

@@ -33,7 +33,8 @@ pub(crate) struct Options {
     #[arg(value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: u8,
 
-    /// The name of the cluster, so that several can run at once. Its nodes are the instances NAME1, NAME2, and so on.
+    /// The name of the cluster, so that several can run at once. Its nodes are the instances NAME1,
+    /// NAME2, and so on.
     ///
     /// With `COROSYNC_INSTANCE=dev2` in their environment, the Rust and Python clients, libevs and
     /// corosyncctl connect to node 2 of the cluster `dev`.

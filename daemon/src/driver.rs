@@ -11,16 +11,18 @@
 //! | `net.rs`             | sends the frames of a token visit to all peers, followed by the token   | `sendmmsg`  |
 //! | `clients.rs`         | writes events into the clients' shared memory, and wakes each one once  | `sendto`    |
 //!
-//! A *turn* is one iteration of the loop. It takes a bounded amount of input from each source that is ready, in this
-//! order: results of other threads, clients, the network, signals, timers. If a timer is due, the network comes before
-//! the clients. A turn never blocks: helper threads write to the disk and the log, and notifications to the service
-//! manager are non-blocking.
+//! A *turn* is one iteration of the loop. It takes a bounded amount of input from each source that
+//! is ready, in this order: results of other threads, clients, the network, signals, timers. If a
+//! timer is due, the network comes before the clients. A turn never blocks: helper threads write to
+//! the disk and the log, and notifications to the service manager are non-blocking.
 //!
-//! A turn also sends a bounded number of events, because a message for 60 clients is copied 60 times. While events are
-//! pending, the loop reads neither datagrams nor multicasts, so the token waits until the clients have everything that
-//! came before it. Queries from other clients are still answered.
+//! A turn also sends a bounded number of events, because a message for 60 clients is copied 60
+//! times. While events are pending, the loop reads neither datagrams nor multicasts, so the token
+//! waits until the clients have everything that came before it. Queries from other clients are
+//! still answered.
 //!
-//! Clients are served from the first turn. [`startup`] describes what the node waits for before it looks for a ring.
+//! Clients are served from the first turn. [`startup`] describes what the node waits for before it
+//! looks for a ring.
 //!
 //! The loop is not a tokio task: see docs/decisions/0013-main-loop-without-tokio.md.
 
@@ -68,9 +70,9 @@ pub(crate) struct Driver<'a> {
     deferred: u32,
 }
 
-/// For how many turns a due timer is deferred while datagrams are pending. After a pause of this process, the
-/// datagrams that prove other nodes alive must be read before timeouts expire. The limit keeps a flood of datagrams
-/// from blocking timers.
+/// For how many turns a due timer is deferred while datagrams are pending. After a pause of this
+/// process, the datagrams that prove other nodes alive must be read before timeouts expire. The
+/// limit keeps a flood of datagrams from blocking timers.
 const DEFERRED_MAX: u32 = 16;
 
 /// Interval between checks of a write that has not completed.
@@ -162,7 +164,8 @@ impl<'a> Driver<'a> {
         timers.into_iter().flatten().min()
     }
 
-    /// Handles what has woken the loop. Returns whether there is more work that no descriptor signals.
+    /// Handles what has woken the loop. Returns whether there is more work that no descriptor
+    /// signals.
     fn turn(&mut self, woken: Woken) -> Pending {
         let now = self.clock.now();
         self.executor.io.observer.set_time(now);
@@ -171,8 +174,9 @@ impl<'a> Driver<'a> {
         }
         self.startup.advance(now, &mut self.executor);
         let is_behind = self.executor.io.clients.catch_up();
-        // Clients' messages are read first, so that they go out with a token that has arrived. If a timer is due,
-        // this process may have been paused: then the datagrams that arrived in the meantime are read first.
+        // Clients' messages are read first, so that they go out with a token that has arrived. If a
+        // timer is due, this process may have been paused: then the datagrams that arrived in the
+        // meantime are read first.
         let due = self.is_due(now);
         let asked = woken.clients || self.intake.readiness.wants_poll();
         let mut requests = Pending::Drained;
@@ -226,8 +230,8 @@ impl<'a> Driver<'a> {
         left
     }
 
-    /// Reports undelivered datagrams to the node. All received datagrams are handled first: otherwise the last
-    /// datagrams of a peer that has exited would make it look alive again.
+    /// Reports undelivered datagrams to the node. All received datagrams are handled first:
+    /// otherwise the last datagrams of a peer that has exited would make it look alive again.
     fn take_errors(&mut self, now: Instant, datagrams: Pending) {
         let endpoint = &mut self.executor.io.network.endpoint;
         endpoint.read_errors();
@@ -284,7 +288,8 @@ impl<'a> Driver<'a> {
             .is_some_and(|(at, _)| at <= now)
     }
 
-    /// Handles the timers that are due: the node's, the watchdog, and the deadline for leaving the ring.
+    /// Handles the timers that are due: the node's, the watchdog, and the deadline for leaving the
+    /// ring.
     fn on_time(&mut self, now: Instant, datagrams: Pending) {
         if self.is_due(now) {
             if datagrams == Pending::More && self.deferred < DEFERRED_MAX {

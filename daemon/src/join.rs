@@ -1,4 +1,5 @@
-//! How a new machine joins a cluster: with a single-use invitation that an administrator copies to it.
+//! How a new machine joins a cluster: with a single-use invitation that an administrator copies to
+//! it.
 //!
 //! ```text
 //!   corosyncctl node add delta           corosync-rs join
@@ -11,8 +12,9 @@
 //!     |                                   starts the daemon
 //! ```
 //!
-//! The daemon listens only until its invitations have expired ([`inviter`]). It requests the change of the list like any
-//! other client ([`node_list`]). [`wire`] has the messages, and [`joiner`] is the new machine's side.
+//! The daemon listens only until its invitations have expired ([`inviter`]). It requests the change
+//! of the list like any other client ([`node_list`]). [`wire`] has the messages, and [`joiner`] is
+//! the new machine's side.
 
 mod inviter;
 mod joiner;

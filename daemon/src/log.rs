@@ -1,7 +1,8 @@
 //! Logging to standard error, the journal, syslog or a file, without ever blocking the daemon.
 //!
-//! Lines are formatted where the event occurs, and written by a separate thread. A bounded queue connects the two. If
-//! the terminal, the pipe or the journal blocks, lines are dropped and counted, and the daemon continues.
+//! Lines are formatted where the event occurs, and written by a separate thread. A bounded queue
+//! connects the two. If the terminal, the pipe or the journal blocks, lines are dropped and
+//! counted, and the daemon continues.
 
 mod destinations;
 mod escape;
@@ -75,7 +76,8 @@ impl Log {
         })
     }
 
-    /// Changes the log settings at runtime. If a new destination cannot be opened, the others are still used.
+    /// Changes the log settings at runtime. If a new destination cannot be opened, the others are
+    /// still used.
     pub(crate) fn change(&self, settings: &LoggingSettings) {
         self.set_level(settings.level, &settings.subsystems);
         self.destinations.change(settings);

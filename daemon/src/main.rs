@@ -1,8 +1,8 @@
 //! The corosync daemon: the I/O around a node.
 //!
-//! [`services::Executive`] contains the protocol and does no I/O. This crate connects it to a clock, a socket, a
-//! disk, local clients and the service manager, and runs the main loop ([`driver`]). It makes no decisions about the
-//! protocol.
+//! [`services::Executive`] contains the protocol and does no I/O. This crate connects it to a
+//! clock, a socket, a disk, local clients and the service manager, and runs the main loop
+//! ([`driver`]). It makes no decisions about the protocol.
 
 #![cfg_attr(
     test,
@@ -57,7 +57,8 @@ fn main() -> ExitCode {
     }
     let cli = Cli::parse();
     if cli.version {
-        // pcs and crmsh parse the quoted version to decide what they may write to the configuration.
+        // pcs and crmsh parse the quoted version to decide what they may write to the
+        // configuration.
         let _ = writeln!(
             io::stdout(),
             "Corosync Cluster Engine, version '{COROSYNC_VERSION}'\nCompatible with the API and \

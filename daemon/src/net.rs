@@ -1,8 +1,8 @@
 //! The network: one UDP socket for each link, read and written in batches.
 //!
-//! This module does not interpret datagrams. A datagram that cannot be sent is counted and dropped, as if the network
-//! had lost it. The protocol above retransmits what is needed, so a full queue or a missing route never blocks the
-//! loop.
+//! This module does not interpret datagrams. A datagram that cannot be sent is counted and dropped,
+//! as if the network had lost it. The protocol above retransmits what is needed, so a full queue or
+//! a missing route never blocks the loop.
 
 mod arbiter_sockets;
 mod endpoint;
@@ -44,18 +44,19 @@ use crate::sys::{self, PerMessage};
 /// Requested size of the socket's send and receive buffers, in bytes each.
 const BUFFER_BYTES: usize = 8 << 20;
 
-/// Smallest buffer size without a warning, in bytes. The burst of one token rotation may not fit into a smaller
-/// buffer; then datagrams are lost on a healthy network.
+/// Smallest buffer size without a warning, in bytes. The burst of one token rotation may not fit
+/// into a smaller buffer; then datagrams are lost on a healthy network.
 const BUFFER_BYTES_WANTED: usize = 1 << 20;
 
-/// The retry interval for segmentation offload (GSO) after the kernel has refused it. The cause may have been an address
-/// or an interface that has changed since.
+/// The retry interval for segmentation offload (GSO) after the kernel has refused it. The cause may
+/// have been an address or an interface that has changed since.
 const GSO_RETRY: Duration = Duration::from_secs(30);
 
 /// What the configuration decides about a socket.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct SocketOptions {
-    /// The differentiated services code point of all datagrams, 0 to 63 (RFC 2474); 0 means unmarked.
+    /// The differentiated services code point of all datagrams, 0 to 63 (RFC 2474); 0 means
+    /// unmarked.
     pub(crate) dscp: u8,
     /// Whether the kernel may segment and coalesce datagrams.
     pub(crate) offload: bool,
@@ -83,7 +84,8 @@ impl Socket {
     ///
     /// # Errors
     ///
-    /// `AddrNotAvailable` if no interface has the address (yet), `AddrInUse`, or another error of the kernel.
+    /// `AddrNotAvailable` if no interface has the address (yet), `AddrInUse`, or another error of
+    /// the kernel.
     pub(crate) fn bind(to: LinkAddress) -> io::Result<Self> {
         let LinkAddress { link, address } = to;
         let io = bind_udp(address)?;
@@ -133,7 +135,8 @@ impl Socket {
         }
     }
 
-    /// Drops most datagrams without this cluster tag. If the kernel refuses the filter, the daemon drops them itself.
+    /// Drops most datagrams without this cluster tag. If the kernel refuses the filter, the daemon
+    /// drops them itself.
     pub(crate) fn filter(&self, cluster_tag: u16) {
         if let Err(error) = filter::attach(&self.io, cluster_tag) {
             warn!(
@@ -198,8 +201,8 @@ impl Socket {
         }
     }
 
-    /// The interface has refused a datagram because of its size. The node is notified; a warning is logged unless it
-    /// was a probe.
+    /// The interface has refused a datagram because of its size. The node is notified; a warning is
+    /// logged unless it was a probe.
     fn on_too_large(&mut self, to: SocketAddr, error: &io::Error, size: usize, probe: bool) {
         let Some(mtu) = self.errors.interface_mtu.take() else {
             if !probe {
@@ -251,12 +254,14 @@ impl Socket {
     }
 }
 
-/// How often a call is retried after it failed because of an earlier datagram. Another error may arrive before each retry.
+/// How often a call is retried after it failed because of an earlier datagram. Another error may
+/// arrive before each retry.
 const AGAIN_MAX: u32 = 2;
 
-/// Sends `transmits`, which refer to parts of `bytes`, in order, each through the socket of its link. `peers` and
-/// `spares` are the recipients behind `Recipients::All` and `Recipients::Spares`; each gets only the datagrams that
-/// reach it. Datagrams that cannot be sent are lost. Never blocks.
+/// Sends `transmits`, which refer to parts of `bytes`, in order, each through the socket of its
+/// link. `peers` and `spares` are the recipients behind `Recipients::All` and `Recipients::Spares`;
+/// each gets only the datagrams that reach it. Datagrams that cannot be sent are lost. Never
+/// blocks.
 fn send_all(
     sockets: &mut [Socket],
     bytes: &[u8],
@@ -277,8 +282,8 @@ fn send_all(
     }
 }
 
-/// Requests large socket buffers and logs the sizes that the kernel granted. With CAP_NET_ADMIN they may exceed the
-/// system's limit.
+/// Requests large socket buffers and logs the sizes that the kernel granted. With CAP_NET_ADMIN
+/// they may exceed the system's limit.
 fn enlarge_buffers(io: &UdpSocket) {
     let socket = SockRef::from(io);
     // socket2 has no SO_RCVBUFFORCE and SO_SNDBUFFORCE.
@@ -286,7 +291,8 @@ fn enlarge_buffers(io: &UdpSocket) {
         .or_else(|_| socket.set_recv_buffer_size(BUFFER_BYTES));
     let _ = sockopt::set_socket_send_buffer_size_force(io, BUFFER_BYTES)
         .or_else(|_| socket.set_send_buffer_size(BUFFER_BYTES));
-    // The kernel doubles the requested size to account for its own overhead, and reports the doubled value.
+    // The kernel doubles the requested size to account for its own overhead, and reports the
+    // doubled value.
     let receive = socket.recv_buffer_size().unwrap_or(0) / 2;
     let send = socket.send_buffer_size().unwrap_or(0) / 2;
     debug!(receive, send, "socket buffer sizes in bytes");

@@ -128,8 +128,8 @@ impl Observer {
         })
     }
 
-    /// Starts to write the history, and returns a handle for reading it. Call this once the IPC sockets are bound: they prove
-    /// that no other daemon is running.
+    /// Starts to write the history, and returns a handle for reading it. Call this once the IPC
+    /// sockets are bound: they prove that no other daemon is running.
     pub(crate) fn begin(&self) -> HistoryWriter {
         self.writer.begin();
         self.writer.clone()
@@ -201,7 +201,8 @@ impl Observer {
         }
     }
 
-    /// A client was disconnected for misbehaving. It can repeat that forever, so the events are rate-limited.
+    /// A client was disconnected for misbehaving. It can repeat that forever, so the events are
+    /// rate-limited.
     pub(crate) fn note_cut_off(
         &mut self,
         client: Credentials,
@@ -220,9 +221,11 @@ impl Observer {
         }
     }
 
-    /// Updates the state of one part of the state directory: its current error, or `None` if it works.
+    /// Updates the state of one part of the state directory: its current error, or `None` if it
+    /// works.
     ///
-    /// A failure is one event. Its log line is repeated when the error changes, and every [`DISK_REMINDER`].
+    /// A failure is one event. Its log line is repeated when the error changes, and every
+    /// [`DISK_REMINDER`].
     pub(crate) fn note_disk(&mut self, files: StoredFiles, error: Option<&str>) {
         let Some(error) = error else {
             if self.unwritten.remove(&files).is_some() {
@@ -249,7 +252,8 @@ impl Observer {
         }
     }
 
-    /// Adds the daemon's exit to the history, and waits briefly until that is on disk. The caller logs it.
+    /// Adds the daemon's exit to the history, and waits briefly until that is on disk. The caller
+    /// logs it.
     pub(crate) fn end(&mut self, exit: Exit) {
         self.writer
             .keep(self.position.row(&exit.event(), unix_ms()));

@@ -1,9 +1,9 @@
 //! When the loop polls for client requests.
 //!
-//! A client that sends at full speed makes the server's descriptor readable with each message. Each wake-up costs a
-//! context switch to the daemon and back, although these messages could be sent together. So while a node is streaming,
-//! the loop does not wait on that descriptor. It reads the requests when a datagram arrives, which may bring the token, or
-//! after a short timeout.
+//! A client that sends at full speed makes the server's descriptor readable with each message. Each
+//! wake-up costs a context switch to the daemon and back, although these messages could be sent
+//! together. So while a node is streaming, the loop does not wait on that descriptor. It reads the
+//! requests when a datagram arrives, which may bring the token, or after a short timeout.
 
 use protocol::Instant;
 
@@ -30,7 +30,8 @@ impl Default for Readiness {
 }
 
 impl Readiness {
-    /// Whether the loop must poll for requests in this turn, even if the descriptor is not readable.
+    /// Whether the loop must poll for requests in this turn, even if the descriptor is not
+    /// readable.
     pub(crate) fn wants_poll(&self) -> bool {
         self.has_more || self.is_paused
     }
@@ -45,7 +46,8 @@ impl Readiness {
         self.can_wait_until = until;
     }
 
-    /// A turn ends. If the node `is_streaming`, requests wait for the next datagram as long as they can.
+    /// A turn ends. If the node `is_streaming`, requests wait for the next datagram as long as they
+    /// can.
     pub(crate) fn end_turn(&mut self, now: Instant, is_streaming: bool) {
         self.is_paused = is_streaming && self.can_wait_until > now;
     }
@@ -55,7 +57,8 @@ impl Readiness {
         self.is_paused
     }
 
-    /// When the loop polls for requests even if no datagram arrives. `None` while it waits for them.
+    /// When the loop polls for requests even if no datagram arrives. `None` while it waits for
+    /// them.
     pub(crate) fn paused_until(&self) -> Option<Instant> {
         self.is_paused.then_some(self.can_wait_until)
     }

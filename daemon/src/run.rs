@@ -1,4 +1,5 @@
-//! Starts the daemon: reads the configuration, opens all I/O handles except the node's socket, and runs the main loop.
+//! Starts the daemon: reads the configuration, opens all I/O handles except the node's socket, and
+//! runs the main loop.
 
 use std::{
     io,
@@ -114,9 +115,9 @@ fn run_node(file: &Path, choice: FileChoice, launch: &mut Launch) -> Exit {
     exit
 }
 
-/// Loads the configuration, retrying while all errors are transient: after a power failure, DNS and this machine's
-/// addresses may become available later than the daemon starts. If it exited instead, the service manager would not
-/// restart it.
+/// Loads the configuration, retrying while all errors are transient: after a power failure, DNS and
+/// this machine's addresses may become available later than the daemon starts. If it exited
+/// instead, the service manager would not restart it.
 #[expect(clippy::disallowed_methods, reason = "runs before the loop")]
 fn load(file: &Path, launch: &mut Launch) -> Result<Config, Diagnostics> {
     let mut told: Option<Instant> = None;
@@ -161,8 +162,8 @@ fn start(
     let observer =
         Observer::start(&config, id).map_err(failed("cannot start the history thread"))?;
     let monitor = Monitor::start(&config).map_err(failed("cannot start the network monitor"))?;
-    // The state is read only after the IPC sockets are bound: they prove that no earlier incarnation still writes to
-    // the directory.
+    // The state is read only after the IPC sockets are bound: they prove that no earlier
+    // incarnation still writes to the directory.
     let clients = Clients::bind(&config.ipc, config.executive.quorum.is_some())?;
     let admin = Admin::start(tasks, &config, observer.begin())
         .map_err(failed("cannot start the admin API"))?;

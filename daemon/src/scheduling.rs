@@ -1,8 +1,8 @@
 //! Real-time scheduling and locked memory.
 //!
-//! If the daemon waits too long for a CPU or for a page from swap, the other nodes declare it lost. Locked memory
-//! also keeps the cluster key out of the swap space. Both settings are optional: if the kernel refuses one, that is logged
-//! and the daemon continues.
+//! If the daemon waits too long for a CPU or for a page from swap, the other nodes declare it lost.
+//! Locked memory also keeps the cluster key out of the swap space. Both settings are optional: if
+//! the kernel refuses one, that is logged and the daemon continues.
 
 use std::io;
 
@@ -53,7 +53,8 @@ pub(crate) fn apply(system: &SystemSettings) {
     }
 }
 
-/// Sets this thread's nice value, or the nearest one that it may have. Returns the value that it has then.
+/// Sets this thread's nice value, or the nearest one that it may have. Returns the value that it
+/// has then.
 fn set_nice(wanted: i32) -> i32 {
     if setpriority_process(None, wanted).is_err() {
         // A limit of n allows 20 - n: see getrlimit(2).

@@ -1,16 +1,18 @@
-//! The state that a node keeps across restarts: the ring sequences that it may have used, and the votes.
+//! The state that a node keeps across restarts: the ring sequences that it may have used, and the
+//! votes.
 //!
-//! A ring id must never identify two configurations, so the ring sequence is on stable storage before a ring with it can
-//! form. To avoid a write for each ring, the file holds a *mark* that is [`RESERVE`] ahead of the sequence in use. Every
-//! sequence up to the mark counts as used, and a restarted node continues above it. So only one failover in many waits
-//! for an fsync.
+//! A ring id must never identify two configurations, so the ring sequence is on stable storage
+//! before a ring with it can form. To avoid a write for each ring, the file holds a *mark* that is
+//! [`RESERVE`] ahead of the sequence in use. Every sequence up to the mark counts as used, and a
+//! restarted node continues above it. So only one failover in many waits for an fsync.
 //!
 //! The votes are small and change rarely, so each change is written completely.
 //!
-//! [`StateDir`] reads and writes the files. [`Store`] does this in a separate thread. If the directory is full,
-//! read-only, damaged or does not respond, the node still joins its cluster: `protocol/src/ring/state/commit.rs` describes
-//! what then keeps ring ids unique, and `votes` how vote changes wait until they are stored. Only a file in the format of a
-//! later release stops the daemon, before it writes anything: see [`StateDir::later_file`].
+//! [`StateDir`] reads and writes the files. [`Store`] does this in a separate thread. If the
+//! directory is full, read-only, damaged or does not respond, the node still joins its cluster:
+//! `protocol/src/ring/state/commit.rs` describes what then keeps ring ids unique, and `votes` how
+//! vote changes wait until they are stored. Only a file in the format of a later release stops the
+//! daemon, before it writes anything: see [`StateDir::later_file`].
 
 #[cfg(test)]
 mod crash_tests;
@@ -80,8 +82,8 @@ pub(crate) enum Origin {
     Stored,
     /// There is no file: this node starts for the first time.
     Missing,
-    /// There is a file, but it is not usable. The sequence is derived from the clock, far above all that this node
-    /// can have used.
+    /// There is a file, but it is not usable. The sequence is derived from the clock, far above all
+    /// that this node can have used.
     Unusable(Unusable),
 }
 
@@ -94,8 +96,8 @@ pub(crate) enum Unusable {
     /// Its content is invalid.
     #[error(transparent)]
     Record(#[from] RecordError),
-    /// The original corosync wrote it. Its file has the same name and contains only the ring sequence, which says nothing
-    /// about the sequences that this daemon has used.
+    /// The original corosync wrote it. Its file has the same name and contains only the ring
+    /// sequence, which says nothing about the sequences that this daemon has used.
     #[error("it was written by the original corosync")]
     Corosync,
     /// It is a valid record, but of another node.
@@ -127,8 +129,8 @@ impl StateDir {
         self.disk.path(&self.votes_name())
     }
 
-    /// A file that only a later release can read, and the error. The node must not start: it would replace the file, and forget
-    /// votes that the others count on.
+    /// A file that only a later release can read, and the error. The node must not start: it would
+    /// replace the file, and forget votes that the others count on.
     pub(crate) fn later_file(&self, found: &Found) -> Option<(PathBuf, RecordError)> {
         if let LoadedVotes::Unusable(Unusable::Record(error @ RecordError::Later { .. })) =
             found.votes
@@ -153,8 +155,8 @@ impl<D: Disk> StateDir<D> {
         }
     }
 
-    /// Reads the ring sequence. If the file is not usable, the result is far above all sequences that were used,
-    /// never low.
+    /// Reads the ring sequence. If the file is not usable, the result is far above all sequences
+    /// that were used, never low.
     pub(crate) fn load(&self) -> Loaded {
         let record = match self
             .disk
@@ -180,8 +182,9 @@ impl<D: Disk> StateDir<D> {
         }
     }
 
-    /// Writes `mark` to stable storage. After `Ok`, every later incarnation of this node reads it. Blocks until the
-    /// disk responds. After an error the directory holds either the old or the new file.
+    /// Writes `mark` to stable storage. After `Ok`, every later incarnation of this node reads it.
+    /// Blocks until the disk responds. After an error the directory holds either the old or the new
+    /// file.
     pub(crate) fn store(&self, mark: RingSeq) -> io::Result<()> {
         self.replace(
             &self.name(),
@@ -284,11 +287,11 @@ impl Found {
     }
 }
 
-/// A sequence above all that a node can have used, unless it has formed more than one ring per microsecond since
-/// 1970.
+/// A sequence above all that a node can have used, unless it has formed more than one ring per
+/// microsecond since 1970.
 ///
-/// This is the only use of the wall clock. If the clock is wrong by years, the sequence may be too low; then the
-/// nonce in the ring id still keeps ring ids unique.
+/// This is the only use of the wall clock. If the clock is wrong by years, the sequence may be too
+/// low; then the nonce in the ring id still keeps ring ids unique.
 fn far_ahead() -> RingSeq {
     let seconds = unix_time().as_secs();
     RingSeq(seconds.saturating_mul(1 << 20))

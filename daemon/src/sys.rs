@@ -1,5 +1,5 @@
-//! All unsafe code of the daemon: a hook between fork and exec, the CPU's time-stamp counter, and system calls
-//! for messages, scheduling, memory, signals and descriptor tables.
+//! All unsafe code of the daemon: a hook between fork and exec, the CPU's time-stamp counter, and
+//! system calls for messages, scheduling, memory, signals and descriptor tables.
 
 #[cfg(not(target_env = "gnu"))]
 compile_error!(
@@ -19,31 +19,34 @@ pub(crate) use self::sendmmsg::{Message, PerMessage, send};
 pub(crate) fn ticks() -> Option<u64> {
     #[cfg(target_arch = "x86_64")]
     {
-        // SAFETY: every x86-64 CPU has this instruction. It reads a register and accesses no memory.
+        // SAFETY: every x86-64 CPU has this instruction. It reads a register and accesses no
+        // memory.
         Some(unsafe { std::arch::x86_64::_rdtsc() })
     }
     #[cfg(not(target_arch = "x86_64"))]
     None
 }
 
-/// Gives the calling thread its own descriptor table, a copy of the current one. If a disk never responds, not even
-/// SIGKILL terminates the thread that waits for it. With its own table, this thread does not keep sockets open that the
-/// next daemon needs.
+/// Gives the calling thread its own descriptor table, a copy of the current one. If a disk never
+/// responds, not even SIGKILL terminates the thread that waits for it. With its own table, this
+/// thread does not keep sockets open that the next daemon needs.
 ///
 /// The copy keeps all present descriptors open, including sockets. The thread may use only
 /// descriptors that are open now or that it opens itself: descriptors that other threads open later
 /// are not valid in it. If the kernel refuses, nothing changes.
 pub(crate) fn separate_descriptors() {
-    // SAFETY: the new table has the same entries, so all descriptors that this thread holds remain valid. The
-    // documentation above forbids passing it later ones. The call takes no pointers.
+    // SAFETY: the new table has the same entries, so all descriptors that this thread holds remain
+    // valid. The documentation above forbids passing it later ones. The call takes no pointers.
     unsafe { libc::unshare(libc::CLONE_FILES) };
 }
 
-/// Makes the kernel kill the process that `command` starts as soon as the spawning thread exits, for any reason.
+/// Makes the kernel kill the process that `command` starts as soon as the spawning thread exits,
+/// for any reason.
 pub(crate) fn die_with_parent(command: &mut Command) -> &mut Command {
-    // SAFETY: the closure runs in the child. After a fork of a process with threads, only async-signal-safe functions
-    // may be called there. The closure makes one system call, prctl(2), and neither allocates nor takes a lock.
-    // Converting an errno to an `io::Error` does not allocate either.
+    // SAFETY: the closure runs in the child. After a fork of a process with threads, only
+    // async-signal-safe functions may be called there. The closure makes one system call, prctl(2),
+    // and neither allocates nor takes a lock. Converting an errno to an `io::Error` does not
+    // allocate either.
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) }
 }
 
@@ -62,8 +65,9 @@ pub(crate) fn ignore_signals() {
     }
 }
 
-/// Sets real-time scheduling (SCHED_RR) with this priority for the calling thread: it then runs before all threads with normal
-/// scheduling. Threads and processes that it starts later do not inherit this.
+/// Sets real-time scheduling (SCHED_RR) with this priority for the calling thread: it then runs
+/// before all threads with normal scheduling. Threads and processes that it starts later do not
+/// inherit this.
 ///
 /// # Errors
 ///
@@ -113,8 +117,9 @@ pub(crate) fn lock_memory() -> io::Result<()> {
     }
 }
 
-/// Makes the allocator keep up to 16 MiB of freed memory for later messages. By default it repeatedly returns memory to
-/// the kernel, and each page that it gets back costs a page fault of up to a few microseconds.
+/// Makes the allocator keep up to 16 MiB of freed memory for later messages. By default it
+/// repeatedly returns memory to the kernel, and each page that it gets back costs a page fault of
+/// up to a few microseconds.
 pub(crate) fn keep_freed_memory() {
     // Each larger block gets its own mapping. Messages are smaller, and the send queue has 8 MiB.
     const BLOCK_BYTES_MAX: libc::c_int = 2 << 20;

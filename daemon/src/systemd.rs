@@ -1,7 +1,8 @@
 //! Notifications to the service manager (sd_notify(3)).
 //!
-//! If the manager's socket is full, the notification is dropped, because the loop must never block. Only the readiness
-//! notification must arrive: the start of this unit and of its dependents waits for it.
+//! If the manager's socket is full, the notification is dropped, because the loop must never block.
+//! Only the readiness notification must arrive: the start of this unit and of its dependents waits
+//! for it.
 
 use std::{
     ffi::OsStr,
@@ -72,7 +73,8 @@ impl Manager {
         self.watchdog.map(|limit| limit / 2)
     }
 
-    /// Reports that the node is in a ring. If the manager's socket is full, a thread waits for room.
+    /// Reports that the node is in a ring. If the manager's socket is full, a thread waits for
+    /// room.
     pub(crate) fn ready(&self) {
         const READY: &[u8] = b"READY=1";
         let Some(NotifySocket { socket, manager }) = &self.socket else {
@@ -119,8 +121,8 @@ impl Manager {
     }
 }
 
-/// The file that makes `corosync-restart.service` restart the daemon together with pacemaker. The daemon itself can reach
-/// neither systemd nor pacemaker.
+/// The file that makes `corosync-restart.service` restart the daemon together with pacemaker. The
+/// daemon itself can reach neither systemd nor pacemaker.
 pub(crate) fn restart_file() -> Option<PathBuf> {
     std::env::var_os("COROSYNC_RESTART_FILE").map(PathBuf::from)
 }

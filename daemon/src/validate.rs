@@ -23,8 +23,8 @@ pub(crate) const NO_PROVIDER: &str = "no quorum provider is configured: after a 
     partition, every side counts as quorate (split brain); set quorum.provider to \
     \"corosync_votequorum\"";
 
-/// Reads and checks a configuration file. Prints all errors and warnings to standard error, and the effective timeouts to
-/// standard output.
+/// Reads and checks a configuration file. Prints all errors and warnings to standard error, and the
+/// effective timeouts to standard output.
 pub(crate) fn check(file: &Path) -> Exit {
     // As in the daemon: the key is read, and must not end up in a core dump.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
@@ -54,7 +54,8 @@ pub(crate) fn check(file: &Path) -> Exit {
     }
 }
 
-/// Prints one problem: with its source line on a terminal, and otherwise as one line that editors can parse.
+/// Prints one problem: with its source line on a terminal, and otherwise as one line that editors
+/// can parse.
 fn print(diagnostic: &Diagnostic) {
     let source = fs::read_to_string(&*diagnostic.location.file).unwrap_or_default();
     match io::stderr()
@@ -67,8 +68,8 @@ fn print(diagnostic: &Diagnostic) {
     }
 }
 
-/// The problem with its line of `source`, underlined. `None` if it does not refer to a specific line, or the file has
-/// changed.
+/// The problem with its line of `source`, underlined. `None` if it does not refer to a specific
+/// line, or the file has changed.
 fn underlined(diagnostic: &Diagnostic, source: &str) -> Option<String> {
     let location = &diagnostic.location;
     if (location.line, location.column) == (1, 1) {

@@ -1,4 +1,5 @@
-//! Runs jobs that may block, on a limited number of threads. Others choose how many jobs there are, and how long each takes.
+//! Runs jobs that may block, on a limited number of threads. Others choose how many jobs there are,
+//! and how long each takes.
 
 use std::{
     fmt, io,
@@ -10,8 +11,9 @@ use tracing::error;
 
 use crate::sys;
 
-/// Runs jobs of which only the latest matters. While all threads are busy, the latest job waits, and earlier ones are
-/// dropped. A thread ends when no job waits, because the daemon's memory is locked.
+/// Runs jobs of which only the latest matters. While all threads are busy, the latest job waits,
+/// and earlier ones are dropped. A thread ends when no job waits, because the daemon's memory is
+/// locked.
 pub(crate) struct Worker {
     name: &'static str,
     threads_max: usize,
@@ -42,7 +44,8 @@ impl Worker {
         }
     }
 
-    /// Starts the job, or lets it wait. If the system refuses a thread, that is logged, and the next job tries again.
+    /// Starts the job, or lets it wait. If the system refuses a thread, that is logged, and the
+    /// next job tries again.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) {
         lock(&self.state).waiting = Some(Box::new(job));
         self.resume();

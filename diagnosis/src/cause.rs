@@ -29,7 +29,8 @@ pub(crate) enum Class {
 
 macro_rules! causes {
     ($($(#[$doc:meta])* $cause:ident $code:literal => $class:ident)*) => {
-        /// What is wrong. Lists are sorted in this order, which has causes before their possible effects.
+        /// What is wrong. Lists are sorted in this order, which has causes before their possible
+        /// effects.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Cause {
             $($(#[$doc])* $cause,)*
@@ -45,7 +46,8 @@ macro_rules! causes {
                 }
             }
 
-            /// The name in JSON and in metrics. It never changes, because scripts and alert rules contain it.
+            /// The name in JSON and in metrics. It never changes, because scripts and alert rules
+            /// contain it.
             pub const fn code(self) -> &'static str {
                 match self {
                     $(Self::$cause => $code,)*
@@ -106,7 +108,8 @@ causes! {
     SelectiveLoss "selective_loss" => Degraded
     /// The machines of `nodes` reject packets: no daemon runs there, or a firewall blocks it.
     PortClosed "port_closed" => Cut
-    /// `peers` receive nothing from `nodes`. The evidence does not decide between power, a hang and the network.
+    /// `peers` receive nothing from `nodes`. The evidence does not decide between power, a hang and
+    /// the network.
     Silent "silent" => Cut
     /// The ring or quorum was lost, and the evidence does not say why.
     Unexplained "unexplained" => Membership

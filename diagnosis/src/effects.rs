@@ -35,7 +35,8 @@ struct Fit {
 /// Effects without a known cause are one incident if they follow each other within this time.
 const UNEXPLAINED_GAP: Delta = Delta::seconds(30);
 
-/// Adds the effects to the incidents, one for each of the groups, and further incidents for those that have no known cause.
+/// Adds the effects to the incidents, one for each of the groups, and further incidents for those
+/// that have no known cause.
 pub(crate) fn add(timeline: &Timeline<'_>, groups: &[Group<'_>], incidents: &mut Vec<Incident>) {
     let mut caused = BTreeMap::<usize, Vec<Span<'_>>>::new();
     for span in interruptions(timeline, groups) {
@@ -88,7 +89,8 @@ fn cause(timeline: &Timeline<'_>, groups: &[Group<'_>], span: &Span<'_>) -> Opti
             continue;
         }
         for symptom in &group.symptoms {
-            // What a daemon has recorded came before its own end, and may have come before any end that nobody saw.
+            // What a daemon has recorded came before its own end, and may have come before any end
+            // that nobody saw.
             let has_surely_begun = row.at >= symptom.start + Delta::of(api::ALIVE_INTERVAL)
                 || End::At(row.at + SLACK) >= symptom.end;
             let may_be_later = symptom.is_vague && (symptom.from == row.node || !has_surely_begun);
@@ -130,7 +132,8 @@ fn unexplained(span: &Span<'_>, incidents: &mut Vec<Incident>) -> usize {
 
 /// The total of the spans that a problem has caused, for each node.
 fn add_up(timeline: &Timeline<'_>, problem: &Problem, spans: &[Span<'_>]) -> Vec<Impact> {
-    // The node that has kept the largest ring tells who was missing. The others have seen the same from outside.
+    // The node that has kept the largest ring tells who was missing. The others have seen the same
+    // from outside.
     let mut smallest_ring = BTreeMap::new();
     for Span { row, .. } in spans {
         let is_at_fault = problem.peers.is_empty() && problem.nodes.contains(&row.node);

@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 
 use api::Members;
 
-/// What is known about a cluster on one node. Any part may be missing: the diagnosis then says less, but nothing false.
+/// What is known about a cluster on one node. Any part may be missing: the diagnosis then says
+/// less, but nothing false.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Facts {
-    /// The states and events of this node and of the members that have answered. Without a daemon, only the events of this
-    /// node count.
+    /// The states and events of this node and of the members that have answered. Without a daemon,
+    /// only the events of this node count.
     pub members: Members,
     /// Why this node's daemon cannot be asked.
     pub no_daemon: Option<NoDaemon>,
     /// `None` if pacemaker was not asked, or is not running on this node.
     pub pacemaker: Option<Pacemaker>,
-    /// Settings of this node with which sbd would not do its job at the next failure. Each says what to do.
+    /// Settings of this node with which sbd would not do its job at the next failure. Each says
+    /// what to do.
     pub sbd_hazards: Vec<String>,
 }
 
@@ -34,9 +36,11 @@ pub struct NoDaemon {
     pub error: Option<String>,
     /// The errors in this node's configuration, as `corosync -t` prints them.
     pub file_errors: Vec<String>,
-    /// The configuration needs a name or an address that may still appear, so a daemon would wait for it.
+    /// The configuration needs a name or an address that may still appear, so a daemon would wait
+    /// for it.
     pub may_wait: bool,
-    /// The original corosync runs here instead: its version, or an empty string if that is not known.
+    /// The original corosync runs here instead: its version, or an empty string if that is not
+    /// known.
     pub original: Option<String>,
 }
 

@@ -128,7 +128,8 @@ fn locate<'a>(mut symptoms: Vec<&'a Symptom<'a>>) -> Vec<Group<'a>> {
     groups
 }
 
-/// The two sets of nodes with the most paths between them that all have a symptom. The group has no symptoms yet.
+/// The two sets of nodes with the most paths between them that all have a symptom. The group has no
+/// symptoms yet.
 fn largest_place<'a>(symptoms: &[&Symptom<'_>], is_one_way: bool) -> Group<'a> {
     let mut targets = BTreeMap::<u32, Nodes>::new();
     for symptom in symptoms {
@@ -220,7 +221,8 @@ impl Group<'_> {
         paths
     }
 
-    /// Whether a later group, which begins at `start`, is the same fault again. A brief one is not seen on all of its paths.
+    /// Whether a later group, which begins at `start`, is the same fault again. A brief one is not
+    /// seen on all of its paths.
     fn repeats(&self, later: &Self, start: Time) -> bool {
         if !self.symptoms[0].is_like(later.symptoms[0]) || self.end() + REPEATED < End::At(start) {
             return false;

@@ -1,8 +1,10 @@
-//! Finds out what is wrong with a cluster, and what was: one pure function from [`Facts`] to a [`Diagnosis`].
+//! Finds out what is wrong with a cluster, and what was: one pure function from [`Facts`] to a
+//! [`Diagnosis`].
 //!
-//! `timeline` puts the events of all nodes on one clock. `machines`, `network` and `losses` turn them into symptoms, and `rules`
-//! drops those that another one explains. `group` joins the symptoms that belong together, `describe` words them, and `effects`
-//! adds what followed. The findings are the symptoms that continue, and the results of the `checks` of the present state.
+//! `timeline` puts the events of all nodes on one clock. `machines`, `network` and `losses` turn
+//! them into symptoms, and `rules` drops those that another one explains. `group` joins the
+//! symptoms that belong together, `describe` words them, and `effects` adds what followed. The
+//! findings are the symptoms that continue, and the results of the `checks` of the present state.
 //! `docs/internals/diagnosis.md` has the rules.
 
 #![forbid(unsafe_code)]
@@ -44,7 +46,8 @@ use crate::{cause::Class, symptom::Symptom, timeline::Timeline};
 /// The result of [`diagnose`]. All times are on one clock, that of most nodes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Diagnosis {
-    /// When the facts were collected, in milliseconds since 1970. Without a daemon: the time of the last event.
+    /// When the facts were collected, in milliseconds since 1970. Without a daemon: the time of the
+    /// last event.
     pub now_ms: i64,
     /// The names of the nodes.
     pub names: Names,
@@ -54,8 +57,8 @@ pub struct Diagnosis {
     pub incidents: Vec<Incident>,
     /// The events of all nodes in one order, with corrected times.
     pub events: Vec<Event>,
-    /// No daemon was running just before this time, and no majority of clocks agrees on how long. Earlier times rest on one
-    /// node's clock.
+    /// No daemon was running just before this time, and no majority of clocks agrees on how long.
+    /// Earlier times rest on one node's clock.
     pub unconfirmed_before_ms: Option<i64>,
     /// Sentences about event logs that are missing, and clocks that were corrected.
     pub notes: Vec<String>,

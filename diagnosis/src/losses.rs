@@ -1,7 +1,8 @@
 //! The times in which a node had no connection to a peer, and what they show.
 //!
-//! The loss of a peer proves little: its daemon, its machine or the network may have failed. So the times are taken out in
-//! which something else explains it. The rest is a fault of the network only if the peer is known to have been running.
+//! The loss of a peer proves little: its daemon, its machine or the network may have failed. So the
+//! times are taken out in which something else explains it. The rest is a fault of the network only
+//! if the peer is known to have been running.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -177,7 +178,8 @@ fn unexplained<'a>(mut rest: Loss<'a>, explanations: &[&Symptom<'_>]) -> Vec<Los
             Cause::Paused | Cause::Awaited | Cause::Stopped | Cause::Exited => rest.seen + SLACK,
             // A node that was fenced has recorded the cut before its end.
             Cause::Crashed | Cause::Rebooted | Cause::Restarted => rest.start + SLACK,
-            // The host's faults and rejected packets are noticed later than the loss that they cause.
+            // The host's faults and rejected packets are noticed later than the loss that they
+            // cause.
             _ => rest.seen + RECONNECT,
         };
         if fault.start > latest_start {
@@ -240,8 +242,8 @@ fn classify<'a>(
     (symptom.event.is_some() || !is_brief).then_some(symptom)
 }
 
-/// Since when the lost peer was certainly running, until the end of the loss: by its own events, or because another node has
-/// kept its connection to it.
+/// Since when the lost peer was certainly running, until the end of the loss: by its own events, or
+/// because another node has kept its connection to it.
 fn running_since(
     timeline: &Timeline<'_>,
     loss: &Loss<'_>,

@@ -1,4 +1,5 @@
-//! The symptoms of single nodes: when a daemon did not run, and what it has reported about its own machine.
+//! The symptoms of single nodes: when a daemon did not run, and what it has reported about its own
+//! machine.
 
 use api::{
     DeviceLoss, EventKind as Kind, NetworkFault, NodeEvent, NodeState, PeerLoss, PreviousRun,
@@ -142,8 +143,8 @@ fn recorded_exit<'a>(log: &[Row<'a>], index: usize, losses: &[Loss<'_>]) -> Opti
     }
 }
 
-/// The run before `started` has ended without a record: when others lost it, or else at its last sign of life, which is
-/// vague. `last` is its last event.
+/// The run before `started` has ended without a record: when others lost it, or else at its last
+/// sign of life, which is vague. `last` is its last event.
 fn crash<'a>(started: Row<'a>, last: Option<&Row<'a>>, losses: &[Loss<'_>]) -> Symptom<'a> {
     // The clock may have been set between the runs.
     let clock = last.unwrap_or(&started);
@@ -226,7 +227,8 @@ fn witnessed_exits<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<Symp
 /// Whether a witnessed exit is neither `known` already, nor contradicted by the node's own log.
 fn is_new_exit(timeline: &Timeline<'_>, exit: &Symptom<'_>, known: &[Symptom<'_>]) -> bool {
     let at = exit.start;
-    // The ring without a node that leaves, or the session of a new run, may come a little after its restart.
+    // The ring without a node that leaves, or the session of a new run, may come a little after its
+    // restart.
     let delay = match exit.cause {
         Cause::Crashed => SLACK,
         _ => timeline.timeout,
@@ -316,7 +318,8 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
 /// Why corosync-qdevice does not vote for a node at present.
 fn qdevice_loss(state: &NodeState) -> Option<DeviceLoss> {
     let device = state.device().filter(|device| device.arbiters.is_empty())?;
-    // Each ring asks the device again, and a state does not tell "no" from an answer that is still to come.
+    // Each ring asks the device again, and a state does not tell "no" from an answer that is still
+    // to come.
     let ring = state.events.iter().rfind(|it| it.kind() == Kind::Ring);
     let age = ring.map(|ring| Delta::millis(state.monotonic_ms) - Delta::millis(ring.monotonic_ms));
     let has_answered = state.ring.waits_for.is_none() && age.is_none_or(|age| age > RECONNECT);

@@ -118,7 +118,8 @@ fn lower_mtu<'a>(timeline: &Timeline<'a>, span: &Span<'a>) -> Option<Symptom<'a>
     })
 }
 
-/// Whether a link loses no packets, and has not since the last search for its MTU, which would have ended too low.
+/// Whether a link loses no packets, and has not since the last search for its MTU, which would have
+/// ended too low.
 fn is_clean(timeline: &Timeline<'_>, node: u32, peer: u32, link: &Link) -> bool {
     let rows = timeline.logs[&node].iter().rev();
     let mut recent = rows.take_while(|row| timeline.now - row.at < MTU_RETRIED);
@@ -171,7 +172,8 @@ impl LinkFigures {
         }
     }
 
-    /// The packet loss in each direction of the path of `latency`, or else that symptom if the round trip is long.
+    /// The packet loss in each direction of the path of `latency`, or else that symptom if the
+    /// round trip is long.
     fn symptoms<'a>(&self, timeline: &Timeline<'_>, latency: Symptom<'a>) -> Vec<Symptom<'a>> {
         let mut symptoms = Vec::new();
         let mut add = |from, to, percent| {

@@ -1,4 +1,5 @@
-//! The output of a diagnosis. Programs decide on the typed fields; the texts say the same to people.
+//! The output of a diagnosis. Programs decide on the typed fields; the texts say the same to
+//! people.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -19,8 +20,8 @@ pub struct Problem {
     pub cause: Cause,
     /// Where. Empty: in the whole cluster.
     pub nodes: Nodes,
-    /// For a fault in the network: it is on each path between one of `nodes` and one of these. The two sets are equal if it
-    /// is on all paths among them.
+    /// For a fault in the network: it is on each path between one of `nodes` and one of these. The
+    /// two sets are equal if it is on all paths among them.
     pub peers: Nodes,
     /// The fault is only known for packets from `nodes` to `peers`.
     pub is_one_way: bool,
@@ -55,9 +56,11 @@ pub struct Finding {
 pub struct Incident {
     /// When it began, in milliseconds since 1970.
     pub start_ms: i64,
-    /// It may have begun this much earlier, because a node with many links seldom probes a path without traffic. Otherwise 0.
+    /// It may have begun this much earlier, because a node with many links seldom probes a path
+    /// without traffic. Otherwise 0.
     pub unnoticed_ms: i64,
-    /// When it ended, or was last observed if another fault has hidden its end. `None`: it continues, as far as is known.
+    /// When it ended, or was last observed if another fault has hidden its end. `None`: it
+    /// continues, as far as is known.
     pub end_ms: Option<i64>,
     /// How often it occurred in this time.
     pub count: u32,
@@ -130,7 +133,8 @@ pub struct Remedy {
     pub action: Action,
     /// Where to do it. Empty: on any node.
     pub on: Nodes,
-    /// Commands, or an instruction where no command can do it. It starts with the place, if that is another node.
+    /// Commands, or an instruction where no command can do it. It starts with the place, if that is
+    /// another node.
     pub text: String,
 }
 

@@ -64,7 +64,8 @@ fn explains(timeline: &Timeline<'_>, other: &Symptom<'_>, symptom: &Symptom<'_>)
         (OneWay, PathMtu) | (Disconnected | Silent, OneWay | PathMtu) => {
             cuts_path && overlaps && (other.end.is_open() || !symptom.end.is_open())
         }
-        // Not every rejection is recorded, so a node that is rejected by some may be by the others that it has never reached.
+        // Not every rejection is recorded, so a node that is rejected by some may be by the others
+        // that it has never reached.
         (Disconnected, Rejected) => {
             symptom.event.is_none() && other.involves(symptom.to) && overlaps
         }

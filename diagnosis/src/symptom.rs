@@ -24,7 +24,8 @@ pub(crate) struct Symptom<'a> {
     /// It may have begun some seconds after `start`.
     pub(crate) is_vague: bool,
     pub(crate) measure: Option<Measure>,
-    /// The event that shows its start. `None`: it was seen in a state, or it continues an earlier symptom.
+    /// The event that shows its start. `None`: it was seen in a state, or it continues an earlier
+    /// symptom.
     pub(crate) event: Option<&'a Event>,
     /// What a state says about it.
     pub(crate) remark: Option<String>,

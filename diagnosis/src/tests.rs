@@ -1,4 +1,5 @@
-//! Hand-written facts, and what is made of them. The simulator tests the same on what nodes really record.
+//! Hand-written facts, and what is made of them. The simulator tests the same on what nodes really
+//! record.
 
 mod history;
 mod present;

@@ -1,4 +1,5 @@
-//! The facts in the form that the rules need: the events of each node on one clock, and the spans between them.
+//! The facts in the form that the rules need: the events of each node on one clock, and the spans
+//! between them.
 
 mod clocks;
 
@@ -143,7 +144,8 @@ impl<'a> Timeline<'a> {
         end.at_most(self.now) - start
     }
 
-    /// Whether a node may have been frozen in this time. It is then not known to have run, nor when its events happened.
+    /// Whether a node may have been frozen in this time. It is then not known to have run, nor when
+    /// its events happened.
     pub(crate) fn may_be_frozen(&self, node: u32, start: Time, end: Time) -> bool {
         let mut own = self.undated.iter().filter(|freeze| freeze.node == node);
         own.any(|freeze| freeze.after < end && End::At(start + SLACK) < freeze.before)
@@ -270,7 +272,8 @@ fn present(facts: &Facts) -> Option<Time> {
     })
 }
 
-/// Finds the start of a freeze in the silence that another node has seen, and moves the events from before it back.
+/// Finds the start of a freeze in the silence that another node has seen, and moves the events from
+/// before it back.
 fn date(freeze: UndatedFreeze, logs: &mut BTreeMap<u32, Vec<Row<'_>>>) -> Option<Freeze> {
     let UndatedFreeze { node, lasted, .. } = freeze;
     let is_its_silence = |down: &&Row<'_>| {
@@ -280,7 +283,8 @@ fn date(freeze: UndatedFreeze, logs: &mut BTreeMap<u32, Vec<Row<'_>>>) -> Option
         let end = down.began() + lasted;
         let mut log = logs[&down.node].iter();
         let back = log.find(|row| row.is(EventKind::PeerUp, node) && row.at > down.at);
-        // In a silence that is longer than the freeze, something else has happened too, perhaps first.
+        // In a silence that is longer than the freeze, something else has happened too, perhaps
+        // first.
         back.is_none_or(|up| up.at < end + SLACK * 3)
             && freeze.after < down.at
             && down.at < end + SLACK
@@ -303,7 +307,8 @@ impl Row<'_> {
         self.kind() == kind && self.subjects().contains(&about)
     }
 
-    /// When the reported fault began. A silence and a pause are recorded only after they have lasted.
+    /// When the reported fault began. A silence and a pause are recorded only after they have
+    /// lasted.
     pub(crate) fn began(&self) -> Time {
         match self.what {
             NodeEvent::PeerDown { waited, .. } => self.at - Delta::of(waited),
@@ -320,7 +325,8 @@ impl Row<'_> {
         }
     }
 
-    /// If a daemon has started: the last sign of life of its previous run, by the clock of that run.
+    /// If a daemon has started: the last sign of life of its previous run, by the clock of that
+    /// run.
     pub(crate) fn last_seen(&self) -> Option<Time> {
         match self.what {
             NodeEvent::Started { last_seen_ms, .. } => last_seen_ms.map(Time::unix),
@@ -365,7 +371,8 @@ impl Span<'_> {
             QuorumLost => is(QuorumGained),
             DeviceLost => is(DeviceVotes),
             DiskFailed => is(DiskWorks),
-            // The next report on the host's end of a link replaces this one, whichever peers it names.
+            // The next report on the host's end of a link replaces this one, whichever peers it
+            // names.
             Network => later.kind() == Network && is_same_link,
             NoSocket => later.kind() == LinkUp && is_same_link,
             ArbiterLost => arbiter(later) == arbiter(&self.row),
@@ -386,7 +393,8 @@ pub(crate) fn heard(state: &NodeState, peer: u32) -> Option<Delta> {
     Some(Delta::millis(ago_ms))
 }
 
-/// Whether the machine of a peer answers "port unreachable", and no daemon there has sent anything since.
+/// Whether the machine of a peer answers "port unreachable", and no daemon there has sent anything
+/// since.
 pub(crate) fn is_refused(state: &NodeState, peer: u32) -> bool {
     let is_gone = |node: &&api::Node| node.run.is_none() && node.rejected.is_none();
     let Some(node) = state.nodes.get(&peer).filter(is_gone) else {
@@ -394,7 +402,8 @@ pub(crate) fn is_refused(state: &NodeState, peer: u32) -> bool {
     };
     let refusals = node.links.iter().filter_map(|link| link.refused_ms_ago);
     refusals.map(Delta::millis).any(|ago| {
-        // Rejected packets show only after the session has ended, so an earlier answer may be outdated.
+        // Rejected packets show only after the session has ended, so an earlier answer may be
+        // outdated.
         let lost = node.changed_ms_ago.map(Delta::millis);
         ago < REFUSED_MAX
             && heard(state, peer).is_none_or(|heard| ago < heard)

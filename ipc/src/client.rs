@@ -1,12 +1,14 @@
-//! The client's side of a connection: set-up, and three parts that block only in calls named `wait` or `pause`.
+//! The client's side of a connection: set-up, and three parts that block only in calls named `wait`
+//! or `pause`.
 //!
-//! [`Requests`], [`Replies`] and [`Events`] can be used by different threads. They handle bytes, order and
-//! back-pressure, but not the messages of a service. `corosync-client` builds blocking and asynchronous calls on
-//! them.
+//! [`Requests`], [`Replies`] and [`Events`] can be used by different threads. They handle bytes,
+//! order and back-pressure, but not the messages of a service. `corosync-client` builds blocking
+//! and asynchronous calls on them.
 //!
 //! Three properties of libqb's protocol shape this interface:
 //!
-//! - There is no signal when a full ring has room again or when flow control ends. A sender must try again.
+//! - There is no signal when a full ring has room again or when flow control ends. A sender must
+//!   try again.
 //! - A reply wakes a semaphore, not a descriptor. Only a thread can wait for it.
 //! - An event wakes the descriptor, with one byte for each event.
 
@@ -112,9 +114,9 @@ impl Connection {
     /// comes immediately unless the daemon process is stopped.
     ///
     /// # Errors
-    /// [`ConnectionError::NotRunning`], also if the daemon does not offer this service. [`ConnectionError::Impostor`], if
-    /// the daemon runs neither as root nor as this client's user. [`ConnectionError::NotReady`],
-    /// [`ConnectionError::Refused`], or a system call failed.
+    /// [`ConnectionError::NotRunning`], also if the daemon does not offer this service.
+    /// [`ConnectionError::Impostor`], if the daemon runs neither as root nor as this client's user.
+    /// [`ConnectionError::NotReady`], [`ConnectionError::Refused`], or a system call failed.
     pub fn open(instance: Option<&str>, service: Service) -> Result<Self, ConnectionError> {
         let name = socket_name(instance, service);
         let stream = connect(&name, &abstract_address(&name)?, None)?;
@@ -195,10 +197,12 @@ impl Stream {
     }
 }
 
-/// Connects to the socket of a daemon's admin API. `timeout` limits the wait for room in its accept queue.
+/// Connects to the socket of a daemon's admin API. `timeout` limits the wait for room in its accept
+/// queue.
 ///
 /// # Errors
-/// [`ConnectionError::NotRunning`], [`ConnectionError::Impostor`], or a system call failed: with `WouldBlock` after the timeout.
+/// [`ConnectionError::NotRunning`], [`ConnectionError::Impostor`], or a system call failed: with
+/// `WouldBlock` after the timeout.
 pub fn connect_admin(name: &str, timeout: Duration) -> Result<OwnedFd, ConnectionError> {
     // Unlike libqb's names, it is not padded.
     connect(
@@ -220,8 +224,8 @@ fn connect(
         None,
     )?;
     net::sockopt::set_socket_timeout(&stream, net::sockopt::Timeout::Send, timeout)?;
-    // A signal can interrupt `connect` only while the daemon's accept queue is full. A local socket then has no
-    // connection in progress, so the call can be repeated.
+    // A signal can interrupt `connect` only while the daemon's accept queue is full. A local socket
+    // then has no connection in progress, so the call can be repeated.
     match retry_on_intr(|| net::connect(&stream, address)) {
         Ok(()) => impostor::check(name, &stream).map(|()| stream),
         Err(Errno::CONNREFUSED) => Err(ConnectionError::NotRunning(name.to_owned())),

@@ -1,5 +1,6 @@
-//! libqb's client protocol, compatible byte for byte: message layouts, connection set-up, and the shared-memory and
-//! socket transports. Also a Rust client and, with the feature `server`, the daemon's server.
+//! libqb's client protocol, compatible byte for byte: message layouts, connection set-up, and the
+//! shared-memory and socket transports. Also a Rust client and, with the feature `server`, the
+//! daemon's server.
 //!
 //! [`message`] does no I/O. The services crate uses only that module.
 
@@ -21,8 +22,8 @@
 )]
 #![deny(unsafe_code)]
 
-// Elsewhere the code might compile, and then corrupt messages: libqb rounds the size of its rings differently on POWER and
-// MIPS, and glibc's semaphore depends on the word size and the byte order.
+// Elsewhere the code might compile, and then corrupt messages: libqb rounds the size of its rings
+// differently on POWER and MIPS, and glibc's semaphore depends on the word size and the byte order.
 #[cfg(not(all(
     target_os = "linux",
     any(target_arch = "x86_64", target_arch = "aarch64"),

@@ -1,7 +1,8 @@
 //! Requests, replies and events as values, and their byte layouts.
 //!
-//! This module does no I/O. [`Incoming::decode`] and the `decode` functions of the client's side accept
-//! any bytes: invalid input results in a [`MessageError`]. The layouts are those of corosync 3.1 on 64-bit Linux.
+//! This module does no I/O. [`Incoming::decode`] and the `decode` functions of the client's side
+//! accept any bytes: invalid input results in a [`MessageError`]. The layouts are those of corosync
+//! 3.1 on 64-bit Linux.
 //!
 //! Each service has a private module `codec`. It declares each C structure once, with its size, and
 //! says which message uses it. Encoding and decoding both follow from that.
@@ -34,11 +35,12 @@ pub use server_stats::{ClientStats, ProcessName, ServerStats};
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ClientId(pub u64);
 
-/// Size of the largest request, reply or event in bytes. The buffers of the client libraries have this size. A
-/// larger event would block their ring forever.
+/// Size of the largest request, reply or event in bytes. The buffers of the client libraries have
+/// this size. A larger event would block their ring forever.
 pub const MESSAGE_BYTES_MAX: usize = 1_048_576;
 
-/// The destination of an encoded message, written from front to back: a shared-memory ring, a datagram or a vector.
+/// The destination of an encoded message, written from front to back: a shared-memory ring, a
+/// datagram or a vector.
 pub trait Sink {
     /// Appends these bytes.
     fn put(&mut self, bytes: &[u8]);
@@ -68,7 +70,8 @@ pub trait Encode {
         count.0
     }
 
-    /// Writes exactly [`Self::encoded_bytes`] bytes. A payload is written directly, without an intermediate copy.
+    /// Writes exactly [`Self::encoded_bytes`] bytes. A payload is written directly, without an
+    /// intermediate copy.
     fn encode(&self, sink: &mut impl Sink);
 }
 
@@ -129,7 +132,8 @@ pub enum MessageError {
     Goodbye,
 }
 
-/// The services that a client can connect to. The numbers are those of corosync. corosync 3 has no evs service.
+/// The services that a client can connect to. The numbers are those of corosync. corosync 3 has no
+/// evs service.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 #[repr(u8)]
 pub enum Service {
@@ -208,12 +212,14 @@ pub enum Request {
     Quorum(quorum::Request),
     /// A request to the votequorum service.
     Votequorum(votequorum::Request),
-    /// The service has no request with this id. The reply is a header with id 0 and [`CsError::NotSupported`].
+    /// The service has no request with this id. The reply is a header with id 0 and
+    /// [`CsError::NotSupported`].
     Unknown,
 }
 
 impl Request {
-    /// Whether the request sends a client's message or a fragment of one. Flow control applies to these requests.
+    /// Whether the request sends a client's message or a fragment of one. Flow control applies to
+    /// these requests.
     pub fn is_multicast(&self) -> bool {
         match self {
             Self::Cpg(request) => request.is_multicast(),
@@ -236,8 +242,8 @@ impl Incoming {
     /// Decodes a request. Payloads are slices of `message`, not copies.
     ///
     /// # Errors
-    /// The message is invalid: a length exceeds the message, or a size exceeds the limit. Close the connection in
-    /// this case.
+    /// The message is invalid: a length exceeds the message, or a size exceeds the limit. Close the
+    /// connection in this case.
     pub fn decode(service: Service, message: Bytes) -> Result<Self, MessageError> {
         let reader = &mut MessageReader::new::<RequestHeader>(&message)?;
         let request = match service {
@@ -335,8 +341,9 @@ impl Reply {
         quorum::codec::decode_reply(request, error, reader).map(Self::Quorum)
     }
 
-    /// Decodes the votequorum service's reply to `request`. Most of the service's own replies are also a header
-    /// with id 0. For these requests, a refusal is returned as [`votequorum::Reply::Status`].
+    /// Decodes the votequorum service's reply to `request`. Most of the service's own replies are
+    /// also a header with id 0. For these requests, a refusal is returned as
+    /// [`votequorum::Reply::Status`].
     ///
     /// # Errors
     /// The bytes are not a valid reply to this request.
@@ -392,7 +399,8 @@ pub enum Event {
     Cmap(cmap::Event),
     /// An event from the cpg service.
     Cpg(cpg::Event),
-    /// The same, with the payload in several pieces. Used only by the server; it is decoded as [`Self::Cpg`].
+    /// The same, with the payload in several pieces. Used only by the server; it is decoded as
+    /// [`Self::Cpg`].
     CpgLong(Box<cpg::LongEvent>),
     /// An event from the evs service.
     Evs(evs::Event),

@@ -1,11 +1,11 @@
 //! The server: the sockets of all services and all clients behind one epoll descriptor.
 //!
-//! The server is synchronous and never blocks. Its owner waits until the descriptor is readable and calls
-//! [`Server::poll`]. It then processes the inputs and calls [`Server::flush`]. Clients are untrusted: a faulty
-//! client can harm only its own connection.
+//! The server is synchronous and never blocks. Its owner waits until the descriptor is readable and
+//! calls [`Server::poll`]. It then processes the inputs and calls [`Server::flush`]. Clients are
+//! untrusted: a faulty client can harm only its own connection.
 //!
-//! All work whose duration an untrusted process can influence runs on normal-priority threads, in the modules `acceptor`
-//! and `user_threads`.
+//! All work whose duration an untrusted process can influence runs on normal-priority threads, in
+//! the modules `acceptor` and `user_threads`.
 
 mod acceptor;
 mod alarm;
@@ -112,11 +112,11 @@ struct DeferredEvent {
 }
 
 impl Server {
-    /// Listens on the sockets of all services, and removes the files of dead daemons. Clients are refused until
-    /// [`Self::set_accepting`] is called.
+    /// Listens on the sockets of all services, and removes the files of dead daemons. Clients are
+    /// refused until [`Self::set_accepting`] is called.
     ///
-    /// If another user has taken the name of a socket, the server starts without it and retries until the name is free.
-    /// The log names the user and the process.
+    /// If another user has taken the name of a socket, the server starts without it and retries
+    /// until the name is free. The log names the user and the process.
     ///
     /// # Errors
     /// A socket is in use by another daemon, or cannot be created.
@@ -159,19 +159,20 @@ impl Server {
         })
     }
 
-    /// Appends the new requests, connections and disconnections to `inputs`, within the limits of one call. Also
-    /// sends events that were queued. Never blocks.
+    /// Appends the new requests, connections and disconnections to `inputs`, within the limits of
+    /// one call. Also sends events that were queued. Never blocks.
     ///
-    /// Returns true if there may be more: call it again before waiting. With edge-triggered notification
-    /// (`EPOLLET`, as in tokio's `AsyncFd`), the owner may wait only after this returned false. If work is left,
-    /// the descriptor stays readable in both cases.
+    /// Returns true if there may be more: call it again before waiting. With edge-triggered
+    /// notification (`EPOLLET`, as in tokio's `AsyncFd`), the owner may wait only after this
+    /// returned false. If work is left, the descriptor stays readable in both cases.
     #[must_use = "true asks for another call"]
     pub fn poll(&mut self, inputs: &mut Vec<Input>) -> bool {
         let now = Instant::now();
         self.catch_up();
         self.shared.copy_budget = COPY_BYTES_MAX;
         self.free_unread();
-        // The queues of the two threads are read only if they are not empty, because each read is a system call.
+        // The queues of the two threads are read only if they are not empty, because each read is a
+        // system call.
         let mut has_admitted = self.acceptor.has_more();
         let mut has_results = self.buffers.has_more();
         let mut space = [MaybeUninit::uninit(); EVENTS_MAX];
@@ -193,7 +194,8 @@ impl Server {
         if has_admitted {
             self.take_admitted();
         }
-        // A result can be a multicast. While events are deferred, it waits, and the descriptor stays readable.
+        // A result can be a multicast. While events are deferred, it waits, and the descriptor
+        // stays readable.
         if has_results && !self.is_behind() {
             self.take_buffer_results();
         }
@@ -212,13 +214,13 @@ impl Server {
         }
     }
 
-    /// Sends an event to the client, or queues it until the client has read the earlier ones. Its doorbell rings at
-    /// the next [`Self::flush`]. Does nothing if the client is gone. If more events are queued than [`Limits`]
-    /// allow, the client is disconnected.
+    /// Sends an event to the client, or queues it until the client has read the earlier ones. Its
+    /// doorbell rings at the next [`Self::flush`]. Does nothing if the client is gone. If more
+    /// events are queued than [`Limits`] allow, the client is disconnected.
     ///
-    /// Delivering a message to many clients is slow, because each gets a copy. So each call to [`Self::poll`] or
-    /// [`Self::catch_up`] allows only a limited volume of events. The rest are deferred to the next call, in order: see
-    /// [`Self::is_behind`].
+    /// Delivering a message to many clients is slow, because each gets a copy. So each call to
+    /// [`Self::poll`] or [`Self::catch_up`] allows only a limited volume of events. The rest are
+    /// deferred to the next call, in order: see [`Self::is_behind`].
     pub fn notify(&mut self, client: ClientId, event: &Event) {
         if self.is_behind() || self.event_budget == 0 {
             let event = event.clone();
@@ -228,21 +230,22 @@ impl Server {
         }
     }
 
-    /// Whether the client has events to read. This is a hint: the client reports it, and only through shared memory.
+    /// Whether the client has events to read. This is a hint: the client reports it, and only
+    /// through shared memory.
     pub fn has_unread_events(&self, client: ClientId) -> bool {
         self.slots
             .get(client)
             .is_some_and(|connection| connection.channel.has_unread_events())
     }
 
-    /// Whether any events are deferred. If so, the owner should not read input that generates many more, because that
-    /// queue is unbounded. The server reads no multicasts in this state.
+    /// Whether any events are deferred. If so, the owner should not read input that generates many
+    /// more, because that queue is unbounded. The server reads no multicasts in this state.
     pub fn is_behind(&self) -> bool {
         !self.deferred.is_empty()
     }
 
-    /// Sends deferred events, up to the per-call budget. [`Self::poll`] does the same. An owner that does not always poll
-    /// calls this in each iteration of its loop.
+    /// Sends deferred events, up to the per-call budget. [`Self::poll`] does the same. An owner
+    /// that does not always poll calls this in each iteration of its loop.
     pub fn catch_up(&mut self) {
         self.event_budget = COPY_BYTES_MAX;
         while self.event_budget > 0 {
@@ -259,7 +262,8 @@ impl Server {
             .saturating_sub(event.encoded_bytes() + EVENT_COST_BYTES);
         let mut result = self.try_notify(client, event);
         while let Err(cause @ GoneCause::EventQueuesFull { .. }) = result {
-            // Evict a client of the user with the most unread events, which may be this client's user.
+            // Evict a client of the user with the most unread events, which may be this client's
+            // user.
             let Some(hoarder) = self.hoarder() else { break };
             self.cut_off(hoarder, cause);
             result = self.try_notify(client, event);
@@ -283,8 +287,9 @@ impl Server {
         result
     }
 
-    /// Closes the client's connection after it has had time to read its last reply. No further input of this client
-    /// follows, not even [`Input::Gone`]. Events that were not sent yet are dropped.
+    /// Closes the client's connection after it has had time to read its last reply. No further
+    /// input of this client follows, not even [`Input::Gone`]. Events that were not sent yet are
+    /// dropped.
     pub fn disconnect(&mut self, client: ClientId) {
         let Some(connection) = self.slots.get_mut(client) else {
             return;
@@ -302,9 +307,9 @@ impl Server {
 
     /// Sets what all clients may send: 0 everything, 1 nothing, 2 no cpg multicasts.
     ///
-    /// While the value is not 0, the server reads no multicasts. Multicasts already sent stay in the client's ring,
-    /// together with all later requests of that client. All other requests are still read, so queries and cluster
-    /// commands do not depend on the load from other clients.
+    /// While the value is not 0, the server reads no multicasts. Multicasts already sent stay in
+    /// the client's ring, together with all later requests of that client. All other requests are
+    /// still read, so queries and cluster commands do not depend on the load from other clients.
     pub fn set_flow_control(&mut self, value: u32) {
         if self.flow_control == value {
             return;
@@ -330,8 +335,8 @@ impl Server {
             .command(AcceptorCommand::SetAccepting(accepting));
     }
 
-    /// Changes the access rules. Connected clients stay connected. The rules apply to all clients that connect after this
-    /// call.
+    /// Changes the access rules. Connected clients stay connected. The rules apply to all clients
+    /// that connect after this call.
     pub fn set_rules(&mut self, rules: AccessRules) {
         self.acceptor.command(AcceptorCommand::SetRules(rules));
     }
@@ -390,7 +395,8 @@ impl Server {
                     connection.state = State::HungUp {
                         bytes_left: crate::shm::server::data_file_bytes(),
                     };
-                    // Work on its zero-copy buffer can be slow, and must not keep the connection open.
+                    // Work on its zero-copy buffer can be slow, and must not keep the connection
+                    // open.
                     connection.stop_awaiting_buffer();
                 }
                 State::Closing => return self.remove(client),
@@ -539,8 +545,9 @@ impl Server {
         }
     }
 
-    /// The client with the most unread event bytes, among the clients of the user with the most. Otherwise a user could
-    /// spread a backlog over many connections, each smaller than another user's only connection.
+    /// The client with the most unread event bytes, among the clients of the user with the most.
+    /// Otherwise a user could spread a backlog over many connections, each smaller than another
+    /// user's only connection.
     fn hoarder(&self) -> Option<ClientId> {
         let mut users = BTreeMap::<u32, usize>::new();
         for connection in self.slots.values() {
@@ -629,7 +636,8 @@ impl Server {
         self.shared
             .queued_bytes
             .remove(connection.watcher(), connection.queue_bytes());
-        // The acceptor closes these sockets later. A socket leaves the epoll set by itself only when it is closed.
+        // The acceptor closes these sockets later. A socket leaves the epoll set by itself only
+        // when it is closed.
         let _ = epoll::delete(&self.epoll, &connection.peer.socket);
         if let Some(socket) = connection.channel.request_socket() {
             let _ = epoll::delete(&self.epoll, socket);
@@ -703,8 +711,8 @@ impl Drop for Server {
 }
 
 impl AsFd for Server {
-    /// The epoll descriptor. It is readable when [`Server::poll`] has work to do, including expired timeouts. The
-    /// caller needs no timer for the server.
+    /// The epoll descriptor. It is readable when [`Server::poll`] has work to do, including expired
+    /// timeouts. The caller needs no timer for the server.
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.epoll.as_fd()
     }
@@ -735,13 +743,14 @@ const BUFFERS_KEY: u64 = 2;
 const EVENTS_MAX: usize = 64;
 /// Maximum number of clients taken over from the acceptor per poll.
 const ADMITTED_MAX: usize = 64;
-/// Maximum number of results taken from the zero-copy thread per poll. Each can carry a 1 MiB message.
+/// Maximum number of results taken from the zero-copy thread per poll. Each can carry a 1 MiB
+/// message.
 const BUFFER_RESULTS_MAX: usize = 4;
-/// Maximum bytes of events sent to clients between two polls; the same limit applies to queued events. Copying them takes
-/// a few milliseconds at most.
+/// Maximum bytes of events sent to clients between two polls; the same limit applies to queued
+/// events. Copying them takes a few milliseconds at most.
 const COPY_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Maximum number of unread events of closed connections freed per poll, which takes a millisecond or two. This is more
-/// than one loop iteration can queue, so memory stays bounded.
+/// Maximum number of unread events of closed connections freed per poll, which takes a millisecond
+/// or two. This is more than one loop iteration can queue, so memory stays bounded.
 const FREED_MAX: usize = 32 * 1024;
 /// Capacity that the list of deferred events retains.
 const DEFERRED_KEPT: usize = 1024;

@@ -1,5 +1,5 @@
-//! The set-up of a connection: socket names, the client's hello (24 bytes) and the server's answer (12,328
-//! bytes).
+//! The set-up of a connection: socket names, the client's hello (24 bytes) and the server's answer
+//! (12,328 bytes).
 
 use rustix::{io::Errno, net::SocketAddrUnix};
 use zerocopy::{FromBytes, FromZeros, IntoBytes, native_endian::U32, transmute};
@@ -20,8 +20,8 @@ pub enum Transport {
     Socket = 0,
 }
 
-/// The address with this abstract name, padded with zeros to its full length as in libqb. The padding is part of an
-/// abstract name.
+/// The address with this abstract name, padded with zeros to its full length as in libqb. The
+/// padding is part of an abstract name.
 ///
 /// # Errors
 /// `ENAMETOOLONG` if the name is longer than an address.
@@ -34,7 +34,8 @@ pub(crate) fn abstract_address(name: &str) -> Result<SocketAddrUnix, Errno> {
     SocketAddrUnix::new_abstract_name(&padded)
 }
 
-/// The name of a service's socket. The instance name distinguishes several daemons in one network namespace.
+/// The name of a service's socket. The instance name distinguishes several daemons in one network
+/// namespace.
 pub(crate) fn socket_name(instance: Option<&str>, service: Service) -> String {
     match instance {
         Some(instance) => format!("{instance}-{service}"),

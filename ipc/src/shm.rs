@@ -1,7 +1,7 @@
 //! The shared-memory transport: three rings for each connection, and their files.
 //!
-//! All `unsafe` code of this crate is in this module. [`mapping`] and [`fault`] encapsulate memory that other processes
-//! can write to and truncate at any time. All code above them is safe.
+//! All `unsafe` code of this crate is in this module. [`mapping`] and [`fault`] encapsulate memory
+//! that other processes can write to and truncate at any time. All code above them is safe.
 
 mod credentials;
 mod fault;
@@ -158,7 +158,8 @@ fn map_one(file: BorrowedFd<'_>) -> io::Result<Area> {
     Ok(area)
 }
 
-/// Maps the headers and data of the rings. The files come in the order request, response, event, and each header before its data.
+/// Maps the headers and data of the rings. The files come in the order request, response, event,
+/// and each header before its data.
 fn map_rings<'a>(
     mut files: impl Iterator<Item = BorrowedFd<'a>>,
     data_bytes: usize,

@@ -1,8 +1,9 @@
 //! The socket transport: each message is one datagram between abstract sockets.
 //!
-//! Any process in the network namespace can send to an abstract socket, until that socket is connected to its client. The
-//! server therefore checks the credentials that the kernel attaches to each datagram. This transport has no doorbells:
-//! the stream socket carries nothing after the server's answer.
+//! Any process in the network namespace can send to an abstract socket, until that socket is
+//! connected to its client. The server therefore checks the credentials that the kernel attaches to
+//! each datagram. This transport has no doorbells: the stream socket carries nothing after the
+//! server's answer.
 
 #[cfg(feature = "server")]
 pub(crate) mod server;
@@ -160,7 +161,8 @@ fn bound(name: &str) -> Result<OwnedFd, Errno> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = net::socket_with(AddressFamily::UNIX, SocketType::DGRAM, flags, None)?;
     net::bind(&socket, &abstract_address(name)?)?;
-    // Only a privileged process may exceed the system's limit. Without privileges, the largest message is smaller.
+    // Only a privileged process may exceed the system's limit. Without privileges, the largest
+    // message is smaller.
     if sockopt::set_socket_send_buffer_size_force(&socket, BUFFER_BYTES).is_err() {
         sockopt::set_socket_send_buffer_size(&socket, BUFFER_BYTES)?;
     }

@@ -4,9 +4,10 @@
 //!
 //! > Two grants that are valid at the same time have a node in common.
 //!
-//! A grant lasts [`LEASE`]. So the side of all nodes is in nobody's way, and of two halves only one gets the vote. With several
-//! arbiters a side needs most of them, and two majorities share an arbiter. [`Grants`] is the arbiter's half of the rule, and
-//! [`Claimant`] the node's half. The reasons are in `docs/decisions/0019-arbiter.md`.
+//! A grant lasts [`LEASE`]. So the side of all nodes is in nobody's way, and of two halves only one
+//! gets the vote. With several arbiters a side needs most of them, and two majorities share an
+//! arbiter. [`Grants`] is the arbiter's half of the rule, and [`Claimant`] the node's half. The
+//! reasons are in `docs/decisions/0019-arbiter.md`.
 
 mod claimant;
 mod grants;
@@ -26,7 +27,8 @@ use crate::NodeId;
 /// The nodes for which a claim asks. An empty side gives up the claimant's grant.
 pub type Side = BTreeSet<NodeId>;
 
-/// How long an arbiter respects a grant. It is a constant, because an arbiter that restarts has to know it.
+/// How long an arbiter respects a grant. It is a constant, because an arbiter that restarts has to
+/// know it.
 pub const LEASE: Duration = Duration::from_secs(5);
 
 /// The default UDP port of an arbiter.

@@ -1,21 +1,23 @@
-//! Encryption and authentication of datagrams (*seal* and *open*). `docs/internals/cryptography.md` is the specification.
+//! Encryption and authentication of datagrams (*seal* and *open*). `docs/internals/cryptography.md`
+//! is the specification.
 //!
 //! | class of datagram        | carries                                  | key                                   |
 //! |--------------------------|------------------------------------------|---------------------------------------|
 //! | [`Class::Frame`]         | the ring's frames, and so all messages   | the random [`SenderKeys`] of its sender |
 //! | [`Class::Link`]          | heartbeats, and the [`noise`] handshakes that hand over sender keys | derived from the cluster key |
 //!
-//! Each incarnation of a node (its [`BootId`](crate::identity::BootId)) numbers all its datagrams in one sequence. A datagram
-//! for all nodes is sealed once. A datagram for one node opens only there, so an attacker cannot redirect one node's token to
-//! another.
+//! Each incarnation of a node (its [`BootId`](crate::identity::BootId)) numbers all its datagrams
+//! in one sequence. A datagram for all nodes is sealed once. A datagram for one node opens only
+//! there, so an attacker cannot redirect one node's token to another.
 //!
-//! The memory of a virtual machine can be rolled back to a snapshot, or cloned. Then packet numbers repeat, with different
-//! frames. So the nonce contains a random [`Salt`], too. Datagrams are laid out in a [`SealBuffer`], and sealed with one
-//! salt when the batch is complete. The salt is drawn after that: a copy of the memory that contains the salt contains the
-//! same batch, and can only seal the same bytes again.
+//! The memory of a virtual machine can be rolled back to a snapshot, or cloned. Then packet numbers
+//! repeat, with different frames. So the nonce contains a random [`Salt`], too. Datagrams are laid
+//! out in a [`SealBuffer`], and sealed with one salt when the batch is complete. The salt is drawn
+//! after that: a copy of the memory that contains the salt contains the same batch, and can only
+//! seal the same bytes again.
 //!
-//! A datagram is a [`Header`] in clear, the frame, and a tag of [`TAG_BYTES`]. This module does not handle peers,
-//! addresses or freshness; [`crate::links`] does.
+//! A datagram is a [`Header`] in clear, the frame, and a tag of [`TAG_BYTES`]. This module does not
+//! handle peers, addresses or freshness; [`crate::links`] does.
 
 pub mod header;
 pub mod noise;
@@ -48,8 +50,8 @@ pub const TAG_BYTES: usize = 16;
 /// Bytes that sealing adds to a frame.
 pub const OVERHEAD_BYTES: usize = Header::BYTES + TAG_BYTES;
 
-/// A rotation keeps this many bytes at the start of the cluster key. They tell a new key from a new cluster, wherever the
-/// rotation was interrupted.
+/// A rotation keeps this many bytes at the start of the cluster key. They tell a new key from a new
+/// cluster, wherever the rotation was interrupted.
 pub const KEY_LASTING_BYTES: usize = 16;
 
 /// The cluster's shared secret, from `/etc/corosync/authkey`. `Debug` does not print it.
@@ -98,7 +100,8 @@ pub enum OpenError {
     /// The packet number is a replay, is too old, or is too far ahead.
     #[error(transparent)]
     Replay(#[from] ReplayError),
-    /// The authentication tag is wrong: the key or the recipient differs, or the datagram was modified.
+    /// The authentication tag is wrong: the key or the recipient differs, or the datagram was
+    /// modified.
     #[error(
         "authentication failed: the key or cluster_name differs (compare the key files), or the \
          packet was modified"
@@ -109,10 +112,11 @@ pub enum OpenError {
     UnknownKey,
 }
 
-/// The associated data: the header's bytes and the recipient, which the tag covers in addition to the frame.
+/// The associated data: the header's bytes and the recipient, which the tag covers in addition to
+/// the frame.
 ///
-/// The recipient is not transmitted. Sender and receiver each insert it, zero for "all", so a datagram for one node
-/// does not open at another.
+/// The recipient is not transmitted. Sender and receiver each insert it, zero for "all", so a
+/// datagram for one node does not open at another.
 fn associated(header: &[u8; Header::BYTES], to: Option<NodeId>) -> [u8; Header::BYTES + 4] {
     let mut bytes = [0; Header::BYTES + 4];
     bytes[..Header::BYTES].copy_from_slice(header);
@@ -147,11 +151,12 @@ impl Sealer {
         Self { keys, header }
     }
 
-    /// Seals the datagrams of `batch` that are not sealed yet, in order. `cluster` returns the key for link frames to a
-    /// recipient, or to all.
+    /// Seals the datagrams of `batch` that are not sealed yet, in order. `cluster` returns the key
+    /// for link frames to a recipient, or to all.
     ///
-    /// `salt` must come from the kernel's random number generator, and must be drawn after the last datagram was added to
-    /// the batch. Allocates once for each sender key, and every 2^26 datagrams.
+    /// `salt` must come from the kernel's random number generator, and must be drawn after the last
+    /// datagram was added to the batch. Allocates once for each sender key, and every 2^26
+    /// datagrams.
     pub fn seal<'k>(
         &mut self,
         salt: Salt,
@@ -210,7 +215,8 @@ impl Sealer {
         };
     }
 
-    /// Whether `header` belongs to one of the `last` datagrams sealed here. Class, recipient, key and salt are not compared.
+    /// Whether `header` belongs to one of the `last` datagrams sealed here. Class, recipient, key
+    /// and salt are not compared.
     pub fn has_sealed(&self, header: &Header, last: u64) -> bool {
         let next = self.header.number;
         header.member() == self.header.member()
@@ -309,7 +315,8 @@ pub struct Opener {
 }
 
 impl Opener {
-    /// Accepts datagrams of `member` with numbers above `number`. That number and all below it count as received.
+    /// Accepts datagrams of `member` with numbers above `number`. That number and all below it
+    /// count as received.
     pub fn after(member: Member, number: u64, keys: Option<SenderKeys>) -> Self {
         Self {
             member,
@@ -340,8 +347,8 @@ impl Opener {
 
     /// Opens a frame of the ring in place.
     ///
-    /// The window is checked first, which limits the generations for which keys are derived. The window moves last,
-    /// after the tag was verified.
+    /// The window is checked first, which limits the generations for which keys are derived. The
+    /// window moves last, after the tag was verified.
     ///
     /// # Errors
     /// The session is unchanged if the datagram is rejected. The text of a forged datagram is lost.

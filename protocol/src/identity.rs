@@ -37,8 +37,8 @@ impl fmt::Display for NodeId {
 
 /// One incarnation of a node: 64 random bits, drawn at each start of the daemon.
 ///
-/// The incarnation seals its datagrams under this session number. A frame that opens therefore comes from exactly this
-/// incarnation.
+/// The incarnation seals its datagrams under this session number. A frame that opens therefore
+/// comes from exactly this incarnation.
 #[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct BootId(pub u64);
 
@@ -54,7 +54,8 @@ impl fmt::Display for BootId {
     }
 }
 
-/// A node in one of its incarnations. This is the unit of membership: a restarted node is a different member.
+/// A node in one of its incarnations. This is the unit of membership: a restarted node is a
+/// different member.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct Member {
     /// The node's configured id.

@@ -1,10 +1,13 @@
-//! Totem single ring with extended virtual synchrony, message packing and encryption, as pure state machines.
+//! Totem single ring with extended virtual synchrony, message packing and encryption, as pure state
+//! machines.
 //!
-//! Bytes, requests and time go in; outputs come out. This crate uses no sockets, files, threads or clocks. The same
-//! inputs always give the same outputs, so the simulator can repeat a run from one seed.
+//! Bytes, requests and time go in; outputs come out. This crate uses no sockets, files, threads or
+//! clocks. The same inputs always give the same outputs, so the simulator can repeat a run from one
+//! seed.
 //!
-//! A node combines two state machines. [`links::Links`] converts between sealed datagrams and authenticated frames.
-//! [`ring::Ring`] converts frames into totally ordered messages and configurations.
+//! A node combines two state machines. [`links::Links`] converts between sealed datagrams and
+//! authenticated frames. [`ring::Ring`] converts frames into totally ordered messages and
+//! configurations.
 
 #![forbid(unsafe_code)]
 

@@ -1,8 +1,9 @@
 //! The links between nodes: sealed datagrams on one side, authenticated frames on the other.
 //!
-//! A peer's session belongs to one incarnation of that peer. It is used only after it was *proven*: an authenticated
-//! datagram of the session echoed this node's own session and a fresh challenge. So an attacker cannot replay recorded
-//! datagrams, not even to a node that has just started and has no record of its peers.
+//! A peer's session belongs to one incarnation of that peer. It is used only after it was *proven*:
+//! an authenticated datagram of the session echoed this node's own session and a fresh challenge.
+//! So an attacker cannot replay recorded datagrams, not even to a node that has just started and
+//! has no record of its peers.
 //!
 //! ```text
 //!   A starts                          B runs
@@ -14,20 +15,21 @@
 //!     | <----- pong(b', echo of A and a')|     round trip measured
 //! ```
 //!
-//! Then each side asks for the other's sender keys with a Noise handshake (`key_exchange.rs`). The ring learns of the peer when
-//! they have arrived.
+//! Then each side asks for the other's sender keys with a Noise handshake (`key_exchange.rs`). The
+//! ring learns of the peer when they have arrived.
 //!
-//! All frames of this exchange have the base size: 576 bytes as an IPv4 packet, 1,280 as an IPv6 packet. A session is proven
-//! only over a path that carries packets of this size in both directions. It ends when the path no longer does. Larger sizes
-//! are probed afterwards (`path.rs`) and reported to the ring. The ring's frames are as large as all paths allow.
+//! All frames of this exchange have the base size: 576 bytes as an IPv4 packet, 1,280 as an IPv6
+//! packet. A session is proven only over a path that carries packets of this size in both
+//! directions. It ends when the path no longer does. Larger sizes are probed afterwards (`path.rs`)
+//! and reported to the ring. The ring's frames are as large as all paths allow.
 //!
-//! Nodes may be connected by up to eight links, each over a network of its own (`link.rs`). A session uses all of them: it
-//! begins with the first link that is proven, and lasts while one is connected. `selection.rs` decides which links carry
-//! the frames.
+//! Nodes may be connected by up to eight links, each over a network of its own (`link.rs`). A
+//! session uses all of them: it begins with the first link that is proven, and lasts while one is
+//! connected. `selection.rs` decides which links carry the frames.
 //!
-//! Challenges contain their own time of issue, so an unproven sender costs no memory. Answers to unproven senders are
-//! rate-limited, and they get no handshake. Unauthenticated datagrams get no answer, and no answer is larger than its
-//! request.
+//! Challenges contain their own time of issue, so an unproven sender costs no memory. Answers to
+//! unproven senders are rate-limited, and they get no handshake. Unauthenticated datagrams get no
+//! answer, and no answer is larger than its request.
 //!
 //! | type                 | one for each | decides                                                  |
 //! |----------------------|--------------|----------------------------------------------------------|
@@ -108,8 +110,9 @@ pub enum Destination {
     Node(NodeId),
 }
 
-/// Over which links a frame goes to its recipients. Only the bulk of the frames, which is [`Usual`](Self::Usual) or
-/// relayed, may use segmentation offload: some drivers lose such datagrams without an error.
+/// Over which links a frame goes to its recipients. Only the bulk of the frames, which is
+/// [`Usual`](Self::Usual) or relayed, may use segmentation offload: some drivers lose such
+/// datagrams without an error.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Routing {
     /// Over the links in use.
@@ -118,8 +121,8 @@ pub enum Routing {
     Alone,
     /// Over all connected links, because the frame is important.
     Redundant,
-    /// Over all connected links, because an earlier copy was probably lost. If there is one recipient, the links to it are
-    /// compared.
+    /// Over all connected links, because an earlier copy was probably lost. If there is one
+    /// recipient, the links to it are compared.
     Retransmitted,
     /// To the next member of the ring, which forwards it. Only for frames to all.
     Relayed,
@@ -137,7 +140,8 @@ pub struct Opened<'a> {
 /// A change in the state of a peer or of its link.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum LinkEvent {
-    /// The peer's session is proven, and its sender keys are here. Frames can be sent in both directions.
+    /// The peer's session is proven, and its sender keys are here. Frames can be sent in both
+    /// directions.
     PeerUp(Member),
     /// The session has ended.
     PeerDown {
@@ -155,7 +159,8 @@ pub enum LinkEvent {
         /// The largest frame that the link carries, in bytes; `None` if it is not connected.
         frame_bytes: Option<usize>,
     },
-    /// The path MTU to a peer has changed. Reported when path MTU discovery finishes. Sizes are bytes of IP packets.
+    /// The path MTU to a peer has changed. Reported when path MTU discovery finishes. Sizes are
+    /// bytes of IP packets.
     PathMtu {
         /// The peer.
         node: NodeId,
@@ -179,31 +184,34 @@ pub enum LinkEvent {
         node: NodeId,
         /// The link to it.
         link: LinkId,
-        /// The share of packets from the peer and to it that are lost, in percent. `None`: the losses have ended.
+        /// The share of packets from the peer and to it that are lost, in percent. `None`: the
+        /// losses have ended.
         percent: Option<[u32; 2]>,
     },
-    /// From now on, frames of this size reach the peer over all links in use; larger ones may be lost. It comes before
-    /// [`PeerUp`](Self::PeerUp) and after each change of the size.
+    /// From now on, frames of this size reach the peer over all links in use; larger ones may be
+    /// lost. It comes before [`PeerUp`](Self::PeerUp) and after each change of the size.
     Path {
         /// The peer at the other end of the path.
         member: Member,
         /// The largest frame that reaches the peer, in bytes.
         frame_bytes: usize,
     },
-    /// The peer sends, but the machine at its address has reported that no daemon runs there. So another machine has this
-    /// address, or a firewall rejects datagrams to the peer.
+    /// The peer sends, but the machine at its address has reported that no daemon runs there. So
+    /// another machine has this address, or a firewall rejects datagrams to the peer.
     AddressTaken {
         /// The peer.
         node: NodeId,
     },
-    /// The peer is down, although its datagrams have been arriving for seconds. Repeated while that lasts.
+    /// The peer is down, although its datagrams have been arriving for seconds. Repeated while that
+    /// lasts.
     Unanswered {
         /// The peer.
         node: NodeId,
         /// Why no link connects.
         cause: DownCause,
     },
-    /// Another running node uses the node id of `incumbent` and is refused. Reports about one node are throttled.
+    /// Another running node uses the node id of `incumbent` and is refused. Reports about one node
+    /// are throttled.
     DuplicateNode {
         /// The member that keeps the node id. It may be this node itself.
         incumbent: Member,
@@ -212,12 +220,13 @@ pub enum LinkEvent {
         /// The address from which the refused node sends.
         source: SocketAddr,
     },
-    /// The memory of this node was rolled back or cloned. It must start again as a new incarnation. Its links are dead
-    /// from now on.
+    /// The memory of this node was rolled back or cloned. It must start again as a new incarnation.
+    /// Its links are dead from now on.
     Cloned,
     /// This node seals with the key that another node has distributed. See [`Links::propose_key`].
     KeyAdopted,
-    /// This node is the refused duplicate, as reported by `by`, and must stop. Its links are dead from now on.
+    /// This node is the refused duplicate, as reported by `by`, and must stop. Its links are dead
+    /// from now on.
     Refused {
         /// The peer that refused.
         by: Member,
@@ -226,9 +235,9 @@ pub enum LinkEvent {
 
 /// One node's links to all its peers.
 ///
-/// After each `handle_*`, drain [`poll_event`](Self::poll_event). After each `handle_*` and [`send`](Self::send), send
-/// the content of [`transmits`](Self::transmits), [sealed](Self::seal), and clear it. Then sleep until
-/// [`poll_timeout`](Self::poll_timeout). `now` never goes backwards.
+/// After each `handle_*`, drain [`poll_event`](Self::poll_event). After each `handle_*` and
+/// [`send`](Self::send), send the content of [`transmits`](Self::transmits), [sealed](Self::seal),
+/// and clear it. Then sleep until [`poll_timeout`](Self::poll_timeout). `now` never goes backwards.
 #[derive(Debug)]
 pub struct Links {
     local: Endpoint,
@@ -246,10 +255,12 @@ struct LinkIndex {
 }
 
 impl Links {
-    /// The links of a node that has just started. All peers are down, and the first hello to each is due now.
+    /// The links of a node that has just started. All peers are down, and the first hello to each
+    /// is due now.
     ///
-    /// `settings` should have passed [`LinkSettings::check`]. `boot` must be random and never used before with the same
-    /// key, because packet numbers start at zero. `seed` affects only timing. All keys are drawn from `entropy`.
+    /// `settings` should have passed [`LinkSettings::check`]. `boot` must be random and never used
+    /// before with the same key, because packet numbers start at zero. `seed` affects only timing.
+    /// All keys are drawn from `entropy`.
     pub fn new(
         settings: LinkSettings,
         boot: BootId,
@@ -281,8 +292,8 @@ impl Links {
         links
     }
 
-    /// Opens a datagram in place. `None` means that the datagram was link traffic and is already handled; an answer may be
-    /// in [`transmits`](Self::transmits).
+    /// Opens a datagram in place. `None` means that the datagram was link traffic and is already
+    /// handled; an answer may be in [`transmits`](Self::transmits).
     ///
     /// # Errors
     /// The reason why the datagram was dropped. It is also counted in [`stats`](Self::stats).
@@ -308,7 +319,8 @@ impl Links {
         let Header { class, relayed, .. } = sealed.header;
         let Member { node, boot } = sealed.header.member();
         match self.local.keyring.filter(&sealed.header) {
-            // It was on its way during the change. If the peer stays with that key, its session ends.
+            // It was on its way during the change. If the peer stays with that key, its session
+            // ends.
             Err(DatagramError::FormerKey { .. }) if self.session_of(node) == Some(boot) => {
                 return Err(DatagramError::Unproven { node });
             }
@@ -363,11 +375,11 @@ impl Links {
         result.map(|()| None)
     }
 
-    /// Opens a datagram of peer `index` that each member of the ring forwards to the next one, and forwards it unchanged,
-    /// with the sender's seal.
+    /// Opens a datagram of peer `index` that each member of the ring forwards to the next one, and
+    /// forwards it unchanged, with the sender's seal.
     ///
-    /// Only a datagram that has been opened is forwarded, and each node opens it once. So a datagram cannot loop, and a sender
-    /// without the key causes no traffic.
+    /// Only a datagram that has been opened is forwarded, and each node opens it once. So a
+    /// datagram cannot loop, and a sender without the key causes no traffic.
     fn open_relayed<'d>(
         &mut self,
         source: LinkAddress,
@@ -377,8 +389,8 @@ impl Links {
         let from = sealed.header.member();
         let node = from.node;
         let bytes = sealed.datagram_bytes();
-        // The header does not name the forwarding peer. If several share the address and NAT has changed the port, the
-        // first one counts, which only affects statistics.
+        // The header does not name the forwarding peer. If several share the address and NAT has
+        // changed the port, the first one counts, which only affects statistics.
         let by = self.find_connected(|link| link.is_at(source));
         let Some(by) = by.or_else(|| self.find_connected(|link| link.is_from(source))) else {
             return Err(DatagramError::UnlistedSource {
@@ -412,8 +424,8 @@ impl Links {
 
     /// Adds `frame` to the batch, in which it is sealed once.
     ///
-    /// The frame is dropped and counted if no recipient has a proven session, or if it is larger than
-    /// [`frame_bytes_max`](Self::frame_bytes_max).
+    /// The frame is dropped and counted if no recipient has a proven session, or if it is larger
+    /// than [`frame_bytes_max`](Self::frame_bytes_max).
     pub fn send(&mut self, now: Instant, to: Destination, routing: Routing, frame: &[u8]) {
         if frame.len() > self.frame_bytes_max {
             return self.local.stats.too_large += 1;
@@ -493,8 +505,8 @@ impl Links {
             .expire(now, |node| has_session(&self.peers, node));
         self.adopt_key();
         if self.poll_timeout().is_none_or(|due| due > now) {
-            // Most calls are for a timer of the ring. With hundreds of links, checking each one would cost more than the
-            // rest of such a call.
+            // Most calls are for a timer of the ring. With hundreds of links, checking each one
+            // would cost more than the rest of such a call.
             return;
         }
         self.local.rotation.handle_timeout(now);
@@ -520,11 +532,11 @@ impl Links {
             .then(|| self.local.due.min(self.local.rotation.overdue()))
     }
 
-    /// This node was paused, for example by its hypervisor. Datagrams missed during the pause do not count against any
-    /// peer.
+    /// This node was paused, for example by its hypervisor. Datagrams missed during the pause do
+    /// not count against any peer.
     ///
-    /// The caller first passes in the datagrams that wait in the socket. After that, all peers have a few heartbeat
-    /// intervals to show that they are alive.
+    /// The caller first passes in the datagrams that wait in the socket. After that, all peers have
+    /// a few heartbeat intervals to show that they are alive.
     pub fn handle_pause(&mut self, now: Instant) {
         self.local.timeouts.resumed = now;
         self.local.rotation.end_suppression();
@@ -535,8 +547,8 @@ impl Links {
         self.schedule();
     }
 
-    /// Informs the links about the token. `None`: no ring is installed, or another one is being formed. Call this after
-    /// each event; it costs little if nothing has changed.
+    /// Informs the links about the token. `None`: no ring is installed, or another one is being
+    /// formed. Call this after each event; it costs little if nothing has changed.
     pub fn handle_rotation(&mut self, now: Instant, visit: Option<TokenVisit<'_>>) {
         self.local.now = now;
         let local = &mut self.local;
@@ -564,11 +576,11 @@ impl Links {
         }
     }
 
-    /// Handles a "port unreachable" message for `address`. `quoted` is the beginning of the datagram that caused it, as
-    /// far as it was returned.
+    /// Handles a "port unreachable" message for `address`. `quoted` is the beginning of the
+    /// datagram that caused it, as far as it was returned.
     ///
-    /// The message is ignored unless it quotes a datagram that this incarnation sent recently. Both cases are
-    /// counted in [`stats`](Self::stats).
+    /// The message is ignored unless it quotes a datagram that this incarnation sent recently. Both
+    /// cases are counted in [`stats`](Self::stats).
     pub fn handle_unreachable(&mut self, now: Instant, address: LinkAddress, quoted: &[u8]) {
         let is_genuine = self.local.keyring.has_sealed(quoted) && !self.local.is_stopped;
         let links = self.peers.iter_mut().flat_map(|peer| &mut peer.links);
@@ -582,7 +594,8 @@ impl Links {
         self.peers[at.peer].session.on_port_closed(now);
     }
 
-    /// Handles an MTU report from the local interface: it sends no packet above `mtu` bytes to this address.
+    /// Handles an MTU report from the local interface: it sends no packet above `mtu` bytes to this
+    /// address.
     pub fn handle_interface_mtu(&mut self, now: Instant, address: LinkAddress, mtu: usize) {
         let Some(at) = self.find_connected(|link| link.is_at(address)) else {
             return;
@@ -594,8 +607,8 @@ impl Links {
         self.hasten(at.peer);
     }
 
-    /// Handles a report of a router: it drops packets above `mtu` bytes to this address. `quoted` is the beginning of
-    /// the datagram that caused the report, as far as it was returned.
+    /// Handles a report of a router: it drops packets above `mtu` bytes to this address. `quoted`
+    /// is the beginning of the datagram that caused the report, as far as it was returned.
     ///
     /// The report is ignored unless it quotes a datagram that this incarnation sent recently.
     pub fn handle_packet_too_big(
@@ -612,15 +625,17 @@ impl Links {
         }
     }
 
-    /// Applies the peers with their links, the mode, the priorities, the heartbeat interval, the peer timeout and the
-    /// cluster key of `settings`. All other settings must be unchanged. All peers must accept a new cluster key first; see
-    /// [`accept_key`](Self::accept_key).
+    /// Applies the peers with their links, the mode, the priorities, the heartbeat interval, the
+    /// peer timeout and the cluster key of `settings`. All other settings must be unchanged. All
+    /// peers must accept a new cluster key first; see [`accept_key`](Self::accept_key).
     ///
-    /// The session of a peer ends here if the peer was removed, or all its connected links. A link that gets another
-    /// address stays connected: both nodes must change at about the same time. New peers and links get a hello at once.
-    /// Challenges that were issued before this call do not prove the sessions of new peers.
+    /// The session of a peer ends here if the peer was removed, or all its connected links. A link
+    /// that gets another address stays connected: both nodes must change at about the same time.
+    /// New peers and links get a hello at once. Challenges that were issued before this call do not
+    /// prove the sessions of new peers.
     ///
-    /// The sender keys are replaced in any case: the settings do not show whether a node is still the same machine.
+    /// The sender keys are replaced in any case: the settings do not show whether a node is still
+    /// the same machine.
     pub fn reconfigure(&mut self, now: Instant, settings: &LinkSettings) {
         debug_assert_eq!(
             self.frame_bytes_max,
@@ -661,7 +676,8 @@ impl Links {
         }
     }
 
-    /// Removes a peer, as [`reconfigure`](Self::reconfigure) does. It cannot open any frame that is sent from now on.
+    /// Removes a peer, as [`reconfigure`](Self::reconfigure) does. It cannot open any frame that is
+    /// sent from now on.
     pub fn remove_peer(&mut self, now: Instant, node: NodeId) {
         self.local.now = now;
         let Some(index) = self.index(node) else {
@@ -682,8 +698,9 @@ impl Links {
 
     /// Seals with keys that no peer has yet. Each one that is up fetches them.
     ///
-    /// What is in the batch keeps the former keys. That is the token which has brought the reload, and the next member needs it
-    /// to get there, too. Otherwise a handshake and a retransmission would delay it at every hop.
+    /// What is in the batch keeps the former keys. That is the token which has brought the reload,
+    /// and the next member needs it to get there, too. Otherwise a handshake and a retransmission
+    /// would delay it at every hop.
     fn replace_sender_keys(&mut self, now: Instant) {
         self.local.now = now;
         let Some(former) = self.local.keyring.replace_sender_keys(now) else {
@@ -696,8 +713,8 @@ impl Links {
         self.schedule();
     }
 
-    /// Gives these peers other links, as [`reconfigure`](Self::reconfigure) does, and changes nothing else. Unknown peers
-    /// are ignored.
+    /// Gives these peers other links, as [`reconfigure`](Self::reconfigure) does, and changes
+    /// nothing else. Unknown peers are ignored.
     pub fn change_addresses(&mut self, now: Instant, peers: &[PeerSettings]) {
         self.local.now = now;
         for peer in peers {
@@ -710,29 +727,31 @@ impl Links {
 
     /// Accepts the cluster key of `settings` in addition to the current one.
     ///
-    /// Call this when a reload has validated the settings, and before the other nodes learn of that. After all nodes have
-    /// done so, [`reconfigure`](Self::reconfigure) changes the key without a lost session.
+    /// Call this when a reload has validated the settings, and before the other nodes learn of
+    /// that. After all nodes have done so, [`reconfigure`](Self::reconfigure) changes the key
+    /// without a lost session.
     pub fn accept_key(&mut self, now: Instant, settings: &LinkSettings) {
         self.local
             .keyring
             .expect(now, settings.cluster_secret(), Origin::File);
     }
 
-    /// The same for a key that another node has distributed, and that this node has stored. This node also changes to it
-    /// if a peer uses it, and then reports [`LinkEvent::KeyAdopted`].
+    /// The same for a key that another node has distributed, and that this node has stored. This
+    /// node also changes to it if a peer uses it, and then reports [`LinkEvent::KeyAdopted`].
     pub fn propose_key(&mut self, now: Instant, settings: &LinkSettings) {
         self.local
             .keyring
             .expect(now, settings.cluster_secret(), Origin::Proposed);
     }
 
-    /// Whether the last [crash notice](Self::crash_notice) must be replaced, because peers, addresses or the cluster key
-    /// have changed. At first there is none.
+    /// Whether the last [crash notice](Self::crash_notice) must be replaced, because peers,
+    /// addresses or the cluster key have changed. At first there is none.
     pub fn wants_crash_notice(&self) -> bool {
         self.notice_key != Some(self.cluster_key()) && !self.local.is_stopped
     }
 
-    /// Seals a crash notice. Nothing may send it while this node is running. `salt`: as for [`seal`](Self::seal).
+    /// Seals a crash notice. Nothing may send it while this node is running. `salt`: as for
+    /// [`seal`](Self::seal).
     pub fn crash_notice(&mut self, salt: Salt) -> CrashNotice {
         self.notice_key = Some(self.cluster_key());
         let to = self
@@ -744,13 +763,14 @@ impl Links {
         CrashNotice::seal(&mut self.local, salt, to)
     }
 
-    /// Seals all datagrams that wait. `salt` must be random, and drawn from the kernel after the last call that may have
-    /// added a datagram: see [`Sealer::seal`](crate::crypto::Sealer::seal).
+    /// Seals all datagrams that wait. `salt` must be random, and drawn from the kernel after the
+    /// last call that may have added a datagram: see [`Sealer::seal`](crate::crypto::Sealer::seal).
     pub fn seal(&mut self, salt: Salt) {
         self.local.keyring.seal(salt, self.local.batch.buffer());
     }
 
-    /// Datagrams waiting to be sent. The caller [seals](Self::seal) them first, and clears the batch after sending it.
+    /// Datagrams waiting to be sent. The caller [seals](Self::seal) them first, and clears the
+    /// batch after sending it.
     pub const fn transmits(&mut self) -> &mut TransmitBatch {
         &mut self.local.batch
     }
@@ -890,8 +910,8 @@ impl Links {
         self.refresh_recipients();
     }
 
-    /// Rebuilds the batch's lists of recipients if they are stale. The next member of the ring comes last: the token follows
-    /// at once, so both can go out in one send.
+    /// Rebuilds the batch's lists of recipients if they are stale. The next member of the ring
+    /// comes last: the token follows at once, so both can go out in one send.
     fn refresh_recipients(&mut self) {
         if !std::mem::take(&mut self.local.are_recipients_stale) {
             return;

@@ -1,8 +1,9 @@
-//! Mutants: protocol rules that a test can break on purpose, one at a time, to check the simulator's invariants.
+//! Mutants: protocol rules that a test can break on purpose, one at a time, to check the
+//! simulator's invariants.
 //!
-//! An invariant that never fails proves nothing. So each rule named here can be switched off for the current thread.
-//! Then `tests/run mutants` shows that the simulator detects the fault. The switch is an `if` statement of its own beside
-//! the real code, which reads the same without it:
+//! An invariant that never fails proves nothing. So each rule named here can be switched off for
+//! the current thread. Then `tests/run mutants` shows that the simulator detects the fault. The
+//! switch is an `if` statement of its own beside the real code, which reads the same without it:
 //!
 //! ```text
 //! if mutant!(OneVisitStability) {
@@ -11,11 +12,12 @@
 //! sent.min(returned)
 //! ```
 //!
-//! Without the cargo feature `mutants` the condition is the constant `false`, and the compiler removes it. With the
-//! feature, the switch is a thread-local variable. It is the only exception to the rule that a node's whole state is
-//! in its value.
+//! Without the cargo feature `mutants` the condition is the constant `false`, and the compiler
+//! removes it. With the feature, the switch is a thread-local variable. It is the only exception to
+//! the rule that a node's whole state is in its value.
 
-/// Whether the rule is currently broken. The name is one of [`Mutant`](crate::mutant::Mutant)'s variants.
+/// Whether the rule is currently broken. The name is one of [`Mutant`](crate::mutant::Mutant)'s
+/// variants.
 #[macro_export]
 macro_rules! mutant {
     ($name:ident) => {
@@ -25,8 +27,9 @@ macro_rules! mutant {
 
 macro_rules! mutants {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
-        /// The rules that can be broken. Each line describes the broken behaviour and the source of the rule or of the
-        /// bug. "corosync" with a year means a bug that was once found in corosync.
+        /// The rules that can be broken. Each line describes the broken behaviour and the source of
+        /// the rule or of the bug. "corosync" with a year means a bug that was once found in
+        /// corosync.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Mutant {
             $($(#[doc = $doc])+ $name,)+
@@ -41,27 +44,30 @@ macro_rules! mutants {
 
 mutants! {
     // Ordering.
-    /// A frame counts as stable after one visit of the token with a sufficient aru (Amir et al. 1995, section 3,
-    /// requires two visits).
+    /// A frame counts as stable after one visit of the token with a sufficient aru (Amir et al.
+    /// 1995, section 3, requires two visits).
     OneVisitStability,
-    /// A frame counts as stable up to the aru that the token had when it left this node, although another member has
-    /// lowered the aru since.
+    /// A frame counts as stable up to the aru that the token had when it left this node, although
+    /// another member has lowered the aru since.
     LoweredAruIgnored,
-    /// A duplicate token counts as a second visit (corosync 2010: a resent token moved the last aru).
+    /// A duplicate token counts as a second visit (corosync 2010: a resent token moved the last
+    /// aru).
     DuplicateTokenCounts,
     /// Any member raises the token's aru to its own, even if another member lowered it.
     AruRaisedByOthers,
-    /// Frames are freed as soon as this node has delivered them, although other members may still miss them.
+    /// Frames are freed as soon as this node has delivered them, although other members may still
+    /// miss them.
     FreedWhenDelivered,
     /// Frames are requested as soon as the token names them, although they may still be in flight.
     AsksForTheYoungest,
-    /// The representative holds the token although frames are being requested (corosync 2014: 450 s until a loss was
-    /// detected).
+    /// The representative holds the token although frames are being requested (corosync 2014: 450 s
+    /// until a loss was detected).
     HeldDespiteRequests,
-    /// When a gap closes, the aru moves by one sequence number only (corosync 2011: after a long gap the aru never
-    /// caught up).
+    /// When a gap closes, the aru moves by one sequence number only (corosync 2011: after a long
+    /// gap the aru never caught up).
     AruGoesOneStep,
-    /// A safe message is delivered as soon as it is received, like an agreed one (corosync to this day).
+    /// A safe message is delivered as soon as it is received, like an agreed one (corosync to this
+    /// day).
     SafeLikeAgreed,
     /// Frames of another ring are accepted as frames of this one.
     ForeignDataTaken,
@@ -75,7 +81,8 @@ mutants! {
     HoldCancelIgnored,
     /// A request for the token is sent once, even if no token comes.
     HoldCancelNotRepeated,
-    /// Frames that a visit has sequenced are not sent if the node enters Gather before they have left.
+    /// Frames that a visit has sequenced are not sent if the node enters Gather before they have
+    /// left.
     VisitCutShort,
     /// A member sends frames after the token although another member has not offered acceleration.
     AcceleratedAlone,
@@ -89,22 +96,26 @@ mutants! {
     EveryJoinAnswered,
     /// Nodes that are known to be down are waited for.
     KnownDownWaitedFor,
-    /// A member that has announced its leave is waited for (corosync 2011: a leave with a wrong id).
+    /// A member that has announced its leave is waited for (corosync 2011: a leave with a wrong
+    /// id).
     LeaveIgnored,
-    /// A commit token of an older attempt is accepted (corosync 2010-11: a stale one led to a failed assertion).
+    /// A commit token of an older attempt is accepted (corosync 2010-11: a stale one led to a
+    /// failed assertion).
     StaleCommitToken,
     /// A duplicate commit token starts the regular token a second time (corosync 2015).
     FirstTokenTwice,
-    /// The commit token is forwarded before the ring's sequence is on stable storage (Amir et al. 1995, section 5).
+    /// The commit token is forwarded before the ring's sequence is on stable storage (Amir et al.
+    /// 1995, section 5).
     RingSeqNotStored,
-    /// A starting node ignores the stored ring sequence number (corosync 2011, 2019: ring ids were reused).
+    /// A starting node ignores the stored ring sequence number (corosync 2011, 2019: ring ids were
+    /// reused).
     RingSeqRestarts,
     /// The regular token starts although the last rotation did not find all members complete.
     CompletionNotReset,
     /// Commit tokens are accepted from any member, not only from the predecessor.
     CommitTokenFromAnyMember,
-    /// All reachable nodes are chosen for the ring, although some of them do not reach each other (corosync to this
-    /// day: such rings form and break again endlessly).
+    /// All reachable nodes are chosen for the ring, although some of them do not reach each other
+    /// (corosync to this day: such rings form and break again endlessly).
     CliqueIgnored,
     /// Two nodes count as linked if only one of them reports the link.
     OneEndMakesALink,
@@ -112,8 +123,9 @@ mutants! {
     SilentWaitedFor,
     /// A node that was silent once is left out of all later rings.
     UnresponsiveForGood,
-    /// Rings merge as soon as they detect each other, even while other changes are in progress (the paper, and corosync
-    /// to this day: when many partitions detect each other at once, they merge two by two).
+    /// Rings merge as soon as they detect each other, even while other changes are in progress (the
+    /// paper, and corosync to this day: when many partitions detect each other at once, they merge
+    /// two by two).
     MergeAtOnce,
     /// The choice of a ring gives no weight to who is a member now.
     MembersDisplaced,
@@ -125,32 +137,36 @@ mutants! {
     OldRingForgotten,
     /// Recovery handles only the first 206 frames (corosync 2009-10: it locked up above that).
     RecoveryBringsFew,
-    /// In recovery, a frame that is larger than this node's datagrams is not retransmitted (corosync 2019: a full
-    /// message plus recovery's own header was always too large).
+    /// In recovery, a frame that is larger than this node's datagrams is not retransmitted
+    /// (corosync 2019: a full message plus recovery's own header was always too large).
     LargeFrameNotResent,
     /// All messages beyond a hole are delivered, regardless of their sender (Moser et al. 1994).
     HoleWithoutSenderFilter,
-    /// A member's record that frames are stable does not count for the members that continue with it.
+    /// A member's record that frames are stable does not count for the members that continue with
+    /// it.
     PlanIgnoresOthers,
-    /// Safe messages that no member has recorded as stable are delivered in the old regular configuration.
+    /// Safe messages that no member has recorded as stable are delivered in the old regular
+    /// configuration.
     UnprovenSafeInRegular,
     /// The plan does not merge the obligations of all members.
     ObligationsNotUnited,
     /// A member that completes a recovery does not take over the obligations.
     ObligationsForgotten,
-    /// A fragmented message that was incomplete at a change of the ring is continued after it (corosync 2009, 2012-21:
-    /// fragments from before the change were joined with others).
+    /// A fragmented message that was incomplete at a change of the ring is continued after it
+    /// (corosync 2009, 2012-21: fragments from before the change were joined with others).
     SplitMessageCrosses,
-    /// A fragment is appended to any incomplete message of its sender (corosync 2018: two messages became one).
+    /// A fragment is appended to any incomplete message of its sender (corosync 2018: two messages
+    /// became one).
     AnyPieceContinues,
 
     // The barrier and the groups.
-    /// Clients' messages do not wait for the sync barrier (corosync 2012-21: whole clusters were fenced).
+    /// Clients' messages do not wait for the sync barrier (corosync 2012-21: whole clusters were
+    /// fenced).
     ClientsNotHeld,
     /// The sync barrier ends when one member has sent its state.
     BarrierEndsEarly,
-    /// State received in an aborted sync is kept for the next one (corosync 2026: a member that had ended was listed
-    /// forever).
+    /// State received in an aborted sync is kept for the next one (corosync 2026: a member that had
+    /// ended was listed forever).
     StagingKept,
     /// Messages of an aborted sync count in the next one (corosync 2010).
     AbortedRoundCounts,
@@ -160,20 +176,21 @@ mutants! {
     LeaveOvertakesMessages,
 
     // Datagrams and links.
-    /// Timers are handled before received datagrams (corosync 2009-10: a pause broke the membership).
+    /// Timers are handled before received datagrams (corosync 2009-10: a pause broke the
+    /// membership).
     TimersBeforeInputs,
     /// The replay window moves before a datagram is authenticated.
     WindowMovedUnopened,
-    /// The replay window rejects numbers inside it and accepts numbers below it (knet until 2026: the distance was
-    /// computed backwards).
+    /// The replay window rejects numbers inside it and accepts numbers below it (knet until 2026:
+    /// the distance was computed backwards).
     WindowBackwards,
     /// Replayed datagrams are accepted (corosync and knet to this day).
     ReplayAccepted,
-    /// The replay window does not clear old marks when it moves: after one window length, new datagrams count as
-    /// replays.
+    /// The replay window does not clear old marks when it moves: after one window length, new
+    /// datagrams count as replays.
     WindowNotCleared,
-    /// The heartbeats that go to one peer on several links share a packet number and so a nonce, as they would with one
-    /// counter for each link.
+    /// The heartbeats that go to one peer on several links share a packet number and so a nonce, as
+    /// they would with one counter for each link.
     NonceSharedByLinks,
     /// Links that lose most datagrams, or answer late, count as good.
     PoorLinksIgnored,
@@ -197,7 +214,8 @@ mutants! {
     // Quorum and clients.
     /// Quorum is announced for a new view while lost nodes may still hold their quorum leases.
     AnnouncedAtOnce,
-    /// The members wait for one whose pause was announced, and keep quorum, although they have no majority without it.
+    /// The members wait for one whose pause was announced, and keep quorum, although they have no
+    /// majority without it.
     NeededMemberAwaited,
     /// A restarted node does not wait for all nodes (`wait_for_all`).
     RestartForgetsToWait,
@@ -211,7 +229,8 @@ mutants! {
     ProposalWithoutQuorum,
     /// A new file is accepted although its votes cannot take effect.
     ObstacleIgnored,
-    /// A command whose last answer came in the transitional configuration is repeated, and may then be refused.
+    /// A command whose last answer came in the transitional configuration is repeated, and may then
+    /// be refused.
     DoubtForgotten,
     /// A command succeeds before the members have installed its file or key.
     SuccessUnconfirmed,
@@ -287,7 +306,8 @@ mod switch {
         ON.get() == Some(mutant)
     }
 
-    /// Runs `run` with one rule broken, or with none. The rule is restored afterwards, also after a panic.
+    /// Runs `run` with one rule broken, or with none. The rule is restored afterwards, also after a
+    /// panic.
     pub fn with<T>(mutant: Option<Mutant>, run: impl FnOnce() -> T) -> T {
         struct Fix(Option<Mutant>);
         impl Drop for Fix {

@@ -1,8 +1,8 @@
 //! One node's state in a Totem single ring.
 //!
-//! The protocol is that of Amir, Moser, Melliar-Smith, Agarwal and Ciarfella, "The Totem Single-Ring
-//! Ordering and Membership Protocol" (1995), with the delivery rules of "Extended Virtual Synchrony"
-//! (Moser et al. 1994). Departures are listed in `docs/internals/deviations.md`.
+//! The protocol is that of Amir, Moser, Melliar-Smith, Agarwal and Ciarfella, "The Totem
+//! Single-Ring Ordering and Membership Protocol" (1995), with the delivery rules of "Extended
+//! Virtual Synchrony" (Moser et al. 1994). Departures are listed in `docs/internals/deviations.md`.
 //!
 //! Only this file changes states. Each module uses only those below it in the table.
 //!
@@ -70,21 +70,23 @@ use crate::{
     wire::{Frame, FrameError, Join, Leave, Stake, Terms, Token, TokenAck},
 };
 
-/// Copies of a leave notice. It is not acknowledged, and a lost one costs the others a token timeout.
+/// Copies of a leave notice. It is not acknowledged, and a lost one costs the others a token
+/// timeout.
 const LEAVE_COPIES: u32 = 3;
 
 /// One node's state in a Totem single ring.
 ///
-/// After each `handle_*`, `multicast`, `release_clients` or `leave`, call [`poll_output`](Self::poll_output) until it
-/// returns `None`, carrying out each output before asking for the next: a [`Configuration`] has a position among the
-/// deliveries, and a token goes out before the deliveries it allows. Then sleep until
-/// [`poll_timeout`](Self::poll_timeout). `now` never goes backwards. A call that returns an error has changed nothing.
+/// After each `handle_*`, `multicast`, `release_clients` or `leave`, call
+/// [`poll_output`](Self::poll_output) until it returns `None`, carrying out each output before
+/// asking for the next: a [`Configuration`] has a position among the deliveries, and a token goes
+/// out before the deliveries it allows. Then sleep until [`poll_timeout`](Self::poll_timeout).
+/// `now` never goes backwards. A call that returns an error has changed nothing.
 #[derive(Debug)]
 pub struct Ring {
     common: Common,
     state: State,
-    /// The newest token of the current batch of frames. It is handled after the batch, so that this node does not
-    /// request frames that have just arrived.
+    /// The newest token of the current batch of frames. It is handled after the batch, so that this
+    /// node does not request frames that have just arrived.
     pending: Option<Token>,
     parts: Parts,
     roll_call: RollCall,
@@ -98,8 +100,9 @@ impl Ring {
         ring
     }
 
-    /// A node that cannot participate in a ring yet, because its address or its stored state is missing. It stays
-    /// outside until [`start`](Self::start). Submit no frames and no peers before that.
+    /// A node that cannot participate in a ring yet, because its address or its stored state is
+    /// missing. It stays outside until [`start`](Self::start). Submit no frames and no peers before
+    /// that.
     pub fn outside(settings: RingSettings, boot: Boot, now: Instant) -> Self {
         let common = Common::new(settings.paced(), boot, now);
         Self {
@@ -111,8 +114,8 @@ impl Ring {
         }
     }
 
-    /// Starts a node that was [`outside`](Self::outside). `stored`: the highest ring sequence number on stable storage.
-    /// It replaces that of [`Boot`].
+    /// Starts a node that was [`outside`](Self::outside). `stored`: the highest ring sequence
+    /// number on stable storage. It replaces that of [`Boot`].
     pub fn start(&mut self, now: Instant, stored: RingSeq) {
         self.common.now = now;
         self.common.resume(stored);
@@ -170,7 +173,8 @@ impl Ring {
         }
     }
 
-    /// Reports that the sequence number of an [`Output::StoreRingSeq`], or a higher one, is on stable storage.
+    /// Reports that the sequence number of an [`Output::StoreRingSeq`], or a higher one, is on
+    /// stable storage.
     pub fn handle_stored(&mut self, now: Instant, seq: RingSeq) {
         self.common.now = now;
         self.common.storage.on_stored(seq);
@@ -200,8 +204,8 @@ impl Ring {
         self.pump();
     }
 
-    /// Handles a change in the quality of the path to a node. A ring excludes a member with poor links if the others have
-    /// quorum without it. It readmits the member when the links are good.
+    /// Handles a change in the quality of the path to a node. A ring excludes a member with poor
+    /// links if the others have quorum without it. It readmits the member when the links are good.
     pub fn handle_quality(&mut self, now: Instant, node: NodeId, quality: Quality) {
         self.common.now = now;
         let member = self.common.reach.peers().find(|peer| peer.node == node);
@@ -227,9 +231,9 @@ impl Ring {
         self.common.on_path(member.node, Some(frame_bytes));
     }
 
-    /// Applies the timeouts and the number of peers from `settings`. A new timeout takes effect when its timer is next
-    /// armed, but a longer token timeout at once. The other settings stay as they are, because the members have agreed on
-    /// them.
+    /// Applies the timeouts and the number of peers from `settings`. A new timeout takes effect
+    /// when its timer is next armed, but a longer token timeout at once. The other settings stay as
+    /// they are, because the members have agreed on them.
     pub fn reconfigure(&mut self, settings: &RingSettings) {
         let RingSettings {
             token_timeout,
@@ -269,9 +273,9 @@ impl Ring {
         }
     }
 
-    /// Handles a pause of this node that was longer than the token timeout. Meanwhile the other members have lost the token
-    /// and continued without this node. So it leaves the old ring, and ignores a token of that ring that still waits in the
-    /// socket.
+    /// Handles a pause of this node that was longer than the token timeout. Meanwhile the other
+    /// members have lost the token and continued without this node. So it leaves the old ring, and
+    /// ignores a token of that ring that still waits in the socket.
     ///
     /// If the pause was announced, the others have probably waited. Then it continues in the ring.
     pub fn handle_pause(&mut self, now: Instant) {
@@ -295,8 +299,9 @@ impl Ring {
         self.pump();
     }
 
-    /// Announces that a member of this ring will be paused. The others wait for it for `lasts`, and keep the ring meanwhile;
-    /// with zero, they no longer do. All members call this at the same position in the total order.
+    /// Announces that a member of this ring will be paused. The others wait for it for `lasts`, and
+    /// keep the ring meanwhile; with zero, they no longer do. All members call this at the same
+    /// position in the total order.
     ///
     /// The ring cannot know whether this is safe: without the member, the others must have quorum.
     pub fn expect_pause(&mut self, now: Instant, ring: RingId, member: Member, lasts: Duration) {
@@ -310,7 +315,8 @@ impl Ring {
         }
     }
 
-    /// The member whose pause was announced, and until when the others wait for it at most. It may be this node.
+    /// The member whose pause was announced, and until when the others wait for it at most. It may
+    /// be this node.
     pub fn awaited(&self) -> Option<AwaitedPause> {
         self.roll_call.awaited()
     }
@@ -323,8 +329,8 @@ impl Ring {
             .is_some_and(|drain| drain.is_awaited(self.common.now))
     }
 
-    /// The reachable nodes that flap damping keeps out of this node's ring, ascending; or this node, if another ring keeps it
-    /// out. A wait ends when it has ended on all members.
+    /// The reachable nodes that flap damping keeps out of this node's ring, ascending; or this
+    /// node, if another ring keeps it out. A wait ends when it has ended on all members.
     pub fn damped(&self, now: Instant) -> Vec<DampedNode> {
         let Common {
             me,
@@ -348,7 +354,8 @@ impl Ring {
         waits
     }
 
-    /// Ends flap damping for `node`, and forgets its losses. All members call this at the same position in the total order.
+    /// Ends flap damping for `node`, and forgets its losses. All members call this at the same
+    /// position in the total order.
     pub fn admit(&mut self, now: Instant, node: NodeId) {
         self.common.now = now;
         self.common.damping.forgive(node);
@@ -367,8 +374,9 @@ impl Ring {
         self.pump();
     }
 
-    /// Queues a message; `head` and `body` are delivered as one. `client` is an arbitrary identifier of the client that
-    /// sends a message of [`Class::Client`]; other messages have none.
+    /// Queues a message; `head` and `body` are delivered as one. `client` is an arbitrary
+    /// identifier of the client that sends a message of [`Class::Client`]; other messages have
+    /// none.
     ///
     /// # Errors
     /// [`QueueFull`]; try again when [`queued_bytes`](Self::queued_bytes) has fallen.
@@ -404,14 +412,16 @@ impl Ring {
         self.common.packer.queued_by(client)
     }
 
-    /// Reports that the installed configuration is synchronised: messages of all classes may be sequenced.
+    /// Reports that the installed configuration is synchronised: messages of all classes may be
+    /// sequenced.
     pub fn release_clients(&mut self, now: Instant) {
         self.common.now = now;
         self.common.packer.release();
         self.on_sendable();
     }
 
-    /// Leaves the ring: announces that to all nodes, and stops. Messages that still wait for the token are lost.
+    /// Leaves the ring: announces that to all nodes, and stops. Messages that still wait for the
+    /// token are lost.
     pub fn leave(&mut self, now: Instant) {
         self.common.now = now;
         let notice = Leave {
@@ -443,7 +453,8 @@ impl Ring {
         matches!(self.state, State::Operational(_))
     }
 
-    /// Whether several messages are queued here at once. Then more will follow soon, and they can be batched.
+    /// Whether several messages are queued here at once. Then more will follow soon, and they can
+    /// be batched.
     pub fn is_streaming(&self) -> bool {
         match &self.state {
             State::Operational(operational) => operational.pacer.is_streaming(self.common.now),
@@ -451,7 +462,8 @@ impl Ring {
         }
     }
 
-    /// Hints that more messages will soon follow the next one, so that they can be batched, as if several were queued.
+    /// Hints that more messages will soon follow the next one, so that they can be batched, as if
+    /// several were queued.
     pub fn expect_messages(&mut self, now: Instant) {
         if let State::Operational(operational) = &mut self.state {
             operational.pacer.expect_more(now);
@@ -479,14 +491,14 @@ impl Ring {
         self.common.frame_bytes().max(1)
     }
 
-    /// How long the ring waits for its token. This is longer than configured if the ring needs a member with poor
-    /// links.
+    /// How long the ring waits for its token. This is longer than configured if the ring needs a
+    /// member with poor links.
     pub fn token_timeout(&self) -> Duration {
         self.common.token_timeout()
     }
 
-    /// How long the ring waits after a visit of the token, which may be held first. With `settings`: after a
-    /// [`reconfigure`](Self::reconfigure) with them.
+    /// How long the ring waits after a visit of the token, which may be held first. With
+    /// `settings`: after a [`reconfigure`](Self::reconfigure) with them.
     pub fn absence_max(&self, settings: Option<&RingSettings>) -> Duration {
         let with = |settings: RingSettings| {
             settings.token_timeout * self.common.timeout_factor + settings.token_hold
@@ -497,14 +509,14 @@ impl Ring {
         )
     }
 
-    /// The last visits of the token in the installed ring, even if that ring has ended. `None` in a ring of one, where
-    /// the token never leaves.
+    /// The last visits of the token in the installed ring, even if that ring has ended. `None` in a
+    /// ring of one, where the token never leaves.
     pub fn visits(&self) -> Option<Visits> {
         (self.common.installed.members.len() > 1).then_some(self.common.visits)
     }
 
-    /// The other members of the installed ring, even if it has ended, each with the time of the last roll call that it has
-    /// answered with a promise. It was in that ring then.
+    /// The other members of the installed ring, even if it has ended, each with the time of the
+    /// last roll call that it has answered with a promise. It was in that ring then.
     pub fn answers(&self) -> impl Iterator<Item = (NodeId, Instant)> + Clone {
         self.roll_call.answers()
     }
@@ -514,18 +526,20 @@ impl Ring {
         self.roll_call.silent(now, &self.common)
     }
 
-    /// When this node last answered the roll call of each node with a promise, in any ring. That node may count a quorum lease from then.
+    /// When this node last answered the roll call of each node with a promise, in any ring. That
+    /// node may count a quorum lease from then.
     pub fn promised(&self) -> &BTreeMap<NodeId, Instant> {
         self.roll_call.promised()
     }
 
-    /// Sets how recent this node's knowledge of the voters is. A caller with a lower generation would count the answers by
-    /// outdated votes, so it gets no promise.
+    /// Sets how recent this node's knowledge of the voters is. A caller with a lower generation
+    /// would count the answers by outdated votes, so it gets no promise.
     pub fn set_generation(&mut self, generation: u64) {
         self.roll_call.generation = generation;
     }
 
-    /// The last visit of the token, if a ring of several members is installed and no other one is being formed.
+    /// The last visit of the token, if a ring of several members is installed and no other one is
+    /// being formed.
     pub fn rotation(&self) -> Option<TokenVisit<'_>> {
         let State::Operational(operational) = &self.state else {
             return None;
@@ -543,7 +557,8 @@ impl Ring {
         })
     }
 
-    /// What all members of the installed ring have in common: the window, and the features that all of them offer.
+    /// What all members of the installed ring have in common: the window, and the features that all
+    /// of them offer.
     pub fn terms(&self) -> Terms {
         self.common.installed.terms
     }
@@ -633,8 +648,8 @@ impl Ring {
         };
         let frame = self.common.build(|out| ack.encode(out));
         self.common.send(Destination::Node(from.node), frame);
-        // The predecessor may wait for the token, which may be lost behind this node. But if the ring is idle, it only asks
-        // whether its own token has arrived.
+        // The predecessor may wait for the token, which may be lost behind this node. But if the
+        // ring is idle, it only asks whether its own token has arrived.
         let is_idle = matches!(self.state, State::Operational(_))
             && self.common.installed.stable >= self.common.installed.high_seen
             && !self.common.packer.has_sendable();
@@ -752,8 +767,8 @@ impl Ring {
                 } else {
                     cause
                 };
-                // The installed ring stays the old one, however many attempts fail: its messages are
-                // recovered under its id (Amir et al. 1995, section 4.4).
+                // The installed ring stays the old one, however many attempts fail: its messages
+                // are recovered under its id (Amir et al. 1995, section 4.4).
                 if mutant!(OldRingForgotten)
                     && let State::Recovery(recovery) = &state
                 {
@@ -764,7 +779,8 @@ impl Ring {
                 self.pending = None;
                 self.roll_call.drain = None;
                 self.roll_call.end_wait(common);
-                // The outputs stay, so that all frames of the last visit leave before the first join.
+                // The outputs stay, so that all frames of the last visit leave before the first
+                // join.
                 if mutant!(VisitCutShort) {
                     common
                         .outputs

@@ -8,8 +8,8 @@ use std::{
 
 /// A point in time: nanoseconds since an origin that the caller chose.
 ///
-/// It never goes backwards between two calls into one state machine. Arithmetic saturates, so a deadline that is too
-/// far away becomes [`NEVER`](Self::NEVER) and does not wrap.
+/// It never goes backwards between two calls into one state machine. Arithmetic saturates, so a
+/// deadline that is too far away becomes [`NEVER`](Self::NEVER) and does not wrap.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Instant(u64);
 

@@ -1,11 +1,11 @@
 //! Versions of the protocol between nodes.
 //!
-//! A version covers everything that nodes send to each other: link frames, frames of the ring, and messages of the services.
-//! A release speaks its own version and the one before, so that a cluster can be upgraded node by node. Two nodes that have
-//! no version in common do not form a ring.
+//! A version covers everything that nodes send to each other: link frames, frames of the ring, and
+//! messages of the services. A release speaks its own version and the one before, so that a cluster
+//! can be upgraded node by node. Two nodes that have no version in common do not form a ring.
 //!
-//! `docs/internals/protocol.md`, section 11, explains when to raise the version, and how to extend the protocol without
-//! raising it.
+//! `docs/internals/protocol.md`, section 11, explains when to raise the version, and how to extend
+//! the protocol without raising it.
 
 use std::fmt;
 
@@ -25,8 +25,8 @@ impl Versions {
         newest: 2,
     };
 
-    /// Whether both have a version in common. If this holds for every pair of members of a ring, then all of them have one
-    /// in common.
+    /// Whether both have a version in common. If this holds for every pair of members of a ring,
+    /// then all of them have one in common.
     pub const fn meet(self, other: Self) -> bool {
         self.oldest <= other.newest && other.oldest <= self.newest
     }

@@ -1,7 +1,7 @@
 //! Wire formats of the frames that sealed datagrams carry.
 //!
-//! Every frame starts with its kind and the version of the format. Decoding gives a valid value, or an error that names
-//! the fault. So later code need not check lengths again.
+//! Every frame starts with its kind and the version of the format. Decoding gives a valid value, or
+//! an error that names the fault. So later code need not check lengths again.
 //!
 //! | bytes  | field   | note                                   |
 //! |--------|---------|----------------------------------------|
@@ -42,14 +42,16 @@ pub use self::{
     token::{RTR_MAX, RetransmitRange, Token},
 };
 
-/// Version of the frame formats. A node drops frames of any other version. So a frame whose fields get another meaning
-/// becomes a new [`FrameKind`] instead, and the old kind is sent as long as there are nodes that need it.
+/// Version of the frame formats. A node drops frames of any other version. So a frame whose fields
+/// get another meaning becomes a new [`FrameKind`] instead, and the old kind is sent as long as
+/// there are nodes that need it.
 pub const VERSION: u8 = 1;
 
 /// Maximum number of members in a ring, a join or a commit token.
 pub const MEMBERS_MAX: usize = 128;
 
-/// A sequence number in one ring's total order, counted from 1. 0 is the sequence number before the first frame.
+/// A sequence number in one ring's total order, counted from 1. 0 is the sequence number before the
+/// first frame.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Seq(pub u64);
 
@@ -60,7 +62,8 @@ impl Seq {
         Self(self.0.saturating_add(1))
     }
 
-    /// The number of sequence numbers after `earlier`, up to and including this one; zero if there are none.
+    /// The number of sequence numbers after `earlier`, up to and including this one; zero if there
+    /// are none.
     pub const fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }

@@ -1,8 +1,8 @@
 //! Commands to all daemons, from the admin API and from libcfg. Each is an ordered message.
 //!
 //! Members restart one at a time ([`restart`]), and wait for a member whose pause was announced
-//! ([`announced_pause`]). Reloads are in [`crate::change`]. A command does not depend on its client:
-//! each gets exactly one outcome, unless the node stops.
+//! ([`announced_pause`]). Reloads are in [`crate::change`]. A command does not depend on its
+//! client: each gets exactly one outcome, unless the node stops.
 
 mod announced_pause;
 #[cfg(fuzzing)]

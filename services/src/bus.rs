@@ -1,8 +1,8 @@
 //! A total order for tests: the services of several nodes, joined by hand into rings.
 //!
-//! The bus orders one message at a time and delivers it to all members at once. As the ring does, it holds client
-//! messages until their node is synchronised, and keeps messages that are not ordered yet when the configuration
-//! changes. The test chooses which node sends next.
+//! The bus orders one message at a time and delivers it to all members at once. As the ring does,
+//! it holds client messages until their node is synchronised, and keeps messages that are not
+//! ordered yet when the configuration changes. The test chooses which node sends next.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -60,8 +60,8 @@ pub(crate) struct Inbox {
     disconnected: bool,
     /// The group that the client has joined, and its pid.
     joined: Option<(GroupName, u32)>,
-    /// The group's members according to the events so far; each event is checked against them. `None` if the group was
-    /// too large for one event when the client joined.
+    /// The group's members according to the events so far; each event is checked against them.
+    /// `None` if the group was too large for one event when the client joined.
     view: Option<BTreeSet<(u32, u32)>>,
 }
 
@@ -272,8 +272,8 @@ impl Bus {
         }
     }
 
-    /// Submits a request for the service to which the client is connected; nothing is ordered yet. Returns the reply,
-    /// or `None` if there is none so far.
+    /// Submits a request for the service to which the client is connected; nothing is ordered yet.
+    /// Returns the reply, or `None` if there is none so far.
     pub(crate) fn request(&mut self, client: Client, request: Request) -> Option<Reply> {
         let node = self
             .nodes
@@ -400,7 +400,8 @@ impl Bus {
         }
     }
 
-    /// The members of a group according to this client's events. `None` if the client or its node has ended.
+    /// The members of a group according to this client's events. `None` if the client or its node
+    /// has ended.
     pub(crate) fn view(&self, client: Client) -> Option<Vec<(u32, u32)>> {
         let program = self.nodes.get(&client.node)?.programs.get(&client.id)?;
         program
@@ -526,7 +527,8 @@ impl Inbox {
             }
             if let Some(view) = &self.view
                 && members.len() < 128
-                // After a full list, the next event has the rest of the changes, but `members` is already final.
+                // After a full list, the next event has the rest of the changes, but `members` is
+                // already final.
                 && joined.len() < 128
                 && left.len() < 128
             {

@@ -1,7 +1,8 @@
 //! The cfg service, for libcfg: addresses and links of the nodes, and the shutdown of this one.
 //!
-//! Requests for information are answered immediately from local data. Before a shutdown, tracking clients are asked
-//! ([`shutdown`]). Killing a node and reloading the configuration concern all daemons: see [`crate::admin`].
+//! Requests for information are answered immediately from local data. Before a shutdown, tracking
+//! clients are asked ([`shutdown`]). Killing a node and reloading the configuration concern all
+//! daemons: see [`crate::admin`].
 
 mod node_table;
 mod shutdown;
@@ -58,7 +59,8 @@ pub(crate) fn ring_need(request: &Request) -> RingNeed {
 }
 
 impl Cfg {
-    /// A service without clients. Other nodes reach this node at `addresses`; all links count as disconnected.
+    /// A service without clients. Other nodes reach this node at `addresses`; all links count as
+    /// disconnected.
     pub(crate) fn new(addresses: &Addresses, links: &LinkSettings) -> Self {
         Self {
             nodes: NodeTable::new(addresses, links),
@@ -76,8 +78,8 @@ impl Cfg {
             .count()
     }
 
-    /// Sets how long tracking clients may take to object to a shutdown. `None`: the default. A shutdown that is already
-    /// pending keeps its deadline.
+    /// Sets how long tracking clients may take to object to a shutdown. `None`: the default. A
+    /// shutdown that is already pending keeps its deadline.
     pub(crate) fn set_shutdown_timeout(&mut self, timeout: Option<Duration>) {
         self.shutdown_timeout = timeout.unwrap_or(shutdown::TIMEOUT);
     }
@@ -87,8 +89,8 @@ impl Cfg {
         self.clients.insert(client, ShutdownTracking::Off);
     }
 
-    /// Removes a client whose connection is gone. A missing answer to a shutdown test then counts as agreement. A
-    /// shutdown that the client requested is cancelled.
+    /// Removes a client whose connection is gone. A missing answer to a shutdown test then counts
+    /// as agreement. A shutdown that the client requested is cancelled.
     pub(crate) fn disconnect(&mut self, now: Instant, client: ClientId, out: &mut Outbox) {
         if self.clients.remove(&client).is_none() {
             return;
@@ -126,7 +128,8 @@ impl Cfg {
         self.shutdown.as_ref().map(ShutdownPoll::until)
     }
 
-    /// Handles a client's request. A request of a client that is not connected to cfg is dropped without a reply.
+    /// Handles a client's request. A request of a client that is not connected to cfg is dropped
+    /// without a reply.
     pub(crate) fn handle_request(
         &mut self,
         now: Instant,

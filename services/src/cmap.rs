@@ -1,7 +1,7 @@
 //! The cmap service: keys and values that the node and its clients share.
 //!
-//! The main map holds the configuration, the node's state, and values of clients. It is local: its keys are not replicated
-//! to other nodes. A second map holds statistics ([`stats`]).
+//! The main map holds the configuration, the node's state, and values of clients. It is local: its
+//! keys are not replicated to other nodes. A second map holds statistics ([`stats`]).
 
 mod connection;
 pub(crate) mod map;
@@ -56,8 +56,8 @@ pub(crate) struct Cmap {
     traffic: Traffic,
     /// When the message counters were last written to cmap for clients that track them.
     counted: Option<Instant>,
-    /// Whether there are such clients. The node asks for its next deadline in each loop iteration, and there may be a
-    /// thousand clients.
+    /// Whether there are such clients. The node asks for its next deadline in each loop iteration,
+    /// and there may be a thousand clients.
     counts_are_tracked: bool,
     /// Triggered actions that the node has not executed yet.
     triggers: Vec<Trigger>,
@@ -65,8 +65,8 @@ pub(crate) struct Cmap {
     changes: VecDeque<(MapId, JournalEntry)>,
     refusals: Throttle<Instant>,
     connections: BTreeMap<ClientId, Connection>,
-    /// The last handle of an iteration or a tracking. A handle is valid only on its own connection, so it need not be
-    /// hard to guess.
+    /// The last handle of an iteration or a tracking. A handle is valid only on its own connection,
+    /// so it need not be hard to guess.
     handles: u64,
 }
 
@@ -79,15 +79,17 @@ pub enum ConfigureReason {
     Reload,
 }
 
-/// Notifications are deferred while this many effects are pending, so that the node can do other work meanwhile.
+/// Notifications are deferred while this many effects are pending, so that the node can do other
+/// work meanwhile.
 const EFFECTS_MAX: usize = 4096;
 
-/// Maximum number of trackings of the statistics for a user who does not manage the cluster. Each one can cause hundreds of
-/// events per refresh, and its user can cause refreshes.
+/// Maximum number of trackings of the statistics for a user who does not manage the cluster. Each
+/// one can cause hundreds of events per refresh, and its user can cause refreshes.
 const USER_STATS_TRACKINGS_MAX: usize = 8;
 
 impl Cmap {
-    /// A map with the keys that exist before the configuration is read. `addresses` are those of the configured nodes.
+    /// A map with the keys that exist before the configuration is read. `addresses` are those of
+    /// the configured nodes.
     pub(crate) fn new(addresses: BTreeMap<NodeId, Addresses>) -> Self {
         let mut cmap = Self {
             members: Members::new(addresses),
@@ -106,7 +108,8 @@ impl Cmap {
         cmap
     }
 
-    /// The map of configuration and state, for other parts of the node. It keeps a journal of its changes.
+    /// The map of configuration and state, for other parts of the node. It keeps a journal of its
+    /// changes.
     pub(crate) fn map(&mut self) -> &mut Map {
         &mut self.map
     }
@@ -149,7 +152,8 @@ impl Cmap {
         self.members.activate(completion, &mut self.map);
     }
 
-    /// The message that informs the other nodes of this node's configuration version after a reload.
+    /// The message that informs the other nodes of this node's configuration version after a
+    /// reload.
     pub(crate) fn version_message(&self) -> OrderedMessage {
         OrderedMessage {
             class: Class::Control,
@@ -161,20 +165,22 @@ impl Cmap {
         }
     }
 
-    /// Handles a cmap message that the ring has delivered. `false`: the message was malformed and dropped.
+    /// Handles a cmap message that the ring has delivered. `false`: the message was malformed and
+    /// dropped.
     pub(crate) fn handle_message(&mut self, sender: NodeId, message: &[u8]) -> bool {
         self.members.handle_message(sender, message, &mut self.map)
     }
 
-    /// Whether the statistics must be refreshed before this request. That is so if the client uses the statistics map
-    /// and the values are too old, or if the client resets counters: counting then restarts from the current values.
+    /// Whether the statistics must be refreshed before this request. That is so if the client uses
+    /// the statistics map and the values are too old, or if the client resets counters: counting
+    /// then restarts from the current values.
     pub(crate) fn wants_stats(&self, now: Instant, client: ClientId, request: &Request) -> bool {
         let counts_anew = matches!(request, Request::Set { .. });
         self.stats.clients.contains(&client) && (counts_anew || self.stats.is_stale(now))
     }
 
-    /// Whether the daemon must supply the time and its client statistics, because a client needs them and they are too
-    /// old.
+    /// Whether the daemon must supply the time and its client statistics, because a client needs
+    /// them and they are too old.
     pub(crate) fn wants_host_stats(&self, now: Instant) -> bool {
         self.stats.wants_host_stats(now) || self.connections_due().is_some()
     }
@@ -204,10 +210,12 @@ impl Cmap {
         self.stats.on_miss(now, delay);
     }
 
-    /// Handles expired timers. `true`: a client tracks the statistics, so the caller must refresh them.
+    /// Handles expired timers. `true`: a client tracks the statistics, so the caller must refresh
+    /// them.
     #[must_use = "a client waits for the statistics"]
     pub(crate) fn handle_timeout(&mut self, now: Instant) -> bool {
-        // The daemon has supplied its values before this call. Without them, the next refresh shows the connections.
+        // The daemon has supplied its values before this call. Without them, the next refresh shows
+        // the connections.
         self.stats.connections_changed = false;
         if self.counts_due().is_some_and(|at| at <= now) {
             self.counted = Some(now);
@@ -324,7 +332,8 @@ impl Cmap {
         }
     }
 
-    /// Handles a client's request. A request of a client that is not connected to cmap is dropped without a reply.
+    /// Handles a client's request. A request of a client that is not connected to cmap is dropped
+    /// without a reply.
     pub(crate) fn handle_request(
         &mut self,
         now: Instant,
@@ -362,8 +371,8 @@ impl Cmap {
         out.reply(client, AnyReply::Cmap(reply));
     }
 
-    /// Notifies clients of the changes since the last call, and collects the triggered actions. If that takes more than
-    /// [`EFFECTS_MAX`] effects, the next call continues.
+    /// Notifies clients of the changes since the last call, and collects the triggered actions. If
+    /// that takes more than [`EFFECTS_MAX`] effects, the next call continues.
     pub(crate) fn publish(&mut self, out: &mut Outbox) {
         for (id, map) in [
             (MapId::Icmap, &mut self.map),
@@ -399,7 +408,8 @@ impl Cmap {
         }
     }
 
-    /// Whether the user of this client has as many trackings of its map as all its connections together may have.
+    /// Whether the user of this client has as many trackings of its map as all its connections
+    /// together may have.
     fn has_all_trackings(&self, client: ClientId) -> bool {
         let limited = self
             .connections

@@ -1,22 +1,26 @@
-//! Closed process groups (cpg): local processes join named groups and multicast to them. All members receive the same
-//! messages and membership changes in the same order.
+//! Closed process groups (cpg): local processes join named groups and multicast to them. All
+//! members receive the same messages and membership changes in the same order.
 //!
-//! All nodes share the [`Groups`]. Only ordered messages and completed syncs change them, so all nodes of a
-//! configuration have the same groups at the same position in the order. The connections of clients are local to each
-//! node. A request changes its connection and sends an ordered message; the delivery of that message changes the groups
-//! on every node.
+//! All nodes share the [`Groups`]. Only ordered messages and completed syncs change them, so all
+//! nodes of a configuration have the same groups at the same position in the order. The connections
+//! of clients are local to each node. A request changes its connection and sends an ordered
+//! message; the delivery of that message changes the groups on every node.
 //!
-//! A message that a client sends in fragments belongs to the view in which its last fragment is delivered. If a process
-//! joins between the first and the last fragment, it would lack a part. So every node cancels the message at that join.
-//! The sender learns this from the reply to its last fragment, which waits until that fragment is delivered.
+//! A message that a client sends in fragments belongs to the view in which its last fragment is
+//! delivered. If a process joins between the first and the last fragment, it would lack a part. So
+//! every node cancels the message at that join. The sender learns this from the reply to its last
+//! fragment, which waits until that fragment is delivered.
 //!
-//! Behaviour towards clients is that of corosync 3.1 (cpg_overview(3) and the pages it names), with these differences,
-//! which no client can have relied upon:
+//! Behaviour towards clients is that of corosync 3.1 (cpg_overview(3) and the pages it names), with
+//! these differences, which no client can have relied upon:
 //!
 //! - A connection may join again after its leave was delivered.
-//! - The process id of a member is the kernel's, unless the client manages the cluster or belongs to pacemaker.
-//! - A user that neither manages the cluster nor belongs to pacemaker may join a limited number of times in a second.
-//! - A leave request leaves the group that the connection joined. The group and process in the request are ignored.
+//! - The process id of a member is the kernel's, unless the client manages the cluster or belongs
+//!   to pacemaker.
+//! - A user that neither manages the cluster nor belongs to pacemaker may join a limited number of
+//!   times in a second.
+//! - A leave request leaves the group that the connection joined. The group and process in the
+//!   request are ignored.
 //! - Fragments must add up to the length that the first fragment announced.
 //! - Only a join interrupts a message in fragments. A leave does not.
 
@@ -67,12 +71,13 @@ use crate::{
     },
 };
 
-/// Largest ordered message in bytes: the largest request with the longest head. The ring's `message_bytes_max` must
-/// not be lower.
+/// Largest ordered message in bytes: the largest request with the longest head. The ring's
+/// `message_bytes_max` must not be lower.
 pub(crate) const MESSAGE_BYTES_MAX: usize = (1 << 20) + message::HEAD_BYTES_MAX;
 
-/// Maximum number of entries in each list of an event: corosync's library copies them into arrays of this size. Further
-/// members are left out. If more processes join or leave at once, clients get several events.
+/// Maximum number of entries in each list of an event: corosync's library copies them into arrays
+/// of this size. Further members are left out. If more processes join or leave at once, clients get
+/// several events.
 const EVENT_LIST_MAX: usize = 128;
 
 /// Maximum number of members in the reply to a membership request.
@@ -102,12 +107,12 @@ struct SyncedRing {
 /// Maximum length of a message in fragments from a client of a user other than root and pacemaker.
 const UNPRIVILEGED_MESSAGE_BYTES_MAX: u32 = 64 << 20;
 
-/// A client of a user other than root and pacemaker cannot join a group that has this many members. Events list only
-/// [`EVENT_LIST_MAX`], and a client of pacemaker gives up if it is not among them.
+/// A client of a user other than root and pacemaker cannot join a group that has this many members.
+/// Events list only [`EVENT_LIST_MAX`], and a client of pacemaker gives up if it is not among them.
 const UNPRIVILEGED_GROUP_MAX: usize = EVENT_LIST_MAX / 2;
 
-/// Which part of the ring's queue a request needs. Leaves need no check: there is at most one for each join, and joins
-/// are limited.
+/// Which part of the ring's queue a request needs. Leaves need no check: there is at most one for
+/// each join, and joins are limited.
 pub(crate) fn ring_need(request: &Request) -> RingNeed {
     match request {
         Request::Join { .. } => RingNeed::Control,
@@ -169,8 +174,9 @@ impl Cpg {
         self.connections.insert(client, Connection::new(caller));
     }
 
-    /// Removes a client whose connection is gone. If the client was in a group, all nodes are informed that the process
-    /// exited. A client that was already leaving is skipped, so that each membership ends with one reason only.
+    /// Removes a client whose connection is gone. If the client was in a group, all nodes are
+    /// informed that the process exited. A client that was already leaving is skipped, so that each
+    /// membership ends with one reason only.
     pub(crate) fn disconnect(&mut self, client: ClientId, out: &mut Outbox) {
         let Some(connection) = self.connections.remove(&client) else {
             return;
@@ -201,7 +207,8 @@ impl Cpg {
         }
     }
 
-    /// Handles a client's request. A request of a client that is not connected to cpg is dropped without a reply.
+    /// Handles a client's request. A request of a client that is not connected to cpg is dropped
+    /// without a reply.
     pub(crate) fn handle_request(
         &mut self,
         now: Instant,
@@ -341,9 +348,10 @@ impl Cpg {
 
     /// Completes a sync: the groups adopt the members that the nodes have reported.
     ///
-    /// Clients receive events in this order, at most one of each kind for each group (more if [`EVENT_LIST_MAX`] is
-    /// exceeded): processes of lost nodes, processes of new nodes, processes that their nodes no longer report. Then
-    /// every client receives the new ring, unless it is the first one of this node.
+    /// Clients receive events in this order, at most one of each kind for each group (more if
+    /// [`EVENT_LIST_MAX`] is exceeded): processes of lost nodes, processes of new nodes, processes
+    /// that their nodes no longer report. Then every client receives the new ring, unless it is the
+    /// first one of this node.
     pub(crate) fn activate(&mut self, completion: &Completion, out: &mut Outbox) {
         let mut staging = std::mem::take(&mut self.staging);
         staging.void(&completion.void);
@@ -363,7 +371,8 @@ impl Cpg {
         self.progress.enter(ring.id);
         let before = std::mem::replace(&mut self.ring, ring);
         if before.members.is_empty() {
-            // The node's first ring is not a change: clients get the same events as if they had connected in it.
+            // The node's first ring is not a change: clients get the same events as if they had
+            // connected in it.
             return;
         }
         for &client in self.connections.keys() {
@@ -464,7 +473,8 @@ impl Cpg {
             .group(group.as_bytes())
             .is_some_and(|group| group.contains(process))
         {
-            // An earlier connection had this membership. Its leave or down message is not delivered yet.
+            // An earlier connection had this membership. Its leave or down message is not delivered
+            // yet.
             return CsError::TryAgain;
         }
         // Connections are counted too, because joins that are not delivered yet also need a slot.
@@ -479,7 +489,8 @@ impl Cpg {
         match connection.state {
             JoinState::Unjoined => {}
             JoinState::JoinStarted(_) | JoinState::Joined(_) => return CsError::Exist,
-            // libcpg retries a busy request immediately. Before the first ring, that could take long.
+            // libcpg retries a busy request immediately. Before the first ring, that could take
+            // long.
             JoinState::LeaveStarted(_) if self.ring.members.is_empty() => return CsError::TryAgain,
             JoinState::LeaveStarted(_) => return CsError::Busy,
         }
@@ -516,8 +527,8 @@ impl Cpg {
         };
         match connection.state {
             JoinState::Unjoined | JoinState::LeaveStarted(_) => CsError::NotExist,
-            // The leave follows the join. corosync returns "busy" here, and libcpg retries a busy request immediately. The
-            // join of a node that waits for its network could take long.
+            // The leave follows the join. corosync returns "busy" here, and libcpg retries a busy
+            // request immediately. The join of a node that waits for its network could take long.
             JoinState::JoinStarted(membership) | JoinState::Joined(membership) => {
                 connection.state = JoinState::LeaveStarted(membership);
                 connection.upload = None;
@@ -621,7 +632,8 @@ impl Cpg {
         if kind == IterationKind::OneGroup && group.is_none() {
             return Err(CsError::NameTooLong);
         }
-        // Each iteration holds a copy of the groups, so the limit of a connection also applies to an unprivileged user.
+        // Each iteration holds a copy of the groups, so the limit of a connection also applies to
+        // an unprivileged user.
         let caller = self
             .connections
             .get(&client)
@@ -701,7 +713,8 @@ impl Cpg {
     }
 }
 
-/// Handlers of delivered messages. `false`: the message does not match the current groups and was dropped.
+/// Handlers of delivered messages. `false`: the message does not match the current groups and was
+/// dropped.
 impl Cpg {
     fn on_message(
         &mut self,
@@ -756,8 +769,8 @@ impl Cpg {
                 };
                 out.notify(client, fragment.complete(event));
             }
-            // The messages of a process id keep their order with its joins and leaves. So the listener that has the id
-            // now is the connection that sent the fragment.
+            // The messages of a process id keep their order with its joins and leaves. So the
+            // listener that has the id now is the connection that sent the fragment.
             let pid = || Some(self.connections.get(&client)?.state.membership()?.pid);
             if kind == Fragment::Last && sender.node == self.node && pid() == Some(sender.pid) {
                 let result = if added.is_ok() {
@@ -872,7 +885,8 @@ impl SyncedRing {
     }
 }
 
-/// Converts corosync's number: 0 unordered, 1 fifo, 2 agreed, 3 safe. Unordered and fifo messages are sent as agreed.
+/// Converts corosync's number: 0 unordered, 1 fifo, 2 agreed, 3 safe. Unordered and fifo messages
+/// are sent as agreed.
 fn guarantee_of(guarantee: u32) -> Guarantee {
     if guarantee == 3 {
         Guarantee::Safe

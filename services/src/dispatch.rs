@@ -1,7 +1,8 @@
-//! Routes inputs to the services of one node. Deliveries, configurations and client requests go in; ordered messages and
-//! effects come out.
+//! Routes inputs to the services of one node. Deliveries, configurations and client requests go in;
+//! ordered messages and effects come out.
 //!
-//! The ring and its queue belong to [`crate::executive`], so the services can be tested with any source of a total order.
+//! The ring and its queue belong to [`crate::executive`], so the services can be tested with any
+//! source of a total order.
 
 use std::time::Duration;
 
@@ -39,8 +40,8 @@ use crate::{
     votequorum::{self, InstalledRing, VoteExchange, VoteOutcome, Votequorum},
 };
 
-/// Barrier and services of one node. The methods are for inputs that concern several services. An input
-/// for one service goes to that service directly.
+/// Barrier and services of one node. The methods are for inputs that concern several services. An
+/// input for one service goes to that service directly.
 #[derive(Debug)]
 pub(crate) struct Services {
     pub(crate) admin: Admin,
@@ -60,8 +61,8 @@ pub(crate) struct Services {
 }
 
 impl Services {
-    /// Services of a node that is in no configuration yet. `seed` makes iteration handles hard to guess.
-    /// `absence_max`: how long its ring waits for the token after a visit.
+    /// Services of a node that is in no configuration yet. `seed` makes iteration handles hard to
+    /// guess. `absence_max`: how long its ring waits for the token after a visit.
     pub(crate) fn new(
         settings: &ExecutiveSettings,
         this: Member,
@@ -168,7 +169,8 @@ impl Services {
                 trace!(node = %delivery.sender, "client message dropped: sync is not complete");
             }
             Some(Topic::Sync) => self.on_sync_message(now, &delivery, out),
-            // This service has no state to synchronise, so its messages are always delivered immediately.
+            // This service has no state to synchronise, so its messages are always delivered
+            // immediately.
             Some(Topic::Evs) => {
                 let fits = self
                     .evs
@@ -234,8 +236,8 @@ impl Services {
             .handle_message(now, delivery.sender, &delivery.message, &facts, out)
     }
 
-    /// Whether the other members can wait for this one, and nobody else can have quorum meanwhile. Without a quorum
-    /// provider, every partition counts as quorate anyway.
+    /// Whether the other members can wait for this one, and nobody else can have quorum meanwhile.
+    /// Without a quorum provider, every partition counts as quorate anyway.
     pub(crate) fn stands_without(&self, node: NodeId) -> bool {
         self.votes().is_none_or(|votes| votes.stands_without(node))
     }
@@ -286,9 +288,9 @@ impl Services {
         self.cmap.on_connection(client, change);
     }
 
-    /// Whether the client's user has the right to this request. If not, the request is refused. A refused multicast is
-    /// dropped, because it has no reply: only a member of a group can send one, and a client without the right is in
-    /// none.
+    /// Whether the client's user has the right to this request. If not, the request is refused. A
+    /// refused multicast is dropped, because it has no reply: only a member of a group can send
+    /// one, and a client without the right is in none.
     pub(crate) fn permits(
         &mut self,
         now: Instant,
@@ -400,9 +402,10 @@ impl Services {
         }
     }
 
-    /// After a merge, `dlm_controld` kills the other side if it believes that its own side had quorum. It concludes that from
-    /// the times at which it has read two connections, quorum and cpg. After a pause it finds events on both, and may read
-    /// them in the wrong order, whenever they were sent. This daemon knows which side had quorum.
+    /// After a merge, `dlm_controld` kills the other side if it believes that its own side had
+    /// quorum. It concludes that from the times at which it has read two connections, quorum and
+    /// cpg. After a pause it finds events on both, and may read them in the wrong order, whenever
+    /// they were sent. This daemon knows which side had quorum.
     fn kill(&self, client: ClientId, nodeid: u32, reason: String, out: &mut Outbox) {
         let is_incumbent = self.votes().is_some_and(|votes| votes.is_incumbent(nodeid));
         if is_incumbent && self.cpg.dlm_use().is_kill_after_merge(nodeid, &reason) {
@@ -520,7 +523,8 @@ impl Services {
         }
     }
 
-    /// The node is about to leave: disconnects all clients and announces the exit of their processes.
+    /// The node is about to leave: disconnects all clients and announces the exit of their
+    /// processes.
     pub(crate) fn shut_down(&mut self, out: &mut Outbox) {
         self.cfg.shut_down(out);
         self.cmap.shut_down(out);
@@ -560,7 +564,8 @@ impl Services {
         }
     }
 
-    /// Whether a client needs statistics that only the daemon has, or the node must know its clients' read progress.
+    /// Whether a client needs statistics that only the daemon has, or the node must know its
+    /// clients' read progress.
     pub(crate) fn wants_host_stats(&self, now: Instant) -> bool {
         self.cmap.wants_host_stats(now) || self.overruns.wants_stats(now)
     }
@@ -600,7 +605,8 @@ impl Services {
         self.cmap.configure(reason, entries);
         // Tools read these keys before there is a ring.
         self.publish_quorum(now, None, out);
-        // This follows a sync that is in progress: this node's part of that sync may have an older version.
+        // This follows a sync that is in progress: this node's part of that sync may have an older
+        // version.
         if reason == ConfigureReason::Reload {
             out.send(self.cmap.version_message());
         }
@@ -748,7 +754,8 @@ impl Services {
         timers.into_iter().fold(None, earlier)
     }
 
-    /// A message that is delivered while the configuration is ending may not have reached all its members.
+    /// A message that is delivered while the configuration is ending may not have reached all its
+    /// members.
     fn effectiveness(&self) -> Effectiveness {
         if self.barrier.is_ending() {
             Effectiveness::Uncertain
@@ -774,8 +781,8 @@ impl Services {
         }
     }
 
-    /// The votes may have changed. Ends the sync, unless votequorum holds the new view back. All members
-    /// reach this point at the same position in the total order.
+    /// The votes may have changed. Ends the sync, unless votequorum holds the new view back. All
+    /// members reach this point at the same position in the total order.
     fn follow_votes(&mut self, now: Instant, announced: Option<QuorumView>, out: &mut Outbox) {
         let is_held = self.votequorum.as_ref().is_some_and(Votequorum::holds_view);
         if !is_held && let Some(completion) = self.barrier.finish() {
@@ -793,7 +800,8 @@ impl Services {
         out.push(Action::AdvanceChange);
     }
 
-    /// Shows the state of votequorum in cmap, and passes a view that it has announced to the others.
+    /// Shows the state of votequorum in cmap, and passes a view that it has announced to the
+    /// others.
     fn publish_quorum(&mut self, now: Instant, announced: Option<QuorumView>, out: &mut Outbox) {
         let Some(votequorum) = &self.votequorum else {
             return;

@@ -3,8 +3,8 @@
 pub(crate) use api::DlmUse;
 use protocol::links::Addresses;
 
-/// Why the node's addresses must not change in this way, and what to do. Other links may come and go, as in corosync:
-/// over TCP, the DLM uses only the first address.
+/// Why the node's addresses must not change in this way, and what to do. Other links may come and
+/// go, as in corosync: over TCP, the DLM uses only the first address.
 pub(crate) fn objection_to_move(dlm: &DlmUse, old: &Addresses, new: &Addresses) -> Option<String> {
     let first = |addresses: &Addresses| addresses.iter().next().map(|(_, address)| address.ip());
     let (_, lost) = old.iter().find(|(link, address)| {

@@ -1,6 +1,7 @@
 //! Creates [node events](api::NodeEvent) from what the links and the ring report.
 //!
-//! Code that reports an event does not log it: the daemon derives the log line, the history row and the metrics from the value.
+//! Code that reports an event does not log it: the daemon derives the log line, the history row and
+//! the metrics from the value.
 
 mod causes;
 mod lateness;

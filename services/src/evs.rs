@@ -1,18 +1,21 @@
-//! Extended virtual synchrony for clients: they receive messages and configurations in the order of the ring.
+//! Extended virtual synchrony for clients: they receive messages and configurations in the order of
+//! the ring.
 //!
-//! A client joins groups, which are only keys. A join is local to the node and is not announced to other nodes or
-//! clients. A message names one or more groups. Each client that has joined at least one of them receives it once.
-//! Configurations list nodes, not processes, and every client receives them.
+//! A client joins groups, which are only keys. A join is local to the node and is not announced to
+//! other nodes or clients. A message names one or more groups. Each client that has joined at least
+//! one of them receives it once. Configurations list nodes, not processes, and every client
+//! receives them.
 //!
-//! The nodes share no state here, so there is nothing to synchronise when a ring forms. Messages and configurations
-//! therefore do not wait for the sync, as those of cpg do: they are passed on immediately. Between a regular and a
-//! transitional configuration, a client receives the messages that all members of the ring have received or will
-//! receive. Between a transitional configuration and the next regular one, it receives the last messages of the old
-//! ring that its remaining members must still deliver. New messages are sequenced only after the sync, like those of all
+//! The nodes share no state here, so there is nothing to synchronise when a ring forms. Messages
+//! and configurations therefore do not wait for the sync, as those of cpg do: they are passed on
+//! immediately. Between a regular and a transitional configuration, a client receives the messages
+//! that all members of the ring have received or will receive. Between a transitional configuration
+//! and the next regular one, it receives the last messages of the old ring that its remaining
+//! members must still deliver. New messages are sequenced only after the sync, like those of all
 //! clients. Until then, a multicast returns `CS_ERR_TRY_AGAIN`.
 //!
-//! Behaviour towards clients is that of corosync 1.4 (evs_overview(8) of its manual, and the pages it names), with
-//! these differences:
+//! Behaviour towards clients is that of corosync 1.4 (evs_overview(8) of its manual, and the pages
+//! it names), with these differences:
 //!
 //! - Safe messages are delivered as safe messages.
 //! - A configuration contains its kind and its ring id.
@@ -43,8 +46,8 @@ use crate::node::{
     outbox::{OrderedMessage, Outbox, RingNeed},
 };
 
-/// Largest ordered message in bytes: the largest payload with the largest number of groups. The ring's
-/// `message_bytes_max` must not be lower.
+/// Largest ordered message in bytes: the largest payload with the largest number of groups. The
+/// ring's `message_bytes_max` must not be lower.
 pub(crate) const MESSAGE_BYTES_MAX: usize =
     message::HEAD_BYTES + Subscriptions::ENTRIES_MAX * Group::BYTES + PAYLOAD_BYTES_MAX;
 
@@ -53,7 +56,8 @@ pub(crate) const MESSAGE_BYTES_MAX: usize =
 pub(crate) struct Evs {
     node: NodeId,
     subscriptions: Subscriptions,
-    /// Members of the latest configuration, with their incarnations: a node that has restarted is a new member.
+    /// Members of the latest configuration, with their incarnations: a node that has restarted is a
+    /// new member.
     members: Vec<Member>,
     /// The latest configuration, as clients receive it.
     latest: Option<Configuration>,
@@ -104,7 +108,8 @@ impl Evs {
         }
     }
 
-    /// Handles a client's request. A request of a client that is not connected to evs is dropped without a reply.
+    /// Handles a client's request. A request of a client that is not connected to evs is dropped
+    /// without a reply.
     pub(crate) fn handle_request(&mut self, client: ClientId, request: Request, out: &mut Outbox) {
         if !self.subscriptions.contains(client) {
             trace!(
@@ -169,7 +174,8 @@ impl Evs {
         true
     }
 
-    /// Sends the transitional configuration to all clients: the ring `old` ends, and `members` continue together.
+    /// Sends the transitional configuration to all clients: the ring `old` ends, and `members`
+    /// continue together.
     pub(crate) fn handle_transitional(
         &mut self,
         old: RingId,
@@ -234,8 +240,8 @@ impl Evs {
     }
 }
 
-/// Sends a message. `groups` must be sorted and without duplicates. A message without groups is not sent, because no
-/// client would receive it.
+/// Sends a message. `groups` must be sorted and without duplicates. A message without groups is not
+/// sent, because no client would receive it.
 fn multicast(
     client: ClientId,
     guarantee: u32,

@@ -1,8 +1,8 @@
 //! The state machine of a whole node.
 //!
-//! Datagrams go through the links to the ring. Messages that the ring delivers go to the services. Messages that the
-//! services send go through back-pressure to the ring. Everything for the daemon comes out as one ordered stream of
-//! effects.
+//! Datagrams go through the links to the ring. Messages that the ring delivers go to the services.
+//! Messages that the services send go through back-pressure to the ring. Everything for the daemon
+//! comes out as one ordered stream of effects.
 
 mod address_book;
 mod backpressure;
@@ -89,7 +89,8 @@ pub enum Wake {
     Leave,
 }
 
-/// Proof that a node has its stored state. Without that, it could vote against what it has witnessed.
+/// Proof that a node has its stored state. Without that, it could vote against what it has
+/// witnessed.
 #[derive(Clone, Copy, Debug)]
 pub struct Restored {
     ring_seq: RingSeq,
@@ -98,8 +99,9 @@ pub struct Restored {
 /// The state machine of a whole node. It does no I/O.
 ///
 /// After each `handle_*` and [`leave`](Self::leave), and after [`new`](Self::new), call
-/// [`poll_effect`](Self::poll_effect) until it returns `None`, carrying out each effect before asking
-/// for the next; then sleep until [`poll_timeout`](Self::poll_timeout). `now` never goes backwards.
+/// [`poll_effect`](Self::poll_effect) until it returns `None`, carrying out each effect before
+/// asking for the next; then sleep until [`poll_timeout`](Self::poll_timeout). `now` never goes
+/// backwards.
 #[derive(Debug)]
 pub struct Executive {
     node: NodeId,
@@ -120,7 +122,8 @@ pub struct Executive {
     transmit_announced: bool,
     /// The first sync has completed.
     ready: bool,
-    /// After a long pause, the configuration has ended without this node, and the next one is not installed yet.
+    /// After a long pause, the configuration has ended without this node, and the next one is not
+    /// installed yet.
     away: bool,
     pause_detector: PauseDetector,
     pause_wait: PauseWait,
@@ -135,9 +138,9 @@ pub struct Executive {
 impl Executive {
     /// A node that has just started. Without peers it immediately forms a singleton ring.
     ///
-    /// `settings.ring.message_bytes_max` should be at least [`MESSAGE_BYTES_MAX`](crate::MESSAGE_BYTES_MAX), and
-    /// `settings.ring.send_queue_bytes_max` several times that. A client that sends a message above either limit is
-    /// disconnected.
+    /// `settings.ring.message_bytes_max` should be at least
+    /// [`MESSAGE_BYTES_MAX`](crate::MESSAGE_BYTES_MAX), and `settings.ring.send_queue_bytes_max`
+    /// several times that. A client that sends a message above either limit is disconnected.
     pub fn new(settings: ExecutiveSettings, boot: Boot, now: Instant) -> Self {
         let ring = Ring::new(settings.ring_in_use(), boot, now);
         Self::with(settings, ring, boot, now)
@@ -180,14 +183,16 @@ impl Executive {
         executive
     }
 
-    /// A node that cannot start membership yet, because its address or its stored state is missing. It answers clients,
-    /// and has no quorum. Until [`enter`](Self::enter), drop its datagrams and submit none.
+    /// A node that cannot start membership yet, because its address or its stored state is missing.
+    /// It answers clients, and has no quorum. Until [`enter`](Self::enter), drop its datagrams and
+    /// submit none.
     pub fn outside(settings: ExecutiveSettings, boot: Boot, now: Instant) -> Self {
         let ring = Ring::outside(settings.ring_in_use(), boot, now);
         Self::with(settings, ring, boot, now)
     }
 
-    /// Reports what a node [`outside`](Self::outside) waits for: in the status line, and to clients.
+    /// Reports what a node [`outside`](Self::outside) waits for: in the status line, and to
+    /// clients.
     pub fn wait_for(&mut self, now: Instant, what: &str) {
         self.status.set_waiting(Some(what));
         let map = self.services.cmap.map();
@@ -215,7 +220,8 @@ impl Executive {
         self.services.admin.set_supervisor(supervisor);
     }
 
-    /// Submits what earlier incarnations of this node have stored. `ring_seq` replaces that of [`Boot`].
+    /// Submits what earlier incarnations of this node have stored. `ring_seq` replaces that of
+    /// [`Boot`].
     pub fn restore(&mut self, now: Instant, ring_seq: RingSeq, votes: VoteHistory) -> Restored {
         if let Some(votequorum) = &mut self.services.votequorum {
             votequorum.restore(votes, &mut self.out);
@@ -234,8 +240,8 @@ impl Executive {
             let opened = self
                 .links
                 .handle_datagram(now, received.source, received.datagram);
-            // A datagram that completes a peer's session may be followed by frames of that peer. The ring must learn of
-            // the peer first.
+            // A datagram that completes a peer's session may be followed by frames of that peer.
+            // The ring must learn of the peer first.
             while let Some(event) = self.links.poll_event() {
                 self.on_link_event(now, event);
             }
@@ -285,8 +291,9 @@ impl Executive {
         self.run_until_idle(now);
     }
 
-    /// The network reports that `address` is unreachable; `quoted` is the start of the datagram that it returned.
-    /// Such a report can be forged. So it is only a hint: it shortens a wait and decides nothing.
+    /// The network reports that `address` is unreachable; `quoted` is the start of the datagram
+    /// that it returned. Such a report can be forged. So it is only a hint: it shortens a wait and
+    /// decides nothing.
     pub fn handle_unreachable(&mut self, now: Instant, address: LinkAddress, quoted: &[u8]) {
         self.notice_pause(now);
         self.links.handle_unreachable(now, address, quoted);
@@ -300,8 +307,8 @@ impl Executive {
         self.run_until_idle(now);
     }
 
-    /// A router drops IP packets above `mtu` bytes that go to `address`; `quoted` is the start of the datagram
-    /// that it returned.
+    /// A router drops IP packets above `mtu` bytes that go to `address`; `quoted` is the start of
+    /// the datagram that it returned.
     pub fn handle_packet_too_big(
         &mut self,
         now: Instant,
@@ -340,16 +347,16 @@ impl Executive {
             {
                 self.refresh_stats(now);
             }
-            // A multicast has no reply, so it cannot be refused. The client may have sent it before it could know that
-            // multicasts are held. Back-pressure queues it.
+            // A multicast has no reply, so it cannot be refused. The client may have sent it before
+            // it could know that multicasts are held. Back-pressure queues it.
             self.services
                 .handle_request(now, client, request, &mut self.out);
         }
         self.run_until_idle(now);
     }
 
-    /// Handles a command of the admin API, if the process has the right. One [`Effect::Outcome`] or [`Effect::Invite`]
-    /// follows, unless the node stops before.
+    /// Handles a command of the admin API, if the process has the right. One [`Effect::Outcome`] or
+    /// [`Effect::Invite`] follows, unless the node stops before.
     pub fn handle_command(
         &mut self,
         now: Instant,
@@ -414,8 +421,8 @@ impl Executive {
             }
             Done::Checked(check, checked) => {
                 if let Checked::Good(settings) = &checked {
-                    // Other nodes may apply the reload, and use its key, before this one does. They do so only after
-                    // this node's result, which follows now.
+                    // Other nodes may apply the reload, and use its key, before this one does. They
+                    // do so only after this node's result, which follows now.
                     self.links.accept_key(now, &settings.links);
                     if let Some(votequorum) = &mut self.services.votequorum
                         && let Some(quorum) = &settings.quorum
@@ -448,14 +455,16 @@ impl Executive {
         self.run_until_idle(now);
     }
 
-    /// Asks all members a question. [`Effect::Answers`] follows within seconds. This ends an earlier query without answers.
+    /// Asks all members a question. [`Effect::Answers`] follows within seconds. This ends an
+    /// earlier query without answers.
     pub fn ask_members(&mut self, now: Instant, question: Question) {
         self.notice_pause(now);
         self.services.queries.ask(now, question, &mut self.out);
         self.run_until_idle(now);
     }
 
-    /// What this node knows now. The daemon adds `host`, `events`, and what only the configuration file says, such as names.
+    /// What this node knows now. The daemon adds `host`, `events`, and what only the configuration
+    /// file says, such as names.
     pub fn state(&self, now: Instant) -> api::NodeState {
         let mut state = state::of(now, self, &self.reporter, self.status.waiting());
         self.services.describe(now, &mut state);
@@ -483,7 +492,8 @@ impl Executive {
         self.run_until_idle(now);
     }
 
-    /// Makes all nodes reload their configuration, as if a client had requested it. The result is logged.
+    /// Makes all nodes reload their configuration, as if a client had requested it. The result is
+    /// logged.
     pub fn reload(&mut self, now: Instant) {
         self.notice_pause(now);
         if !self.departure.has_started() {
@@ -492,8 +502,8 @@ impl Executive {
         self.run_until_idle(now);
     }
 
-    /// Stops the node: disconnects all clients, announces the exits of their processes, and leaves the ring.
-    /// [`Effect::Left`] is the last effect.
+    /// Stops the node: disconnects all clients, announces the exits of their processes, and leaves
+    /// the ring. [`Effect::Left`] is the last effect.
     pub fn leave(&mut self, now: Instant) {
         if self.departure.has_started() {
             return;
@@ -506,7 +516,8 @@ impl Executive {
         self.run_until_idle(now);
     }
 
-    /// Whether clients multicast several messages at once. If so, the daemon may read their requests in batches.
+    /// Whether clients multicast several messages at once. If so, the daemon may read their
+    /// requests in batches.
     pub fn is_streaming(&self) -> bool {
         self.ring.is_streaming()
     }
@@ -532,7 +543,8 @@ impl Executive {
         self.services.wants_host_stats(now)
     }
 
-    /// Submits the daemon's statistics: the time since 1970, and the counters of its server and sockets.
+    /// Submits the daemon's statistics: the time since 1970, and the counters of its server and
+    /// sockets.
     pub fn handle_host_stats(
         &mut self,
         now: Instant,
@@ -575,11 +587,11 @@ impl Executive {
         Some((at, wake))
     }
 
-    /// Datagrams that wait to be sent, encrypted with this salt. The daemon sends and clears them when it carries out
-    /// [`Effect::Transmit`].
+    /// Datagrams that wait to be sent, encrypted with this salt. The daemon sends and clears them
+    /// when it carries out [`Effect::Transmit`].
     ///
-    /// Get the salt from the kernel for each call, after all other calls. Only then is it safe to restore a snapshot of
-    /// this machine: see [`protocol::crypto`].
+    /// Get the salt from the kernel for each call, after all other calls. Only then is it safe to
+    /// restore a snapshot of this machine: see [`protocol::crypto`].
     pub fn transmits(&mut self, salt: Salt) -> &mut TransmitBatch {
         self.links.seal(salt);
         self.links.transmits()
@@ -590,8 +602,8 @@ impl Executive {
         self.links.wants_crash_notice()
     }
 
-    /// The datagram that notifies the other nodes that this daemon has crashed, for the crash notifier process. Get the salt
-    /// as for [`transmits`](Self::transmits).
+    /// The datagram that notifies the other nodes that this daemon has crashed, for the crash
+    /// notifier process. Get the salt as for [`transmits`](Self::transmits).
     pub fn crash_notice(&mut self, salt: Salt) -> CrashNotice {
         self.links.crash_notice(salt)
     }
@@ -625,7 +637,8 @@ impl Executive {
         self.send_queue.waiting_bytes()
     }
 
-    /// The verdict on the votes of the current members. `None`: without a quorum provider, or before the first ring.
+    /// The verdict on the votes of the current members. `None`: without a quorum provider, or
+    /// before the first ring.
     pub fn verdict(&self) -> Option<votes::Verdict> {
         self.services.votes()?.node().verdict()
     }
@@ -644,8 +657,8 @@ impl Executive {
         }
     }
 
-    /// The configuration for which clients have quorum at this moment. `None` without quorum, and without a quorum
-    /// provider.
+    /// The configuration for which clients have quorum at this moment. `None` without quorum, and
+    /// without a quorum provider.
     pub fn quorate_in(&self, now: Instant) -> Option<RingId> {
         self.services.votequorum.as_ref()?.view(now).quorate_ring()
     }
@@ -726,13 +739,14 @@ impl Executive {
         }
     }
 
-    /// Detects that this node runs again after a pause: a timeout should have been handled long ago. Heartbeats make
-    /// sure that one is always due soon.
+    /// Detects that this node runs again after a pause: a timeout should have been handled long
+    /// ago. Heartbeats make sure that one is always due soon.
     ///
-    /// The cause may be a virtual machine that was stopped, a suspend, or a machine that is too busy. The datagrams that
-    /// wait in the sockets were meant for a node that was running. So the ring handles the pause before them: after a long
-    /// pause, no client gets a reply based on a configuration that has ended without this node. If the pause was announced,
-    /// the node stays in the ring, but without its quorum lease, until the others answer.
+    /// The cause may be a virtual machine that was stopped, a suspend, or a machine that is too
+    /// busy. The datagrams that wait in the sockets were meant for a node that was running. So the
+    /// ring handles the pause before them: after a long pause, no client gets a reply based on a
+    /// configuration that has ended without this node. If the pause was announced, the node stays
+    /// in the ring, but without its quorum lease, until the others answer.
     fn notice_pause(&mut self, now: Instant) {
         let Some(before) = self.pause_detector.on_input(now) else {
             return;
@@ -810,8 +824,8 @@ impl Executive {
 
     fn on_effect(&mut self, effect: Effect) {
         match effect {
-            // A client that has granted a right, by cmap or by a reload, relies on it as soon as it has
-            // the reply. So new rules replace older ones, and overtake the replies.
+            // A client that has granted a right, by cmap or by a reload, relies on it as soon as it
+            // has the reply. So new rules replace older ones, and overtake the replies.
             Effect::Authorise(_) => {
                 self.effects
                     .retain(|older| !matches!(older, Effect::Authorise(_)));
@@ -1015,7 +1029,8 @@ impl Executive {
         self.ring.handle_peer(now, member, change);
     }
 
-    /// A transmission has its position among the effects: it precedes the effects of its own messages.
+    /// A transmission has its position among the effects: it precedes the effects of its own
+    /// messages.
     fn announce_transmits(&mut self) {
         if !self.transmit_announced && !self.links.transmits().is_empty() {
             self.transmit_announced = true;
@@ -1033,7 +1048,8 @@ impl Executive {
             stats: self.stats(),
         };
         self.services.cmap.refresh(now, &stats);
-        // A client that starts to track with this request must not be notified of keys that existed before.
+        // A client that starts to track with this request must not be notified of keys that existed
+        // before.
         self.services.publish(&mut self.out);
     }
 

@@ -16,7 +16,8 @@ pub fn votes(vote_report: &[u8], change: &[u8]) {
     crate::votequorum::fuzzing::change(crate::votequorum::fuzzing::part(vote_report), change);
 }
 
-/// Decodes an ordered message of the cpg service. If that succeeds, encoding it again must give the same bytes.
+/// Decodes an ordered message of the cpg service. If that succeeds, encoding it again must give the
+/// same bytes.
 pub fn cpg_message(message: &Bytes) {
     crate::cpg::fuzzing::message(message);
 }

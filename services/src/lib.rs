@@ -1,8 +1,8 @@
 //! One node's services on top of the ring, as pure state machines.
 //!
-//! [`Executive`] is the state machine of a whole node: datagrams, client requests and time go in, one ordered
-//! stream of effects comes out. The daemon carries the effects out; the simulator keeps dozens of
-//! executives in one process.
+//! [`Executive`] is the state machine of a whole node: datagrams, client requests and time go in,
+//! one ordered stream of effects comes out. The daemon carries the effects out; the simulator keeps
+//! dozens of executives in one process.
 //!
 //! The modules form layers, and each imports only from those below it:
 //!

@@ -1,4 +1,5 @@
-//! What all services of a node share: settings, client rights, time limits, the sync barrier, and the types of their output.
+//! What all services of a node share: settings, client rights, time limits, the sync barrier, and
+//! the types of their output.
 
 pub(crate) mod codec;
 pub(crate) mod counters;

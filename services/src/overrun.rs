@@ -1,8 +1,9 @@
 //! Protects clients from senders of lower [`Priority`] that send faster than they can read.
 //!
-//! The server disconnects a client whose unread events exceed its memory. Any member of its group could cause that on all
-//! nodes: it only has to send. Between clients of the same priority, nothing here changes that: a slow reader must not stop its
-//! peers. But an unprivileged client must not cost a node its resource manager.
+//! The server disconnects a client whose unread events exceed its memory. Any member of its group
+//! could cause that on all nodes: it only has to send. Between clients of the same priority,
+//! nothing here changes that: a slow reader must not stop its peers. But an unprivileged client
+//! must not cost a node its resource manager.
 //!
 //! ```text
 //!   a reader is behind               all nodes
@@ -10,8 +11,9 @@
 //!     | again, while it is behind -> | until a second after the last such message
 //! ```
 //!
-//! Only the reader's backlog counts, and not who has caused it. So a sender gains nothing by leaving, reconnecting, or
-//! spreading its messages over users and nodes. What it has queued before is bounded by the executive's window for each user.
+//! Only the reader's backlog counts, and not who has caused it. So a sender gains nothing by
+//! leaving, reconnecting, or spreading its messages over users and nodes. What it has queued before
+//! is bounded by the executive's window for each user.
 //!
 //! | bytes | field    | note                                             |
 //! |-------|----------|--------------------------------------------------|
@@ -45,7 +47,8 @@ pub(crate) enum Audience<'a> {
     Group(&'a GroupName),
 }
 
-/// The readers of this node that are behind, and the holds that the readers of all nodes have asked for.
+/// The readers of this node that are behind, and the holds that the readers of all nodes have asked
+/// for.
 #[derive(Debug, Default)]
 pub(crate) struct Overruns {
     behind: BTreeMap<ClientId, ReadProgress>,
@@ -89,7 +92,8 @@ impl Overruns {
             || self.check_due().is_some_and(|at| at <= now)
     }
 
-    /// Reports the readers that are behind to all nodes. `reader` returns the priority and the audience of a client.
+    /// Reports the readers that are behind to all nodes. `reader` returns the priority and the
+    /// audience of a client.
     pub(crate) fn handle_server_stats<'a>(
         &mut self,
         now: Instant,
@@ -177,7 +181,8 @@ impl Overruns {
     /// Ends the holds that were not renewed.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         self.holds.retain(|hold| hold.until > now);
-        // The daemon supplies the statistics before this call. Without them, no reader is known to be behind.
+        // The daemon supplies the statistics before this call. Without them, no reader is known to
+        // be behind.
         if self.check_due().is_some_and(|at| at <= now) {
             self.behind.clear();
         }
@@ -241,14 +246,15 @@ fn decode(message: &[u8]) -> Option<(Priority, Option<GroupName>)> {
     }
 }
 
-/// Memory that a message takes in the server's queue besides its bytes: the event's header, and the entry in the queue.
+/// Memory that a message takes in the server's queue besides its bytes: the event's header, and the
+/// entry in the queue.
 pub(crate) const EVENT_OVERHEAD_BYTES: usize = 256;
 
 /// After this many bytes, the server's statistics are needed.
 const CHECK_BYTES: u64 = 4 << 20;
 
-/// A client with more unread bytes is behind. The server disconnects it at 64 MiB: the rest is for the messages that the
-/// senders on all nodes have queued when they are held.
+/// A client with more unread bytes is behind. The server disconnects it at 64 MiB: the rest is for
+/// the messages that the senders on all nodes have queued when they are held.
 const BEHIND_BYTES: u64 = 8 << 20;
 
 /// How long one message holds the senders.
@@ -257,10 +263,12 @@ const HOLD: Duration = Duration::from_secs(1);
 /// How often a hold is renewed in that time.
 const RENEWALS: u32 = 4;
 
-/// A client that has read nothing for this many holds has stopped reading. It must not stop the others forever.
+/// A client that has read nothing for this many holds has stopped reading. It must not stop the
+/// others forever.
 const HOLDS_WITHOUT_PROGRESS: u32 = 10;
 
-/// More holds than the servers have memory for clients that are behind. Bounds what a faulty node can cause.
+/// More holds than the servers have memory for clients that are behind. Bounds what a faulty node
+/// can cause.
 const HOLDS_MAX: usize = 1024;
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! The quorum service: whether this partition may act, and which nodes are its members.
 //!
-//! The service does not decide quorum itself. If a provider (votequorum) is configured, it passes on what the provider
-//! announces. Without a provider, every partition is quorate, and a node that was in no ring yet is not.
+//! The service does not decide quorum itself. If a provider (votequorum) is configured, it passes
+//! on what the provider announces. Without a provider, every partition is quorate, and a node that
+//! was in no ring yet is not.
 
 #[cfg(test)]
 mod tests;
@@ -78,8 +79,8 @@ impl Quorum {
         }
     }
 
-    /// Notifies clients of the members of a new configuration. Whether it is quorate follows: without a provider from
-    /// here, otherwise from the provider.
+    /// Notifies clients of the members of a new configuration. Whether it is quorate follows:
+    /// without a provider from here, otherwise from the provider.
     pub(crate) fn activate(&mut self, completion: &Completion, out: &mut Outbox) {
         let before = std::mem::replace(&mut self.view, View::of(completion));
         // A node that has restarted, or was in another ring meanwhile, has both left and joined.

@@ -6,8 +6,8 @@
 //!         +------ its vote ---- QuorumDevice -- grants of arbiters
 //! ```
 //!
-//! This file only passes each input to those parts. The crate [`votes`] counts, and [`gate`] decides
-//! when this node may say "quorate". An input that changes what clients know returns the
+//! This file only passes each input to those parts. The crate [`votes`] counts, and [`gate`]
+//! decides when this node may say "quorate". An input that changes what clients know returns the
 //! [`QuorumView`] for the other services.
 
 mod clients;
@@ -121,8 +121,8 @@ impl Votequorum {
         self.votes.handle_stored(record, self.gate.route(), out);
     }
 
-    /// This node agrees to a reload that may make the members' leases longer. No node applies it before
-    /// all have agreed, so no lease is ever longer than the others assume.
+    /// This node agrees to a reload that may make the members' leases longer. No node applies it
+    /// before all have agreed, so no lease is ever longer than the others assume.
     pub(crate) fn expect_settings(&mut self, quorum: &Settings, absence_max: Duration) {
         let length = lease::length_for(absence_max, quorum);
         self.gate.holders_mut().expect_length(length);
@@ -154,7 +154,8 @@ impl Votequorum {
         self.store_votes(out);
     }
 
-    /// Renews the lease from the token's visits and the `answers` to the roll call, or lets it expire.
+    /// Renews the lease from the token's visits and the `answers` to the roll call, or lets it
+    /// expire.
     pub(crate) fn watch(
         &mut self,
         now: Instant,
@@ -303,9 +304,9 @@ impl Votequorum {
         self.decide(now, VoteOutcome::Undecided, out)
     }
 
-    /// Whether the members that have stayed together had no quorum by themselves. Then others may have
-    /// continued without them, even if the lease seems valid: a machine's clock may not count a pause.
-    /// dlm_controld kills the other side of a merge unless it hears of that.
+    /// Whether the members that have stayed together had no quorum by themselves. Then others may
+    /// have continued without them, even if the lease seems valid: a machine's clock may not count
+    /// a pause. dlm_controld kills the other side of a merge unless it hears of that.
     fn was_cut_off(
         &self,
         now: Instant,
@@ -323,7 +324,8 @@ impl Votequorum {
         let Some(arbiters) = self.device.arbiters() else {
             return false;
         };
-        // The arbiters chose the other side: a member of the old view comes back from a ring with quorum.
+        // The arbiters chose the other side: a member of the old view comes back from a ring with
+        // quorum.
         let old_members = self.gate.announced().view.members;
         let has_rival = received.iter().any(|received| {
             let VoteReport { node, quorate, .. } = received.report.votes;
@@ -373,8 +375,8 @@ impl Votequorum {
         Ok(None)
     }
 
-    /// Reports the awaited devices as dead, as their nodes should have done. All members do this at the
-    /// same position in the total order.
+    /// Reports the awaited devices as dead, as their nodes should have done. All members do this at
+    /// the same position in the total order.
     pub(crate) fn give_up_devices(&mut self, now: Instant, out: &mut Outbox) -> Option<QuorumView> {
         let mut view = None;
         for node in self.votes.awaited_devices() {
@@ -436,7 +438,8 @@ impl Votequorum {
         }
         self.store_votes(out);
         self.clients.roster.record_members(self.votes.node());
-        // While the ring is ending, other members may never get this change. It counts in the next sync.
+        // While the ring is ending, other members may never get this change. It counts in the next
+        // sync.
         if !self.gate.route().is_current() {
             return None;
         }
@@ -465,11 +468,13 @@ impl Votequorum {
         view
     }
 
-    /// Tells libvotequorum's clients and the administrator. Returns the view for the other services.
+    /// Tells libvotequorum's clients and the administrator. Returns the view for the other
+    /// services.
     fn announce(&mut self, event: LeaseEvent, out: &mut Outbox) -> QuorumView {
         let view = self.gate.announced();
         self.clients.announce_quorum(&view, &self.device, out);
-        // A lease can expire while the last verdict is still "quorate". The reason follows with the next.
+        // A lease can expire while the last verdict is still "quorate". The reason follows with the
+        // next.
         let reason = self.votes.node().verdict().map(|verdict| verdict.reason);
         let reason = reason.filter(|reason| reason.is_quorate() == view.is_quorate);
         out.events(match event {
@@ -620,8 +625,8 @@ impl Votequorum {
     }
 }
 
-/// What a request needs of the ring. Registrations and device states need no limit: only one message of each is in
-/// transit at a time.
+/// What a request needs of the ring. Registrations and device states need no limit: only one
+/// message of each is in transit at a time.
 pub(crate) fn ring_need(request: &Request) -> RingNeed {
     match request {
         Request::SetExpected { .. } | Request::SetVotes { .. } => RingNeed::Configuration,

@@ -1,8 +1,9 @@
 //! Rate limits for what other nodes or clients can cause: log lines, and CPU time ([`Share`]).
 //!
-//! At most one line a second is written for each kind, with the number of suppressed ones. If the cause persists, the
-//! interval grows to about a minute: a node with a wrong key, for example, causes the same line endlessly. A cause that
-//! pauses in order to start afresh gains only a limited number of lines.
+//! At most one line a second is written for each kind, with the number of suppressed ones. If the
+//! cause persists, the interval grows to about a minute: a node with a wrong key, for example,
+//! causes the same line endlessly. A cause that pauses in order to start afresh gains only a
+//! limited number of lines.
 
 #![forbid(unsafe_code)]
 
@@ -56,7 +57,8 @@ impl<T, K> Default for Throttle<T, K> {
 }
 
 impl<T: Reading, K: PartialEq> Throttle<T, K> {
-    /// An event of this kind has happened. `Some`: log it, with this number of events that were suppressed before it.
+    /// An event of this kind has happened. `Some`: log it, with this number of events that were
+    /// suppressed before it.
     pub fn admit(&mut self, now: T, kind: K) -> Option<u64> {
         let Some(known) = self.kinds.iter_mut().find(|known| known.kind == kind) else {
             self.kinds.push(Kind {
@@ -74,7 +76,8 @@ impl<T: Reading, K: PartialEq> Throttle<T, K> {
             known.suppressed = known.suppressed.saturating_add(1);
             return None;
         }
-        // If no event was suppressed in the last interval, the earlier cause had ended, and this one is new.
+        // If no event was suppressed in the last interval, the earlier cause had ended, and this
+        // one is new.
         let goes_on = known.suppressed > 0 && quiet < 2 * known.interval;
         known.interval = if goes_on {
             (2 * known.interval).min(INTERVAL_MAX)

@@ -6,8 +6,8 @@ use crate::Reading;
 
 /// Limits work that others can cause endlessly, for example to refuse connections.
 ///
-/// The work may use 1/[`PART`](Self::PART) of a CPU, and [`BURST`](Self::BURST) at once after a pause. Measure the
-/// CPU time of its thread, so that other load on the machine does not count.
+/// The work may use 1/[`PART`](Self::PART) of a CPU, and [`BURST`](Self::BURST) at once after a
+/// pause. Measure the CPU time of its thread, so that other load on the machine does not count.
 #[derive(Clone, Copy, Debug)]
 pub struct Share<T> {
     /// CPU time that was used and is not made up for yet.
@@ -29,7 +29,8 @@ impl<T: Reading> Share<T> {
         }
     }
 
-    /// The work has used this CPU time. Returns how long it must pause now; zero if it may continue.
+    /// The work has used this CPU time. Returns how long it must pause now; zero if it may
+    /// continue.
     #[must_use = "the work must rest"]
     pub fn spend(&mut self, now: T, used: Duration) -> Duration {
         let made_up = now.since(self.last) / Self::PART;

@@ -1,10 +1,11 @@
-//! `corosync-agent`: what root does on one node for the units and for `corosyncctl takeover`. Administrators do not call it.
+//! `corosync-agent`: what root does on one node for the units and for `corosyncctl takeover`.
+//! Administrators do not call it.
 //!
-//! The daemon is confined, and can reach neither systemd nor pacemaker. The agent can, so it trusts no file that the daemon
-//! can write.
+//! The daemon is confined, and can reach neither systemd nor pacemaker. The agent can, so it trusts
+//! no file that the daemon can write.
 //!
-//! **It never stops `corosync.service` after the daemon has failed under pacemaker.** That would stop sbd, too, and so disarm the
-//! watchdog on which the other nodes rely.
+//! **It never stops `corosync.service` after the daemon has failed under pacemaker.** That would
+//! stop sbd, too, and so disarm the watchdog on which the other nodes rely.
 
 mod journal;
 mod restart;
@@ -17,7 +18,8 @@ use std::{process::ExitCode, time::Duration};
 use clap::Parser;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Carry out the steps of corosync-rs that need systemd or pacemaker. Its units and corosyncctl run this.
+/// Carry out the steps of corosync-rs that need systemd or pacemaker. Its units and corosyncctl run
+/// this.
 #[derive(Debug, Parser)]
 #[command(name = "corosync-agent", version)]
 enum Task {

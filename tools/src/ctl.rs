@@ -95,8 +95,9 @@ enum Command {
     PauseExpected(PauseExpected),
     /// Run a command on one node at a time.
     ///
-    /// Waits for a cluster-wide lock, without limit unless --timeout is given. The command gets a fencing token in
-    /// COROSYNC_LOCK_TOKEN, and is killed if the lock is lost. Exits with the command's status, or 75 after a loss.
+    /// Waits for a cluster-wide lock, without limit unless --timeout is given. The command gets a
+    /// fencing token in COROSYNC_LOCK_TOKEN, and is killed if the lock is lost. Exits with the
+    /// command's status, or 75 after a loss.
     Lock(Lock),
     /// Create a new cluster with this machine as its first node.
     ///
@@ -129,12 +130,14 @@ enum Quorum {
     Explain,
     /// Simulate the loss or return of nodes or the quorum device.
     ///
-    /// Shows quorum for the remaining nodes, and for the lost nodes in case they are only partitioned (split brain).
+    /// Shows quorum for the remaining nodes, and for the lost nodes in case they are only
+    /// partitioned (split brain).
     WhatIf(WhatIf),
     /// Continue without the absent nodes. Only safe if they are certainly powered off.
     ///
-    /// The members become the only voters at once, also across restarts. Nodes that return get their votes back. If the absent
-    /// nodes run or start out of reach of the members, both sides can have quorum (split brain).
+    /// The members become the only voters at once, also across restarts. Nodes that return get
+    /// their votes back. If the absent nodes run or start out of reach of the members, both sides
+    /// can have quorum (split brain).
     Force,
 }
 
@@ -246,8 +249,8 @@ fn print(as_json: bool, json: &impl serde::Serialize, text: &str) -> io::Result<
     }
 }
 
-/// Prints the fields of a struct or a map, after the version of the format. That changes only if a field is removed, renamed or
-/// retyped: see `docs/reference/stability.md`.
+/// Prints the fields of a struct or a map, after the version of the format. That changes only if a
+/// field is removed, renamed or retyped: see `docs/reference/stability.md`.
 fn print_json(fields: &impl serde::Serialize) -> io::Result<()> {
     #[derive(serde::Serialize)]
     struct Document<T> {

@@ -1,7 +1,7 @@
 //! The command line tools, and what they have in common.
 //!
-//! Cargo builds one binary per tool. Because they share most of their code, packages ship only `corosyncctl`, a multi-call
-//! binary, and the other names are links to it.
+//! Cargo builds one binary per tool. Because they share most of their code, packages ship only
+//! `corosyncctl`, a multi-call binary, and the other names are links to it.
 
 #![forbid(unsafe_code)]
 
@@ -75,8 +75,8 @@ impl Failure {
 }
 
 impl From<io::Error> for Failure {
-    /// The output cannot be written. If its reader has closed the pipe, as in `corosync-cmapctl | head -1`, the tool
-    /// exits quietly.
+    /// The output cannot be written. If its reader has closed the pipe, as in
+    /// `corosync-cmapctl | head -1`, the tool exits quietly.
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
             return Self::with_code("", 0);
@@ -110,8 +110,8 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// Parses the options and runs the tool. `--help` is not an error; invalid options exit with 1, as in corosync's
-/// tools.
+/// Parses the options and runs the tool. `--help` is not an error; invalid options exit with 1, as
+/// in corosync's tools.
 fn run<O: Parser>(act: impl FnOnce(O) -> Result<u8, Failure>) -> ExitCode {
     let result = O::try_parse().map_or_else(
         |error| {

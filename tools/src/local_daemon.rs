@@ -52,7 +52,8 @@ impl Daemon {
     }
 }
 
-/// Connections to the services. Their calls fail with `CS_ERR_TRY_AGAIN` if the daemon is busy for too long.
+/// Connections to the services. Their calls fail with `CS_ERR_TRY_AGAIN` if the daemon is busy for
+/// too long.
 impl Daemon {
     pub(crate) fn cfg(&self) -> Result<cfg::Client, Error> {
         Ok(self
@@ -84,7 +85,8 @@ impl Daemon {
             .with_busy_timeout(self.timeout()))
     }
 
-    /// A daemon whose process is stopped accepts connections but never answers, so the wait happens on a separate thread.
+    /// A daemon whose process is stopped accepts connections but never answers, so the wait happens
+    /// on a separate thread.
     fn open<C: Send + 'static>(
         &self,
         connect: fn(Option<&str>) -> Result<C, Error>,
@@ -106,8 +108,8 @@ impl Daemon {
 }
 
 impl Daemon {
-    /// The failure of a call. If the daemon was busy throughout, a second line says what the node waits for, and the exit
-    /// status is [`BUSY`].
+    /// The failure of a call. If the daemon was busy throughout, a second line says what the node
+    /// waits for, and the exit status is [`BUSY`].
     pub(crate) fn failure(&self, message: impl Display, error: &Error) -> Failure {
         if !matches!(error, Error::Service(CsError::TryAgain)) {
             return Failure::new(message);

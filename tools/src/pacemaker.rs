@@ -1,18 +1,19 @@
-//! Pacemaker's maintenance mode, in which the daemon and pacemaker can stop while resources keep running. The takeover and the
-//! restart both use it.
+//! Pacemaker's maintenance mode, in which the daemon and pacemaker can stop while resources keep
+//! running. The takeover and the restart both use it.
 //!
 //! ```text
 //! prepare -> begin -> save -> (pacemaker stops and starts) -> restore -> try_end, until it has ended
 //! ```
 //!
-//! **The maintenance ends only if that harms nothing.** Every node that was online is online again, and the scheduler would
-//! stop, demote, move and fence nothing, and start only what a probe has found dead.
-//! So state that [`Snapshot`] does not know of costs an administrator's attention, but no
-//! resource.
+//! **The maintenance ends only if that harms nothing.** Every node that was online is online again,
+//! and the scheduler would stop, demote, move and fence nothing, and start only what a probe has
+//! found dead. So state that [`Snapshot`] does not know of costs an administrator's attention, but
+//! no resource.
 //!
-//! The maintenance is a property set of its own in the CIB. Only one owner at a time can create it, and deleting it ends no
-//! maintenance of an administrator. It covers the whole cluster: pacemaker forgets the resources of a node that restarts in
-//! single-node maintenance, and would start them on other nodes, too.
+//! The maintenance is a property set of its own in the CIB. Only one owner at a time can create it,
+//! and deleting it ends no maintenance of an administrator. It covers the whole cluster: pacemaker
+//! forgets the resources of a node that restarts in single-node maintenance, and would start them
+//! on other nodes, too.
 
 mod cib;
 mod scheduler;
@@ -29,13 +30,14 @@ use crate::{
     program::{Program, poll, run},
 };
 
-/// One node's record of a maintenance. Its caller stores it before [`begin`](Self::begin), and whenever it has changed.
+/// One node's record of a maintenance. Its caller stores it before [`begin`](Self::begin), and
+/// whenever it has changed.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Maintenance {
     /// The id of the property, by which a node tells its maintenance from another one.
     id: String,
-    /// The nodes that were online. Pacemaker takes the resources of a node that has left for stopped, so while one of these is
-    /// missing, it would start them a second time.
+    /// The nodes that were online. Pacemaker takes the resources of a node that has left for
+    /// stopped, so while one of these is missing, it would start them a second time.
     nodes: BTreeSet<String>,
     /// Where resources were running.
     placement: Placement,
@@ -81,7 +83,8 @@ impl Maintenance {
 
     /// Puts the cluster into maintenance mode. It may be in that mode after a failure, too.
     pub(crate) fn begin(&self) -> Result<(), Failure> {
-        // A pacemaker that starts waits for dc-deadtime before it elects a controller. No latecomer is fenced in this mode.
+        // A pacemaker that starts waits for dc-deadtime before it elects a controller. No latecomer
+        // is fenced in this mode.
         let set = format!(
             r#"<cluster_property_set id="{SET}" score="INFINITY">
                  <nvpair id="{}" name="maintenance-mode" value="true"/>
@@ -210,9 +213,11 @@ impl Maintenance {
     }
 }
 
-/// The CIB at a moment when this node is a member of a quorate partition, and pacemaker has nothing to do.
+/// The CIB at a moment when this node is a member of a quorate partition, and pacemaker has nothing
+/// to do.
 pub(crate) fn idle_cib() -> Result<Cib, Failure> {
-    // Read first: a node that has joined by now has also been probed when the controller is idle afterwards.
+    // Read first: a node that has joined by now has also been probed when the controller is idle
+    // afterwards.
     let before = Cib::read()?;
     if !before.has_quorum || !before.online.contains(&local_name()?) {
         return Err(Failure::new(
@@ -232,7 +237,8 @@ pub(crate) fn idle_cib() -> Result<Cib, Failure> {
     Ok(cib)
 }
 
-/// Whether a restart or takeover has pacemaker in maintenance mode. `false` if pacemaker does not answer this user at once.
+/// Whether a restart or takeover has pacemaker in maintenance mode. `false` if pacemaker does not
+/// answer this user at once.
 pub(crate) fn is_in_own_maintenance() -> bool {
     let path = format!("//cluster_property_set[@id='{SET}']");
     Program::new(&["cibadmin", "--query", "--xpath", &path])

@@ -49,7 +49,8 @@ impl<'a> Program<'a> {
         let mut child = Command::new("timeout")
             .args(["--kill-after=5", &self.limit.as_secs().to_string()])
             .args(self.words)
-            // Not the caller's environment: with CIB_shadow or CIB_file, pacemaker's tools would work on a copy.
+            // Not the caller's environment: with CIB_shadow or CIB_file, pacemaker's tools would
+            // work on a copy.
             .env_clear()
             .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
             .stdin(Stdio::piped())

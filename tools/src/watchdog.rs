@@ -1,4 +1,5 @@
-//! What would make the watchdog of sbd or Proxmox reset a healthy node, or reset a failed one too late.
+//! What would make the watchdog of sbd or Proxmox reset a healthy node, or reset a failed one too
+//! late.
 //!
 //! These checks read this machine's settings. Both programs need the same ones on all nodes.
 
@@ -10,7 +11,8 @@ use jiff::SignedDuration;
 
 use crate::{local_daemon::Daemon, pacemaker::Cib, program};
 
-/// Proxmox resets a node that has not renewed its lock for 60 s. It tries every 10 s, and that needs the ring.
+/// Proxmox resets a node that has not renewed its lock for 60 s. It tries every 10 s, and that
+/// needs the ring.
 const PROXMOX_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The sbd that watches this daemon, if it has no disk.
@@ -21,7 +23,8 @@ pub(crate) fn diskless_sbd(daemon: &Daemon) -> Option<Sbd> {
     Sbd::of_this_machine().filter(|sbd| sbd.is_diskless)
 }
 
-/// The settings with which diskless sbd would not do its job at the next failure. Each text says what to do.
+/// The settings with which diskless sbd would not do its job at the next failure. Each text says
+/// what to do.
 pub(crate) fn hazards(daemon: &Daemon) -> Vec<String> {
     let Some(sbd) = diskless_sbd(daemon) else {
         return Vec::new();
@@ -55,8 +58,8 @@ pub(crate) fn objection_to_two_node(sbd: Sbd) -> String {
 
 /// Why the ring must not wait so long for a paused node.
 pub(crate) fn objection_to_pause(daemon: &Daemon, pause: Duration) -> Option<String> {
-    // The node would also keep its membership for all that time if it were cut off, so sbd would not reset it when the others
-    // give up on it.
+    // The node would also keep its membership for all that time if it were cut off, so sbd would
+    // not reset it when the others give up on it.
     if let Some(sbd) = diskless_sbd(daemon) {
         return Some(format!(
             "diskless sbd needs a silent node to reset itself within {} s, also during a pause of \
@@ -82,10 +85,12 @@ pub(crate) fn is_proxmox(daemon: &Daemon) -> bool {
     daemon.is_the_systems() && Path::new(PROXMOX_FILE).exists()
 }
 
-/// Pacemaker accepts any value from sbd's own timeout on. corosync's slow failure detection often hides that this is too short.
+/// Pacemaker accepts any value from sbd's own timeout on. corosync's slow failure detection often
+/// hides that this is too short.
 fn short_fencing_timeout(sbd: Sbd, setting: &str) -> Option<String> {
     let setting = parse_time(setting)?;
-    // A negative value means twice sbd's timeout, and zero that pacemaker does not rely on the watchdog.
+    // A negative value means twice sbd's timeout, and zero that pacemaker does not rely on the
+    // watchdog.
     let timeout = if setting.is_negative() {
         2 * sbd.watchdog
     } else {

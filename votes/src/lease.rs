@@ -4,9 +4,9 @@
 //! lease, and the others wait for its end before they announce a new view ([`LeaseHolders`]).
 //!
 //! The lease counts from the last time at which no other partition can have had quorum: the
-//! second-to-last visit of the token ([`Visits`]), or a roll call that enough members have answered.
-//! It ends just before the others may give up the token. So it runs out while they wait for a silent
-//! node anyway, and does not slow a failover down.
+//! second-to-last visit of the token ([`Visits`]), or a roll call that enough members have
+//! answered. It ends just before the others may give up the token. So it runs out while they wait
+//! for a silent node anyway, and does not slow a failover down.
 //!
 //! `docs/internals/quorum.md` has the state diagram.
 
@@ -27,8 +27,8 @@ pub struct QuorumLease {
     lease: Lease,
     ring: RingSupport,
     length: Duration,
-    /// Until then the arbiters keep other partitions from having quorum. A lease that is held lasts at
-    /// least so long.
+    /// Until then the arbiters keep other partitions from having quorum. A lease that is held lasts
+    /// at least so long.
     arbiters_until: Instant,
     /// The last visit of the token in the last ring that has ended.
     last_visit: Option<Instant>,
@@ -38,7 +38,8 @@ pub struct QuorumLease {
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 enum Lease {
     NotHeld,
-    /// Granted just now, and valid only at that instant. The state of the ring decides how it goes on.
+    /// Granted just now, and valid only at that instant. The state of the ring decides how it goes
+    /// on.
     New {
         at: Instant,
     },
@@ -57,12 +58,13 @@ enum Lease {
 enum RingSupport {
     /// Nothing: it has no quorum, or no final verdict yet.
     Nothing,
-    /// It has enough votes, but waits for the leases of lost nodes. It renews a lease for the old view,
-    /// so that a majority that stays together has no gap in its quorum.
+    /// It has enough votes, but waits for the leases of lost nodes. It renews a lease for the old
+    /// view, so that a majority that stays together has no gap in its quorum.
     Prolongs(Renewer),
     /// Its view is announced. It renews the lease, and grants it again after a late token.
     Grants(Renewer),
-    /// It has ended with enough votes. Its members still renew the lease by answering the roll call.
+    /// It has ended with enough votes. Its members still renew the lease by answering the roll
+    /// call.
     RollCall,
     /// It has ended without quorum, or there was no ring yet.
     Ended,
@@ -160,8 +162,8 @@ impl QuorumLease {
 
     /// The ring has quorum, and no lost node holds a lease.
     ///
-    /// `None`: the verdict is void. The last messages of a ring may be delivered long after its end,
-    /// when other nodes have moved on.
+    /// `None`: the verdict is void. The last messages of a ring may be delivered long after its
+    /// end, when other nodes have moved on.
     pub fn grant(&mut self, now: Instant, renewer: Renewer) -> Option<LeaseEvent> {
         if self.has_ring_ended() {
             return None;
@@ -204,13 +206,14 @@ impl QuorumLease {
         self.replace(Lease::NotHeld)
     }
 
-    /// The configuration is ending. If the ring came and went within one turn of the event loop, its
-    /// visits were never seen, and it counts as installed until now.
+    /// The configuration is ending. If the ring came and went within one turn of the event loop,
+    /// its visits were never seen, and it counts as installed until now.
     pub fn interrupt(&mut self, now: Instant) {
         self.end_ring(now, None);
     }
 
-    /// Renews the lease, or lets it expire. `roll_call`: the last one that enough members have answered.
+    /// Renews the lease, or lets it expire. `roll_call`: the last one that enough members have
+    /// answered.
     pub fn watch(
         &mut self,
         now: Instant,
@@ -219,7 +222,8 @@ impl QuorumLease {
     ) -> Option<LeaseEvent> {
         if ring.operational {
             debug_assert!(!self.has_ring_ended(), "a ring does not come back");
-            // The last visit proves nothing: that token may have waited in the socket during a pause.
+            // The last visit proves nothing: that token may have waited in the socket during a
+            // pause.
             let proof = ring
                 .visits
                 .map(|visits| visits.previous.max(roll_call.unwrap_or_default()));
@@ -251,9 +255,9 @@ impl QuorumLease {
         }
     }
 
-    /// How much longer the lease of another member of the last ring may be valid, if it has this length.
-    /// It counts from the last visit of the token here, or from when this node has `answered` that
-    /// member's roll call.
+    /// How much longer the lease of another member of the last ring may be valid, if it has this
+    /// length. It counts from the last visit of the token here, or from when this node has
+    /// `answered` that member's roll call.
     pub fn remaining(&self, now: Instant, length: Duration, answered: Option<Instant>) -> Duration {
         let Some(last) = self.last_visit.max(answered) else {
             return Duration::ZERO;
@@ -285,10 +289,11 @@ impl QuorumLease {
         }
     }
 
-    /// The ring is installed, as far as this node knows. `proof`: when the other members were last known
-    /// to be in it; `None` if there are none.
+    /// The ring is installed, as far as this node knows. `proof`: when the other members were last
+    /// known to be in it; `None` if there are none.
     fn renew(&mut self, now: Instant, proof: Option<Instant>) -> Option<LeaseEvent> {
-        // A lease from an earlier ring may be longer, but these members know only the present length.
+        // A lease from an earlier ring may be longer, but these members know only the present
+        // length.
         if let Lease::Token { until } = &mut self.lease
             && let Some(proof) = proof
         {
@@ -398,7 +403,8 @@ pub fn with_margin(lease: Duration) -> Duration {
     lease + lease / 64
 }
 
-/// The inverse of [`with_margin`], in whole milliseconds. The rounding error is much less than the margin.
+/// The inverse of [`with_margin`], in whole milliseconds. The rounding error is much less than the
+/// margin.
 fn without_margin(rest: Duration) -> Duration {
     let lease = rest - rest / 65;
     lease - Duration::from_nanos(u64::from(lease.subsec_nanos() % 1_000_000))
@@ -412,9 +418,10 @@ const ARBITER_VOTE: Duration = Duration::from_millis(500);
 
 /// The length of a lease in a ring that waits for `absence_max` after a visit of its token.
 ///
-/// Nodes that need the quorum device cannot renew their lease by a roll call, so it has to last until the device has voted. If
-/// one of two machines loses power, its connection to corosync-qnetd stays open for up to 1.2 times the device's timeout. Without
-/// this time, the other node would lose quorum meanwhile, and pacemaker would stop all resources. In larger clusters, most losses
+/// Nodes that need the quorum device cannot renew their lease by a roll call, so it has to last
+/// until the device has voted. If one of two machines loses power, its connection to corosync-qnetd
+/// stays open for up to 1.2 times the device's timeout. Without this time, the other node would
+/// lose quorum meanwhile, and pacemaker would stop all resources. In larger clusters, most losses
 /// leave a majority without the device, and a longer lease would only delay the new view.
 pub fn length_for(absence_max: Duration, settings: &Settings) -> Duration {
     let usual = without_margin(absence_max);

@@ -1,18 +1,20 @@
 //! Quorum calculation, and the one rule by which its inputs change.
 //!
-//! A [`VoterSet`] is everything that the verdict depends on. To prevent split brain, it comes into force in one way:
+//! A [`VoterSet`] is everything that the verdict depends on. To prevent split brain, it comes into
+//! force in one way:
 //!
 //! > A ring that wins every voter set in force, and also the new one, proposes it. It is decided when members have stored
 //! > it that win each older set, and leave the other voters unable to win it, even with the quorum device.
 //!
-//! So every ring that wins a replaced voter set contains a node that knows a successor, and has to win that, too. Files,
-//! reloads, restarts and last man standing only express a [`Wish`]. The only exception is [`Change::Force`]. The reasons
-//! are in `docs/decisions/0014-one-rule-for-changes.md`.
+//! So every ring that wins a replaced voter set contains a node that knows a successor, and has to
+//! win that, too. Files, reloads, restarts and last man standing only express a [`Wish`]. The only
+//! exception is [`Change::Force`]. The reasons are in
+//! `docs/decisions/0014-one-rule-for-changes.md`.
 //!
-//! [`VoteState`] is what the members of one configuration agree on, and the only writer of voter sets. [`NodeVotes`] is what
-//! one node keeps from one configuration to the next. [`lease`] says how long a verdict is valid.
-//! This crate handles no rings, messages or clients. A client can build
-//! vote reports itself, and [`evaluate`] them to compute the result of a planned change.
+//! [`VoteState`] is what the members of one configuration agree on, and the only writer of voter
+//! sets. [`NodeVotes`] is what one node keeps from one configuration to the next. [`lease`] says
+//! how long a verdict is valid. This crate handles no rings, messages or clients. A client can
+//! build vote reports itself, and [`evaluate`] them to compute the result of a planned change.
 
 #![forbid(unsafe_code)]
 

@@ -11,10 +11,11 @@ use crate::{
 
 /// One node's state of votes.
 ///
-/// The node sends its [`vote_report`](Self::vote_report) to all members of a new configuration. When all members have all
-/// vote reports, [`assemble`](Self::assemble) computes the verdict. Then [`apply`](Self::apply) handles changes in the total
-/// order. So all members of one configuration have the same vote reports and reach the same verdict. If the exchange of
-/// vote reports is aborted, `assemble` is not called.
+/// The node sends its [`vote_report`](Self::vote_report) to all members of a new configuration.
+/// When all members have all vote reports, [`assemble`](Self::assemble) computes the verdict. Then
+/// [`apply`](Self::apply) handles changes in the total order. So all members of one configuration
+/// have the same vote reports and reach the same verdict. If the exchange of vote reports is
+/// aborted, `assemble` is not called.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct NodeVotes {
     settings: Settings,
@@ -25,7 +26,8 @@ pub struct NodeVotes {
     expected_max: u32,
 }
 
-/// Tells whether stored votes belong to the cluster that a node is configured for. Each field is a hash.
+/// Tells whether stored votes belong to the cluster that a node is configured for. Each field is a
+/// hash.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct ClusterId {
     /// The cluster's name.
@@ -37,8 +39,8 @@ pub struct ClusterId {
 }
 
 impl ClusterId {
-    /// Whether both are one cluster. An administrator may replace the key or edit the node list. If both differ, the cluster was
-    /// destroyed and set up again.
+    /// Whether both are one cluster. An administrator may replace the key or edit the node list. If
+    /// both differ, the cluster was destroyed and set up again.
     pub fn is_same(self, other: Self) -> bool {
         self.name == other.name && (self.key == other.key || self.nodes == other.nodes)
     }
@@ -57,16 +59,17 @@ pub struct StoredVotes {
     pub known: KnownSets,
     /// The highest number of expected votes ever.
     pub expected_max: u32,
-    /// For how long other nodes may still rely on quorum in a configuration that ended with this node. Zero if that is not
-    /// known.
+    /// For how long other nodes may still rely on quorum in a configuration that ended with this
+    /// node. Zero if that is not known.
     pub lease: Duration,
-    /// The addresses of the voters, and of former ones that may hold a lease, by node and link. The node needs them if its file
-    /// lacks a voter.
+    /// The addresses of the voters, and of former ones that may hold a lease, by node and link. The
+    /// node needs them if its file lacks a voter.
     pub addresses: BTreeMap<(u32, u8), SocketAddr>,
 }
 
 impl StoredVotes {
-    /// The first record of a machine that is added to an existing cluster. It has no vote until that cluster gives it one.
+    /// The first record of a machine that is added to an existing cluster. It has no vote until
+    /// that cluster gives it one.
     pub fn joining(cluster: ClusterId, disk: DiskId) -> Self {
         Self {
             cluster,
@@ -93,8 +96,8 @@ pub enum VoteHistory {
 }
 
 impl NodeVotes {
-    /// A node that starts. It has no quorum before it is assembled, not even in a cluster of one node. `new_disk` must be unique;
-    /// it is used if there is no record.
+    /// A node that starts. It has no quorum before it is assembled, not even in a cluster of one
+    /// node. `new_disk` must be unique; it is used if there is no record.
     pub fn new(settings: Settings, history: VoteHistory, new_disk: DiskId) -> Self {
         let is_joining = match &history {
             VoteHistory::Stored(votes) => !votes.may_found && votes.known == KnownSets::default(),
@@ -219,7 +222,8 @@ impl NodeVotes {
         }
     }
 
-    /// Computes the verdict from the vote reports of all members. A member whose votes are unknown has no vote report.
+    /// Computes the verdict from the vote reports of all members. A member whose votes are unknown
+    /// has no vote report.
     pub fn assemble(&mut self, vote_reports: Vec<VoteReport>) -> Verdict {
         let verdict = self
             .vote_state
@@ -237,7 +241,8 @@ impl NodeVotes {
         self.clone().apply(self.own.node, change).map(drop)
     }
 
-    /// Applies a change of `sender` at its position in the total order, and computes the verdict again.
+    /// Applies a change of `sender` at its position in the total order, and computes the verdict
+    /// again.
     ///
     /// # Errors
     /// The change is refused here, and at all other members, too.
@@ -251,8 +256,8 @@ impl NodeVotes {
         Ok(verdict)
     }
 
-    /// The node's file has these votes now. The caller sends the returned change to all members. If the configuration ends
-    /// first, the next vote report has the wish.
+    /// The node's file has these votes now. The caller sends the returned change to all members. If
+    /// the configuration ends first, the next vote report has the wish.
     #[must_use]
     pub fn wish(&mut self, settings: &Settings) -> Change {
         self.own
@@ -265,7 +270,8 @@ impl NodeVotes {
         self.settings = settings;
     }
 
-    /// Why the votes of this node's file are not in force. `None` if they are, and before the first configuration.
+    /// Why the votes of this node's file are not in force. `None` if they are, and before the first
+    /// configuration.
     pub fn waiting(&self) -> Option<Obstacle> {
         self.vote_state.as_ref()?.waiting(&self.own.wish.file)
     }
@@ -277,7 +283,8 @@ impl NodeVotes {
         let Some(member) = state.member(self.own.node) else {
             return;
         };
-        // With more proposals than a node can keep, the members propose nothing, so this one is no witness.
+        // With more proposals than a node can keep, the members propose nothing, so this one is no
+        // witness.
         let known = if state.known().pending.len() > KnownSets::PENDING_MAX {
             &self.own.known
         } else {

@@ -1,4 +1,5 @@
-//! Configuration of votes: options as in the configuration file, and the settings that result after all checks.
+//! Configuration of votes: options as in the configuration file, and the settings that result after
+//! all checks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -40,7 +41,8 @@ pub struct Options {
     pub expected_votes_tracking: bool,
     /// The section `device`, if it has a model.
     pub device: Option<DeviceOptions>,
-    /// `no_lease`: do not wait until the leases of lost nodes have expired; see [`Settings::lease`].
+    /// `no_lease`: do not wait until the leases of lost nodes have expired; see
+    /// [`Settings::lease`].
     pub no_lease: bool,
 }
 
@@ -68,16 +70,18 @@ pub struct Settings {
     pub voter_set: Arc<VoterSet>,
     /// After a start, there is no quorum until all nodes were present at the same time.
     pub wait_for_all: bool,
-    /// With last man standing: the time after a loss at which the voter set shrinks to the nodes that are left.
+    /// With last man standing: the time after a loss at which the voter set shrinks to the nodes
+    /// that are left.
     pub last_man_standing: Option<Duration>,
-    /// With downscaling: the minimum of the expected votes when nodes leave. It is `expected_votes`, or else a majority
-    /// of all votes.
+    /// With downscaling: the minimum of the expected votes when nodes leave. It is
+    /// `expected_votes`, or else a majority of all votes.
     pub downscale_floor: Option<u32>,
     /// Whether the node starts at least with the highest number of expected votes so far.
     pub expected_votes_tracking: bool,
     /// The quorum device, if one is configured.
     pub device: Option<DeviceSettings>,
-    /// Whether quorum is announced to clients only when the quorum leases of the lost nodes have expired.
+    /// Whether quorum is announced to clients only when the quorum leases of the lost nodes have
+    /// expired.
     pub lease: bool,
 }
 
@@ -106,7 +110,8 @@ impl DeviceSettings {
 /// Default of `last_man_standing_window`.
 const LAST_MAN_STANDING_WINDOW: Duration = Duration::from_secs(10);
 
-/// Options that are invalid or cannot be combined. Messages use the names of the configuration file.
+/// Options that are invalid or cannot be combined. Messages use the names of the configuration
+/// file.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Contradiction {
     /// The votes exceed a limit.
@@ -131,16 +136,16 @@ pub enum Contradiction {
         "two_node cannot be combined with {0}: both decide which node has quorum after a split"
     )]
     TwoNodeAnd(&'static str),
-    /// The number of votes changes automatically with this feature, so the device's fixed votes would get another
-    /// weight.
+    /// The number of votes changes automatically with this feature, so the device's fixed votes
+    /// would get another weight.
     #[error("a quorum device cannot be combined with {0}")]
     DeviceAnd(&'static str),
-    /// The default of the device's votes is one less than the number of nodes. It is valid only if each node has one
-    /// vote.
+    /// The default of the device's votes is one less than the number of nodes. It is valid only if
+    /// each node has one vote.
     #[error("quorum.device.votes must be set, because {0}")]
     DeviceVotesMissing(&'static str),
-    /// `expected_votes` is configured, and the device has so many of them that fewer than two are left for the nodes.
-    /// corosync refuses that, too.
+    /// `expected_votes` is configured, and the device has so many of them that fewer than two are
+    /// left for the nodes. corosync refuses that, too.
     #[error(
         "the device has {votes} of {expected} expected votes, but at least 2 must be left for the nodes; lower \
          quorum.device.votes, or remove expected_votes"
@@ -164,7 +169,8 @@ pub enum Contradiction {
     TieBreakerWithoutVotes,
 }
 
-/// Options that are valid, but dangerous or without effect. Messages use the names of the configuration file.
+/// Options that are valid, but dangerous or without effect. Messages use the names of the
+/// configuration file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Caution {
     /// `two_node` is set, but there are not two nodes.
@@ -203,7 +209,8 @@ pub enum Caution {
         "allow_downscale: after a shutdown of the cluster, quorum needs a majority of the nodes that stopped last"
     )]
     Downscale,
-    /// The device's vote gives quorum to any partition, and has so little weight that the others can have a majority, too.
+    /// The device's vote gives quorum to any partition, and has so little weight that the others
+    /// can have a majority, too.
     #[error(
         "the device has too few votes for master_wins ({votes}): the node for which it votes and the other nodes can both have \
          quorum; set quorum.device.votes to {least} or more"
@@ -352,8 +359,8 @@ impl Options {
         }
     }
 
-    /// The expected votes at the start. They are never fewer than all votes. With downscaling, `expected_votes` may be
-    /// lower; it is then the minimum for later.
+    /// The expected votes at the start. They are never fewer than all votes. With downscaling,
+    /// `expected_votes` may be lower; it is then the minimum for later.
     fn expected(&self, total: u32, wrong: &mut Vec<Contradiction>) -> u32 {
         match self.expected_votes {
             Some(expected) if expected < total && !self.allow_downscale => {
@@ -429,8 +436,8 @@ impl Options {
     }
 }
 
-/// With `master_wins`, a single node has quorum if it has the device's vote. All other nodes together must not have a majority
-/// then.
+/// With `master_wins`, a single node has quorum if it has the device's vote. All other nodes
+/// together must not have a majority then.
 fn check_master(device: DeviceSettings, voters: &[Voter], expected: u32) -> Option<Caution> {
     let votes = || voters.iter().map(|voter| u64::from(voter.votes));
     let sum = votes().sum::<u64>();

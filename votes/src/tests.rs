@@ -1,4 +1,5 @@
-//! Tests of each feature. The model in `tests/model` shows that two partitions never both have quorum.
+//! Tests of each feature. The model in `tests/model` shows that two partitions never both have
+//! quorum.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -66,7 +67,8 @@ fn assemble(nodes: &mut [&mut NodeVotes]) -> Verdict {
     store(nodes)
 }
 
-/// Delivers a change to all members; all accept it, or all refuse it. Then the members store new voter sets.
+/// Delivers a change to all members; all accept it, or all refuse it. Then the members store new
+/// voter sets.
 fn apply(nodes: &mut [&mut NodeVotes], sender: u32, change: &Change) -> Result<Verdict, Refusal> {
     deliver(nodes, sender, change)?;
     Ok(store(nodes))
@@ -363,9 +365,9 @@ fn the_last_man_stands_when_the_losses_are_a_window_apart() {
 
 #[test]
 fn nodes_that_were_left_out_do_not_take_quorum_from_the_last_men() {
-    // Eight nodes become five, and the expected votes become five. Two of these five then join the three that were lost
-    // before. The three lost nodes still have the old voter set, in which five of eight are a majority. But there must
-    // be no quorum.
+    // Eight nodes become five, and the expected votes become five. Two of these five then join the
+    // three that were lost before. The three lost nodes still have the old voter set, in which five
+    // of eight are a majority. But there must be no quorum.
     let options = Options {
         last_man_standing: true,
         ..options(8)
@@ -440,7 +442,8 @@ fn a_node_that_leaves_takes_its_vote_along_down_to_the_floor() {
     );
 }
 
-/// Of five nodes, the fifth, the fourth and the third leave in this order. Returns the expected votes after each leave.
+/// Of five nodes, the fifth, the fourth and the third leave in this order. Returns the expected
+/// votes after each leave.
 fn leave_in_order(nodes: &mut [&mut NodeVotes]) -> Vec<u32> {
     let mut expected = Vec::new();
     for leaver in [5, 4, 3] {
@@ -600,8 +603,8 @@ fn a_devices_vote_counts_once_and_for_one_configuration() {
         "once"
     );
 
-    // The device has not voted in the next configuration yet. So the verdict is open, and the node's earlier quorum is
-    // kept.
+    // The device has not voted in the next configuration yet. So the verdict is open, and the
+    // node's earlier quorum is kept.
     let verdict = assemble(&mut [&mut a]);
     assert!(!verdict.is_quorate() && verdict.device_decides);
     assert!(a.vote_state().is_some_and(VoteState::is_pending) && a.own().quorate);

@@ -135,7 +135,8 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Computes the verdict for the members that are present. The order of the vote reports does not matter.
+/// Computes the verdict for the members that are present. The order of the vote reports does not
+/// matter.
 pub fn evaluate(vote_reports: &[VoteReport]) -> Verdict {
     Tally::of(vote_reports).verdict()
 }
@@ -228,7 +229,8 @@ impl<'a> Tally<'a> {
                 Some(true) => Cast::Master,
             }
         };
-        // Each member needs a grant of its own from the arbiters. One that still waits for it would lose its lease.
+        // Each member needs a grant of its own from the arbiters. One that still waits for it would
+        // lose its lease.
         let is_awaited = |device: Device| device.arbiters != 0 && device.alive && !device.polled;
         let verdict = self.decide(&|set| {
             let is_open = self.devices(set).any(is_awaited);
@@ -244,7 +246,8 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Whether the members have quorum if these arbiters vote for them: see [`Rules::arbiters`](crate::Rules::arbiters).
+    /// Whether the members have quorum if these arbiters vote for them: see
+    /// [`Rules::arbiters`](crate::Rules::arbiters).
     pub fn wins_with(&self, arbiters: u64) -> bool {
         self.decide(&|set| {
             if set.rules().arbiters == arbiters {
@@ -278,7 +281,8 @@ impl<'a> Tally<'a> {
     }
 
     fn decide(&self, cast: &dyn Fn(&VoterSet) -> Cast) -> Verdict {
-        // A reason against quorum is reported before one for it, and a special reason before a plain majority.
+        // A reason against quorum is reported before one for it, and a special reason before a
+        // plain majority.
         let rank = |verdict: &Verdict| (verdict.is_quorate(), verdict.reason == Reason::Majority);
         let worst = self
             .sets
@@ -299,8 +303,9 @@ impl<'a> Tally<'a> {
         })
     }
 
-    /// The votes of nodes and of the device that `wait_for_all` still waits for. Nodes that were taken out of all files are not awaited, except with
-    /// `two_node`, where nothing else keeps them from having quorum.
+    /// The votes of nodes and of the device that `wait_for_all` still waits for. Nodes that were
+    /// taken out of all files are not awaited, except with `two_node`, where nothing else keeps
+    /// them from having quorum.
     fn awaited_votes(&self, cast: &dyn Fn(&VoterSet) -> Cast) -> Option<u32> {
         let is_released = self
             .members
@@ -329,7 +334,8 @@ impl<'a> Tally<'a> {
 
     fn count(&self, set: &VoterSet, cast: Cast) -> Verdict {
         let is_whole = self.is_whole(set);
-        // A node that has lost its state directory has only its file, which may be old. The device would not notice that.
+        // A node that has lost its state directory has only its file, which may be old. The device
+        // would not notice that.
         let is_unproven = set.version == Version::default() && !is_whole && self.others_win(set);
         count(
             set,
@@ -340,7 +346,8 @@ impl<'a> Tally<'a> {
 
     /// Whether the seats that the members do not hold could win `set`, with the quorum device.
     fn others_win(&self, set: &VoterSet) -> bool {
-        // The device stores no voter set, so it would vote for the others as readily as for the members.
+        // The device stores no voter set, so it would vote for the others as readily as for the
+        // members.
         let mut cast = Cast::Master;
         if mutant!(DeviceIsWitness) {
             cast = Cast::Nothing;
@@ -348,7 +355,8 @@ impl<'a> Tally<'a> {
         count(set, |seat| !self.holds(set, seat), cast).is_quorate()
     }
 
-    /// Whether a member has this seat of `set`: it is the node, with the state directory that the seat was given to.
+    /// Whether a member has this seat of `set`: it is the node, with the state directory that the
+    /// seat was given to.
     pub(crate) fn holds(&self, set: &VoterSet, seat: &Seat) -> bool {
         let Some(member) = self.member(seat.node) else {
             return false;
@@ -357,7 +365,8 @@ impl<'a> Tally<'a> {
             return true;
         }
         let is_own = |seat: &Seat| seat.disk == Some(member.disk);
-        // A seat without a state directory belongs to the one that a ring with quorum has proposed for it.
+        // A seat without a state directory belongs to the one that a ring with quorum has proposed
+        // for it.
         let is_proposed = || {
             self.sets
                 .iter()
@@ -368,7 +377,8 @@ impl<'a> Tally<'a> {
         is_own(seat) || seat.disk.is_none() && (is_founder || is_proposed())
     }
 
-    /// The members that have no vote in a voter set in force, although their own file gives them one.
+    /// The members that have no vote in a voter set in force, although their own file gives them
+    /// one.
     pub fn without_vote(&self) -> Vec<u32> {
         let has_vote = |node| {
             self.sets.iter().all(|set| {
@@ -386,9 +396,10 @@ impl<'a> Tally<'a> {
             .collect()
     }
 
-    /// Whether those members count, too, that have a new state directory. All nodes of `set` must be present.
-    /// The old state directories may still be in use elsewhere, so they must be unable to win. That is not required
-    /// where it would protect nothing, because the new ones could found a second cluster.
+    /// Whether those members count, too, that have a new state directory. All nodes of `set` must
+    /// be present. The old state directories may still be in use elsewhere, so they must be unable
+    /// to win. That is not required where it would protect nothing, because the new ones could
+    /// found a second cluster.
     fn is_whole(&self, set: &VoterSet) -> bool {
         let is_new = |node| set.seat(node).is_some_and(|seat| !self.holds(set, seat));
         let is_founder = |seat: &Seat| {
@@ -415,20 +426,23 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Whether the members win `set` if the quorum device votes for them, and the other voters cannot win it, even with the
-    /// device. With `two_node` the other node always can, so only the first part is required.
+    /// Whether the members win `set` if the quorum device votes for them, and the other voters
+    /// cannot win it, even with the device. With `two_node` the other node always can, so only the
+    /// first part is required.
     pub(crate) fn dominates(&self, set: &VoterSet) -> bool {
         self.count(set, Cast::Master).is_quorate()
             && (!self.others_win(set) || set.rules().two_node || self.is_whole(set))
     }
 
-    /// Whether no other nodes can have quorum while the members stay together, except with `two_node`.
+    /// Whether no other nodes can have quorum while the members stay together, except with
+    /// `two_node`.
     pub fn is_decisive(&self) -> bool {
         self.sets.iter().all(|set| self.dominates(set))
     }
 
-    /// Whether the members have more than half of the expected votes in each voter set, and no device decides alone. Then
-    /// every partition with quorum contains one of them, except with `two_node`.
+    /// Whether the members have more than half of the expected votes in each voter set, and no
+    /// device decides alone. Then every partition with quorum contains one of them, except with
+    /// `two_node`.
     pub fn is_majority(&self) -> bool {
         let has_half = |set: &VoterSet| self.count(set, Cast::Nothing).total > set.expected() / 2;
         self.sets

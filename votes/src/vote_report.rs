@@ -6,17 +6,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::{DiskId, VoterSet, Wish};
 
-/// One member's contribution to the verdict. The verdict depends on the members' vote reports and on nothing else.
+/// One member's contribution to the verdict. The verdict depends on the members' vote reports and
+/// on nothing else.
 #[derive(Clone, Debug, Eq, Hash, PartialEq, Deserialize, Serialize)]
 pub struct VoteReport {
     /// The node's id.
     pub node: u32,
     /// The id of its state directory.
     pub disk: DiskId,
-    /// Whether it votes by its file while no member knows a voter set. A node does not if it was added to an existing cluster,
-    /// or if its stored votes were damaged.
+    /// Whether it votes by its file while no member knows a voter set. A node does not if it was
+    /// added to an existing cluster, or if its stored votes were damaged.
     pub may_found: bool,
-    /// It was added to an existing cluster, and had not met it when it started. So it is certain that the cluster is not new.
+    /// It was added to an existing cluster, and had not met it when it started. So it is certain
+    /// that the cluster is not new.
     pub is_joining: bool,
     /// The voter sets that it knows.
     pub known: KnownSets,
@@ -26,8 +28,8 @@ pub struct VoteReport {
     pub is_overridden: bool,
     /// Whether the node had quorum in its last configuration.
     pub quorate: bool,
-    /// Whether the node waits for all nodes (`wait_for_all`): it has not had quorum since it started, or since it lost
-    /// quorum.
+    /// Whether the node waits for all nodes (`wait_for_all`): it has not had quorum since it
+    /// started, or since it lost quorum.
     pub is_waiting: bool,
     /// Whether the node has announced that it leaves.
     pub leaving: bool,
@@ -44,8 +46,8 @@ impl VoteReport {
     }
 }
 
-/// The latest voter set that is known to be decided, and the proposals after it. Any of them may be decided elsewhere, so
-/// all are in force.
+/// The latest voter set that is known to be decided, and the proposals after it. Any of them may be
+/// decided elsewhere, so all are in force.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq, Deserialize, Serialize)]
 pub struct KnownSets {
     /// `None` until the cluster is founded.
@@ -65,7 +67,8 @@ impl KnownSets {
 
     /// What all of `parts` know together.
     pub fn union<'a>(parts: impl Iterator<Item = &'a Self> + Clone) -> Self {
-        // Two decided sets with one version come from force or `two_node` on both sides. Either of them will do.
+        // Two decided sets with one version come from force or `two_node` on both sides. Either of
+        // them will do.
         let decided = parts
             .clone()
             .filter_map(|part| part.decided.as_ref())

@@ -1,4 +1,5 @@
-//! The votes of one configuration, and the rule for voter sets: [`VoteState::propose`] and [`VoteState::on_stored`].
+//! The votes of one configuration, and the rule for voter sets: [`VoteState::propose`] and
+//! [`VoteState::on_stored`].
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,7 +10,8 @@ use crate::{
     Device, KnownSets, Rules, Tally, Verdict, Version, VoteReport, VoterSet, VotesError, Wish, wish,
 };
 
-/// A change of votes within a configuration. Changes are sent in the total order, so all members reach the same state.
+/// A change of votes within a configuration. Changes are sent in the total order, so all members
+/// reach the same state.
 #[derive(Clone, Debug, Eq, PartialEq, Deserialize, Serialize)]
 pub enum Change {
     /// The state of the sender's quorum device has changed.
@@ -20,17 +22,19 @@ pub enum Change {
     Stored(Arc<VoterSet>),
     /// The window of last man standing has ended.
     Shrink,
-    /// An operator sets the expected votes. Fewer than now mean that the absent nodes are off, as with [`Self::Force`].
+    /// An operator sets the expected votes. Fewer than now mean that the absent nodes are off, as
+    /// with [`Self::Force`].
     Expected(u32),
-    /// An operator sets a node's votes. Without quorum this is [`Self::Force`], if the members have a majority then.
+    /// An operator sets a node's votes. Without quorum this is [`Self::Force`], if the members have
+    /// a majority then.
     Votes {
         /// The node whose votes are set.
         node: u32,
         /// The new number of votes.
         votes: u32,
     },
-    /// An operator states that the absent nodes are off. The members become the voter set at once, without the rule. Nodes
-    /// that return get their seats back by ordinary changes.
+    /// An operator states that the absent nodes are off. The members become the voter set at once,
+    /// without the rule. Nodes that return get their seats back by ordinary changes.
     Force,
     /// An operator ends the wait for all nodes (`wait_for_all`).
     CancelWaitForAll,
@@ -44,7 +48,8 @@ pub enum Obstacle {
     /// Only a ring with quorum changes the voter set.
     #[error("this partition has no quorum; start the missing nodes, or {FORCE}")]
     NoQuorum,
-    /// No member has stored a voter set, so the quorum device counts only if the absent nodes could not win with it.
+    /// No member has stored a voter set, so the quorum device counts only if the absent nodes could
+    /// not win with it.
     #[error(
         "these nodes have no stored votes, so the quorum device does not count yet; start the missing nodes, or {FORCE}"
     )]
@@ -60,7 +65,8 @@ pub enum Obstacle {
         /// The votes that quorum would require.
         quorum: u32,
     },
-    /// Voters that are absent, or have lost their state directory, could still win a voter set in force.
+    /// Voters that are absent, or have lost their state directory, could still win a voter set in
+    /// force.
     #[error(
         "{} could still get quorum from the quorum device with the old votes; start them with their former state \
          directories, or {FORCE}",
@@ -132,12 +138,14 @@ pub struct VoteState {
     members: Vec<VoteReport>,
     known: KnownSets,
     verdict: Verdict,
-    /// The members that have stored the last pending voter set, if it was proposed in this configuration.
+    /// The members that have stored the last pending voter set, if it was proposed in this
+    /// configuration.
     witnesses: Option<BTreeSet<u32>>,
 }
 
 impl VoteState {
-    /// Computes the verdict for a new configuration. A member whose votes are unknown has no vote report.
+    /// Computes the verdict for a new configuration. A member whose votes are unknown has no vote
+    /// report.
     pub fn new(mut members: Vec<VoteReport>) -> Self {
         members.sort_by_key(|member| member.node);
         let known = KnownSets::union(members.iter().map(|member| &member.known));
@@ -156,7 +164,8 @@ impl VoteState {
         state
     }
 
-    /// The members' vote reports, with all changes applied, but without the voter sets: see [`Self::known`].
+    /// The members' vote reports, with all changes applied, but without the voter sets: see
+    /// [`Self::known`].
     pub fn members(&self) -> &[VoteReport] {
         &self.members
     }
@@ -185,7 +194,8 @@ impl VoteState {
         self.verdict
     }
 
-    /// Whether the verdict is open: a quorum device has not voted in this configuration yet, and its vote would give quorum.
+    /// Whether the verdict is open: a quorum device has not voted in this configuration yet, and
+    /// its vote would give quorum.
     pub fn is_pending(&self) -> bool {
         self.verdict.device_decides
             && self
@@ -199,8 +209,9 @@ impl VoteState {
         self.witnesses.as_ref().and(self.known.pending.last())
     }
 
-    /// Whether the other members can wait for this one, and keep quorum meanwhile. No other nodes may be able to have it at the
-    /// same time. With `two_node`, each node has quorum without the other one in any case.
+    /// Whether the other members can wait for this one, and keep quorum meanwhile. No other nodes
+    /// may be able to have it at the same time. With `two_node`, each node has quorum without the
+    /// other one in any case.
     pub fn stands_without(&self, node: u32) -> bool {
         let others = self.tally().only(|member| member.node != node);
         self.verdict.is_quorate()
@@ -261,7 +272,8 @@ impl VoteState {
         }
     }
 
-    /// Applies a change of `sender` at its position in the total order, and computes the verdict again.
+    /// Applies a change of `sender` at its position in the total order, and computes the verdict
+    /// again.
     ///
     /// # Errors
     /// The change is refused here, and at all other members, too.
@@ -313,8 +325,9 @@ impl VoteState {
         Ok(wish::of_file(&tally, &latest, file)?)
     }
 
-    /// The first half of the rule. Returns the voter sets that would be in force with `next` as a proposal, or `None` if nothing
-    /// is left to decide. A proposal that the members could not decide is not made: it would only narrow quorum.
+    /// The first half of the rule. Returns the voter sets that would be in force with `next` as a
+    /// proposal, or `None` if nothing is left to decide. A proposal that the members could not
+    /// decide is not made: it would only narrow quorum.
     fn check(&self, mut next: VoterSet) -> Result<Option<KnownSets>, Obstacle> {
         let latest = self.latest()?;
         if next.is_like(&latest) && (self.witnesses.is_some() || self.known.pending.is_empty()) {
@@ -400,7 +413,8 @@ impl VoteState {
         self.witnesses = None;
     }
 
-    /// The members with the votes that they have in `set`, independent of absent nodes and of the device.
+    /// The members with the votes that they have in `set`, independent of absent nodes and of the
+    /// device.
     fn members_of(&self, set: &VoterSet) -> Result<VoterSet, Obstacle> {
         let rules = Rules {
             extra_votes: 0,
@@ -513,8 +527,9 @@ impl VoteState {
     }
 }
 
-/// The voter set of the members that have had quorum until now, if others bring a decision that outranks it. By the rule, a
-/// majority knows every decision, so that one comes from force or from another cluster. The running side keeps its voters.
+/// The voter set of the members that have had quorum until now, if others bring a decision that
+/// outranks it. By the rule, a majority knows every decision, so that one comes from force or from
+/// another cluster. The running side keeps its voters.
 fn reaffirmed(members: &[VoteReport], known: &KnownSets) -> Option<KnownSets> {
     let running = || members.iter().filter(|member| member.quorate);
     let theirs = KnownSets::union(running().map(|member| &member.known));

@@ -4,15 +4,16 @@
 //! version=0.3 expected=4 device=1 1:1:5f3a09c1d2e4b677 2:1:0c11aa904be27d35 3:1
 //! ```
 //!
-//! A seat is the node, its votes and the id of its state directory. The other words are `master_wins=1`, `two_node=1`,
-//! `arbiters=` with their id, and `tie_breaker=` with `lowest`, `highest` or a list of nodes. Unknown words with `=` are ignored.
+//! A seat is the node, its votes and the id of its state directory. The other words are
+//! `master_wins=1`, `two_node=1`, `arbiters=` with their id, and `tie_breaker=` with `lowest`,
+//! `highest` or a list of nodes. Unknown words with `=` are ignored.
 
 use std::{fmt, str::FromStr, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
-/// Identifies the content of a state directory. A node that loses its stored votes gets a new id, because it no longer knows
-/// the voter sets that it has witnessed.
+/// Identifies the content of a state directory. A node that loses its stored votes gets a new id,
+/// because it no longer knows the voter sets that it has witnessed.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Deserialize, Serialize)]
 pub struct DiskId(pub u64);
 
@@ -23,21 +24,23 @@ pub struct Seat {
     pub node: u32,
     /// Its votes; may be 0.
     pub votes: u32,
-    /// The state directory with which the node has these votes. `None` in a configuration file, and for a node that has been
-    /// absent since the cluster was founded.
+    /// The state directory with which the node has these votes. `None` in a configuration file, and
+    /// for a node that has been absent since the cluster was founded.
     pub disk: Option<DiskId>,
 }
 
 /// The order of voter sets. That of a configuration file has the default, which is the lowest.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Version {
-    /// How often quorum was forced. A forced voter set outranks the changes that only the absent nodes know.
+    /// How often quorum was forced. A forced voter set outranks the changes that only the absent
+    /// nodes know.
     pub forced: u32,
     /// Grows with each proposal.
     pub number: u64,
 }
 
-/// The rule that selects the half that keeps quorum after an even split: the half with a certain node.
+/// The rule that selects the half that keeps quorum after an even split: the half with a certain
+/// node.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum TieBreaker {
     /// The node with the lowest id that has votes.
@@ -55,8 +58,8 @@ pub struct Rules {
     pub extra_votes: u32,
     /// The votes of the quorum device; 0 without one.
     pub device_votes: u32,
-    /// Identifies the arbiters that the device consists of; 0 for corosync-qdevice. Other arbiters know nothing of their
-    /// grants, so replacing them is a change of the voter set.
+    /// Identifies the arbiters that the device consists of; 0 for corosync-qdevice. Other arbiters
+    /// know nothing of their grants, so replacing them is a change of the voter set.
     pub arbiters: u64,
     /// The device may give quorum to any one voter (`master_wins`).
     pub master_wins: bool,
@@ -66,8 +69,8 @@ pub struct Rules {
     pub tie_breaker: Option<TieBreaker>,
 }
 
-/// Everything that the verdict depends on. Two partitions that count by the same voter set never both have quorum, except
-/// with `two_node`, or with `master_wins` beside a majority.
+/// Everything that the verdict depends on. Two partitions that count by the same voter set never
+/// both have quorum, except with `two_node`, or with `master_wins` beside a majority.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct VoterSet {
     /// Its place in the order of voter sets.
@@ -145,7 +148,8 @@ impl VoterSet {
         })
     }
 
-    /// The same voter set with `expected` expected votes, but at least those of the seats and the device.
+    /// The same voter set with `expected` expected votes, but at least those of the seats and the
+    /// device.
     #[must_use]
     pub fn expecting(&self, expected: u32) -> Self {
         let extra_votes = expected
@@ -189,8 +193,8 @@ impl VoterSet {
         self.total() + self.rules.device_votes + self.rules.extra_votes
     }
 
-    /// The node whose half keeps quorum after an even split. `None` if there is no tie-breaker, or none of its candidates has
-    /// votes.
+    /// The node whose half keeps quorum after an even split. `None` if there is no tie-breaker, or
+    /// none of its candidates has votes.
     pub fn tie_breaker_node(&self) -> Option<u32> {
         let mut voters = self
             .seats

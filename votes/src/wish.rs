@@ -1,5 +1,5 @@
-//! Wishes: which voter set the members would like to have. Nothing here can cause split brain, because
-//! [`VoteState`](crate::VoteState) applies the same rule to every wish.
+//! Wishes: which voter set the members would like to have. Nothing here can cause split brain,
+//! because [`VoteState`](crate::VoteState) applies the same rule to every wish.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ pub struct Wish {
     pub file: Arc<VoterSet>,
     /// Whether the node waits for all nodes whenever it starts or has lost quorum (`wait_for_all`).
     pub wait_for_all: bool,
-    /// With downscaling, the node gives up its seat when it leaves, unless fewer votes than these would be expected then.
+    /// With downscaling, the node gives up its seat when it leaves, unless fewer votes than these
+    /// would be expected then.
     pub downscale_floor: Option<u32>,
 }
 
@@ -33,8 +34,9 @@ impl Wish {
         }
     }
 
-    /// Whether a node that starts waits for all. A file without `two_node` does not ask for that by default. But while
-    /// `two_node` is in force, nothing else keeps the node from having quorum beside the other one.
+    /// Whether a node that starts waits for all. A file without `two_node` does not ask for that by
+    /// default. But while `two_node` is in force, nothing else keeps the node from having quorum
+    /// beside the other one.
     pub(crate) fn waits_for_all(&self, known: &KnownSets) -> bool {
         let is_pair = known
             .decided
@@ -44,8 +46,8 @@ impl Wish {
     }
 }
 
-/// The file that the members agree on: all members that it lists have it. The others are being removed, and tools often leave
-/// their files as they are.
+/// The file that the members agree on: all members that it lists have it. The others are being
+/// removed, and tools often leave their files as they are.
 pub(crate) fn agreed_file<'a>(tally: &Tally<'a>, latest: &VoterSet) -> Option<&'a VoterSet> {
     tally
         .members()
@@ -60,8 +62,8 @@ pub(crate) fn agreed_file<'a>(tally: &Tally<'a>, latest: &VoterSet) -> Option<&'
         })
 }
 
-/// Whether `file` takes seats from members, although those that stay are less than half of all voters, by votes and by number.
-/// One stray file must not do that.
+/// Whether `file` takes seats from members, although those that stay are less than half of all
+/// voters, by votes and by number. One stray file must not do that.
 pub(crate) fn overrules(tally: &Tally<'_>, latest: &VoterSet, file: &VoterSet) -> bool {
     let present = latest
         .seats()
@@ -73,8 +75,8 @@ pub(crate) fn overrules(tally: &Tally<'_>, latest: &VoterSet, file: &VoterSet) -
     !removed.is_empty() && 2 * votes < latest.total() && 2 * staying.len() < latest.seats().len()
 }
 
-/// The voter set that follows from `file`. A node gets a seat when it is a member, so that a node that never arrives costs
-/// nothing. Votes that an operator has set stay until the seats change.
+/// The voter set that follows from `file`. A node gets a seat when it is a member, so that a node
+/// that never arrives costs nothing. Votes that an operator has set stay until the seats change.
 pub(crate) fn of_file(
     tally: &Tally<'_>,
     latest: &VoterSet,
@@ -102,7 +104,8 @@ pub(crate) fn of_file(
     }
     let mut rules = file.rules().clone();
     if seats.len() < file.seats().len() {
-        // A pair stays a pair until its third node arrives, and the device's votes do not outweigh those that are there.
+        // A pair stays a pair until its third node arrives, and the device's votes do not outweigh
+        // those that are there.
         rules.two_node = latest.rules().two_node && rules.device_votes == 0;
         rules.device_votes = rules.device_votes.min(
             seats
@@ -112,7 +115,8 @@ pub(crate) fn of_file(
                 .saturating_sub(1),
         );
     }
-    // Arbiters have no vote in a file with three nodes, but a pair needs them until the third one arrives.
+    // Arbiters have no vote in a file with three nodes, but a pair needs them until the third one
+    // arrives.
     if has_same_nodes
         && seats.len() < file.seats().len()
         && rules.device_votes == 0
@@ -130,7 +134,8 @@ pub(crate) fn of_file(
     seated(tally, seats, rules)
 }
 
-/// The latest voter set, with seats for the members that all voters list. This is the wish if no file is agreed or can apply.
+/// The latest voter set, with seats for the members that all voters list. This is the wish if no
+/// file is agreed or can apply.
 pub(crate) fn unchanged(tally: &Tally<'_>, latest: &VoterSet) -> Result<VoterSet, VotesError> {
     let (voters, others): (Vec<&VoteReport>, Vec<_>) = tally
         .members()
@@ -153,8 +158,8 @@ pub(crate) fn unchanged(tally: &Tally<'_>, latest: &VoterSet) -> Result<VoterSet
     )
 }
 
-/// The voter set of the members alone: the wish of last man standing, and what an operator forces. If none of them has a
-/// vote, each gets one.
+/// The voter set of the members alone: the wish of last man standing, and what an operator forces.
+/// If none of them has a vote, each gets one.
 pub(crate) fn of_members(
     tally: &Tally<'_>,
     latest: &VoterSet,
@@ -173,7 +178,8 @@ pub(crate) fn of_members(
     seated(tally, seats, rules)
 }
 
-/// Gives the seats to the state directories that the members have now, and takes them from those that leave with downscaling.
+/// Gives the seats to the state directories that the members have now, and takes them from those
+/// that leave with downscaling.
 fn seated(tally: &Tally<'_>, mut seats: Vec<Seat>, rules: Rules) -> Result<VoterSet, VotesError> {
     let mut expected = seats.iter().fold(rules.extra_votes, |sum, seat| {
         sum.saturating_add(seat.votes)

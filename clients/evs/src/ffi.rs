@@ -1,7 +1,8 @@
 //! The functions of `corosync/evs.h`.
 //!
-//! Each function checks its arguments, finds the handle, and calls safe code. A null pointer results in an error code.
-//! The caller guarantees that other pointers are valid, as the manual pages require.
+//! Each function checks its arguments, finds the handle, and calls safe code. A null pointer
+//! results in an error code. The caller guarantees that other pointers are valid, as the manual
+//! pages require.
 
 use std::{
     ffi::{c_int, c_uint, c_void},
@@ -47,7 +48,8 @@ pub(crate) struct IoVec {
     len: usize,
 }
 
-// With "C-unwind", a C++ exception that leaves a callback aborts the program. With "C" it would be undefined behaviour.
+// With "C-unwind", a C++ exception that leaves a callback aborts the program. With "C" it would be
+// undefined behaviour.
 type DeliverFn = unsafe extern "C-unwind" fn(u64, c_uint, *const c_void, usize);
 type ConfchgFn = unsafe extern "C-unwind" fn(
     u64,
@@ -75,11 +77,12 @@ struct Bound {
     callbacks: Callbacks,
 }
 
-/// The handles of this process. The table is never freed, because a thread may use it while the process exits.
+/// The handles of this process. The table is never freed, because a thread may use it while the
+/// process exits.
 static TABLE: AtomicPtr<Chained> = AtomicPtr::new(ptr::null_mut());
 
-/// A table, and the table of the parent process that it replaced after a fork. The parent's locks may be held by
-/// threads that do not exist here, so the old table is never used again.
+/// A table, and the table of the parent process that it replaced after a fork. The parent's locks
+/// may be held by threads that do not exist here, so the old table is never used again.
 struct Chained {
     table: HandleTable<Bound>,
     _of_parent: *const Chained,
@@ -152,7 +155,8 @@ pub(crate) unsafe extern "C" fn evs_initialize(
     callbacks: *const Callbacks,
 ) -> c_int {
     guarded(|| {
-        // SAFETY: the caller guarantees a valid pointer or null; the function pointers inside may be null.
+        // SAFETY: the caller guarantees a valid pointer or null; the function pointers inside may
+        // be null.
         let callbacks = unsafe { callbacks.as_ref() }.copied().unwrap_or_default();
         if handle.is_null() {
             return CsError::InvalidParam;
@@ -286,7 +290,8 @@ pub(crate) unsafe extern "C" fn evs_leave(
 /// evs_mcast_joined(3)
 ///
 /// # Safety
-/// `iovec` is valid for reads of `iov_len` elements, and the buffers in it for reads of their lengths.
+/// `iovec` is valid for reads of `iov_len` elements, and the buffers in it for reads of their
+/// lengths.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn evs_mcast_joined(
     handle: u64,
@@ -306,8 +311,8 @@ pub(crate) unsafe extern "C" fn evs_mcast_joined(
 /// evs_mcast_groups(3)
 ///
 /// # Safety
-/// `groups` and `iovec` are valid for reads of `group_entries` and `iov_len` elements. The buffers in `iovec` are valid
-/// for reads of their lengths.
+/// `groups` and `iovec` are valid for reads of `group_entries` and `iov_len` elements. The buffers
+/// in `iovec` are valid for reads of their lengths.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn evs_mcast_groups(
     handle: u64,
@@ -334,8 +339,8 @@ pub(crate) unsafe extern "C" fn evs_mcast_groups(
 /// evs_membership_get(3)
 ///
 /// # Safety
-/// Each pointer is null or valid for writes. `member_list_entries` is also valid for reads, and `member_list` has room
-/// for the number of elements that it gives.
+/// Each pointer is null or valid for writes. `member_list_entries` is also valid for reads, and
+/// `member_list` has room for the number of elements that it gives.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn evs_membership_get(
     handle: u64,
@@ -357,10 +362,11 @@ pub(crate) unsafe extern "C" fn evs_membership_get(
         }
         let mut entries = members.len();
         if !member_list.is_null() {
-            // SAFETY: not null, as checked above, so the caller guarantees that it is valid for reads.
+            // SAFETY: not null, as checked above, so the caller guarantees that it is valid for
+            // reads.
             entries = entries.min(unsafe { member_list_entries.read() });
-            // SAFETY: the caller guarantees room for `entries` elements. The source is our own list, which has at least
-            // as many.
+            // SAFETY: the caller guarantees room for `entries` elements. The source is our own
+            // list, which has at least as many.
             unsafe { member_list.copy_from_nonoverlapping(members.as_ptr(), entries) };
         }
         if !member_list_entries.is_null() {
@@ -372,19 +378,21 @@ pub(crate) unsafe extern "C" fn evs_membership_get(
 }
 
 impl Callbacks {
-    /// Calls the program's callback for an event. No lock is held, so the callback may use its own handle.
+    /// Calls the program's callback for an event. No lock is held, so the callback may use its own
+    /// handle.
     fn tell(&self, handle: u64, event: &Event) {
         match event {
             Event::Deliver { nodeid, message } => {
                 let Some(deliver) = self.deliver else { return };
                 // Programs cast the message to their own structures, which need alignment.
                 if message.as_ptr().cast::<u64>().is_aligned() {
-                    // SAFETY: the program registered this function with the declared arguments. The message lives until
-                    // it returns.
+                    // SAFETY: the program registered this function with the declared arguments. The
+                    // message lives until it returns.
                     unsafe { deliver(handle, *nodeid, message.as_ptr().cast(), message.len()) };
                 } else {
                     let mut words = vec![0_u64; message.len().div_ceil(size_of::<u64>())];
-                    // SAFETY: copies `message.len()` bytes into a new buffer that has room for them.
+                    // SAFETY: copies `message.len()` bytes into a new buffer that has room for
+                    // them.
                     unsafe {
                         words
                             .as_mut_ptr()
@@ -408,8 +416,8 @@ impl Callbacks {
                     kind: *kind as c_uint,
                     seq: ring.seq,
                 };
-                // SAFETY: the program registered this function with the declared arguments. The lists and `ring` live
-                // until it returns.
+                // SAFETY: the program registered this function with the declared arguments. The
+                // lists and `ring` live until it returns.
                 unsafe {
                     confchg(
                         handle,
@@ -445,8 +453,8 @@ unsafe fn copy_groups(groups: *const EvsGroup, entries: usize) -> Result<Vec<Gro
 }
 
 /// # Safety
-/// `iovec` is valid for reads of `entries` elements. The buffers in it are valid for reads of their lengths, as long as
-/// the result is used.
+/// `iovec` is valid for reads of `entries` elements. The buffers in it are valid for reads of their
+/// lengths, as long as the result is used.
 unsafe fn pieces<'a>(iovec: *const IoVec, entries: c_uint) -> Result<Vec<&'a [u8]>, CsError> {
     if entries == 0 {
         return Ok(Vec::new());

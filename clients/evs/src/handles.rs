@@ -1,7 +1,7 @@
 //! The table of open handles.
 //!
-//! A handle consists of the process id and a counter, and is never reused. So a handle is invalid if it was finalised,
-//! was never created, or was created by a parent process.
+//! A handle consists of the process id and a counter, and is never reused. So a handle is invalid
+//! if it was finalised, was never created, or was created by a parent process.
 
 use std::{
     collections::BTreeMap,

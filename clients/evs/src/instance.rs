@@ -1,9 +1,10 @@
 //! The connection behind a handle. Several threads may use it.
 //!
-//! Calls run one at a time; other threads wait. The daemon usually replies at once. While a ring forms or the ring's
-//! queue is full, it replies when that is over. Events have their own lock, which is held only while an event is taken
-//! out. It is not held while a thread waits for an event, nor while a callback runs. So a callback may use its own
-//! handle, and a thread that waits for events does not block other threads.
+//! Calls run one at a time; other threads wait. The daemon usually replies at once. While a ring
+//! forms or the ring's queue is full, it replies when that is over. Events have their own lock,
+//! which is held only while an event is taken out. It is not held while a thread waits for an
+//! event, nor while a callback runs. So a callback may use its own handle, and a thread that waits
+//! for events does not block other threads.
 
 use std::{
     os::fd::{AsFd as _, BorrowedFd},
@@ -198,8 +199,8 @@ impl Instance {
             .map_or_else(|error| error, |reply| code(&reply))
     }
 
-    /// Sends a request and waits for the reply. `bytes` encodes the request; `request` is of the same kind and selects
-    /// the decoder of the reply.
+    /// Sends a request and waits for the reply. `bytes` encodes the request; `request` is of the
+    /// same kind and selects the decoder of the reply.
     fn call(
         &self,
         bytes: &impl Encode,
@@ -232,7 +233,8 @@ impl Calls {
             Sent::Yes => {}
         }
         loop {
-            // A reply ends the wait at once. The timeout on each wait is needed to detect that the daemon has died.
+            // A reply ends the wait at once. The timeout on each wait is needed to detect that the
+            // daemon has died.
             if let Some(reply) = replies.wait(SLICE).map_err(|error| code_of(&error))? {
                 return Ok(reply);
             }

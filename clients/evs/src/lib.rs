@@ -1,10 +1,11 @@
 //! libevs: extended virtual synchrony for C programs.
 //!
-//! The library provides the functions of `corosync/evs.h`, as described in the manual pages of this directory. `ffi` is
-//! the interface to C and contains all `unsafe` code. `handles` holds the open handles, `instance` is one connection, and
-//! `outcome` converts errors to `cs_error_t`.
+//! The library provides the functions of `corosync/evs.h`, as described in the manual pages of this
+//! directory. `ffi` is the interface to C and contains all `unsafe` code. `handles` holds the open
+//! handles, `instance` is one connection, and `outcome` converts errors to `cs_error_t`.
 //!
-//! A panic is a bug in this library. The call then returns `CS_ERR_LIBRARY`; the panic never reaches the caller's frames.
+//! A panic is a bug in this library. The call then returns `CS_ERR_LIBRARY`; the panic never
+//! reaches the caller's frames.
 
 #![deny(unsafe_code)]
 

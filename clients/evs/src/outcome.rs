@@ -3,7 +3,8 @@
 use ipc::{client::ConnectionError, message::CsError};
 use rustix::io::Errno;
 
-/// The code for a failed connection. `CS_ERR_TRY_AGAIN` if the connection may succeed a little later.
+/// The code for a failed connection. `CS_ERR_TRY_AGAIN` if the connection may succeed a little
+/// later.
 pub(crate) fn code_of(error: &ConnectionError) -> CsError {
     match error {
         ConnectionError::NotReady => CsError::TryAgain,

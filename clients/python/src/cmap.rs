@@ -179,5 +179,6 @@ impl ToPython for Event {
     }
 }
 
-/// The encoding of strings. cmap allows arbitrary bytes in them; bytes that are not UTF-8 survive a round trip.
+/// The encoding of strings. cmap allows arbitrary bytes in them; bytes that are not UTF-8 survive a
+/// round trip.
 const TEXT: (&str, &str) = ("utf-8", "surrogateescape");

@@ -69,7 +69,8 @@ impl Connection {
     }
 }
 
-/// Makes an instance of a service's class. `within`: how long opening waits for a daemon that is not ready, in seconds.
+/// Makes an instance of a service's class. `within`: how long opening waits for a daemon that is
+/// not ready, in seconds.
 pub(crate) fn create<C: Client, S: PyClass<BaseType = Connection>>(
     instance: Option<String>,
     within: f64,
@@ -212,7 +213,8 @@ impl<C: Client> Session<C> {
         drop(self.end.acquire().await);
     }
 
-    /// Yields to other tasks periodically. Otherwise a task that always finds an event would starve them.
+    /// Yields to other tasks periodically. Otherwise a task that always finds an event would starve
+    /// them.
     async fn take_turn(&self) {
         if self.turns.fetch_add(1, Ordering::Relaxed) % TURNS_IN_A_ROW == TURNS_IN_A_ROW - 1 {
             yield_now().await;
@@ -222,8 +224,8 @@ impl<C: Client> Session<C> {
 
 impl<C: Client> Drop for Session<C> {
     fn drop(&mut self) {
-        // A forked child shares the set of watched descriptors with its parent. If it dropped the events, the parent would
-        // not be woken any more.
+        // A forked child shares the set of watched descriptors with its parent. If it dropped the
+        // events, the parent would not be woken any more.
         if self.process != std::process::id() {
             mem::forget(self.events.get_mut().take());
         }

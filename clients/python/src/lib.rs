@@ -1,7 +1,7 @@
 //! The native half of the Python package `corosync`: calls and events of `corosync-client`.
 //!
-//! The public half is in `python/corosync`: classes, types and documentation. A class there has one native counterpart,
-//! and each of its methods returns a [`Call`](call::Call).
+//! The public half is in `python/corosync`: classes, types and documentation. A class there has one
+//! native counterpart, and each of its methods returns a [`Call`](call::Call).
 
 mod call;
 mod cmap;

@@ -1,4 +1,5 @@
-//! The tokio runtime of the process. One of its threads watches the descriptors and timers of all connections.
+//! The tokio runtime of the process. One of its threads watches the descriptors and timers of all
+//! connections.
 
 use std::{io, mem, sync::Mutex};
 
@@ -9,8 +10,9 @@ use crate::wakers::lock;
 
 /// The runtime. The first call starts it, and it runs until the process exits.
 ///
-/// A forked child has none of its parent's threads, so it gets a runtime of its own. The mutex is locked only by threads that
-/// hold the interpreter, as the one that forks does. So it is never locked in a new child.
+/// A forked child has none of its parent's threads, so it gets a runtime of its own. The mutex is
+/// locked only by threads that hold the interpreter, as the one that forks does. So it is never
+/// locked in a new child.
 pub(crate) fn handle(_py: Python<'_>) -> io::Result<Handle> {
     static RUNTIME: Mutex<Option<Started>> = Mutex::new(None);
     let process = std::process::id();

@@ -1,7 +1,8 @@
 //! Wakes the task or thread that is waiting for a call.
 //!
-//! The threads of the runtime never run Python code. If the interpreter shut down in the meantime, that would crash the
-//! process. So they write to a descriptor, which wakes a thread or an event loop.
+//! The threads of the runtime never run Python code. If the interpreter shut down in the meantime,
+//! that would crash the process. So they write to a descriptor, which wakes a thread or an event
+//! loop.
 
 use std::{
     io,
@@ -22,7 +23,8 @@ use rustix::{
     io::Errno,
 };
 
-/// An eventfd that becomes readable when it is signalled. As a waker, it wakes the thread in [`Self::wait`].
+/// An eventfd that becomes readable when it is signalled. As a waker, it wakes the thread in
+/// [`Self::wait`].
 pub(crate) struct Notifier(OwnedFd);
 
 impl Notifier {
@@ -34,7 +36,8 @@ impl Notifier {
     }
 
     fn notify(&self) {
-        // Fails only if the counter would overflow, in which case the descriptor is already readable.
+        // Fails only if the counter would overflow, in which case the descriptor is already
+        // readable.
         let _: Result<usize, Errno> = rustix::io::write(&self.0, &1_u64.to_ne_bytes());
     }
 
@@ -119,8 +122,8 @@ struct SleepingTask {
 }
 
 impl TaskWaker {
-    /// Returns what the task must yield to its event loop: a future that completes when the call can continue. `None`
-    /// yields to other tasks and then continues.
+    /// Returns what the task must yield to its event loop: a future that completes when the call
+    /// can continue. `None` yields to other tasks and then continues.
     pub(crate) fn sleep(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         static PREPARE: PyOnceLock<Py<PyFunction>> = PyOnceLock::new();
         let prepared = PREPARE

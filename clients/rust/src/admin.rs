@@ -1,6 +1,8 @@
-//! The admin API: the state of this node and of all members, their history, and commands to the cluster.
+//! The admin API: the state of this node and of all members, their history, and commands to the
+//! cluster.
 //!
-//! Only this project's daemon has it. It is what `corosyncctl` uses. The client blocks, and needs no runtime.
+//! Only this project's daemon has it. It is what `corosyncctl` uses. The client blocks, and needs
+//! no runtime.
 //!
 //! ```no_run
 //! # fn main() -> Result<(), corosync_client::admin::ClientError> {
@@ -69,7 +71,8 @@ const COMMAND_MAX: Duration = Duration::from_secs(120);
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 impl Client {
-    /// A client of the daemon with this [instance](crate::instance) name, which waits for it for `timeout`, but at least a second.
+    /// A client of the daemon with this [instance](crate::instance) name, which waits for it for
+    /// `timeout`, but at least a second.
     pub fn new(instance: Option<&str>, timeout: Duration) -> Self {
         Self {
             socket: socket_name(crate::instance(instance).as_deref()),
@@ -85,8 +88,9 @@ impl Client {
         self.request(Method::GET, "/v1/node", Vec::new(), self.timeout)
     }
 
-    /// The states of all members, each with a test of its disk and a check of its files. With `since_ms`, their events are
-    /// the history from that Unix time on. A silent member delays the answer by two seconds.
+    /// The states of all members, each with a test of its disk and a check of its files. With
+    /// `since_ms`, their events are the history from that Unix time on. A silent member delays the
+    /// answer by two seconds.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -104,7 +108,8 @@ impl Client {
         self.query(&format!("/v1/history?since_ms={since_ms}"))
     }
 
-    /// The value that this node uses for a configuration key such as `totem.token`, also if it is a default.
+    /// The value that this node uses for a configuration key such as `totem.token`, also if it is a
+    /// default.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -117,8 +122,8 @@ impl Client {
         )
     }
 
-    /// Runs a command, and waits for its outcome. While the daemon is [busy](ErrorKind::Busy), the command is repeated until the
-    /// client's timeout.
+    /// Runs a command, and waits for its outcome. While the daemon is [busy](ErrorKind::Busy), the
+    /// command is repeated until the client's timeout.
     ///
     /// # Errors
     /// See [`ClientError`] and [`Command`].
@@ -217,7 +222,8 @@ fn exchange(
                 .to_bytes(),
         ))
     });
-    // Each round makes progress or blocks in the socket. When the connection has ended, the answer has a result.
+    // Each round makes progress or blocks in the socket. When the connection has ended, the answer
+    // has a result.
     let mut has_ended = false;
     loop {
         has_ended = has_ended || Pin::new(&mut connection).poll(cx).is_ready();
@@ -231,8 +237,8 @@ fn exchange(
 
 /// A blocking socket with a deadline, for hyper.
 ///
-/// The daemon refuses a user without reading the request. hyper would report the broken pipe or the early response instead of
-/// the refusal, so it sees neither.
+/// The daemon refuses a user without reading the request. hyper would report the broken pipe or the
+/// early response instead of the refusal, so it sees neither.
 struct Blocking {
     stream: UnixStream,
     until: Instant,

@@ -1,9 +1,9 @@
-//! How tasks wait: for events on the descriptor, for replies on a thread of the runtime's blocking pool, and for free
-//! queue space with a timer.
+//! How tasks wait: for events on the descriptor, for replies on a thread of the runtime's blocking
+//! pool, and for free queue space with a timer.
 //!
-//! A reply wakes a semaphore in shared memory, not a descriptor, so a thread must wait for it. That thread runs the whole
-//! dialogue. If the future of a call is dropped, the dialogue still runs to completion, and the next call can use the
-//! connection.
+//! A reply wakes a semaphore in shared memory, not a descriptor, so a thread must wait for it. That
+//! thread runs the whole dialogue. If the future of a call is dropped, the dialogue still runs to
+//! completion, and the next call can use the connection.
 
 use std::{
     io,
@@ -72,7 +72,8 @@ pub(crate) async fn send<P: Protocol>(
     Ok(())
 }
 
-/// Pauses, so that the daemon can make progress. If no more events can be parked, the task that reads events must run.
+/// Pauses, so that the daemon can make progress. If no more events can be parked, the task that
+/// reads events must run.
 async fn give_way<P: Protocol>(core: &Core<P>) -> Result<(), Error> {
     core.park()?;
     sleep(PAUSE).await;
@@ -102,14 +103,16 @@ pub(crate) struct EventStream<P: Protocol> {
     is_over: bool,
 }
 
-/// Watches a descriptor of the connection for readiness. The type does not matter, because nothing is read or written.
+/// Watches a descriptor of the connection for readiness. The type does not matter, because nothing
+/// is read or written.
 #[derive(Debug)]
 struct Watch(UnixStream);
 
 impl Watch {
     fn new(descriptor: BorrowedFd<'_>) -> io::Result<Self> {
         let socket = std::os::unix::net::UnixStream::from(descriptor.try_clone_to_owned()?);
-        // The flag also applies to the connection's own descriptor, which uses non-blocking calls anyway.
+        // The flag also applies to the connection's own descriptor, which uses non-blocking calls
+        // anyway.
         socket.set_nonblocking(true)?;
         Ok(Self(UnixStream::from_std(socket)?))
     }

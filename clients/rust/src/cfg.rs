@@ -23,7 +23,8 @@ pub use ipc::message::cfg::{Event, Interface, LinkStatus, NodeStatus, Shutdown};
 
 clients! {
     Cfg, "cfg", Event,
-    /// A connection to the cfg service. Its only event is the shutdown test, after [`track_start`](Self::track_start).
+    /// A connection to the cfg service. Its only event is the shutdown test, after
+    /// [`track_start`](Self::track_start).
 }
 
 calls! {
@@ -74,8 +75,8 @@ calls! {
             command(reply, Command::TryShutdown)
         });
 
-    /// Reloads the configuration on all nodes. Waits for the result. If the membership changes meanwhile, the request is
-    /// repeated.
+    /// Reloads the configuration on all nodes. Waits for the result. If the membership changes
+    /// meanwhile, the request is repeated.
     ///
     /// # Errors
     /// [`CsError::Interrupt`]: the outcome is unknown. With the other codes, the configuration is unchanged on all nodes.
@@ -92,9 +93,10 @@ calls! {
     fn reopen_log_files() -> ()
         = Ask::new(Request::ReopenLogFiles, |reply| command(reply, Command::ReopenLogFiles));
 
-    /// Registers this client to be consulted before the local daemon shuts down. The client then receives
-    /// [`Event::ShutdownTest`] and must call [`reply_to_shutdown`](Self::reply_to_shutdown) within five seconds. A
-    /// missing answer counts as an objection.
+    /// Registers this client to be consulted before the local daemon shuts down. The client then
+    /// receives [`Event::ShutdownTest`] and must call
+    /// [`reply_to_shutdown`](Self::reply_to_shutdown) within five seconds. A missing answer counts
+    /// as an objection.
     fn track_start() -> ()
         = Ask::new(Request::TrackStart { flags: 0 }, |reply| command(reply, Command::TrackStart));
 

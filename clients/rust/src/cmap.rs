@@ -28,8 +28,8 @@ clients! {
     Cmap, "cmap", Event,
     /// A connection to the cmap service. It uses one map at a time, at first [`MapId::Icmap`].
     ///
-    /// Names are keys or prefixes of keys. A name that cannot be a key, for example because of its characters, results
-    /// in [`CsError::NameTooLong`].
+    /// Names are keys or prefixes of keys. A name that cannot be a key, for example because of its
+    /// characters, results in [`CsError::NameTooLong`].
 }
 
 /// Identifies a key watch of this client.
@@ -53,7 +53,8 @@ calls! {
     /// [`CsError::NotExist`]: there is no such key.
     fn get(key: &str) -> Value = get(key);
 
-    /// Sets the value of a key. The key is created if it does not exist; the type of its value may change.
+    /// Sets the value of a key. The key is created if it does not exist; the type of its value may
+    /// change.
     ///
     /// # Errors
     /// [`CsError::Access`]: only the daemon may set this key. [`CsError::InvalidParam`]: the value is not valid for
@@ -84,16 +85,17 @@ calls! {
             _ => None,
         });
 
-    /// The keys with this prefix, ascending; all keys for an empty prefix. The map may change during the call.
+    /// The keys with this prefix, ascending; all keys for an empty prefix. The map may change
+    /// during the call.
     fn keys(prefix: &str) -> Vec<Entry> = Keys::new(prefix);
 
-    /// The keys with this prefix and their values, ascending; all keys for an empty prefix. The map may change during
-    /// the call, so the result is not a consistent snapshot.
+    /// The keys with this prefix and their values, ascending; all keys for an empty prefix. The map
+    /// may change during the call, so the result is not a consistent snapshot.
     fn entries(prefix: &str) -> Vec<(Key, Value)> = Entries::new(prefix);
 
-    /// Subscribes to changes of a key, which need not exist. With [`track::PREFIX`], changes of all keys with this
-    /// prefix are sent. `kinds` are bits of [`track`]. Each event carries `instance`. The client also receives its own
-    /// changes.
+    /// Subscribes to changes of a key, which need not exist. With [`track::PREFIX`], changes of all
+    /// keys with this prefix are sent. `kinds` are bits of [`track`]. Each event carries
+    /// `instance`. The client also receives its own changes.
     ///
     /// # Errors
     /// [`CsError::InvalidParam`]: `kinds` contains unknown bits. [`CsError::NotSupported`]: for a prefix in

@@ -26,7 +26,8 @@ use crate::{
 pub(crate) struct Core<P: Protocol> {
     /// Process id of the process that opened the connection.
     process: u32,
-    /// Locked for a whole dialogue: replies come in the order of the requests and carry no request id.
+    /// Locked for a whole dialogue: replies come in the order of the requests and carry no request
+    /// id.
     replies: Mutex<Replies>,
     /// Locked for one request.
     requests: Mutex<Requests>,
@@ -46,8 +47,8 @@ struct Inbox<P: Protocol> {
     parked: VecDeque<Bytes>,
     parked_bytes: usize,
     memory: P::DecoderState,
-    /// The task that waits for events. A call that parks an event must wake it, because the task then no longer sees
-    /// the event on the descriptor.
+    /// The task that waits for events. A call that parks an event must wake it, because the task
+    /// then no longer sees the event on the descriptor.
     waker: Option<Waker>,
 }
 
@@ -100,9 +101,9 @@ impl<P: Protocol> Core<P> {
         self.busy_timeout = Some(timeout);
     }
 
-    /// Returns an error in a process that was forked from the one that connected. Events that both processes read would
-    /// be lost for one of them, and a lock may be held by a thread that does not exist here. So this check comes before
-    /// any lock.
+    /// Returns an error in a process that was forked from the one that connected. Events that both
+    /// processes read would be lost for one of them, and a lock may be held by a thread that does
+    /// not exist here. So this check comes before any lock.
     pub(crate) fn check_process(&self) -> Result<(), Error> {
         if std::process::id() == self.process {
             Ok(())
@@ -150,8 +151,9 @@ impl<P: Protocol> Core<P> {
             busy.check()?;
             self.give_way(PAUSE)?;
         }
-        // The request is in the queue, and an error would tell the program to send it again. So this wait has no limit.
-        // It is short: the daemon reads its notifications even while flow control holds back requests.
+        // The request is in the queue, and an error would tell the program to send it again. So
+        // this wait has no limit. It is short: the daemon reads its notifications even while flow
+        // control holds back requests.
         while !self.try_flush()? {
             self.park()?;
             self.readiness.pause(PAUSE)?;
@@ -197,7 +199,8 @@ impl<P: Protocol> Core<P> {
         }
     }
 
-    /// The next event, if there is one. Otherwise it stores `waker`, which is woken when another call parks an event.
+    /// The next event, if there is one. Otherwise it stores `waker`, which is woken when another
+    /// call parks an event.
     #[cfg(feature = "async")]
     pub(crate) fn poll_event(&self, look: Look, waker: &Waker) -> Result<Option<P::Event>, Error> {
         let mut inbox = lock(&self.inbox);
@@ -216,8 +219,8 @@ impl<P: Protocol> Core<P> {
         &self.readiness
     }
 
-    /// Parks the available events, unless a reader takes them. Without this, the daemon could wait until this client
-    /// reads, while the client waits for the daemon.
+    /// Parks the available events, unless a reader takes them. Without this, the daemon could wait
+    /// until this client reads, while the client waits for the daemon.
     pub(crate) fn park(&self) -> Result<Room, Error> {
         let mut inbox = lock(&self.inbox);
         if self.readers.load(Ordering::SeqCst) > 0 {

@@ -1,5 +1,5 @@
-//! Closed process groups: processes join named groups and send messages to them. All members receive the same messages
-//! and membership changes in the same order.
+//! Closed process groups: processes join named groups and send messages to them. All members
+//! receive the same messages and membership changes in the same order.
 //!
 //! # Example
 //!
@@ -72,52 +72,57 @@ clients! {
 }
 
 calls! {
-    /// Joins a group with the id of this process. The join is reported as a configuration change. All messages that are
-    /// ordered after it are delivered as events.
+    /// Joins a group with the id of this process. The join is reported as a configuration change.
+    /// All messages that are ordered after it are delivered as events.
     ///
     /// # Errors
     /// [`CsError::Exist`]: this process is already in the group, or this client is in a group. To join several groups,
     /// use several clients.
     fn join(group: GroupName) -> () = join(group, 0);
 
-    /// As [`Self::join`], with flags. [`JOIN_INITIAL_TOTEM_CONF`] requests an event with the current ring.
+    /// As [`Self::join`], with flags. [`JOIN_INITIAL_TOTEM_CONF`] requests an event with the
+    /// current ring.
     ///
     /// # Errors
     /// As [`Self::join`].
     fn join_with(group: GroupName, flags: u32) -> () = join(group, flags);
 
-    /// Leaves the group of this client. The last event of the group is the configuration change for this leave.
+    /// Leaves the group of this client. The last event of the group is the configuration change for
+    /// this leave.
     ///
     /// # Errors
     /// [`CsError::NotExist`]: this client is in no group.
     fn leave(group: GroupName) -> () = leave(group);
 
-    /// The members of any group; empty if the group does not exist. This snapshot is not ordered relative to messages, so
-    /// members should use the events instead.
+    /// The members of any group; empty if the group does not exist. This snapshot is not ordered
+    /// relative to messages, so members should use the events instead.
     fn membership_get(group: GroupName) -> Vec<Address> = membership_get(group);
 
     /// The id of the local node.
     fn local_get() -> u32 = local_get();
 
-    /// A snapshot of all groups or of their members. `group` is used only with [`IterationKind::OneGroup`].
+    /// A snapshot of all groups or of their members. `group` is used only with
+    /// [`IterationKind::OneGroup`].
     ///
     /// # Errors
-    /// [`CsError::NoResources`] or [`CsError::NoMemory`]: too many iterations are open; try again later.
+    /// [`CsError::NoResources`] or [`CsError::NoMemory`]: too many iterations are open; try again
+    /// later.
     fn iterate(kind: IterationKind, group: Option<GroupName>) -> Vec<(GroupName, Address)>
         = Iterate::new(kind, group);
 }
 
 impl Client {
-    /// Sends a message to the group, and waits while flow control blocks it. The size is limited to 4 GiB. Messages above
-    /// [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the receivers reassemble.
+    /// Sends a message to the group, and waits while flow control blocks it. The size is limited to
+    /// 4 GiB. Messages above [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the
+    /// receivers reassemble.
     ///
-    /// Success means that the daemon has accepted the message. It has been sequenced once it comes back as an event. If the
-    /// daemon exits before that, the result is unknown. A client without a group gets an error only if the message is sent
-    /// in fragments.
+    /// Success means that the daemon has accepted the message. It has been sequenced once it comes
+    /// back as an event. If the daemon exits before that, the result is unknown. A client without a
+    /// group gets an error only if the message is sent in fragments.
     ///
     /// # Errors
-    /// [`Error::Unread`]. [`Error::Disconnected`]. [`Error::TooBig`]: more than 4 GiB. [`CsError::NotExist`]: a
-    /// fragmented message of a client without a group.
+    /// [`Error::Unread`]. [`Error::Disconnected`]. [`Error::TooBig`]: more than 4 GiB.
+    /// [`CsError::NotExist`]: a fragmented message of a client without a group.
     pub fn multicast(&self, guarantee: Guarantee, message: &[u8]) -> Result<(), Error> {
         if message.len() > ATOMIC_MESSAGE_BYTES_MAX {
             let fragments = Fragments::new(guarantee, Bytes::copy_from_slice(message))?;
@@ -153,7 +158,8 @@ impl Client {
         Ok(self.core.readiness().pause(std::time::Duration::ZERO)?)
     }
 
-    /// Closes the connection. The other members see that this process has left, as they do if the client is dropped.
+    /// Closes the connection. The other members see that this process has left, as they do if the
+    /// client is dropped.
     ///
     /// # Errors
     /// The connection had already ended.
@@ -164,16 +170,18 @@ impl Client {
 
 #[cfg(feature = "async")]
 impl AsyncClient {
-    /// Sends a message to the group, and waits while flow control blocks it. The size is limited to 4 GiB. Messages above
-    /// [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the receivers reassemble.
+    /// Sends a message to the group, and waits while flow control blocks it. The size is limited to
+    /// 4 GiB. Messages above [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the
+    /// receivers reassemble.
     ///
-    /// Success means that the daemon has accepted the message. It has been sequenced once it comes back as an event. If the
-    /// daemon exits before that, the result is unknown. A client without a group gets an error only if the message is sent
-    /// in fragments. If the future is dropped, a message without fragments was not sent.
+    /// Success means that the daemon has accepted the message. It has been sequenced once it comes
+    /// back as an event. If the daemon exits before that, the result is unknown. A client without a
+    /// group gets an error only if the message is sent in fragments. If the future is dropped, a
+    /// message without fragments was not sent.
     ///
     /// # Errors
-    /// [`Error::Disconnected`]. [`Error::TooBig`]: more than 4 GiB. [`CsError::NotExist`]: a fragmented message of a
-    /// client without a group.
+    /// [`Error::Disconnected`]. [`Error::TooBig`]: more than 4 GiB. [`CsError::NotExist`]: a
+    /// fragmented message of a client without a group.
     pub async fn multicast(
         &self,
         guarantee: Guarantee,
@@ -191,8 +199,8 @@ impl AsyncClient {
         crate::asynchronous::send(&self.core, &request, Urgency::Multicast).await
     }
 
-    /// Closes the connection for all clones of this client. The other members see that this process has left, as they
-    /// do if all clones are dropped.
+    /// Closes the connection for all clones of this client. The other members see that this process
+    /// has left, as they do if all clones are dropped.
     ///
     /// # Errors
     /// The connection had already ended.

@@ -1,7 +1,7 @@
 //! The requests and replies of a call, independent of how they are awaited.
 //!
-//! A [`Dialogue`] is one call: it determines the next request and evaluates the reply. Threads and tasks run the same
-//! dialogues.
+//! A [`Dialogue`] is one call: it determines the next request and evaluates the reply. Threads and
+//! tasks run the same dialogues.
 
 use bytes::Bytes;
 use ipc::{
@@ -20,7 +20,8 @@ pub(crate) trait Protocol: Send + Sync + 'static {
     /// State that decoding needs between events, such as incomplete messages.
     type DecoderState: std::fmt::Debug + Default + Send;
 
-    /// Decodes a reply. The inner error is the code of a general refusal, which is not a reply of the service itself.
+    /// Decodes a reply. The inner error is the code of a general refusal, which is not a reply of
+    /// the service itself.
     fn decode_reply(
         request: &Self::Request,
         bytes: Bytes,
@@ -61,7 +62,8 @@ pub(crate) trait Dialogue<P: Protocol>: Send {
     ) -> Result<Step<Self::Output>, Error>;
 }
 
-/// A dialogue with one request and one reply. The request is repeated while the service returns `CS_ERR_TRY_AGAIN`.
+/// A dialogue with one request and one reply. The request is repeated while the service returns
+/// `CS_ERR_TRY_AGAIN`.
 pub(crate) struct Ask<P: Protocol, T> {
     request: P::Request,
     read: fn(P::Reply) -> Answer<T>,

@@ -9,10 +9,11 @@ use ipc::{
 
 /// Why a call failed.
 ///
-/// Temporary conditions are not errors: calls wait while the membership changes and while queues are full. An error
-/// concerns either the connection or only this call. For the connection, [`is_transient`](Self::is_transient) returns
-/// whether a new one can help. For a call, [`Service`](Self::Service) contains the service's code, which the
-/// documentation of the call explains.
+/// Temporary conditions are not errors: calls wait while the membership changes and while queues
+/// are full. An error concerns either the connection or only this call. For the connection,
+/// [`is_transient`](Self::is_transient) returns whether a new one can help. For a call,
+/// [`Service`](Self::Service) contains the service's code, which the documentation of the call
+/// explains.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -21,33 +22,37 @@ pub enum Error {
     /// Start the daemon, or wait for it with [`reconnect`](crate::reconnect).
     #[error("no daemon listens on @{0}")]
     NotRunning(String),
-    /// Another user's process is listening on the daemon's socket. It can do so only while the daemon is stopped.
+    /// Another user's process is listening on the daemon's socket. It can do so only while the
+    /// daemon is stopped.
     ///
-    /// Nothing was sent to it. The error names the process: an administrator must stop it and start the daemon.
+    /// Nothing was sent to it. The error names the process: an administrator must stop it and start
+    /// the daemon.
     #[error(transparent)]
     Impostor(Impostor),
     /// The daemon runs, but its node has not joined a ring yet.
     ///
-    /// Wait with [`reconnect`](crate::reconnect). This takes a few hundred milliseconds after a start.
+    /// Wait with [`reconnect`](crate::reconnect). This takes a few hundred milliseconds after a
+    /// start.
     #[error("the daemon is not ready yet")]
     NotReady,
     /// The daemon refused the connection.
     ///
-    /// With [`PermissionDenied`](io::ErrorKind::PermissionDenied), run the program as root, or allow its user or group
-    /// in the daemon's configuration (`uidgid`). With any other kind, the daemon lacks file descriptors or memory; see
-    /// its log.
+    /// With [`PermissionDenied`](io::ErrorKind::PermissionDenied), run the program as root, or
+    /// allow its user or group in the daemon's configuration (`uidgid`). With any other kind, the
+    /// daemon lacks file descriptors or memory; see its log.
     #[error("the daemon refused the connection: {0}")]
     Refused(io::Error),
     /// The daemon has exited, or has disconnected this client because it did not read its events.
     ///
-    /// Everything that belongs to this connection has ended: group memberships, trackers, iterations. Connect again,
-    /// and treat earlier data as outdated: [`reconnect`](crate::reconnect).
+    /// Everything that belongs to this connection has ended: group memberships, trackers,
+    /// iterations. Connect again, and treat earlier data as outdated:
+    /// [`reconnect`](crate::reconnect).
     #[error("the daemon closed the connection")]
     Disconnected,
     /// This process was forked from the one that opened the connection.
     ///
-    /// Nothing was sent or read, and the parent can continue to use the connection. Open a new one. (A tokio runtime
-    /// does not survive a fork either.)
+    /// Nothing was sent or read, and the parent can continue to use the connection. Open a new one.
+    /// (A tokio runtime does not survive a fork either.)
     #[error("the connection belongs to the parent process")]
     Forked,
     /// The call would have to wait. Only calls whose names start with `try_` return this error.
@@ -55,8 +60,8 @@ pub enum Error {
     /// Nothing was sent. Try again later.
     #[error("the call would block")]
     WouldBlock,
-    /// This client sends messages but does not read its events: 64 MiB of them are stored. Only blocking clients return
-    /// this error, because no other task reads events while they wait.
+    /// This client sends messages but does not read its events: 64 MiB of them are stored. Only
+    /// blocking clients return this error, because no other task reads events while they wait.
     ///
     /// Nothing was sent. Read events, then send again.
     #[error("64 MiB of events are unread: read events before sending")]
@@ -74,7 +79,8 @@ pub enum Error {
         /// Largest size for this call in bytes.
         max: usize,
     },
-    /// The daemon sent invalid data. The versions do not match, or another process writes to the shared memory.
+    /// The daemon sent invalid data. The versions do not match, or another process writes to the
+    /// shared memory.
     ///
     /// Close this connection, and please report a bug.
     #[error("the daemon sent invalid data: {0}")]
@@ -98,8 +104,8 @@ enum InvalidDataKind {
 }
 
 impl Error {
-    /// Whether the same call can succeed with a new connection, without any change to this program or its permissions:
-    /// the daemon is starting, or was stopped.
+    /// Whether the same call can succeed with a new connection, without any change to this program
+    /// or its permissions: the daemon is starting, or was stopped.
     pub fn is_transient(&self) -> bool {
         matches!(
             self,

@@ -1,8 +1,9 @@
-//! Extended virtual synchrony, a service closer to the ring than cpg. It offers messages to groups without membership.
-//! It also reports every configuration of the ring, transitional and regular, in order with the messages.
+//! Extended virtual synchrony, a service closer to the ring than cpg. It offers messages to groups
+//! without membership. It also reports every configuration of the ring, transitional and regular,
+//! in order with the messages.
 //!
-//! A group is only an address here: a join is local to this client and is not announced. Configurations list nodes, not
-//! processes.
+//! A group is only an address here: a join is local to this client and is not announced.
+//! Configurations list nodes, not processes.
 //!
 //! # Example
 //!
@@ -35,8 +36,8 @@ pub use ipc::message::{
 
 clients! {
     Evs, "evs", Event,
-    /// A connection to the evs service. Its first event is the current configuration of the ring. corosync 3 has no
-    /// such service.
+    /// A connection to the evs service. Its first event is the current configuration of the ring.
+    /// corosync 3 has no such service.
 }
 
 /// The local node and the members of its latest configuration.
@@ -49,8 +50,8 @@ pub struct Membership {
 }
 
 calls! {
-    /// Joins groups: messages to them are then delivered as events. A message comes once, even if it names several
-    /// joined groups.
+    /// Joins groups: messages to them are then delivered as events. A message comes once, even if
+    /// it names several joined groups.
     ///
     /// # Errors
     /// [`CsError::TooManyGroups`]: more than [`CALL_GROUPS_MAX`] in one call, or more than the daemon allows for a
@@ -71,8 +72,9 @@ calls! {
             _ => None,
         });
 
-    /// Sends a message to all groups that this client has joined. Waits until the daemon has accepted it. At most
-    /// [`PAYLOAD_BYTES_MAX`] bytes. Without a joined group, the call succeeds, and the message is dropped.
+    /// Sends a message to all groups that this client has joined. Waits until the daemon has
+    /// accepted it. At most [`PAYLOAD_BYTES_MAX`] bytes. Without a joined group, the call succeeds,
+    /// and the message is dropped.
     ///
     /// # Errors
     /// [`Error::TooBig`].
@@ -82,8 +84,9 @@ calls! {
             message: message.into(),
         })?;
 
-    /// Sends a message to these groups, joined or not. Waits until the daemon has accepted it. At most
-    /// [`PAYLOAD_BYTES_MAX`] bytes. Without any group, the call succeeds, and the message is dropped.
+    /// Sends a message to these groups, joined or not. Waits until the daemon has accepted it. At
+    /// most [`PAYLOAD_BYTES_MAX`] bytes. Without any group, the call succeeds, and the message is
+    /// dropped.
     ///
     /// # Errors
     /// [`Error::TooBig`]. [`CsError::TooManyGroups`]: more than [`CALL_GROUPS_MAX`].
@@ -94,8 +97,8 @@ calls! {
             message: message.into(),
         })?;
 
-    /// The nodes of the latest configuration, transitional or regular. This snapshot is not ordered relative to messages;
-    /// use the events if the order matters.
+    /// The nodes of the latest configuration, transitional or regular. This snapshot is not ordered
+    /// relative to messages; use the events if the order matters.
     fn membership() -> Membership = Ask::new(Request::MembershipGet, |reply| match reply {
         Reply::MembershipGet { local, members } => Some(Ok(Membership { local, members })),
         _ => None,

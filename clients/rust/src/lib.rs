@@ -1,7 +1,8 @@
-//! A client library for corosync: closed process groups with totally ordered messaging, quorum, cmap, and daemon control.
+//! A client library for corosync: closed process groups with totally ordered messaging, quorum,
+//! cmap, and daemon control.
 //!
-//! The library connects to the local daemon through shared memory and uses corosync's own client protocol. So the same
-//! program works with this project's daemon and with corosync 3.
+//! The library connects to the local daemon through shared memory and uses corosync's own client
+//! protocol. So the same program works with this project's daemon and with corosync 3.
 //!
 //! # One module for each service
 //!
@@ -14,35 +15,42 @@
 //! | [`cmap`] | configuration and statistics, as keys and values that can be tracked |
 //! | [`cfg`](mod@cfg) | addresses and links of nodes, reload, shutdown |
 //!
-//! Each module has a `Client` for threads. With the feature `async` it also has an `AsyncClient` for tasks of a tokio
-//! runtime, whose events are a [`Stream`](futures_core::Stream). Both offer the same calls.
+//! Each module has a `Client` for threads. With the feature `async` it also has an `AsyncClient`
+//! for tasks of a tokio runtime, whose events are a [`Stream`](futures_core::Stream). Both offer
+//! the same calls.
 //!
-//! With the feature `replicated`, the module `replicated` has state machines, a map and locks that survive faults. Start there
-//! unless you need your own protocol.
+//! With the feature `replicated`, the module `replicated` has state machines, a map and locks that
+//! survive faults. Start there unless you need your own protocol.
 //!
-//! With the feature `admin`, the module `admin` is a client of the admin API of this project's daemon.
+//! With the feature `admin`, the module `admin` is a client of the admin API of this project's
+//! daemon.
 //!
 //! # Behaviour of calls
 //!
-//! - **Calls wait.** Where corosync's C libraries return `CS_ERR_TRY_AGAIN`, these calls wait and retry. This happens
-//!   while the membership changes, while the daemon's queues are full, and while this client has too many unread events.
-//!   `with_busy_timeout` limits the wait for blocking clients.
-//! - **An error is final** for its call. [`Error`] describes how to handle each kind; each call lists its codes.
-//! - **Events must be read** with [`dispatch`](cpg::Client::dispatch) or from the stream. If a client does not read its
-//!   events, the daemon first delays its messages and finally disconnects it.
+//! - **Calls wait.** Where corosync's C libraries return `CS_ERR_TRY_AGAIN`, these calls wait and
+//!   retry. This happens while the membership changes, while the daemon's queues are full, and
+//!   while this client has too many unread events. `with_busy_timeout` limits the wait for blocking
+//!   clients.
+//! - **An error is final** for its call. [`Error`] describes how to handle each kind; each call
+//!   lists its codes.
+//! - **Events must be read** with [`dispatch`](cpg::Client::dispatch) or from the stream. If a
+//!   client does not read its events, the daemon first delays its messages and finally disconnects
+//!   it.
 //! - **A lost connection is not restored.** [`reconnect`] describes how to start a new one.
-//! - **A connection belongs to one process.** After a fork, the child gets [`Error::Forked`] and must open its own.
+//! - **A connection belongs to one process.** After a fork, the child gets [`Error::Forked`] and
+//!   must open its own.
 //! - **Signals** do not interrupt a call.
 //!
 //! # Agreed and Safe
 //!
 //! With both guarantees, all members of a group receive the same messages in the same order. An
-//! [`Agreed`](Guarantee::Agreed) message is delivered as soon as it is sequenced and all earlier messages are delivered. If
-//! a node fails right after the delivery, it may have been the only node that held the message.
+//! [`Agreed`](Guarantee::Agreed) message is delivered as soon as it is sequenced and all earlier
+//! messages are delivered. If a node fails right after the delivery, it may have been the only node
+//! that held the message.
 //!
-//! A [`Safe`](Guarantee::Safe) message is delivered when every node of the ring holds it, about one token rotation
-//! later. A program that receives it knows that all surviving nodes will deliver it too. (corosync's own daemon
-//! delivers Safe messages as Agreed.)
+//! A [`Safe`](Guarantee::Safe) message is delivered when every node of the ring holds it, about one
+//! token rotation later. A program that receives it knows that all surviving nodes will deliver it
+//! too. (corosync's own daemon delivers Safe messages as Agreed.)
 //!
 //! ```no_run
 //! # fn main() -> Result<(), corosync_client::Error> {
@@ -83,8 +91,8 @@ pub use ipc::{client::Impostor, message::CsError};
 #[cfg(feature = "replicated")]
 pub use replicated::{Lock, Map, Replicated, Snapshot, StateMachine};
 
-/// The `system.ipc_instance` of the daemon that a client connects to: `given`, or else the environment variable
-/// `COROSYNC_INSTANCE`. An empty name, or none, means the system's daemon.
+/// The `system.ipc_instance` of the daemon that a client connects to: `given`, or else the
+/// environment variable `COROSYNC_INSTANCE`. An empty name, or none, means the system's daemon.
 pub fn instance(given: Option<&str>) -> Option<String> {
     given
         .map(str::to_owned)

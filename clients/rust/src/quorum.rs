@@ -28,7 +28,8 @@ pub use ipc::message::{
 /// Events delivered while tracking.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Event {
-    /// Sent when quorum or the members change. Also sent once at the start, if the flags request the current state.
+    /// Sent when quorum or the members change. Also sent once at the start, if the flags request
+    /// the current state.
     Quorum {
         /// Whether this partition has quorum.
         quorate: bool,
@@ -56,8 +57,8 @@ clients! {
 }
 
 calls! {
-    /// Whether this partition has quorum now. The answer can be outdated at once; use tracking to be notified of
-    /// changes.
+    /// Whether this partition has quorum now. The answer can be outdated at once; use tracking to
+    /// be notified of changes.
     fn quorate() -> bool = Ask::new(Request::GetQuorate, |reply| match reply {
         Reply::GetQuorate { quorate } => Some(Ok(quorate)),
         _ => None,
@@ -69,7 +70,8 @@ calls! {
         _ => None,
     });
 
-    /// Subscribes to quorum and membership events. `flags` select the current state, all changes, or both.
+    /// Subscribes to quorum and membership events. `flags` select the current state, all changes,
+    /// or both.
     ///
     /// # Errors
     /// [`CsError::Exist`]: this client is already tracking. The current state is still sent, if `flags` request it.
@@ -136,7 +138,8 @@ impl Protocol for Quorum {
     }
 }
 
-/// Dialogue that selects the model, then starts tracking. The model determines the kind of events, so it comes first.
+/// Dialogue that selects the model, then starts tracking. The model determines the kind of events,
+/// so it comes first.
 struct TrackStart {
     flags: TrackFlags,
     request: Request,

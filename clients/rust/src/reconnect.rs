@@ -1,9 +1,10 @@
 //! Reconnecting after a connection is lost.
 //!
-//! A connection ends when the daemon exits. The next connection starts without state: the process is in no group, tracks
-//! nothing, and has missed the events in between. So the library does not restore connections by itself. Instead, a
-//! program puts its whole setup into one closure, from connecting to joining groups. This is a *session*; [`Backoff`]
-//! runs the closure until it succeeds.
+//! A connection ends when the daemon exits. The next connection starts without state: the process
+//! is in no group, tracks nothing, and has missed the events in between. So the library does not
+//! restore connections by itself. Instead, a program puts its whole setup into one closure, from
+//! connecting to joining groups. This is a *session*; [`Backoff`] runs the closure until it
+//! succeeds.
 //!
 //! ```no_run
 //! # fn main() -> Result<(), corosync_client::Error> {
@@ -28,7 +29,8 @@
 //! # }
 //! ```
 //!
-//! A program with several connections should open all of them in the closure, because they all end with the daemon.
+//! A program with several connections should open all of them in the closure, because they all end
+//! with the daemon.
 
 use std::time::{Duration, Instant};
 
@@ -36,8 +38,8 @@ use crate::Error;
 
 /// Exponential backoff between attempts to open a session, with an optional timeout.
 ///
-/// Delays start at 10 ms and double up to one second. So a client connects soon after the daemon starts, and causes
-/// little load while the daemon is down.
+/// Delays start at 10 ms and double up to one second. So a client connects soon after the daemon
+/// starts, and causes little load while the daemon is down.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Backoff {
     first: Duration,
@@ -73,11 +75,12 @@ impl Backoff {
         self
     }
 
-    /// Runs `open` until it succeeds. It is repeated while the daemon is not running, is not ready, or disconnects.
+    /// Runs `open` until it succeeds. It is repeated while the daemon is not running, is not ready,
+    /// or disconnects.
     ///
     /// # Errors
-    /// Errors of `open` that are not [transient](Error::is_transient). On timeout, any error of the last
-    /// attempt.
+    /// Errors of `open` that are not [transient](Error::is_transient). On timeout, any error of the
+    /// last attempt.
     pub fn run<T>(self, mut open: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
         let mut pauses = Pauses::new(self);
         loop {

@@ -7,9 +7,10 @@ macro_rules! clients {
     ($protocol:ty, $service:literal, $event:ty, $(#[$doc:meta])*) => {
         $(#[$doc])*
         ///
-        /// All threads of the process may use it. Calls run one at a time; [`dispatch`](Self::dispatch) can wait at the
-        /// same time. Calls wait while the membership changes and while queues are full. Events that arrive during such a
-        /// wait are stored, at most 64 MiB, and returned first.
+        /// All threads of the process may use it. Calls run one at a time;
+        /// [`dispatch`](Self::dispatch) can wait at the same time. Calls wait while the membership
+        /// changes and while queues are full. Events that arrive during such a wait are stored, at
+        /// most 64 MiB, and returned first.
         #[derive(Debug)]
         pub struct Client {
             core: crate::core::Core<$protocol>,
@@ -20,8 +21,9 @@ macro_rules! clients {
             /// `instance` is usually `None`; see [`instance`](crate::instance).
             ///
             /// # Errors
-            /// [`Error::NotRunning`](crate::Error::NotRunning), [`NotReady`](crate::Error::NotReady) or
-            /// [`Refused`](crate::Error::Refused), without waiting.
+            /// [`Error::NotRunning`](crate::Error::NotRunning),
+            /// [`NotReady`](crate::Error::NotReady) or [`Refused`](crate::Error::Refused), without
+            /// waiting.
             pub fn connect(instance: Option<&str>) -> Result<Self, crate::Error> {
                 Ok(Self { core: crate::core::Core::connect(instance)? })
             }
@@ -29,8 +31,8 @@ macro_rules! clients {
             /// As [`Self::connect`], but waits at most `time` for a daemon that is starting.
             ///
             /// # Errors
-            /// As [`Self::connect`]. [`NotRunning`](crate::Error::NotRunning) and [`NotReady`](crate::Error::NotReady)
-            /// are returned only after the timeout.
+            /// As [`Self::connect`]. [`NotRunning`](crate::Error::NotRunning) and
+            /// [`NotReady`](crate::Error::NotReady) are returned only after the timeout.
             pub fn connect_within(
                 instance: Option<&str>,
                 time: std::time::Duration,
@@ -38,24 +40,26 @@ macro_rules! clients {
                 crate::reconnect::Backoff::within(time).run(|| Self::connect(instance))
             }
 
-            /// Limits how long a call waits for a service that is busy, for example because the node is not in a ring.
-            /// The service then refuses requests, or flow control stops them. Without this, the call waits indefinitely.
+            /// Limits how long a call waits for a service that is busy, for example because the
+            /// node is not in a ring. The service then refuses requests, or flow control stops
+            /// them. Without this, the call waits indefinitely.
             ///
-            /// On timeout, the call fails with [`CsError::TryAgain`](crate::CsError::TryAgain). The connection can be
-            /// used again. The timeout restarts with each request that the service accepts: a large message has many. It
-            /// does not apply to slow replies, such as the reply to a reload.
+            /// On timeout, the call fails with [`CsError::TryAgain`](crate::CsError::TryAgain). The
+            /// connection can be used again. The timeout restarts with each request that the
+            /// service accepts: a large message has many. It does not apply to slow replies, such
+            /// as the reply to a reload.
             #[must_use]
             pub fn with_busy_timeout(mut self, timeout: std::time::Duration) -> Self {
                 self.core.limit_busy(timeout);
                 self
             }
 
-            /// Waits for the next event. `None`: no event came within the timeout. Without a timeout it waits
-            /// indefinitely.
+            /// Waits for the next event. `None`: no event came within the timeout. Without a
+            /// timeout it waits indefinitely.
             ///
             /// # Errors
-            /// [`Error::Disconnected`](crate::Error::Disconnected): the connection has ended and all its events are
-            /// read. [`Error::InvalidData`](crate::Error::InvalidData).
+            /// [`Error::Disconnected`](crate::Error::Disconnected): the connection has ended and
+            /// all its events are read. [`Error::InvalidData`](crate::Error::InvalidData).
             pub fn dispatch(
                 &self,
                 timeout: Option<std::time::Duration>,
@@ -65,9 +69,9 @@ macro_rules! clients {
         }
 
         impl std::os::fd::AsFd for Client {
-            /// Readable when [`Client::dispatch`] may return an event, and when the connection ends. It does not show
-            /// events that are stored in the client. So call `dispatch` with a zero timeout until it returns `None`,
-            /// before waiting for this descriptor.
+            /// Readable when [`Client::dispatch`] may return an event, and when the connection
+            /// ends. It does not show events that are stored in the client. So call `dispatch` with
+            /// a zero timeout until it returns `None`, before waiting for this descriptor.
             fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
                 self.core.readiness().as_fd()
             }
@@ -75,9 +79,9 @@ macro_rules! clients {
 
         $(#[$doc])*
         ///
-        /// For tasks of a tokio runtime with I/O and time enabled. A clone shares the connection. Calls wait while the
-        /// membership changes and while queues are full, without blocking the thread. If the future of a call is
-        /// dropped, the call may still be carried out.
+        /// For tasks of a tokio runtime with I/O and time enabled. A clone shares the connection.
+        /// Calls wait while the membership changes and while queues are full, without blocking the
+        /// thread. If the future of a call is dropped, the call may still be carried out.
         #[cfg(feature = "async")]
         #[derive(Clone, Debug)]
         pub struct AsyncClient {
@@ -90,8 +94,8 @@ macro_rules! clients {
             /// `instance` is usually `None`; see [`instance`](crate::instance).
             ///
             /// # Errors
-            /// [`Error::NotRunning`](crate::Error::NotRunning), [`NotReady`](crate::Error::NotReady) or
-            /// [`Refused`](crate::Error::Refused).
+            /// [`Error::NotRunning`](crate::Error::NotRunning),
+            /// [`NotReady`](crate::Error::NotReady) or [`Refused`](crate::Error::Refused).
             pub async fn connect(
                 instance: Option<&str>,
             ) -> Result<(Self, Events), crate::Error> {
@@ -103,8 +107,9 @@ macro_rules! clients {
         #[doc = concat!("The events of a connection to the ", $service, " service: a")]
         /// [`Stream`](futures_core::Stream).
         ///
-        /// Events must be read: otherwise the daemon first delays this client's messages and finally disconnects it.
-        /// The last item is an error, [`Error::Disconnected`](crate::Error::Disconnected) after the last event.
+        /// Events must be read: otherwise the daemon first delays this client's messages and
+        /// finally disconnects it. The last item is an error,
+        /// [`Error::Disconnected`](crate::Error::Disconnected) after the last event.
         #[cfg(feature = "async")]
         #[derive(Debug)]
         pub struct Events(crate::asynchronous::EventStream<$protocol>);

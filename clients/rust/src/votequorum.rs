@@ -24,12 +24,13 @@ pub use ipc::message::{
 
 clients! {
     Votequorum, "votequorum", Event,
-    /// A connection to the votequorum service. The service exists only if the configuration selects it as quorum
-    /// provider.
+    /// A connection to the votequorum service. The service exists only if the configuration selects
+    /// it as quorum provider.
 }
 
 calls! {
-    /// The votes and state of a node, and the cluster's votes as that node counts them. 0 means the local node.
+    /// The votes and state of a node, and the cluster's votes as that node counts them. 0 means the
+    /// local node.
     ///
     /// # Errors
     /// [`CsError::NotExist`]: the node has never been a member.
@@ -57,13 +58,13 @@ calls! {
     /// **Without quorum, this call forces it**: see [`set_expected`](Self::set_expected).
     ///
     /// # Errors
-    /// [`CsError::NotExist`] or [`CsError::NameNotFound`]: the node has never been a member. [`CsError::InvalidParam`]:
-    /// the quorum would exceed the present votes.
+    /// [`CsError::NotExist`] or [`CsError::NameNotFound`]: the node has never been a member.
+    /// [`CsError::InvalidParam`]: the quorum would exceed the present votes.
     fn set_votes(nodeid: u32, votes: u32) -> ()
         = Ask::new(Request::SetVotes { nodeid, votes }, status);
 
-    /// Subscribes to events for quorum, members and expected votes. `flags` select the current state, all changes, or
-    /// both. Each event carries `context`.
+    /// Subscribes to events for quorum, members and expected votes. `flags` select the current
+    /// state, all changes, or both. Each event carries `context`.
     ///
     /// # Errors
     /// [`CsError::Exist`]: this client is already tracking, and keeps its earlier context. The current state is still sent,
@@ -100,12 +101,13 @@ calls! {
     fn qdevice_update(old: DeviceName, new: DeviceName) -> ()
         = Ask::new(Request::QdeviceUpdate { old: Some(old), new: Some(new) }, status);
 
-    /// Reports that the device is alive, and whether it votes for this node in this ring. Call it again before
-    /// `quorum.device.timeout` has passed.
+    /// Reports that the device is alive, and whether it votes for this node in this ring. Call it
+    /// again before `quorum.device.timeout` has passed.
     ///
     /// # Errors
     /// [`CsError::MessageError`]: `ring` is not the current ring; wait for the next [`Event::NodeList`].
-    /// [`CsError::NotExist`], [`CsError::InvalidParam`], [`CsError::Access`]: as for the calls above.
+    /// [`CsError::NotExist`], [`CsError::InvalidParam`], [`CsError::Access`]: as for the calls
+    /// above.
     fn qdevice_poll(name: DeviceName, cast_vote: bool, ring: RingId) -> ()
         = Ask::new(Request::QdevicePoll { name: Some(name), cast_vote, ring }, status);
 

@@ -21,7 +21,8 @@ pub(crate) struct Interfaces {
 }
 
 impl Interfaces {
-    /// Reads the sections. Invalid values have already been reported; in that case the result is not used.
+    /// Reads the sections. Invalid values have already been reported; in that case the result is
+    /// not used.
     pub(crate) fn read(document: &Document, report: &mut Report) -> Self {
         let first = document.once("totem").integer("mcastport").value;
         let mut interfaces = Self {

@@ -1,5 +1,5 @@
-//! Checks the node list: node ids, names and addresses must be unique, and every pair of nodes needs a common link.
-//! Determines which entry is the local node.
+//! Checks the node list: node ids, names and addresses must be unique, and every pair of nodes
+//! needs a common link. Determines which entry is the local node.
 
 use std::{
     collections::BTreeMap,
@@ -115,8 +115,8 @@ pub(crate) fn check(
     })
 }
 
-/// The message for a file without nodes. Files of corosync 1 and 2 often have none, because nodes were found by
-/// multicast. corosync 3 refuses them, too.
+/// The message for a file without nodes. Files of corosync 1 and 2 often have none, because nodes
+/// were found by multicast. corosync 3 refuses them, too.
 fn no_nodes(dialect: Dialect) -> &'static str {
     match dialect {
         Dialect::Toml => "there are no nodes: add a [[nodelist.node]] section for each node",
@@ -128,8 +128,8 @@ fn no_nodes(dialect: Dialect) -> &'static str {
     }
 }
 
-/// Warns about links that only some nodes have: an address may have been forgotten. Also warns about settings of links
-/// that no node has.
+/// Warns about links that only some nodes have: an address may have been forgotten. Also warns
+/// about settings of links that no node has.
 fn gaps(sections: &[Found], interfaces: &Interfaces, report: &mut Report) {
     for Keys { link, address, .. } in Keys::all() {
         let have = sections.iter().filter(|node| node.has(address)).count();
@@ -379,8 +379,8 @@ impl List {
         }
     }
 
-    /// The id of a node without `nodeid`: its IPv4 address, as in corosync, even if the node is reached at an IPv6 address.
-    /// `None` after an error was reported.
+    /// The id of a node without `nodeid`: its IPv4 address, as in corosync, even if the node is
+    /// reached at an IPv6 address. `None` after an error was reported.
     fn number(
         &mut self,
         first: &Home,
@@ -418,8 +418,8 @@ impl List {
     }
 }
 
-/// Records the node that uses an id, name or address. Reports an error if another node already uses it, and then returns
-/// `false`.
+/// Records the node that uses an id, name or address. Reports an error if another node already uses
+/// it, and then returns `false`.
 fn claim<K: Ord>(
     owners: &mut BTreeMap<K, Owner>,
     thing: K,
@@ -501,8 +501,8 @@ impl Resolver<'_> {
             })
     }
 
-    /// The first address of the preferred IP version. If there is none, the first one of the other version, if
-    /// `ip_version` allows it.
+    /// The first address of the preferred IP version. If there is none, the first one of the other
+    /// version, if `ip_version` allows it.
     fn choose(&self, addresses: &[SocketAddr]) -> Option<SocketAddr> {
         let v4 = addresses.iter().find(|address| address.is_ipv4()).copied();
         let v6 = addresses.iter().find(|address| address.is_ipv6()).copied();
@@ -582,7 +582,8 @@ fn local<'n>(
     named
 }
 
-/// The only node with this host name. If there is none, the only one with the same name up to the first dot.
+/// The only node with this host name. If there is none, the only one with the same name up to the
+/// first dot.
 fn named<'n>(nodes: &[&'n Node], host_name: &str) -> Option<&'n Node> {
     let short = |name: &str| {
         name.split('.')
@@ -617,8 +618,8 @@ impl Node {
     }
 }
 
-/// All addresses on a link must have the same IP version: a socket is bound to this node's address, and can send only to
-/// addresses of that version.
+/// All addresses on a link must have the same IP version: a socket is bound to this node's address,
+/// and can send only to addresses of that version.
 fn one_family(nodes: &[Node], report: &mut Report) {
     let kind = |home: &Home| {
         if home.address.is_ipv4() {
@@ -648,8 +649,9 @@ fn one_family(nodes: &[Node], report: &mut Report) {
     }
 }
 
-/// Warns about a loopback address on a link to other machines: they cannot reach it. A system may map its own host name to
-/// loopback in `/etc/hosts`, in which case only this node resolves the entry that way.
+/// Warns about a loopback address on a link to other machines: they cannot reach it. A system may
+/// map its own host name to loopback in `/etc/hosts`, in which case only this node resolves the
+/// entry that way.
 fn loopback(nodes: &[Node], report: &mut Report) {
     let homes = || nodes.iter().flat_map(|node| &node.homes);
     let is_loopback = |home: &Home| home.address.ip().is_loopback();

@@ -1,9 +1,10 @@
-//! Checks the section `quorum`. Most rules are those of [`votes::Options`]; this module adds the positions in the
-//! file.
+//! Checks the section `quorum`. Most rules are those of [`votes::Options`]; this module adds the
+//! positions in the file.
 //!
-//! It also checks what depends on the file: keys without an effect, nodes that are not in the list, vote counts that can
-//! never be reached, and settings that corosync-qdevice rejects. Where features exclude each other, the one that gives
-//! quorum to fewer partitions stays on: tools write such files temporarily, and corosync runs with them.
+//! It also checks what depends on the file: keys without an effect, nodes that are not in the list,
+//! vote counts that can never be reached, and settings that corosync-qdevice rejects. Where
+//! features exclude each other, the one that gives quorum to fewer partitions stays on: tools write
+//! such files temporarily, and corosync runs with them.
 
 use std::time::Duration;
 
@@ -66,7 +67,8 @@ pub(crate) fn check(
     .check()
 }
 
-/// The default of `timeout` with fast failure detection. With corosync's 10 s, two nodes would fail over after 15 s.
+/// The default of `timeout` with fast failure detection. With corosync's 10 s, two nodes would fail
+/// over after 15 s.
 const FAST_DEVICE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `None` after an error was reported.
@@ -245,7 +247,8 @@ impl Checker<'_> {
         if self.arbiters.is_empty() {
             return None;
         }
-        // Arbiters break ties. With an odd sum there are none, and one more vote would only raise quorum.
+        // Arbiters break ties. With an odd sum there are none, and one more vote would only raise
+        // quorum.
         Some(DeviceOptions {
             votes: Some(1 - self.node_votes() % 2),
             arbiters: arbiters::id(&self.arbiters),
@@ -263,8 +266,8 @@ impl Checker<'_> {
         self.node_votes() == 1
     }
 
-    /// `expected_votes`, but at least the sum of all votes: with fewer, two partitions could both have a majority.
-    /// crmsh adds a node to the list first and corrects `expected_votes` later.
+    /// `expected_votes`, but at least the sum of all votes: with fewer, two partitions could both
+    /// have a majority. crmsh adds a node to the list first and corrects `expected_votes` later.
     fn expected_votes(&mut self, options: &Options) -> Option<u32> {
         let setting = self.section.integer("expected_votes");
         let expected: u32 = setting.given()?;

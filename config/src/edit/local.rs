@@ -1,7 +1,9 @@
-//! Separates the settings that only root of a machine may change ([`ChangedBy::Root`]) from those that the nodes share.
+//! Separates the settings that only root of a machine may change ([`ChangedBy::Root`]) from those
+//! that the nodes share.
 //!
-//! A text from another machine gets this machine's local settings in place of its own. The edit works on lines and may fail;
-//! what counts is the comparison afterwards, which looks names up in the parsed tree exactly as the daemon's parser does.
+//! A text from another machine gets this machine's local settings in place of its own. The edit
+//! works on lines and may fail; what counts is the comparison afterwards, which looks names up in
+//! the parsed tree exactly as the daemon's parser does.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +17,8 @@ use crate::{
     parser::tree::{Content, Dialect, Item, Scalar, Table},
 };
 
-/// Maximum length of a line in a text from another machine, in bytes. Editing takes time in proportion to its square.
+/// Maximum length of a line in a text from another machine, in bytes. Editing takes time in
+/// proportion to its square.
 const LINE_BYTES_MAX: usize = 16 * 1024;
 
 const DEVICE: &str = "quorum.device";
@@ -72,8 +75,8 @@ pub(super) fn shared(text: &ConfigText) -> String {
     lines
 }
 
-/// pcs, crmsh and Proxmox read corosync.conf too, and write it back. What ends a line or a value only for them would turn the
-/// rest of it into keys and sections.
+/// pcs, crmsh and Proxmox read corosync.conf too, and write it back. What ends a line or a value
+/// only for them would turn the rest of it into keys and sections.
 fn check_lines(file: &ConfigText) -> Result<(), EditError> {
     let is_odd =
         |letter: char| letter.is_control() && letter != '\t' || "\u{2028}\u{2029}".contains(letter);
@@ -98,7 +101,8 @@ fn check_lines(file: &ConfigText) -> Result<(), EditError> {
     Ok(())
 }
 
-/// Whether a line is empty, a comment, the beginning or the end of a section, or a key with a value that cannot be split.
+/// Whether a line is empty, a comment, the beginning or the end of a section, or a key with a value
+/// that cannot be split.
 fn is_plain(line: &str) -> bool {
     let is_word = |text: &str| {
         let text = text.trim_matches([' ', '\t']);
@@ -116,7 +120,8 @@ fn is_plain(line: &str) -> bool {
     line.is_empty() || line.starts_with('#') || line == "}" || is_key || is_section
 }
 
-/// Adds a local setting. `index`: which of the sections of its name gets it, if there can be several.
+/// Adds a local setting. `index`: which of the sections of its name gets it, if there can be
+/// several.
 fn insert(file: &mut ConfigText, local: &Local, index: Option<usize>) {
     let parts = file.parts();
     let path = local.place.path;
@@ -224,8 +229,8 @@ impl Settings {
         }
     }
 
-    /// The local settings of this name that have a place in `other`: those of a node or of the quorum device leave the file
-    /// with it.
+    /// The local settings of this name that have a place in `other`: those of a node or of the
+    /// quorum device leave the file with it.
     fn local_in(&self, name: &str, other: &Self) -> Vec<&Local> {
         let has_place = |local: &&Local| match local.place.path {
             DEVICE => other.has_device,
@@ -259,7 +264,8 @@ fn identity(table: &Table<'_>, section: &Section) -> String {
     };
     let mut names = ["nodeid", "name", "ring0_addr", "linknumber", "subsys"].into_iter();
     let found = names.find_map(|name| section.key(name).and_then(|_| value(name)));
-    // A link without a number is link 0. It is cut short because each key of the section gets a copy.
+    // A link without a number is link 0. It is cut short because each key of the section gets a
+    // copy.
     format!("{:.64}", found.as_deref().unwrap_or("0"))
 }
 

@@ -1,4 +1,5 @@
-//! The byte offsets of sections, keys and values in a text. The parser has accepted the text, so its depth is limited.
+//! The byte offsets of sections, keys and values in a text. The parser has accepted the text, so
+//! its depth is limited.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -19,8 +20,8 @@ pub(super) struct Part {
     pub(super) path: String,
     /// Its lines, starting at its header. In corosync.toml, subsections are not included.
     pub(super) lines: Range<usize>,
-    /// Where a new key goes: the start of a line. `None` if the section has no lines of its own, as in `totem.token=1`
-    /// at the start of a TOML file.
+    /// Where a new key goes: the start of a line. `None` if the section has no lines of its own, as
+    /// in `totem.token=1` at the start of a TOML file.
     pub(super) end: Option<usize>,
     /// Where a new section inside it goes. Only in corosync.conf.
     close: usize,
@@ -253,8 +254,8 @@ pub(super) fn indented(lines: &str, prefix: &str) -> String {
         .collect()
 }
 
-/// Adds a section that the text does not have, with these lines. In corosync.conf it goes into the section that contains
-/// it.
+/// Adds a section that the text does not have, with these lines. In corosync.conf it goes into the
+/// section that contains it.
 pub(super) fn add_section(
     text: &mut String,
     dialect: Dialect,

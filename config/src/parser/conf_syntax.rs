@@ -1,8 +1,8 @@
-//! Parser for the syntax of `corosync.conf`: `section {`, `key: value` and `}`, one per line, and comment lines that
-//! begin with `#`. See corosync.conf(5).
+//! Parser for the syntax of `corosync.conf`: `section {`, `key: value` and `}`, one per line, and
+//! comment lines that begin with `#`. See corosync.conf(5).
 //!
-//! The parser reads all lines in one pass, without recursion, and reports every invalid line. Alternative names that
-//! corosync accepts are replaced by the canonical ones ([`ALIASES`]).
+//! The parser reads all lines in one pass, without recursion, and reports every invalid line.
+//! Alternative names that corosync accepts are replaced by the canonical ones ([`ALIASES`]).
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -12,7 +12,8 @@ use crate::{
     keys::full_name,
 };
 
-/// Alternative names that corosync accepts: a key, or one value of a key, that has another name in the table of keys.
+/// Alternative names that corosync accepts: a key, or one value of a key, that has another name in
+/// the table of keys.
 const ALIASES: &[Alias] = &[
     Alias {
         section: "totem.interface",
@@ -291,7 +292,8 @@ impl<'t> Reader<'_, 't> {
         self.report.syntax_error(location, || message);
     }
 
-    /// Closes all sections that are still open at the end of the file, and reports an error for each.
+    /// Closes all sections that are still open at the end of the file, and reports an error for
+    /// each.
     fn end(mut self) -> Parsed<'t> {
         while self.open.len() > 1 {
             if let Some(open) = self.open.last() {

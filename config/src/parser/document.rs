@@ -1,7 +1,8 @@
-//! Converts the parsed tree of a file to typed values, and checks names, types and ranges with the table of keys.
+//! Converts the parsed tree of a file to typed values, and checks names, types and ranges with the
+//! table of keys.
 //!
-//! Used for both `corosync.toml` ([`toml_syntax`]) and `corosync.conf` ([`conf_syntax`]). Rules that involve several keys or this
-//! machine are in [`crate::check`].
+//! Used for both `corosync.toml` ([`toml_syntax`]) and `corosync.conf` ([`conf_syntax`]). Rules
+//! that involve several keys or this machine are in [`crate::check`].
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -19,11 +20,12 @@ use crate::{
     keys::{self, Fallback, Key, Section, Shape, Support},
 };
 
-/// Maximum file size in bytes. A list of 128 nodes needs about ten thousand. The worst invalid file of this size is
-/// rejected in about 90 ms.
+/// Maximum file size in bytes. A list of 128 nodes needs about ten thousand. The worst invalid file
+/// of this size is rejected in about 90 ms.
 pub(crate) const FILE_BYTES_MAX: usize = 1 << 18;
 
-/// Determines the syntax of a file: by its name if that ends in `.toml` or `.conf`, otherwise by its text.
+/// Determines the syntax of a file: by its name if that ends in `.toml` or `.conf`, otherwise by
+/// its text.
 pub(crate) fn dialect_of(path: &Path, text: &str) -> Dialect {
     match path.extension().and_then(|extension| extension.to_str()) {
         Some("toml") => Dialect::Toml,
@@ -113,7 +115,8 @@ impl Document {
         document
     }
 
-    /// A section that can occur once. If the file does not have it, an empty one at the start of the file.
+    /// A section that can occur once. If the file does not have it, an empty one at the start of
+    /// the file.
     pub(crate) fn once(&self, path: &str) -> Found {
         self.repeated(path)
             .first()
@@ -126,7 +129,8 @@ impl Document {
         self.sections.get(path).map_or(&[], Vec::as_slice)
     }
 
-    /// `totem.failure_detection`. A `corosync.conf` means what it means to corosync, unless it says otherwise.
+    /// `totem.failure_detection`. A `corosync.conf` means what it means to corosync, unless it says
+    /// otherwise.
     pub(crate) fn detection(&self) -> FailureDetection {
         let given = self.once("totem").text("failure_detection");
         let is_compatible = if given.is_given() {
@@ -395,8 +399,8 @@ impl Reader<'_> {
     }
 }
 
-/// Passes an unknown key of corosync.conf on to cmap, as corosync does: some program may read it. A name with a dot or at the
-/// top level is left out, because it could stand for a key of the daemon.
+/// Passes an unknown key of corosync.conf on to cmap, as corosync does: some program may read it. A
+/// name with a dot or at the top level is left out, because it could stand for a key of the daemon.
 fn keep_unknown(item: &Item<'_>, found: &mut Found) {
     let name = item.name.as_ref();
     let Content::Scalar(scalar @ Scalar::Text(_), location) = &item.content else {

@@ -15,8 +15,8 @@ use crate::keyfile;
 pub(crate) const EXPOSED: &str =
     "this file is world-writable, so any user can grant themselves access: chmod o-w";
 
-/// Reads a regular text file of limited size. `corosync.conf` may have comments in any character set, everything else
-/// must be UTF-8.
+/// Reads a regular text file of limited size. `corosync.conf` may have comments in any character
+/// set, everything else must be UTF-8.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
     let file = keyfile::open_regular(path)?
@@ -40,8 +40,8 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     })
 }
 
-/// The text with a replacement for each byte that is not UTF-8, except for the non-breaking space of Latin-1: corosync reads
-/// that as white space.
+/// The text with a replacement for each byte that is not UTF-8, except for the non-breaking space
+/// of Latin-1: corosync reads that as white space.
 fn text_in_any_set(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {

@@ -1,4 +1,5 @@
-//! Converts a single value of the file to the type that the table of keys requires, and checks its range.
+//! Converts a single value of the file to the type that the table of keys requires, and checks its
+//! range.
 
 use std::path::{Path, PathBuf};
 
@@ -17,8 +18,8 @@ pub(crate) enum Value {
     Integer(u64),
     /// A boolean.
     Boolean(bool),
-    /// A text, path or choice. Also a list of nodeids with spaces in between, and values that this daemon does not
-    /// interpret.
+    /// A text, path or choice. Also a list of nodeids with spaces in between, and values that this
+    /// daemon does not interpret.
     Text(String),
     /// A user or group.
     Account(Account),
@@ -144,8 +145,8 @@ fn typed(key: &Key, value: &DeValue<'_>) -> Result<Value, String> {
     }
 }
 
-/// Converts a text value of `corosync.conf`. Values that corosync accepts, or whose meaning is clear, are corrected
-/// instead of rejected.
+/// Converts a text value of `corosync.conf`. Values that corosync accepts, or whose meaning is
+/// clear, are corrected instead of rejected.
 fn lenient(key: &Key, text: &str) -> Result<Meaning, String> {
     let Some((value, _)) = text.split_once('#') else {
         return lenient_without_comment(key, text);
@@ -418,7 +419,8 @@ fn bounded(name: &str, text: &str, bytes_max: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Converts a user or group. An empty name is an error: if it counted as 0, it would give access to uid 0.
+/// Converts a user or group. An empty name is an error: if it counted as 0, it would give access to
+/// uid 0.
 fn account(key: &Key, text: &str) -> Result<Account, String> {
     let name = plain(key, text, 255)?;
     if !name.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -44,7 +44,8 @@ pub(crate) enum Source {
     File(Location),
     /// The default in the table of keys.
     Default,
-    /// Computed from other settings: a description, and the position of the first of them that the file contains.
+    /// Computed from other settings: a description, and the position of the first of them that the
+    /// file contains.
     Derived(String, Option<Location>),
     /// The value in the file is invalid and was reported. Further rules ignore this setting.
     Invalid,
@@ -191,8 +192,8 @@ impl Found {
     /// The value of an integer key.
     ///
     /// # Panics
-    /// This method and the ones below panic if the table of keys has no such key of this type. The content of a file
-    /// cannot cause this: the code requests the same names for every file.
+    /// This method and the ones below panic if the table of keys has no such key of this type. The
+    /// content of a file cannot cause this: the code requests the same names for every file.
     pub(crate) fn integer(&self, name: &'static str) -> Setting<u64> {
         let (min, unit) = match self.key(name).kind {
             Kind::Integer { min, unit, .. } => (min, unit),

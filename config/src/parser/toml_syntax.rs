@@ -93,8 +93,8 @@ struct NameSize {
     bytes: usize,
 }
 
-/// Where the tree of this text would exceed its limits, and which. `toml` limits brackets and dotted keys, but not their
-/// product.
+/// Where the tree of this text would exceed its limits, and which. `toml` limits brackets and
+/// dotted keys, but not their product.
 fn first_excess(text: &str) -> Option<Spanned<String>> {
     let mut events: Vec<Event> = Vec::new();
     let mut guard = RecursionGuard::new(&mut events, DEPTH_MAX as u32 + 1);
@@ -133,7 +133,8 @@ fn first_excess(text: &str) -> Option<Spanned<String>> {
     None
 }
 
-/// Whether the first line that is neither empty nor a comment has this syntax: `[section]` or `key = value`.
+/// Whether the first line that is neither empty nor a comment has this syntax: `[section]` or
+/// `key = value`.
 pub(crate) fn is_text_of_it(text: &str) -> bool {
     conf_syntax::first_statement(text).is_some_and(|line| {
         let is_key = |(name, _): (&str, &str)| !name.is_empty() && !name.contains([':', '{']);
@@ -151,8 +152,8 @@ fn is_one_of_several(line: &str) -> bool {
 /// Converts syntax errors to diagnostics.
 fn report_syntax(lines: &Lines<'_>, problems: &[toml::de::Error], report: &mut Report) {
     let is_header = |number: usize| lines.line(number).trim_start().starts_with('[');
-    // `header` is the last section header before the current problem; `repeated` is the last header that was reported
-    // as a duplicate.
+    // `header` is the last section header before the current problem; `repeated` is the last header
+    // that was reported as a duplicate.
     let mut looked = 0;
     let mut header = 0;
     let mut repeated = None;

@@ -1,5 +1,5 @@
-//! A parsed file, before names are interpreted: nested sections, names and values, each with its position. Both file
-//! formats have this form. [`crate::parser::document`] interprets the names.
+//! A parsed file, before names are interpreted: nested sections, names and values, each with its
+//! position. Both file formats have this form. [`crate::parser::document`] interprets the names.
 
 use std::borrow::Cow;
 
@@ -7,10 +7,12 @@ use toml::de::DeValue;
 
 use crate::diagnostic::Location;
 
-/// Maximum nesting depth of sections and lists. Valid files need four levels. Code that walks a tree, or drops it, recurses.
+/// Maximum nesting depth of sections and lists. Valid files need four levels. Code that walks a
+/// tree, or drops it, recurses.
 pub(crate) const DEPTH_MAX: usize = 8;
 
-/// Maximum length of the full name of a section, in bytes. Code that walks a tree copies it for each entry.
+/// Maximum length of the full name of a section, in bytes. Code that walks a tree copies it for
+/// each entry.
 pub(crate) const PATH_BYTES_MAX: usize = 512;
 
 /// What a text that exceeds one of these limits is told.
@@ -62,7 +64,8 @@ pub(crate) enum Content<'t> {
     Scalar(Scalar<'t>, Location),
     /// A subsection.
     Table(Table<'t>),
-    /// A list with its position, and its elements: sections, or the positions of elements that are not sections.
+    /// A list with its position, and its elements: sections, or the positions of elements that are
+    /// not sections.
     List(Scalar<'t>, Location, Vec<Result<Table<'t>, Location>>),
     /// A value with a syntax error, which was reported.
     Broken,

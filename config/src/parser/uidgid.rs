@@ -1,5 +1,5 @@
-//! The directory `uidgid.d` next to the configuration file. Packages install further `[[uidgid]]` sections there, for
-//! clients that need access to the daemon.
+//! The directory `uidgid.d` next to the configuration file. Packages install further `[[uidgid]]`
+//! sections there, for clients that need access to the daemon.
 
 use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
 
@@ -19,8 +19,9 @@ const FILES_MAX: usize = 100;
 /// File name endings of backup files, which are skipped with a warning.
 const LEFT_BEHIND: [&str; 6] = ["~", ".bak", ".orig", ".swp", ".rpmsave", ".dpkg-old"];
 
-/// Reads all files of the directory, sorted by name. Names that end in `.toml` are read as TOML. All others have the
-/// syntax of corosync.conf, which packages made for corosync use. A missing directory counts as empty.
+/// Reads all files of the directory, sorted by name. Names that end in `.toml` are read as TOML.
+/// All others have the syntax of corosync.conf, which packages made for corosync use. A missing
+/// directory counts as empty.
 pub(crate) fn read_directory(directory: &Path, report: &mut Report) -> Vec<Document> {
     let start = Location::start_of(directory);
     let names = match names(directory) {

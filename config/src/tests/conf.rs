@@ -8,8 +8,8 @@ use crate::{
     load_for_reload, parse_on,
 };
 
-/// The messages about [`CONF_NODES`] followed by `more`, which starts at line 13. Without the one about defaults, which
-/// every file gets.
+/// The messages about [`CONF_NODES`] followed by `more`, which starts at line 13. Without the one
+/// about defaults, which every file gets.
 fn said(more: &str) -> Vec<String> {
     let lines: Vec<String> = match as_conf(&format!("{CONF_NODES}{more}")) {
         Ok(config) => config.warnings.iter().map(ToString::to_string).collect(),
@@ -490,7 +490,8 @@ fn what_a_file_leaves_to_other_defaults_is_said_once() {
 
 #[test]
 fn a_silent_node_stays_as_long_as_with_corosync() {
-    // corosync keeps no node for longer than token + consensus - token / 4, and has no new view before token + consensus - hold.
+    // corosync keeps no node for longer than token + consensus - token / 4, and has no new view
+    // before token + consensus - hold.
     for (totem, token, consensus) in [
         ("", 3_000, 3_600),
         ("token: 10000", 10_000, 12_000),

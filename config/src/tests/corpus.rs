@@ -1,5 +1,5 @@
-//! Configurations with errors, and the exact messages. Several are errors that earlier cluster daemons silently
-//! accepted.
+//! Configurations with errors, and the exact messages. Several are errors that earlier cluster
+//! daemons silently accepted.
 
 use std::{io, path::Path, time::Duration};
 
@@ -177,7 +177,8 @@ fn every_line_of_broken_syntax_is_reported() {
 
 #[test]
 fn what_may_stand_in_a_broken_line_is_not_missed() {
-    // There must be no message about a missing node or number, which would be a consequence of the syntax error.
+    // There must be no message about a missing node or number, which would be a consequence of the
+    // syntax error.
     assert_eq!(
         lines(parse("[totem]\njoin 50\n")),
         ["c:2:6: key with no value, expected `=`"]

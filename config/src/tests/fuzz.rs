@@ -15,7 +15,8 @@ fn survives(text: &str) {
     }
 }
 
-/// The same for corosync.conf. If the text can be converted, the result must have the same settings.
+/// The same for corosync.conf. If the text can be converted, the result must have the same
+/// settings.
 fn survives_as_conf(text: &str) {
     let before = as_conf(text);
     if let Err(problems) = &before {
@@ -185,8 +186,8 @@ fn large_nonsense_in_the_other_syntax_is_refused_in_bounded_work() {
 
 #[test]
 fn a_large_file_of_nonsense_is_refused_in_bounded_work() {
-    // This is not a test of run time: with work that grows with the square of the size, each of these would take
-    // minutes.
+    // This is not a test of run time: with work that grows with the square of the size, each of
+    // these would take minutes.
     let size = FILE_BYTES_MAX;
     for text in [
         "a=1\n".repeat(size / 4),
@@ -210,7 +211,8 @@ fn a_large_file_of_nonsense_is_refused_in_bounded_work() {
     }
 }
 
-/// A quarter of the stack that the daemon's threads have, in a build with larger frames than theirs.
+/// A quarter of the stack that the daemon's threads have, in a build with larger frames than
+/// theirs.
 const STACK_BYTES: usize = 512 * 1024;
 
 #[test]
@@ -249,7 +251,8 @@ fn no_text_chooses_the_depth_of_the_recursion() {
 
 #[test]
 fn a_large_text_from_another_machine_takes_bounded_work_and_memory() {
-    // With work or memory that grows with the square of the size, each of these would take minutes or gigabytes.
+    // With work or memory that grows with the square of the size, each of these would take minutes
+    // or gigabytes.
     let half = FILE_BYTES_MAX / 2 - 100;
     let many = |line: &dyn Fn(usize) -> String| (0..half / 12).map(line).collect::<String>();
     let (name, spaces) = ("n".repeat(half), " ".repeat(half));

@@ -32,7 +32,8 @@ fn said_of(text: &str) -> Vec<String> {
     }
 }
 
-/// A file with one node for each entry of `votes`, and the section `quorum` with a provider and `more`.
+/// A file with one node for each entry of `votes`, and the section `quorum` with a provider and
+/// `more`.
 fn nodes(votes: &[u32], more: &str) -> String {
     let mut text = String::new();
     for (index, votes) in votes.iter().enumerate() {

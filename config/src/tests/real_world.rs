@@ -1,13 +1,14 @@
-//! Files like those that tools, templates and tutorials for corosync 1 to 3 write, each with what becomes of it here.
-//! corosync 3.1 runs most of them. A file that it runs is refused only if it is dangerous.
+//! Files like those that tools, templates and tutorials for corosync 1 to 3 write, each with what
+//! becomes of it here. corosync 3.1 runs most of them. A file that it runs is refused only if it is
+//! dangerous.
 
 use std::{io, path::Path};
 
 use super::{FakeHost, address, assert_same, parse};
 use crate::{Severity, convert::convert, parse_on};
 
-/// What becomes of a file. Each text is a part of a different message, and there are no more messages than these. Notes
-/// that a setting has no effect do not count.
+/// What becomes of a file. Each text is a part of a different message, and there are no more
+/// messages than these. Notes that a setting has no effect do not count.
 enum Outcome {
     /// The node starts.
     Starts(&'static [&'static str]),
@@ -17,8 +18,8 @@ enum Outcome {
 
 use Outcome::{Refused, Starts};
 
-/// What a file comes from, its text, and its outcome. A text has `; ` for line breaks, and `@3` for a list of three
-/// nodes.
+/// What a file comes from, its text, and its outcome. A text has `; ` for line breaks, and `@3` for
+/// a list of three nodes.
 const FILES: &[(&str, &str, Outcome)] = &[
     (
         "pcs 0.11: setup",

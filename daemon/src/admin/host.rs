@@ -172,8 +172,8 @@ fn check_files(running: &Config) -> Files {
         Fingerprint(0) => None,
         _ => running.key_file.metadata().ok(),
     };
-    // The service writes its step before it removes the request, and its failure before it removes the step. Reading them in
-    // this order misses nothing.
+    // The service writes its step before it removes the request, and its failure before it removes
+    // the step. Reading them in this order misses nothing.
     let request = systemd::restart_file().filter(|path| path.exists());
     let files = Files {
         restart_step: restart_status("step")

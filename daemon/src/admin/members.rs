@@ -1,4 +1,5 @@
-//! The daemon's side of a query of all members: asks, and answers. An answer is a [`NodeState`] as JSON.
+//! The daemon's side of a query of all members: asks, and answers. An answer is a [`NodeState`] as
+//! JSON.
 
 use std::{sync::Arc, time::Duration};
 
@@ -34,7 +35,8 @@ struct CheckResults {
     files: Option<Files>,
 }
 
-/// The rest after a user's query, as a multiple of its duration, and its maximum. One that writes to all disks has a minimum.
+/// The rest after a user's query, as a multiple of its duration, and its maximum. One that writes
+/// to all disks has a minimum.
 const REST_FACTOR: u32 = 9;
 const REST_MAX: Duration = Duration::from_secs(3);
 const REST_CHECKED_MIN: Duration = Duration::from_millis(300);
@@ -43,7 +45,8 @@ const REST_CHECKED_MIN: Duration = Duration::from_millis(300);
 const CHECK_MAX: Duration = Duration::from_millis(500);
 const HISTORY_MAX: Duration = Duration::from_millis(1_500);
 
-/// The limit for the history in an answer to this node itself, in bytes. Other nodes get half of [`ANSWER_BYTES_MAX`].
+/// The limit for the history in an answer to this node itself, in bytes. Other nodes get half of
+/// [`ANSWER_BYTES_MAX`].
 const OWN_HISTORY_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The limit for the objects in a member's answer. Each takes far more memory than `{}` does.
@@ -61,7 +64,8 @@ impl Queries {
         }
     }
 
-    /// Asks all members, once it is the caller's turn. `since_ms`: the start of the history, by this machine's clock.
+    /// Asks all members, once it is the caller's turn. `since_ms`: the start of the history, by
+    /// this machine's clock.
     pub(super) async fn ask(
         self,
         right: Right,
@@ -174,7 +178,8 @@ impl Queries {
         state
     }
 
-    /// The results of checks that start after this call. Questions that come during one round share the next.
+    /// The results of checks that start after this call. Questions that come during one round share
+    /// the next.
     async fn check(&self) -> CheckResults {
         let asked = Instant::now();
         let mut last = self.checked.lock().await;

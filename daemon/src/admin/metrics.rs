@@ -1,7 +1,7 @@
 //! The metrics of a node.
 //!
-//! Names and units follow the Prometheus conventions. They are stable, because `packaging/grafana` and `packaging/alerts`
-//! use them.
+//! Names and units follow the Prometheus conventions. They are stable, because `packaging/grafana`
+//! and `packaging/alerts` use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

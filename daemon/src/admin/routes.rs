@@ -24,7 +24,8 @@ pub(super) struct Routes {
     pace: Arc<Mutex<()>>,
 }
 
-/// The answers that TCP clients can get. They are kept for a moment, so that strangers cannot keep the loop busy.
+/// The answers that TCP clients can get. They are kept for a moment, so that strangers cannot keep
+/// the loop busy.
 struct Public {
     taken: Instant,
     health: Answer,
@@ -195,7 +196,8 @@ fn target(request: &Parts) -> (&str, &str) {
     )
 }
 
-/// Parses a command. serde lets a variant without fields ignore all, but `"dry_run": true` must not cause a reload.
+/// Parses a command. serde lets a variant without fields ignore all, but `"dry_run": true` must not
+/// cause a reload.
 fn command(body: &[u8]) -> serde_json::Result<Command> {
     let fields: serde_json::Map<_, _> = serde_json::from_slice(body)?;
     let command: Command = serde_json::from_slice(body)?;

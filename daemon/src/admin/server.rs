@@ -1,8 +1,9 @@
 //! The sockets of the API, and the limits on their clients.
 //!
-//! A connection carries one request, and is a task with its own timeouts, so a silent or slow client blocks no other. If there
-//! are too many connections, the user or source address with the most loses one. Root has a separate limit. TCP has its own
-//! thread, whose CPU time is limited, because anybody can connect there.
+//! A connection carries one request, and is a task with its own timeouts, so a silent or slow
+//! client blocks no other. If there are too many connections, the user or source address with the
+//! most loses one. Root has a separate limit. TCP has its own thread, whose CPU time is limited,
+//! because anybody can connect there.
 
 use std::{
     collections::VecDeque,
@@ -49,11 +50,13 @@ const REQUEST_MAX: Duration = Duration::from_secs(2);
 /// A client must read the response within this time.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 
-/// The limits for a request, in bytes. A user who may not manage the cluster gets the smaller one for the body, too.
+/// The limits for a request, in bytes. A user who may not manage the cluster gets the smaller one
+/// for the body, too.
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The connection limits for root, and for all other users together. Each connection can hold a history in memory.
+/// The connection limits for root, and for all other users together. Each connection can hold a
+/// history in memory.
 const ROOT_MAX: usize = 32;
 const USERS_MAX: usize = 8;
 
@@ -63,7 +66,8 @@ const NETWORK_MAX: usize = 64;
 /// Interval between attempts to bind an address, or to accept without a free descriptor.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Serves the Unix socket. `access`: the users and groups with rights, besides root and the daemon's own user.
+/// Serves the Unix socket. `access`: the users and groups with rights, besides root and the
+/// daemon's own user.
 pub(super) fn start_local(
     tasks: Tasks,
     instance: Option<&str>,
@@ -112,7 +116,8 @@ async fn serve_local(listener: UnixListener, routes: Routes, access: &Mutex<Acce
                 );
             }
             Ok((None, stream)) => {
-                // If it were closed at once, curl would fail to send its request, and not read the reason.
+                // If it were closed at once, curl would fail to send its request, and not read the
+                // reason.
                 refused.truncate(USERS_MAX - 1);
                 refused.push_front(forbid(stream));
             }
@@ -228,7 +233,8 @@ async fn respond(
     routes.route(caller, &request, body.to_bytes()).await
 }
 
-/// The connection of a local client, which may send descriptors along that take long to close. `None` only while it is dropped.
+/// The connection of a local client, which may send descriptors along that take long to close.
+/// `None` only while it is dropped.
 struct Untrusted(Option<UnixStream>);
 
 impl Untrusted {
@@ -282,8 +288,8 @@ impl Drop for Untrusted {
     }
 }
 
-/// Binds an address immediately. The future registers the socket with its runtime, or retries: the address may appear
-/// later than the daemon starts, or be in use.
+/// Binds an address immediately. The future registers the socket with its runtime, or retries: the
+/// address may appear later than the daemon starts, or be in use.
 fn bind<S, T>(
     address: String,
     register: fn(S) -> io::Result<T>,

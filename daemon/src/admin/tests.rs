@@ -29,7 +29,8 @@ use crate::{
     state_dir::StateDir,
 };
 
-/// The first of some nodes, with the API but without a network. If there is one, it has a ring and quorum.
+/// The first of some nodes, with the API but without a network. If there is one, it has a ring and
+/// quorum.
 pub(super) struct Daemon {
     pub(super) admin: Admin,
     observer: Observer,
@@ -232,7 +233,8 @@ fn the_scraper_chooses_the_format() {
 #[test]
 fn a_query_has_the_history_and_does_not_wait_for_checks_that_hang() {
     let mut daemon = Daemon::new("query", 1);
-    // The history thread is older than the server's, and must be able to wake it. A slow disk may take several attempts.
+    // The history thread is older than the server's, and must be able to wake it. A slow disk may
+    // take several attempts.
     let local = loop {
         let members = daemon
             .serve(|instance| Client::new(instance, Duration::from_secs(60)).members(Some(0)));

@@ -40,7 +40,8 @@ impl Console {
         }
     }
 
-    /// Carries out a command. A fault is in effect when this returns, but the nodes may not have noticed it yet.
+    /// Carries out a command. A fault is in effect when this returns, but the nodes may not have
+    /// noticed it yet.
     pub(super) fn execute(&self, action: &Action) -> io::Result<()> {
         match action {
             Action::Status => say(describe(&self.request(action)?)),
@@ -81,7 +82,8 @@ impl Console {
             }
             line.clear();
             let action = match input.read_line(&mut line) {
-                // Ctrl-D. The end of a file or a pipe does not end the cluster, so that a script can start it.
+                // Ctrl-D. The end of a file or a pipe does not end the cluster, so that a script
+                // can start it.
                 Ok(0) if input.is_terminal() => Action::Quit,
                 Ok(0) | Err(_) => return Ok(()),
                 Ok(_) if line.trim().is_empty() => continue,

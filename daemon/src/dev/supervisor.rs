@@ -164,7 +164,8 @@ impl Supervisor {
         }
     }
 
-    /// Reports daemons that have exited by themselves. Like the service manager, it restarts those that ask for it.
+    /// Reports daemons that have exited by themselves. Like the service manager, it restarts those
+    /// that ask for it.
     fn reap(&mut self) -> io::Result<()> {
         for node in self.cluster.nodes() {
             let Some(status) = self.cluster.ended(node) else {
@@ -206,7 +207,8 @@ impl Supervisor {
         }
     }
 
-    /// It is compiled on first use, so that this binary needs no C compiler to be built, and no other file to be installed.
+    /// It is compiled on first use, so that this binary needs no C compiler to be built, and no
+    /// other file to be installed.
     fn compile_redirect(&self) -> io::Result<()> {
         let library = self.cluster.directory().join(REDIRECT);
         if library.exists() {

@@ -217,7 +217,8 @@ impl<'a> Executor<'a> {
             .network
             .sockets
             .change(now, config.cluster.local.bound.clone(), until);
-        // Clients that track these keys are notified. The access rules of the IPC server are derived from them too.
+        // Clients that track these keys are notified. The access rules of the IPC server are
+        // derived from them too.
         self.node
             .configure(now, ConfigureReason::Reload, cmap_keys::of(&config));
         config
@@ -236,7 +237,8 @@ impl<'a> Executor<'a> {
         self.io.log.change(&self.io.launch.log_settings(settings));
     }
 
-    /// Updates the line for `systemctl status`, and reports a change in the health of the state directory.
+    /// Updates the line for `systemctl status`, and reports a change in the health of the state
+    /// directory.
     pub(super) fn publish_status(&mut self) {
         let disk = self.io.store.trouble();
         self.io.observer.note_disk(StoredFiles::State, disk);
@@ -245,7 +247,8 @@ impl<'a> Executor<'a> {
             .publish(disk.into_iter().chain(sockets.as_deref()));
     }
 
-    /// Passes the wall-clock time and the IPC statistics to the node, if a client has requested them.
+    /// Passes the wall-clock time and the IPC statistics to the node, if a client has requested
+    /// them.
     pub(super) fn submit_host_stats(&mut self, now: Instant) {
         if self.node.wants_host_stats(now) {
             self.node.handle_host_stats(
@@ -279,7 +282,8 @@ impl<'a> Executor<'a> {
             self.io.crash_notifier.poll_started(cx),
         ];
         if found.contains(&true) {
-            // A channel wakes the loop only if it was empty when it was polled. There may be more messages.
+            // A channel wakes the loop only if it was empty when it was polled. There may be more
+            // messages.
             waker.wake_by_ref();
         }
     }

@@ -23,7 +23,8 @@ pub(super) struct Intake {
 impl Intake {
     /// Submits a bounded number of requests. Returns whether there may be more.
     pub(super) fn take_requests(&mut self, now: Instant, executor: &mut Executor<'_>) -> Pending {
-        // The requests that were read earlier may include multicasts. The server reads no new ones meanwhile.
+        // The requests that were read earlier may include multicasts. The server reads no new ones
+        // meanwhile.
         let may_multicast = !self.inputs.is_empty() && executor.io.clients.is_behind();
         if may_multicast || executor.io.clients.is_behind_with_requests() {
             return Pending::More;
@@ -75,8 +76,9 @@ impl Intake {
     }
 }
 
-/// A client that waits for each of its messages usually reads its events before it sends the next one. If it has not, more
-/// messages will probably follow: the daemon often runs before the client can send the second one.
+/// A client that waits for each of its messages usually reads its events before it sends the next
+/// one. If it has not, more messages will probably follow: the daemon often runs before the client
+/// can send the second one.
 fn detect_stream(now: Instant, inputs: &[Input], executor: &mut Executor<'_>) {
     if let [input @ Input::Request { client, .. }] = inputs
         && is_multicast(input)
@@ -86,7 +88,8 @@ fn detect_stream(now: Instant, inputs: &[Input], executor: &mut Executor<'_>) {
     }
 }
 
-/// Whether this request is a multicast. It waits for the token, and the client does not wait for a reply.
+/// Whether this request is a multicast. It waits for the token, and the client does not wait for a
+/// reply.
 fn is_multicast(input: &Input) -> bool {
     matches!(
         input,

@@ -15,7 +15,8 @@ use std::{
 
 use crate::worker::Worker;
 
-/// Starts to look up the user who has bound this address. That takes a thread, because any user can hold the lock of `/proc`.
+/// Starts to look up the user who has bound this address. That takes a thread, because any user can
+/// hold the lock of `/proc`.
 pub(super) fn look_up(address: SocketAddr) -> mpsc::Receiver<Option<u32>> {
     let (sender, user) = mpsc::channel();
     // Without a thread, the channel is closed, and the user is unknown.
@@ -26,7 +27,8 @@ pub(super) fn look_up(address: SocketAddr) -> mpsc::Receiver<Option<u32>> {
     user
 }
 
-/// The user who has bound this address, or the wildcard address with its port. `None` if the kernel does not report it.
+/// The user who has bound this address, or the wildcard address with its port. `None` if the kernel
+/// does not report it.
 fn user_of(address: SocketAddr) -> Option<u32> {
     ["/proc/self/net/udp", "/proc/self/net/udp6"]
         .iter()
@@ -68,7 +70,8 @@ fn parse_address(text: &str) -> Option<IpAddr> {
     }
 }
 
-/// About four thousand sockets. Any user can make the table longer, and the time to read it grows quadratically.
+/// About four thousand sockets. Any user can make the table longer, and the time to read it grows
+/// quadratically.
 const TABLE_BYTES_MAX: u64 = 512 * 1024;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The node's sockets, one for each link.
 //!
-//! An address may appear after the node has started, or be in use by mistake. The node continues with the links that work,
-//! and retries the others.
+//! An address may appear after the node has started, or be in use by mistake. The node continues
+//! with the links that work, and retries the others.
 
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::mpsc, time::Duration};
 
@@ -51,7 +51,8 @@ enum BindFailure {
     Missing,
     /// Some process has the port. Its user is being looked up.
     InUse(mpsc::Receiver<Option<u32>>),
-    /// A process of this user has the port. The user is neither root nor this process's user, so it is not another daemon.
+    /// A process of this user has the port. The user is neither root nor this process's user, so it
+    /// is not another daemon.
     Taken { uid: u32 },
     /// Any other reason. While no link works, waiting does not help.
     Other(io::Error),
@@ -98,7 +99,8 @@ impl Sockets {
         }
     }
 
-    /// Binds to these addresses from now on. Sockets that are not among them stay open, and in use, until `close_at`.
+    /// Binds to these addresses from now on. Sockets that are not among them stay open, and in use,
+    /// until `close_at`.
     pub(super) fn change(&mut self, now: Instant, wanted: Addresses, close_at: Instant) {
         let is_new = self.wanted != wanted;
         if is_new {
@@ -115,7 +117,8 @@ impl Sockets {
         self.open_at.into_iter().chain(self.close_at).min()
     }
 
-    /// Opens the missing sockets where possible, and closes obsolete ones. `prepare` is called for each new one.
+    /// Opens the missing sockets where possible, and closes obsolete ones. `prepare` is called for
+    /// each new one.
     pub(super) fn open(
         &mut self,
         now: Instant,
@@ -229,7 +232,8 @@ impl Sockets {
         ))
     }
 
-    /// Returns one event for each link that has newly failed to bind, and logs reminders about the others.
+    /// Returns one event for each link that has newly failed to bind, and logs reminders about the
+    /// others.
     pub(super) fn report(&mut self, now: Instant) -> Vec<NodeEvent> {
         let mut events = Vec::new();
         if self.close_at.is_some() {
@@ -264,7 +268,8 @@ impl Sockets {
                 }
             };
             let waited = unbound.logged_at.map(|logged_at| now.since(logged_at));
-            // An address often appears a few seconds after the daemon starts, which is not worth an event.
+            // An address often appears a few seconds after the daemon starts, which is not worth an
+            // event.
             let is_early =
                 cause == SocketFault::NoAddress && waited.is_none_or(|waited| waited < ADDRESS_MAX);
             let event = NodeEvent::NoSocket {

@@ -1,5 +1,5 @@
-//! What a node needs before it looks for a ring: its stored state, and then a socket on one of its links. Until then it is
-//! outside any ring, but already serves clients.
+//! What a node needs before it looks for a ring: its stored state, and then a socket on one of its
+//! links. Until then it is outside any ring, but already serves clients.
 
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ pub(crate) struct Startup {
 /// The next thing that the node needs.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// The state of its earlier incarnations. If the disk does not respond by `until`, that state counts as unusable.
+    /// The state of its earlier incarnations. If the disk does not respond by `until`, that state
+    /// counts as unusable.
     State { until: Instant },
     /// A socket on one of its links.
     Socket { restored: Restored },
@@ -155,7 +156,8 @@ fn log_loaded(state: &StateDir, loaded: &Loaded) {
     }
 }
 
-/// Logs the votes that earlier incarnations of this node have stored, and converts them for the node.
+/// Logs the votes that earlier incarnations of this node have stored, and converts them for the
+/// node.
 fn history(state: &StateDir, votes: LoadedVotes) -> VoteHistory {
     let file = state.votes_file();
     let file = file.display();

@@ -26,7 +26,8 @@ pub(super) struct Woken {
     pub(super) network: bool,
 }
 
-/// Sleeps until a descriptor is readable or `timeout` has passed. `clients` is `None` while the loop ignores them.
+/// Sleeps until a descriptor is readable or `timeout` has passed. `clients` is `None` while the
+/// loop ignores them.
 pub(super) fn wait(
     signals: BorrowedFd<'_>,
     threads: BorrowedFd<'_>,

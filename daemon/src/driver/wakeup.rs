@@ -12,7 +12,8 @@ use rustix::{
     io::{read, write},
 };
 
-/// Wakes the loop when a channel that the loop has polled has a message: it is the waker of the loop's only task.
+/// Wakes the loop when a channel that the loop has polled has a message: it is the waker of the
+/// loop's only task.
 #[derive(Debug)]
 pub(crate) struct Wakeup(OwnedFd);
 
@@ -48,7 +49,8 @@ impl Wake for Wakeup {
 
     fn wake_by_ref(self: &Arc<Self>) {
         let written = write(&self.0, &1_u64.to_ne_bytes());
-        // Without the descriptor, the loop would find the message only when something else wakes it.
+        // Without the descriptor, the loop would find the message only when something else wakes
+        // it.
         debug_assert!(
             written.is_ok(),
             "the eventfd is newer than this thread's descriptor table: {written:?}"

@@ -1,10 +1,12 @@
 //! The cluster's side of a join: tracks invitations, and admits machines.
 //!
-//! One normal-priority thread serves the loop's requests, and each connection as a task. A connection competes with those of
-//! strangers only until its hello has arrived. Admissions block, so they run on a second thread, one at a time.
+//! One normal-priority thread serves the loop's requests, and each connection as a task. A
+//! connection competes with those of strangers only until its hello has arrived. Admissions block,
+//! so they run on a second thread, one at a time.
 //!
-//! An invitation is checked before the node list changes, and again when the key is released. A used one is remembered until
-//! it expires, and the port stays open for that long: if a thief was first, the rightful user must find out.
+//! An invitation is checked before the node list changes, and again when the key is released. A
+//! used one is remembered until it expires, and the port stays open for that long: if a thief was
+//! first, the rightful user must find out.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -223,7 +225,8 @@ impl Inviter {
                 accepted = accept(&mut listeners, &mut budget) => {
                     let (stream, from) = accepted;
                     strangers.admit(from, self.clone().greet(stream, from));
-                    // The task reads a hello that has already arrived before later connections can displace it.
+                    // The task reads a hello that has already arrived before later connections can
+                    // displace it.
                     yield_now().await;
                 }
             }
@@ -316,7 +319,8 @@ impl Inviter {
 /// The invitations and their connections.
 struct Ledger {
     issued: BTreeMap<InvitationId, Issued>,
-    /// The connections that have sent a valid hello. The holder of one invitation cannot displace those of another.
+    /// The connections that have sent a valid hello. The holder of one invitation cannot displace
+    /// those of another.
     invited: Connections<InvitationId>,
     /// Anyone can connect repeatedly, so failures are rate-limited in the log.
     refusals: Throttle<Instant>,
@@ -465,7 +469,8 @@ struct Listener {
     socket: TcpListener,
 }
 
-/// Listens on these addresses and no others: TCP, with the port numbers of the links. Returns whether any of them works.
+/// Listens on these addresses and no others: TCP, with the port numbers of the links. Returns
+/// whether any of them works.
 fn listen(listeners: &mut Vec<Listener>, own: &[SocketAddr]) -> bool {
     listeners.retain(|listener| own.contains(&listener.address));
     for &address in own {

@@ -1,4 +1,5 @@
-//! `corosync-rs join`: the new machine's side. It fetches its files from a node, checks them, and starts the daemon.
+//! `corosync-rs join`: the new machine's side. It fetches its files from a node, checks them, and
+//! starts the daemon.
 
 #![allow(
     clippy::disallowed_methods,
@@ -54,10 +55,12 @@ use crate::{
 /// The connect timeout for each address of the node.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
-/// The time for each message of the node. Strangers may be ahead in its queue, and the nodes may need seconds to agree.
+/// The time for each message of the node. Strangers may be ahead in its queue, and the nodes may
+/// need seconds to agree.
 const MESSAGE_MAX: Duration = Duration::from_secs(60);
 
-/// How often to try an address that closes the connection: a flood can displace it before its hello has arrived.
+/// How often to try an address that closes the connection: a flood can displace it before its hello
+/// has arrived.
 const ATTEMPTS: usize = 3;
 
 /// How long the daemon may take to start, join the ring and get its vote.
@@ -162,7 +165,8 @@ pub(crate) fn run(arguments: &[String], directory: &Path, force: bool) -> Exit {
     start(directory, &file, &config)
 }
 
-/// Prints a message. Parts of it come from the other side, which must not be able to control the terminal.
+/// Prints a message. Parts of it come from the other side, which must not be able to control the
+/// terminal.
 fn tell(message: impl Display) {
     exit::tell(printable(&message.to_string()));
 }
@@ -223,8 +227,8 @@ fn join(
     install(directory, runtime.block_on(ask(&line))?)
 }
 
-/// Writes and removes a small file. The invitation is single-use, so it must not be spent on files that cannot be
-/// written.
+/// Writes and removes a small file. The invitation is single-use, so it must not be spent on files
+/// that cannot be written.
 fn try_to_write(directory: &Path) -> io::Result<()> {
     const PROBE_BYTES: usize = 4096;
     fs::create_dir_all(directory)?;
@@ -294,8 +298,8 @@ async fn exchange(
         .unwrap_or_else(|elapsed| Err(elapsed.into())))
 }
 
-/// The addresses from which this machine reaches those of the cluster, by link. A link without its own network is
-/// omitted, because its packets would follow another link's route.
+/// The addresses from which this machine reaches those of the cluster, by link. A link without its
+/// own network is omitted, because its packets would follow another link's route.
 fn own_addresses(cluster: &[(u8, SocketAddr)]) -> Addresses {
     let mut own = Addresses::new();
     for (link, address) in cluster {
@@ -377,7 +381,8 @@ fn install(directory: &Path, welcome: Welcome) -> Result<Installed, JoinError> {
     })
 }
 
-/// Starts the daemon through the service manager, and waits until its node is a member of the cluster with its vote.
+/// Starts the daemon through the service manager, and waits until its node is a member of the
+/// cluster with its vote.
 fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
     if directory != Path::new(CONFIG_DIR) {
         // The service's daemon would read a different configuration.

@@ -90,8 +90,8 @@ impl NodeList {
     }
 }
 
-/// The addresses of a new machine with their links: those that the administrator has given, or else those that it reports. One of
-/// these must be the one from which it has connected.
+/// The addresses of a new machine with their links: those that the administrator has given, or else
+/// those that it reports. One of these must be the one from which it has connected.
 fn choose(
     given: &[String],
     links: &[u8],

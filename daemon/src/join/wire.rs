@@ -167,7 +167,8 @@ impl Node {
     }
 }
 
-/// A kind, a node id, and three parts with their lengths. So an answer that was cut between two Noise messages is invalid.
+/// A kind, a node id, and three parts with their lengths. So an answer that was cut between two
+/// Noise messages is invalid.
 fn encode_answer(answer: &Answer) -> Zeroizing<Vec<u8>> {
     let (kind, nodeid, parts): (u8, u32, [&[u8]; 3]) = match answer {
         Err(reason) => (0, 0, [reason.as_bytes(), &[], &[]]),
@@ -339,7 +340,8 @@ mod tests {
         for secret in [&SECRET[..], &psk()[..], &CLUSTER_KEY, b"configuration"] {
             assert!(!all.windows(secret.len()).any(|bytes| bytes == secret));
         }
-        // The keys of the connection depend on private keys that are in no message, and are gone after the join.
+        // The keys of the connection depend on private keys that are in no message, and are gone
+        // after the join.
         assert!(read(&recording, psk(), 2).is_ok());
         assert!(read(&recording, psk(), 9).is_err());
         assert!(read(&recording, Key::new(CLUSTER_KEY), 9).is_err());

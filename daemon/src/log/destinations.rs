@@ -117,7 +117,8 @@ impl Destinations {
         self.open_later(settings.clone());
     }
 
-    /// Opens these destinations, and uses them from then on. Opening a file can block, so a thread does it.
+    /// Opens these destinations, and uses them from then on. Opening a file can block, so a thread
+    /// does it.
     fn open_later(self: &Arc<Self>, settings: LoggingSettings) {
         let destinations = Arc::clone(self);
         self.opener.run(move || destinations.open(&settings));
@@ -132,7 +133,8 @@ impl Destinations {
                 return;
             }
         };
-        // The old streams are dropped last, after the state is unlocked, because dropping a blocked stream takes time.
+        // The old streams are dropped last, after the state is unlocked, because dropping a blocked
+        // stream takes time.
         let Opened {
             mut outputs,
             mut streams,
@@ -154,7 +156,8 @@ impl Destinations {
         failures.iter().for_each(OpenFailure::log);
     }
 
-    /// Reopens all streams, for example after log rotation, and retries destinations that could not be opened.
+    /// Reopens all streams, for example after log rotation, and retries destinations that could not
+    /// be opened.
     pub(super) fn reopen(self: &Arc<Self>) {
         let settings = {
             let state = self.state();
@@ -217,7 +220,8 @@ impl Opened {
     /// Opens all destinations in the settings. If none can be opened, falls back to standard error.
     fn new(settings: &LoggingSettings, descriptors: Descriptors) -> io::Result<Self> {
         let mut opened = Self::default();
-        // If the level is `debug` or `trace`, the priorities of syslog and the log file are ignored.
+        // If the level is `debug` or `trace`, the priorities of syslog and the log file are
+        // ignored.
         let at_most = |level: LogLevel| {
             if settings.level > LogLevel::Info {
                 Level::TRACE
@@ -299,8 +303,9 @@ impl Opened {
     }
 }
 
-/// Opens the log file for appending. A new file has mode 0640, like other logs. If its directory is missing, it is
-/// created: many configurations name `/var/log/cluster`, which some packages of corosync contain.
+/// Opens the log file for appending. A new file has mode 0640, like other logs. If its directory is
+/// missing, it is created: many configurations name `/var/log/cluster`, which some packages of
+/// corosync contain.
 fn append(path: &Path) -> io::Result<File> {
     let open = || {
         OpenOptions::new()
@@ -318,8 +323,8 @@ fn append(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Whether `stream` is connected to the journal. systemd sets its device and inode in `JOURNAL_STREAM`
-/// (systemd.exec(5)).
+/// Whether `stream` is connected to the journal. systemd sets its device and inode in
+/// `JOURNAL_STREAM` (systemd.exec(5)).
 fn is_journal(stream: impl AsFd) -> bool {
     let Ok(named) = std::env::var("JOURNAL_STREAM") else {
         return false;
@@ -353,7 +358,8 @@ impl Write for Syslog {
             )
         };
         if sent.as_ref().is_err_and(is_gone) {
-            // The syslog daemon has exited. After a restart, it has a new socket with the same name.
+            // The syslog daemon has exited. After a restart, it has a new socket with the same
+            // name.
             self.socket.connect(&self.path)?;
             return self.socket.send(line);
         }

@@ -4,8 +4,8 @@ use std::fmt;
 
 use tracing_subscriber::fmt::format::Writer;
 
-/// Escapes control characters. Fields contain names from clients and peers, which must not be able to forge a log
-/// line or send commands to a terminal.
+/// Escapes control characters. Fields contain names from clients and peers, which must not be able
+/// to forge a log line or send commands to a terminal.
 pub(super) fn escape(text: &str, line: &mut Writer<'_>) -> fmt::Result {
     for part in text.split_inclusive(char::is_control) {
         match part.char_indices().next_back() {

@@ -15,8 +15,8 @@ use tracing_subscriber::{
 
 use super::{escape::escape, journal};
 
-/// Formats a log line: `2026-11-20T12:03:18.123Z DEBUG ring: entering GATHER ring.seq=4`. The journal adds its own
-/// time, so it gets `<7>ring: entering GATHER ring.seq=4`.
+/// Formats a log line: `2026-11-20T12:03:18.123Z DEBUG ring: entering GATHER
+/// ring.seq=4`. The journal adds its own time, so it gets `<7>ring: entering GATHER ring.seq=4`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Line {
     pub(super) prefix: Prefix,
@@ -31,8 +31,8 @@ pub(super) enum Prefix {
     Time(Timestamp),
     /// The level alone, as a priority in angle brackets (sd-daemon(3)).
     Priority,
-    /// The start of an entry with fields, see [`journal`]. The journal forwards the entry to a syslog daemon, if there is
-    /// one.
+    /// The start of an entry with fields, see [`journal`]. The journal forwards the entry to a
+    /// syslog daemon, if there is one.
     Journal {
         /// The syslog(3) facility number, 0 to 23.
         facility: u8,
@@ -118,7 +118,8 @@ fn write_time(timestamp: Timestamp, line: &mut Writer<'_>) -> fmt::Result {
     write!(line, "{}Z ", micros.get(..chars).unwrap_or(&micros))
 }
 
-/// The component that logs: a top-level module of the daemon, or the last part of another crate's module path.
+/// The component that logs: a top-level module of the daemon, or the last part of another crate's
+/// module path.
 fn area(target: &str) -> &str {
     let mut parts = target.split("::");
     match (parts.next(), parts.next()) {

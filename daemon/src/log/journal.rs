@@ -1,7 +1,8 @@
-//! The fields of journal entries, such as `NODE=3`, `RING=1.4c` and `CAUSE=silent`, for `journalctl NODE=3`.
+//! The fields of journal entries, such as `NODE=3`, `RING=1.4c` and `CAUSE=silent`, for
+//! `journalctl NODE=3`.
 //!
-//! An entry has one line for each field (systemd's native journal protocol). A line with the field `event` gets the
-//! `MESSAGE_ID` of that kind of event.
+//! An entry has one line for each field (systemd's native journal protocol). A line with the field
+//! `event` gets the `MESSAGE_ID` of that kind of event.
 
 use std::fmt::{self, Debug};
 

@@ -15,14 +15,16 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use crate::sys;
 
-/// Queues formatted lines for the thread. Never blocks: if the queue is full, the line is counted as lost.
+/// Queues formatted lines for the thread. Never blocks: if the queue is full, the line is counted
+/// as lost.
 #[derive(Clone, Debug)]
 pub(super) struct Writer {
     requests: SyncSender<Request>,
     lost: Arc<AtomicU64>,
 }
 
-/// Controls the thread of one stream. Dropping it waits until the queued lines are written, at most [`FLUSH_MAX`].
+/// Controls the thread of one stream. Dropping it waits until the queued lines are written, at most
+/// [`FLUSH_MAX`].
 #[derive(Debug)]
 pub(crate) struct Flush {
     requests: SyncSender<Request>,
@@ -52,14 +54,16 @@ enum Request {
 /// Capacity of the queue, in lines.
 const LINES_MAX: usize = 4096;
 
-/// How long daemon startup waits for the stream to open. After that, lines are queued until it opens.
+/// How long daemon startup waits for the stream to open. After that, lines are queued until it
+/// opens.
 const OPEN_MAX: Duration = Duration::from_secs(1);
 
 /// How long daemon shutdown waits for a stream that blocks.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
 
 impl Writer {
-    /// Starts a thread that writes to the stream that `open` returns. `warn` is the prefix of the thread's own warnings.
+    /// Starts a thread that writes to the stream that `open` returns. `warn` is the prefix of the
+    /// thread's own warnings.
     pub(super) fn start(
         mut open: Open,
         warn: String,
@@ -114,7 +118,8 @@ fn write_lines(
         }
         match request {
             Request::Line(line) => {
-                // A log write error cannot be reported anywhere else. It is reported once the log works again.
+                // A log write error cannot be reported anywhere else. It is reported once the log
+                // works again.
                 if stream.write_all(&line).is_err() {
                     lost.fetch_add(1, Ordering::Relaxed);
                 }

@@ -1,4 +1,5 @@
-//! The sockets for claims to arbiters. They have ephemeral ports, because only the node begins an exchange.
+//! The sockets for claims to arbiters. They have ephemeral ports, because only the node begins an
+//! exchange.
 
 use std::{
     io,
@@ -27,8 +28,9 @@ struct ClaimSocket {
 const BATCH_MAX: usize = 16;
 
 impl ArbiterSockets {
-    /// Sends a claim from the address that the kernel chooses, and from each of the node's `links`: routing rules may give
-    /// them paths of their own. A claim that cannot be sent is lost, and the node reports the arbiter's silence.
+    /// Sends a claim from the address that the kernel chooses, and from each of the node's `links`:
+    /// routing rules may give them paths of their own. A claim that cannot be sent is lost, and the
+    /// node reports the arbiter's silence.
     pub(crate) fn send(&mut self, destination: SocketAddr, contents: &[u8], links: &Addresses) {
         let slot = &mut self.0[usize::from(destination.is_ipv6())];
         if slot.is_none() {
@@ -82,8 +84,9 @@ impl ArbiterSockets {
 fn open(destination: SocketAddr) -> io::Result<ClaimSocket> {
     let socket = bind_udp_for(destination)?;
     let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
-    // That has turned receive offload on, if the kernel has it. The answers to the copies of a claim arrive back to back,
-    // so one read would return them joined, and their tag would not match.
+    // That has turned receive offload on, if the kernel has it. The answers to the copies of a
+    // claim arrive back to back, so one read would return them joined, and their tag would not
+    // match.
     if state.gro_segments() > 1 {
         setsockopt(&socket, UdpGroSegment, &false)?;
     }

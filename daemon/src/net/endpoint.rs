@@ -53,8 +53,8 @@ impl Endpoint {
         self.sockets.iter().map(|socket| socket.io.as_fd())
     }
 
-    /// Stores the poll results, in the order of [`descriptors`](Self::descriptors). Returns whether any socket has
-    /// datagrams or errors.
+    /// Stores the poll results, in the order of [`descriptors`](Self::descriptors). Returns whether
+    /// any socket has datagrams or errors.
     pub(crate) fn set_ready(&mut self, found: impl Iterator<Item = PollFlags>) -> bool {
         let mut any = false;
         for (socket, found) in self.sockets.iter_mut().zip(found) {
@@ -64,8 +64,8 @@ impl Endpoint {
         any
     }
 
-    /// Receives a batch of datagrams from each socket that is readable; see [`Receiver::receive`]. If none is known to be
-    /// readable, all are tried.
+    /// Receives a batch of datagrams from each socket that is readable; see [`Receiver::receive`].
+    /// If none is known to be readable, all are tried.
     pub(crate) fn receive(
         &mut self,
         mut deliver: impl FnMut(&mut [Received<'_>]),
@@ -74,7 +74,8 @@ impl Endpoint {
         let mut left = Pending::Drained;
         let mut failed = None;
         for socket in &self.sockets {
-            // A socket with an error is tried, too: the error may count as unread until a call has failed with it.
+            // A socket with an error is tried, too: the error may count as unread until a call has
+            // failed with it.
             if is_known && socket.ready.is_empty() {
                 continue;
             }
@@ -108,8 +109,8 @@ impl Endpoint {
         reports.into_iter()
     }
 
-    /// Whether there are reports that the loop has not taken. They were found while sending, so no descriptor signals
-    /// them.
+    /// Whether there are reports that the loop has not taken. They were found while sending, so no
+    /// descriptor signals them.
     pub(crate) fn has_reports(&self) -> bool {
         self.sockets
             .iter()

@@ -1,8 +1,9 @@
 //! ICMP errors: what other machines and routers report about datagrams that this node sent.
 //!
-//! The kernel keeps them in the socket's error queue (`IP_RECVERR`, ip(7)), each with the beginning of the datagram
-//! that caused it. For each error it also makes one call on the socket fail. That can be any call: an error about one
-//! peer may fail a send to another peer, which must then be repeated.
+//! The kernel keeps them in the socket's error queue (`IP_RECVERR`, ip(7)), each with the beginning
+//! of the datagram that caused it. For each error it also makes one call on the socket fail. That
+//! can be any call: an error about one peer may fail a send to another peer, which must then be
+//! repeated.
 
 use std::{
     io::{self, IoSliceMut},
@@ -52,10 +53,12 @@ const QUOTED_BYTES: usize = protocol::crypto::Header::BYTES;
 /// Entries read from the queue in one call.
 const ENTRIES_MAX: usize = 64;
 
-/// Reports kept until the node takes them. Further ones are dropped, because they repeat the same information.
+/// Reports kept until the node takes them. Further ones are dropped, because they repeat the same
+/// information.
 const KEPT_MAX: usize = 64;
 
-/// Bytes for the control messages of an entry: the error, and what the socket requests with every datagram.
+/// Bytes for the control messages of an entry: the error, and what the socket requests with every
+/// datagram.
 const CONTROL_BYTES: usize = 512;
 
 impl Report {
@@ -92,7 +95,8 @@ impl ErrorQueue {
                 Ok(Entry::Remote(report)) => self.push(report),
                 Ok(Entry::Interface { mtu }) => self.interface_mtu = Some(mtu),
                 Ok(Entry::Other) => {}
-                // EAGAIN: the queue is empty. Any other error would occur again on a second attempt.
+                // EAGAIN: the queue is empty. Any other error would occur again on a second
+                // attempt.
                 Err(_) => return Pending::Drained,
             }
         }
@@ -127,7 +131,8 @@ enum Entry {
     Other,
 }
 
-/// Whether this error can be about a datagram that was sent earlier, and not about the current call (icmp(7)).
+/// Whether this error can be about a datagram that was sent earlier, and not about the current call
+/// (icmp(7)).
 pub(super) fn is_about_earlier(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
@@ -171,8 +176,8 @@ fn read_entry(link: LinkId, io: &impl AsRawFd) -> Result<Entry, Errno> {
     })
 }
 
-/// Recognises "port unreachable", "fragmentation needed" and "packet too big" from other machines (RFC 792, RFC 1191,
-/// RFC 4443), and MTU errors of this machine's interfaces.
+/// Recognises "port unreachable", "fragmentation needed" and "packet too big" from other machines
+/// (RFC 792, RFC 1191, RFC 4443), and MTU errors of this machine's interfaces.
 fn reason(message: &ControlMessageOwned) -> Option<Reason> {
     let (ControlMessageOwned::Ipv4RecvErr(error, _) | ControlMessageOwned::Ipv6RecvErr(error, _)) =
         message

@@ -1,7 +1,9 @@
-//! A BPF socket filter that drops most datagrams from outside this cluster before they wake the daemon.
+//! A BPF socket filter that drops most datagrams from outside this cluster before they wake the
+//! daemon.
 //!
-//! It checks the length, the protocol version and the cluster tag, see [`Header`]. One in [`SAMPLE`] mismatching datagrams
-//! still passes, so that the log can report a node with a different `cluster_name` or version.
+//! It checks the length, the protocol version and the cluster tag, see [`Header`]. One in
+//! [`SAMPLE`] mismatching datagrams still passes, so that the log can report a node with a
+//! different `cluster_name` or version.
 
 use std::net::UdpSocket;
 

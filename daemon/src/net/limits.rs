@@ -28,7 +28,8 @@ impl<K: Ord> Connections<K> {
         }
     }
 
-    /// Serves one more connection. If there are too many, the source with the most connections loses its oldest one.
+    /// Serves one more connection. If there are too many, the source with the most connections
+    /// loses its oldest one.
     pub(crate) fn admit(&mut self, from: K, answer: impl Future<Output = ()> + Send + 'static) {
         self.open.retain(|open| !open.task.is_finished());
         if self.open.len() >= self.max {

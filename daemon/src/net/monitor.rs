@@ -1,7 +1,7 @@
 //! Watches this host's end of each link: interface, carrier, address, routes and packet filter.
 //!
-//! The kernel's answers can wait for the lock of its network configuration, so a thread asks. It does so when rtnetlink(7)
-//! announces a change, and needs no privilege and no file.
+//! The kernel's answers can wait for the lock of its network configuration, so a thread asks. It
+//! does so when rtnetlink(7) announces a change, and needs no privilege and no file.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,7 +37,8 @@ pub(crate) struct Monitor {
     findings: mpsc::Receiver<Vec<LocalLink>>,
 }
 
-/// The destinations that the packet filter has refused, each with the number of [`INTERVAL`]s until that is forgotten.
+/// The destinations that the packet filter has refused, each with the number of [`INTERVAL`]s until
+/// that is forgotten.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Filtered(Arc<Mutex<BTreeMap<SocketAddr, u8>>>);
 
@@ -52,10 +53,12 @@ pub(super) struct Interface {
 /// How often refusals and a new configuration are looked for.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pause after each look. It bounds the events of a flapping interface, and the work on a host with many routes.
+/// The pause after each look. It bounds the events of a flapping interface, and the work on a host
+/// with many routes.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// A silent peer gets at least two packets in a second, so a filter that is still there refuses one within this time.
+/// A silent peer gets at least two packets in a second, so a filter that is still there refuses one
+/// within this time.
 const FILTERED_INTERVALS: u8 = 2;
 
 /// More destinations than a cluster has.
@@ -123,7 +126,8 @@ impl Filtered {
         }
     }
 
-    /// The present destinations. Intervals are counted and not measured, because a pause of the daemon proves nothing.
+    /// The present destinations. Intervals are counted and not measured, because a pause of the
+    /// daemon proves nothing.
     fn take(&self, is_interval_over: bool) -> BTreeSet<SocketAddr> {
         let mut refused = lock(&self.0);
         if is_interval_over {
@@ -241,8 +245,8 @@ pub(super) fn interfaces() -> io::Result<Vec<Interface>> {
     Ok(getifaddrs()?.map(interface).collect())
 }
 
-/// The interface with this address. In a routed mesh several have it, and one that works is enough. An address can go away with
-/// its interface's carrier, so without any, it is the `previous` one.
+/// The interface with this address. In a routed mesh several have it, and one that works is enough.
+/// An address can go away with its interface's carrier, so without any, it is the `previous` one.
 fn choose<'a>(
     interfaces: &'a [Interface],
     address: IpAddr,

@@ -7,14 +7,15 @@ use std::{
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// Pending connections that the kernel queues for a listener. While the queue is full, the kernel drops new ones, so it must
-/// hold all of a peer that reconnects whenever it is displaced.
+/// Pending connections that the kernel queues for a listener. While the queue is full, the kernel
+/// drops new ones, so it must hold all of a peer that reconnects whenever it is displaced.
 const BACKLOG: i32 = 4096;
 
 /// The receive buffer of a TCP connection, which a queued one can fill. All requests are short.
 const RECEIVE_BYTES: usize = 4096;
 
-/// Binds a blocking UDP socket. Without `SO_REUSEADDR`, so that a second daemon on the same address gets an error.
+/// Binds a blocking UDP socket. Without `SO_REUSEADDR`, so that a second daemon on the same address
+/// gets an error.
 pub(crate) fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(
         Domain::for_address(address),

@@ -20,11 +20,13 @@ pub(crate) struct Receiver {
     datagrams: Vec<Received<'static>>,
 }
 
-/// Bytes of one buffer. The kernel may coalesce datagrams of one sender, up to the largest UDP payload.
+/// Bytes of one buffer. The kernel may coalesce datagrams of one sender, up to the largest UDP
+/// payload.
 const BUFFER_BYTES: usize = 1 << 16;
 
-/// Buffers are page-aligned, as the kernel's copy of a large datagram often is. The allocator would offset them by 16
-/// bytes, and at that offset an AMD Zen 3 copies fifteen times slower (`rep movsb`).
+/// Buffers are page-aligned, as the kernel's copy of a large datagram often is. The allocator would
+/// offset them by 16 bytes, and at that offset an AMD Zen 3 copies fifteen times slower
+/// (`rep movsb`).
 const ALIGNMENT: usize = 4096;
 
 /// Whether a source has more input.
@@ -46,8 +48,8 @@ impl Receiver {
         }
     }
 
-    /// Receives a batch and passes its datagrams to `deliver`, split as they were sent. Does not call `deliver` if
-    /// there are none. Never blocks.
+    /// Receives a batch and passes its datagrams to `deliver`, split as they were sent. Does not
+    /// call `deliver` if there are none. Never blocks.
     ///
     /// # Errors
     ///
@@ -62,7 +64,8 @@ impl Receiver {
         };
         let mut datagrams = emptied(std::mem::take(&mut self.datagrams));
         for (buffer, meta) in buffers(&mut self.bytes).zip(&self.meta[..count]) {
-            // A stride of zero cannot split the buffer; it occurs only with an empty datagram, which is ignored.
+            // A stride of zero cannot split the buffer; it occurs only with an empty datagram,
+            // which is ignored.
             if meta.stride == 0 {
                 continue;
             }
@@ -97,7 +100,8 @@ impl Receiver {
         {
             Ok(count) => Ok(Poll::Ready(count)),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(Poll::Pending),
-            // An ICMP error about an earlier datagram. The next call returns another error, or datagrams.
+            // An ICMP error about an earlier datagram. The next call returns another error, or
+            // datagrams.
             Err(error) if errors::is_about_earlier(&error) => Ok(Poll::Ready(0)),
             Err(error) => Err(error),
         }

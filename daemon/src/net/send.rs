@@ -1,5 +1,6 @@
-//! Groups outgoing datagrams for UDP segmentation offload (GSO), and accounts for send failures. Consecutive datagrams of equal
-//! length, optionally followed by a shorter one, form one message, which the kernel segments.
+//! Groups outgoing datagrams for UDP segmentation offload (GSO), and accounts for send failures.
+//! Consecutive datagrams of equal length, optionally followed by a shorter one, form one message,
+//! which the kernel segments.
 
 use std::{
     collections::BTreeMap,
@@ -33,7 +34,8 @@ pub(super) enum SendFailure {
     /// EMSGSIZE: above the MTU.
     #[error("larger than the MTU")]
     TooLarge,
-    /// EINVAL, EADDRNOTAVAIL: the address that the socket is bound to was removed from its interface.
+    /// EINVAL, EADDRNOTAVAIL: the address that the socket is bound to was removed from its
+    /// interface.
     #[error("this node's address was removed")]
     NoAddress,
     /// Any other error.
@@ -54,7 +56,8 @@ pub(super) struct SendLog {
 /// More destinations than a cluster has nodes. Others get only refusals.
 const PEERS_MAX: usize = 256;
 
-/// Successive datagrams with the same recipients and the same length. Only the last one may be shorter.
+/// Successive datagrams with the same recipients and the same length. Only the last one may be
+/// shorter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Run {
     /// Offset of the run in the batch, in bytes.
@@ -87,8 +90,9 @@ pub(super) struct Parcel<'a> {
     pub(super) probe: bool,
 }
 
-/// The parcels to send, in order. If the next parcel to an address follows in the batch and is not larger than a datagram
-/// of the last one, the two are merged into one message. So a token arrives together with the frames before it.
+/// The parcels to send, in order. If the next parcel to an address follows in the batch and is not
+/// larger than a datagram of the last one, the two are merged into one message. So a token arrives
+/// together with the frames before it.
 pub(super) fn parcels<'a>(
     bytes: &'a [u8],
     transmits: &[Transmit],
@@ -208,7 +212,8 @@ impl Run {
         Some(run)
     }
 
-    /// The datagrams of this run that are not larger than `width`: all, only the shorter last one, or none.
+    /// The datagrams of this run that are not larger than `width`: all, only the shorter last one,
+    /// or none.
     fn within(self, bytes: &[u8], width: usize) -> &[u8] {
         let last = self.len - self.segment * (self.count - 1);
         match (self.segment <= width, last <= width) {
@@ -235,7 +240,8 @@ impl SendFailure {
 }
 
 impl SendLog {
-    /// Logs that an interface has refused a datagram of a size that worked before, or that every link must support.
+    /// Logs that an interface has refused a datagram of a size that worked before, or that every
+    /// link must support.
     pub(super) fn refused(
         &mut self,
         to: SocketAddr,

@@ -176,7 +176,8 @@ fn a_closed_port_is_told_with_the_beginning_of_the_datagram() {
 
 #[test]
 fn datagrams_to_a_closed_port_stop_no_others() {
-    // Each datagram to the closed port makes a later call fail, which is always the send to the peer.
+    // Each datagram to the closed port makes a later call fail, which is always the send to the
+    // peer.
     let (mut sender, peer) = (socket(), socket());
     let addresses = [closed(), peer.local_addr(), closed()];
     for round in 0..200 {

@@ -1,9 +1,9 @@
-//! The files of a node's history: JSON rows in a few segments. The oldest segment is removed when the size limit is
-//! reached.
+//! The files of a node's history: JSON rows in a few segments. The oldest segment is removed when
+//! the size limit is reached.
 //!
-//! Rows are only appended, so a crash can damage only the end of the last segment. A truncated row is skipped on reading.
-//! Segments are opened for each access, because events are rare and an administrator may remove the directory while the
-//! daemon runs.
+//! Rows are only appended, so a crash can damage only the end of the last segment. A truncated row
+//! is skipped on reading. Segments are opened for each access, because events are rare and an
+//! administrator may remove the directory while the daemon runs.
 
 #![allow(
     clippy::disallowed_methods,
@@ -54,8 +54,8 @@ impl EventLog {
     }
 }
 
-/// The start of a range of the history, by both clocks. The range starts with the first row that is recent by one of them, so
-/// a clock that was set leaves no gap.
+/// The start of a range of the history, by both clocks. The range starts with the first row that is
+/// recent by one of them, so a clock that was set leaves no gap.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Since {
     time_ms: u64,
@@ -100,7 +100,8 @@ impl HistoryFiles {
         }
     }
 
-    /// Appends whole rows. Returns how many bytes were written before the disk refused more; they are whole rows, too.
+    /// Appends whole rows. Returns how many bytes were written before the disk refused more; they
+    /// are whole rows, too.
     pub(super) fn append(&self, rows: &str) -> (usize, io::Result<()>) {
         let mut written = 0;
         while let Some(rest) = rows.get(written..).filter(|rest| !rest.is_empty()) {
@@ -158,7 +159,8 @@ impl HistoryFiles {
         let mut rows = VecDeque::new();
         let mut bytes = 0;
         let segments = self.segments().unwrap_or_default();
-        // If segments were removed, the remaining ones cover the range only if they contain an earlier row.
+        // If segments were removed, the remaining ones cover the range only if they contain an
+        // earlier row.
         let mut is_late = segments.first().is_some_and(|first| *first > 1);
         let mut is_long = false;
         let mut has_begun = false;
@@ -217,7 +219,8 @@ impl HistoryFiles {
         })
     }
 
-    /// Records that this run still lasts. The file is overwritten in place, so that it is never empty.
+    /// Records that this run still lasts. The file is overwritten in place, so that it is never
+    /// empty.
     pub(super) fn mark_alive(&self, run: u64, uptime_ms: u64) -> io::Result<()> {
         let mut file = File::options()
             .write(true)
@@ -296,7 +299,8 @@ fn ends_with_line_feed(file: &mut File) -> io::Result<bool> {
     Ok(last == *b"\n")
 }
 
-/// The time of a row, from its first fields: parsing whole rows would take much longer. `None` if it is not a row.
+/// The time of a row, from its first fields: parsing whole rows would take much longer. `None` if
+/// it is not a row.
 fn time_of(row: &[u8]) -> Option<Since> {
     let numbers = row
         .strip_prefix(b"{\"time_ms\":")?

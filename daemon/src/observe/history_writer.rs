@@ -101,7 +101,8 @@ impl HistoryWriter {
         Ok(Self { requests, lost })
     }
 
-    /// Records that the daemon has started. Call this when no other daemon can be writing to the same files.
+    /// Records that the daemon has started. Call this when no other daemon can be writing to the
+    /// same files.
     pub(super) fn begin(&self) {
         // The queue is empty.
         let _ = self.requests.try_send(Request::Begin);
@@ -114,7 +115,8 @@ impl HistoryWriter {
         }
     }
 
-    /// Reads the latest `bytes_max` bytes of the rows from `since` on. If the disk does not respond, there is no reply.
+    /// Reads the latest `bytes_max` bytes of the rows from `since` on. If the disk does not
+    /// respond, there is no reply.
     pub(crate) fn read(&self, since: Since, bytes_max: usize) -> oneshot::Receiver<EventLog> {
         let (reply, replied) = oneshot::channel();
         let _ = self.requests.try_send(Request::Read {

@@ -179,7 +179,8 @@ fn refusal(path: &Path, reasons: impl IntoIterator<Item = impl std::fmt::Display
     Checked::Bad(reasons.into_iter().map(line).collect())
 }
 
-/// Why sbd would reset this node after the change. If it objects to the running configuration, too, it is evidently not armed.
+/// Why sbd would reset this node after the change. If it objects to the running configuration, too,
+/// it is evidently not armed.
 fn trips_watchdog(running: &Config, new: &Config) -> Option<String> {
     // sbd watches only the daemon of corosync.service.
     crate::systemd::restart_file()?;
@@ -191,8 +192,8 @@ fn trips_watchdog(running: &Config, new: &Config) -> Option<String> {
     }
 }
 
-/// New addresses of this node that it cannot bind. If they were applied, the other nodes would lose contact with this
-/// node.
+/// New addresses of this node that it cannot bind. If they were applied, the other nodes would lose
+/// contact with this node.
 fn unavailable(running: &Config, new: &Config) -> impl Iterator<Item = String> {
     let present = move || {
         running

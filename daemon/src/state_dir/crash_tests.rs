@@ -1,8 +1,10 @@
-//! Tests a crash after every step of writing to the state directory, and what the next incarnation then reads.
+//! Tests a crash after every step of writing to the state directory, and what the next incarnation
+//! then reads.
 //!
-//! A simulated disk records the steps of each write. A crash can follow after any prefix of these steps. Each
-//! combination of changes that were not yet stable then gives one directory: names changed or not, contents cut,
-//! filled with zeros, or written from the end. The real loader reads each of these directories.
+//! A simulated disk records the steps of each write. A crash can follow after any prefix of these
+//! steps. Each combination of changes that were not yet stable then gives one directory: names
+//! changed or not, contents cut, filled with zeros, or written from the end. The real loader reads
+//! each of these directories.
 
 use std::{
     cell::RefCell,
@@ -43,8 +45,8 @@ enum Fault {
     Half,
 }
 
-/// A step that has no effect although it reports success. Some disks do this, and no software can store reliably on
-/// them.
+/// A step that has no effect although it reports success. Some disks do this, and no software can
+/// store reliably on them.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum Lie {
     #[default]
@@ -233,7 +235,8 @@ enum Tearing {
     Sectors,
 }
 
-/// The state of the disk after a prefix of the steps: stable changes, and changes that a crash may lose.
+/// The state of the disk after a prefix of the steps: stable changes, and changes that a crash may
+/// lose.
 #[derive(Debug, Default)]
 struct Moment<'a> {
     base: &'a [(String, Vec<u8>)],
@@ -329,7 +332,8 @@ impl<'a> Moment<'a> {
             .map(|(name, _)| name.clone())
             .zip(0..)
             .collect();
-        // A rename affects the file that has the old name at run time, even if that name is not on the disk yet.
+        // A rename affects the file that has the old name at run time, even if that name is not on
+        // the disk yet.
         let mut running = names.clone();
         for (i, (step, _)) in self.names.iter().enumerate() {
             let kept = !left_out(i);
@@ -380,7 +384,8 @@ impl<'a> Moment<'a> {
     }
 }
 
-/// Maximum number of name changes that are not stable at the same time. The number of directories doubles with each.
+/// Maximum number of name changes that are not stable at the same time. The number of directories
+/// doubles with each.
 const UNCERTAIN_MAX: usize = 8;
 
 /// All contents that a file can have after a crash, if only `stable` was synced.
@@ -393,8 +398,8 @@ fn torn(stable: &[u8], pending: &[u8], tearing: Tearing) -> BTreeSet<Vec<u8>> {
     for cut in cuts {
         let (front, back) = pending.split_at(cut);
         let filled = |byte: u8, len: usize| vec![byte; len];
-        // In this order: cut short; full length with zeros at the end; full length with old data at the end; only the
-        // end written.
+        // In this order: cut short; full length with zeros at the end; full length with old data at
+        // the end; only the end written.
         contents.insert([stable, front].concat());
         contents.insert([stable, front, &filled(0, back.len())].concat());
         contents.insert([stable, front, &filled(0xa5, back.len())].concat());
@@ -618,8 +623,8 @@ fn votes_history(disk: &Recorder, changes: u32) {
     }
 }
 
-/// After every possible crash, the loader must return the votes that were reported as stored, or newer ones. Returns
-/// the number of crashes.
+/// After every possible crash, the loader must return the votes that were reported as stored, or
+/// newer ones. Returns the number of crashes.
 fn try_votes(disk: Recorder, tearing: Tearing) -> u64 {
     let mut points = 0;
     let recording = disk.0.into_inner();

@@ -1,5 +1,5 @@
-//! The disk operations of the state directory. Each is one step, so that tests can simulate a crash after each of
-//! them.
+//! The disk operations of the state directory. Each is one step, so that tests can simulate a crash
+//! after each of them.
 
 #![allow(
     clippy::disallowed_methods,
@@ -16,9 +16,9 @@ use std::{
 
 /// One directory and the files in it.
 ///
-/// The content of a file survives a crash after [`sync`](Self::sync) has returned. Changes of names survive after
-/// [`sync_names`](Self::sync_names) has returned. Before that, a crash may keep any part of these changes. A rename
-/// is atomic.
+/// The content of a file survives a crash after [`sync`](Self::sync) has returned. Changes of names
+/// survive after [`sync_names`](Self::sync_names) has returned. Before that, a crash may keep any
+/// part of these changes. A rename is atomic.
 pub(crate) trait Disk {
     /// A file open for writing.
     type File;
@@ -26,7 +26,8 @@ pub(crate) trait Disk {
     /// Creates the directory with mode 0700 if it does not exist.
     fn make(&self) -> io::Result<()>;
 
-    /// Reads the first `max` bytes of a file. Does not follow a symbolic link, and does not block on a FIFO.
+    /// Reads the first `max` bytes of a file. Does not follow a symbolic link, and does not block
+    /// on a FIFO.
     fn read(&self, name: &str, max: u64) -> io::Result<Vec<u8>>;
 
     /// Creates a file. Fails if the name exists.

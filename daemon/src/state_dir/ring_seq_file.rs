@@ -4,10 +4,11 @@
 //! corosync-ringid 1 node=00000002 mark=0000000000000c04 crc=5a0c9e3b
 //! ```
 //!
-//! The number after the name is the version of the format. A later release may add fields before the checksum without
-//! changing the version; this release ignores them, so a node can be downgraded. The version changes only for a file that
-//! earlier releases must not use. All versions keep the name, the version and the checksum in their places, and the size limit,
-//! so that a file of a later release can be told from a damaged one.
+//! The number after the name is the version of the format. A later release may add fields before
+//! the checksum without changing the version; this release ignores them, so a node can be
+//! downgraded. The version changes only for a file that earlier releases must not use. All versions
+//! keep the name, the version and the checksum in their places, and the size limit, so that a file
+//! of a later release can be told from a damaged one.
 
 use protocol::{NodeId, RingSeq};
 
@@ -82,7 +83,8 @@ impl Record {
     }
 }
 
-/// The text of a file before its checksum. The file begins with `magic` and the version, and ends with the checksum.
+/// The text of a file before its checksum. The file begins with `magic` and the version, and ends
+/// with the checksum.
 pub(super) fn checked<'a>(
     bytes: &'a [u8],
     magic: &str,

@@ -1,4 +1,5 @@
-//! Reads and writes the state directory in a separate thread, so that the main loop never waits for the disk.
+//! Reads and writes the state directory in a separate thread, so that the main loop never waits for
+//! the disk.
 
 use std::{
     fmt, io,
@@ -20,8 +21,8 @@ use crate::worker::{lock, spawn_with_own_descriptors};
 
 /// The main loop's interface to the state directory. No method waits for the disk.
 ///
-/// A write that fails is repeated every [`RETRY`], until it succeeds or a newer one replaces it. The node continues
-/// in the meantime, even if the disk never responds.
+/// A write that fails is repeated every [`RETRY`], until it succeeds or a newer one replaces it.
+/// The node continues in the meantime, even if the disk never responds.
 #[derive(Debug)]
 pub(crate) struct Store {
     /// Every ring sequence up to this one is covered on stable storage.
@@ -99,8 +100,8 @@ impl Store {
                 Write::Mark(mark) => directory.store(mark),
                 Write::Votes(votes) => directory.store_votes(votes),
             }?;
-            // As in corosync, this is the daemon's working directory. Only this thread enters it, because that could hang
-            // forever on an unresponsive disk.
+            // As in corosync, this is the daemon's working directory. Only this thread enters it,
+            // because that could hang forever on an unresponsive disk.
             let _ = std::env::set_current_dir(&directory.disk);
             Ok(())
         };
@@ -164,8 +165,8 @@ impl Store {
         found
     }
 
-    /// Returns whether `seq` is covered on stable storage. If not, it is written, and [`poll_done`](Self::poll_done)
-    /// reports when that is done.
+    /// Returns whether `seq` is covered on stable storage. If not, it is written, and
+    /// [`poll_done`](Self::poll_done) reports when that is done.
     #[must_use = "`false` means that the sequence is not stored yet"]
     pub(crate) fn request(&mut self, seq: RingSeq) -> bool {
         self.reserve_above(seq);
@@ -179,8 +180,8 @@ impl Store {
         self.order(|work| work.votes = Some(PendingVotes { record, votes }));
     }
 
-    /// Runs this on the thread, after all other work. If the disk does not respond, it never runs. It replaces an earlier
-    /// job that has not started.
+    /// Runs this on the thread, after all other work. If the disk does not respond, it never runs.
+    /// It replaces an earlier job that has not started.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) {
         self.order(|work| work.job = Some(Job(Box::new(job))));
     }
@@ -226,7 +227,8 @@ impl Store {
         self.health.trouble()
     }
 
-    /// Requests a new mark when half of the reserve is used, so that the next rings do not have to wait for the disk.
+    /// Requests a new mark when half of the reserve is used, so that the next rings do not have to
+    /// wait for the disk.
     fn reserve_above(&mut self, seq: RingSeq) {
         if seq.0.saturating_add(RESERVE / 2) > self.requested.0 {
             self.requested = RingSeq(seq.0.saturating_add(RESERVE));
@@ -236,7 +238,8 @@ impl Store {
 
     fn order(&self, change: impl FnOnce(&mut Work)) {
         change(&mut lock(&self.work));
-        // If the channel is full, the thread has yet to take the earlier signal and will find this work too.
+        // If the channel is full, the thread has yet to take the earlier signal and will find this
+        // work too.
         let _ = self.wake.try_send(());
     }
 }
@@ -272,7 +275,8 @@ impl Helper {
         }
     }
 
-    /// Tries each pending operation once. Returns whether all have succeeded; `None` if the [`Store`] was dropped.
+    /// Tries each pending operation once. Returns whether all have succeeded; `None` if the
+    /// [`Store`] was dropped.
     fn work_off(
         &self,
         read: &dyn Fn() -> Found,
@@ -315,7 +319,8 @@ impl Helper {
         Some(all_done)
     }
 
-    /// Runs a disk operation, and records its start, so that the main loop can detect a disk that does not respond.
+    /// Runs a disk operation, and records its start, so that the main loop can detect a disk that
+    /// does not respond.
     fn timed<T>(&self, act: impl FnOnce() -> T) -> T {
         lock(&self.work).since = Some(Instant::now());
         let result = act();

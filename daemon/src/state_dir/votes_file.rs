@@ -8,10 +8,11 @@
 //! crc=5a0c9e3b
 //! ```
 //!
-//! The first line has the fields of [`StoredVotes`]: `name`, `key` and `nodes` are the hashes that identify the cluster, and
-//! `lease` is in milliseconds. The next lines are the voter sets in force; a node has none before it has been in a ring with
-//! quorum. An `address` line has a voter, a link, and the address there. As in the ring sequence file, a later release may add
-//! lines, and words like `name=value`.
+//! The first line has the fields of [`StoredVotes`]: `name`, `key` and `nodes` are the hashes that
+//! identify the cluster, and `lease` is in milliseconds. The next lines are the voter sets in
+//! force; a node has none before it has been in a ring with quorum. An `address` line has a voter,
+//! a link, and the address there. As in the ring sequence file, a later release may add lines, and
+//! words like `name=value`.
 
 use std::{fmt::Write, sync::Arc, time::Duration};
 
@@ -126,7 +127,8 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// Votes for tests: one decided and one pending voter set, which expect `expected` votes and one more.
+    /// Votes for tests: one decided and one pending voter set, which expect `expected` votes and
+    /// one more.
     pub(crate) fn example(expected: u32) -> StoredVotes {
         let set = |number: u32| {
             Arc::new(

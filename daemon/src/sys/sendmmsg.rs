@@ -11,7 +11,8 @@ use std::{
 use smallvec::SmallVec;
 use socket2::SockAddr;
 
-/// One value for each message of a call. The batches of a small ring, and small ones of a larger ring, need no allocation.
+/// One value for each message of a call. The batches of a small ring, and small ones of a larger
+/// ring, need no allocation.
 pub(crate) type PerMessage<T> = SmallVec<[T; 16]>;
 
 /// One or several datagrams to one address.
@@ -19,13 +20,13 @@ pub(crate) type PerMessage<T> = SmallVec<[T; 16]>;
 pub(crate) struct Message<'a> {
     pub(crate) to: SocketAddr,
     pub(crate) bytes: &'a [u8],
-    /// The kernel segments the bytes into datagrams of this length; the last one may be shorter. `None` for a single
-    /// datagram.
+    /// The kernel segments the bytes into datagrams of this length; the last one may be shorter.
+    /// `None` for a single datagram.
     pub(crate) segment: Option<u16>,
 }
 
-/// The control message for [`Message::segment`], see cmsg(3) and udp(7). The compiler adds the same padding at its end
-/// as `CMSG_SPACE` does.
+/// The control message for [`Message::segment`], see cmsg(3) and udp(7). The compiler adds the same
+/// padding at its end as `CMSG_SPACE` does.
 #[repr(C)]
 struct SegmentControl {
     header: libc::cmsghdr,
@@ -48,7 +49,8 @@ impl SegmentControl {
 ///
 /// # Errors
 ///
-/// If the first message was not sent. If a later one fails, its error is lost, and the next call returns one.
+/// If the first message was not sent. If a later one fails, its error is lost, and the next call
+/// returns one.
 pub(crate) fn send(socket: BorrowedFd<'_>, messages: &[Message<'_>]) -> io::Result<usize> {
     let addresses: PerMessage<SockAddr> =
         messages.iter().map(|message| message.to.into()).collect();
@@ -65,8 +67,9 @@ pub(crate) fn send(socket: BorrowedFd<'_>, messages: &[Message<'_>]) -> io::Resu
         .map(|((address, slice), control)| header(address, slice, control.as_mut()))
         .collect();
     let count = libc::c_uint::try_from(headers.len()).unwrap_or(libc::c_uint::MAX);
-    // SAFETY: there are at least `count` headers. They point to addresses, slices and control messages that live until the
-    // end of this function, and the slices to the bytes of `messages`. The kernel writes only to the headers.
+    // SAFETY: there are at least `count` headers. They point to addresses, slices and control
+    // messages that live until the end of this function, and the slices to the bytes of `messages`.
+    // The kernel writes only to the headers.
     let sent = unsafe { libc::sendmmsg(socket.as_raw_fd(), headers.as_mut_ptr(), count, 0) };
     usize::try_from(sent).map_err(|_| io::Error::last_os_error())
 }

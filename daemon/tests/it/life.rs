@@ -106,7 +106,8 @@ fn debugging_that_a_program_turns_on_reaches_places_that_log_warnings_only() {
     assert!(!log().contains("event=started"), "{}", log());
     let map = cmap::Client::connect(Some(&cluster.instance("one"))).expect("connected");
     map.set("logging.debug", "on".into()).expect("allowed");
-    // Each connection is a line for debugging. The first ones may come before the file is opened anew.
+    // Each connection is a line for debugging. The first ones may come before the file is opened
+    // anew.
     let start = Instant::now();
     while !log().contains("client connected") {
         assert!(start.elapsed() < PATIENCE, "{}", log());
@@ -238,7 +239,8 @@ fn a_second_node_with_the_same_number_is_refused_and_the_ring_stays() {
             _ => {}
         }
     }
-    // A log is complete once its daemon has ended. Either of the two may have refused the clone first.
+    // A log is complete once its daemon has ended. Either of the two may have refused the clone
+    // first.
     let mut logs = String::new();
     for mut daemon in [first, second] {
         daemon.signal(Signal::TERM);

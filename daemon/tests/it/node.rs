@@ -67,8 +67,8 @@ impl Cluster {
         self.port
     }
 
-    /// Creates a directory with the configuration for a daemon of this node. The token timeout is long, so that a busy
-    /// machine does not break the ring.
+    /// Creates a directory with the configuration for a daemon of this node. The token timeout is
+    /// long, so that a busy machine does not break the ring.
     pub(crate) fn prepare(&self, node: u32, name: &str) -> PathBuf {
         let directory = self.directory.path().join(name);
         fs::DirBuilder::new()
@@ -128,7 +128,8 @@ impl Cluster {
 }
 
 impl Daemon {
-    /// Waits for a notification to the service manager that starts with `beginning`, and returns it.
+    /// Waits for a notification to the service manager that starts with `beginning`, and returns
+    /// it.
     pub(crate) fn told(&self, beginning: &str) -> String {
         loop {
             let text = self
@@ -183,8 +184,8 @@ impl Drop for Daemon {
     }
 }
 
-/// Receives all notifications at once, in a thread that ends with the test program. The socket has room for a few only,
-/// and a daemon does not wait for more.
+/// Receives all notifications at once, in a thread that ends with the test program. The socket has
+/// room for a few only, and a daemon does not wait for more.
 fn listen(manager: UnixDatagram) -> Receiver<String> {
     let (sender, notifications) = channel();
     thread::spawn(move || {
@@ -199,8 +200,8 @@ fn listen(manager: UnixDatagram) -> Receiver<String> {
     notifications
 }
 
-/// A UDP port that is free on all addresses that this machine has. No other cluster gets it, and the system does not
-/// give it to programs that want any port.
+/// A UDP port that is free on all addresses that this machine has. No other cluster gets it, and
+/// the system does not give it to programs that want any port.
 fn free_port(nodes: &[(u32, IpAddr)]) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let ours: Vec<_> = nodes

@@ -15,7 +15,8 @@ const FILES: [&str; 4] = [
     "votes_1",
 ];
 
-/// Runs a cluster of one node with these files, until it has quorum. Returns its state, its log, and its files afterwards.
+/// Runs a cluster of one node with these files, until it has quorum. Returns its state, its log,
+/// and its files afterwards.
 fn run(before: &[(&str, Vec<u8>)]) -> (NodeState, String, Vec<(String, Vec<u8>)>) {
     let cluster = Cluster::of(&["127.0.0.1"]);
     let directory = cluster.prepare(1, "one");

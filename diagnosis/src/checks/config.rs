@@ -56,7 +56,8 @@ fn files_differ(all: &[NodeFiles<'_>]) -> bool {
 
 /// Compares the settings in use.
 fn running(timeline: &Timeline<'_>, all: &[NodeFiles<'_>], found: &mut Found) {
-    // No reload would accept files that differ. Changes are refused until then, because each could undo an edit.
+    // No reload would accept files that differ. Changes are refused until then, because each could
+    // undo an edit.
     let fix = if files_differ(all) {
         let versions = timeline.states().map(|state| state.host.config.version);
         &format!(
@@ -196,7 +197,8 @@ fn keys(timeline: &Timeline<'_>, all: &[NodeFiles<'_>], found: &mut Found) {
              nodes",
         );
     }
-    // The file is the odd one only if a quorate ring has the key in use on its disks. Otherwise it may be the repair.
+    // The file is the odd one only if a quorate ring has the key in use on its disks. Otherwise it
+    // may be the repair.
     let confirms_key = |it: &NodeFiles<'_>| it.state.view.is_quorate && !it.files.has_other_key;
     for node in all.iter().filter(|node| node.files.has_other_key) {
         let problem = found.add(Warning, Cause::KeyFileDiffers, [node.state.node], "");
@@ -241,7 +243,8 @@ fn versions(timeline: &Timeline<'_>, found: &mut Found) {
     }
 }
 
-/// The nodes whose value differs from that of most nodes. In a tie, the value of the lowest node id wins.
+/// The nodes whose value differs from that of most nodes. In a tie, the value of the lowest node id
+/// wins.
 fn outliers<T: Ord>(timeline: &Timeline<'_>, value: impl Fn(&NodeState) -> T) -> Vec<u32> {
     let mut by_value = BTreeMap::<T, BTreeSet<u32>>::new();
     for state in timeline.states() {

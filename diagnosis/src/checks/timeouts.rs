@@ -20,14 +20,16 @@ const TIMEOUT_MAX: Delta = Delta::seconds(600);
 /// A longer interruption is an outage, which no timeout should hide.
 pub(crate) const INTERRUPTION_MAX: Delta = Delta::seconds(30);
 
-/// Proposes a longer timeout if the network needs it, or a shorter one if that would have been safe.
+/// Proposes a longer timeout if the network needs it, or a shorter one if that would have been
+/// safe.
 pub(super) fn check(timeline: &Timeline<'_>, incidents: &[Incident], found: &mut Found) {
     let local = timeline.local;
     let rtt_us = timeline
         .states()
         .flat_map(NodeState::links)
         .filter(|(node, link)| link.is_in_use && local.is_member(*node))
-        // An average far below the maximum may come from a few answers that have waited for a paused node.
+        // An average far below the maximum may come from a few answers that have waited for a
+        // paused node.
         .filter_map(|(_, link)| link.rtt_us.filter(|rtt| *rtt >= link.rtt_max_us / 2))
         .fold(0, u64::max);
     // The token needs half a round trip for each hop.
@@ -75,7 +77,8 @@ fn faster_failover(timeline: &Timeline<'_>, incidents: &[Incident], found: &mut 
         });
     }
     let safe = (longest * MARGIN).max(TIMEOUT_MIN).round_up(100);
-    // Load has a daily rhythm: backups and updates run at night. And a small gain is not worth a change.
+    // Load has a daily rhythm: backups and updates run at night. And a small gain is not worth a
+    // change.
     if observed < DAY || safe * 4 > timeout * 3 {
         return;
     }

@@ -139,7 +139,8 @@ fn exit(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut Problem) {
     let open = symptoms().filter(|symptom| symptom.end.is_open());
     let absent: Nodes = open.map(|symptom| symptom.from).collect();
     let is_startable = symptoms().all(|it| it.end.is_open() && lacks_daemon(timeline, it.from));
-    // Other nodes have seen the end of a daemon, but cannot see a start whose packets do not reach them.
+    // Other nodes have seen the end of a daemon, but cannot see a start whose packets do not reach
+    // them.
     let is_witnessed = symptoms().any(|it| it.event.is_some_and(|event| event.node != it.from));
     let since = if is_startable || !is_witnessed {
         ""
@@ -243,7 +244,8 @@ fn paused(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut Problem) {
         problem.text = format!("{who} was paused for up to {longest}");
         "look for CPU load, swapping, snapshots and live migrations at that time".to_owned()
     };
-    // A longer timeout slows down every failover, so it is proposed only for a length that one node has had twice.
+    // A longer timeout slows down every failover, so it is proposed only for a length that one node
+    // has had twice.
     let recurs = |one: &&Symptom<'_>| {
         pauses().any(|it| it.from == one.from && it.start != one.start && length(it) >= length(one))
     };

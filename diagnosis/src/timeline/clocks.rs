@@ -1,7 +1,8 @@
 //! Puts the events of all nodes on one clock, whatever their system clocks have done.
 //!
-//! Within one run of a daemon, its monotonic clock is right. The runs are tied together by the moments that they share: the
-//! present, and the installation of each ring. Only a time in which no daemon ran is taken from the system clocks.
+//! Within one run of a daemon, its monotonic clock is right. The runs are tied together by the
+//! moments that they share: the present, and the installation of each ring. Only a time in which no
+//! daemon ran is taken from the system clocks.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,8 @@ pub(super) struct Corrected {
     pub(super) unconfirmed_before: Option<Time>,
 }
 
-/// Between two rings, a node's monotonic clock has counted less time than those of others: its virtual machine was stopped.
+/// Between two rings, a node's monotonic clock has counted less time than those of others: its
+/// virtual machine was stopped.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UndatedFreeze {
     pub(super) node: u32,
@@ -32,7 +34,8 @@ pub(super) struct UndatedFreeze {
 struct RunClock<'a> {
     node: u32,
     events: &'a [Event],
-    /// When it showed zero, counted back from the end of the run. `None`: that follows from its rings.
+    /// When it showed zero, counted back from the end of the run. `None`: that follows from its
+    /// rings.
     origin: Option<Time>,
     /// Empty until the run is tied to the others.
     times: Vec<Time>,
@@ -57,10 +60,12 @@ const AGREE: Delta = Delta::millis(1_500);
 /// A ring that is installed this soon after a pause may have been formed during it.
 const RESUMED: Delta = Delta::millis(20);
 
-/// Rounds without a newly placed run only refine times. They are limited, because events may contradict each other.
+/// Rounds without a newly placed run only refine times. They are limited, because events may
+/// contradict each other.
 const REFINEMENTS_MAX: u32 = 16;
 
-/// `now`: the present, to which the monotonic times in the states belong. `None`: no daemon has answered.
+/// `now`: the present, to which the monotonic times in the states belong. `None`: no daemon has
+/// answered.
 pub(super) fn correct<'a>(
     states: impl Iterator<Item = &'a NodeState>,
     now: Option<Time>,
@@ -112,8 +117,8 @@ pub(super) fn correct<'a>(
     corrected
 }
 
-/// Ties one more run to the next one of its node, by its system clock. Of several, it takes one that most others agree with.
-/// Returns whether there was one.
+/// Ties one more run to the next one of its node, by its system clock. Of several, it takes one
+/// that most others agree with. Returns whether there was one.
 fn bridge(runs: &mut [RunClock<'_>], unconfirmed_before: &mut Option<Time>) -> bool {
     let unplaced = (0..runs.len()).filter(|run| !runs[*run].is_placed());
     let estimates: Vec<_> = unplaced.filter_map(|run| estimate(runs, run)).collect();
@@ -198,8 +203,9 @@ impl RunClock<'_> {
             .map(|index| &self.events[index])
     }
 
-    /// Computes the times of the events from the end backwards. A monotonic clock can miss time but not invent it, so the
-    /// earliest time for a ring is right. Returns whether the time of a ring has changed.
+    /// Computes the times of the events from the end backwards. A monotonic clock can miss time but
+    /// not invent it, so the earliest time for a ring is right. Returns whether the time of a ring
+    /// has changed.
     fn place(&mut self, known: &mut BTreeMap<RingId, Time>) -> bool {
         let by_ring = |event: &Event| Some(*known.get(&event.ring?)? - uptime(event));
         let Some(mut origin) = self.origin.or_else(|| self.rings().rev().find_map(by_ring)) else {

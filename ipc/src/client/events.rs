@@ -23,8 +23,9 @@ pub struct Events {
     stream: Stream,
     channel: Channel,
     pool: BytesMut,
-    /// Events that were read, but whose doorbell bytes are still on the stream. The bytes are read together when the ring
-    /// is empty, which takes one system call per burst instead of one per event.
+    /// Events that were read, but whose doorbell bytes are still on the stream. The bytes are read
+    /// together when the ring is empty, which takes one system call per burst instead of one per
+    /// event.
     doorbells_due: usize,
 }
 
@@ -57,8 +58,8 @@ impl Events {
     /// The next event, if there is one.
     ///
     /// # Errors
-    /// The connection has ended and all its events are read. The end is detected only when there is no event to
-    /// read.
+    /// The connection has ended and all its events are read. The end is detected only when there is
+    /// no event to read.
     pub fn try_next(&mut self) -> Result<Option<Bytes>, ConnectionError> {
         loop {
             if let Some(event) = self.try_read()? {
@@ -66,16 +67,19 @@ impl Events {
             }
             match self.silence()? {
                 Silence::Over if self.doorbells_due > 0 => {}
-                // If the connection has ended, the stream is readable, so the caller's next wait returns at once.
+                // If the connection has ended, the stream is readable, so the caller's next wait
+                // returns at once.
                 Silence::Over => return self.try_read(),
-                // An event is written before its byte, so it must be in the ring now. If it is not, the server sent a
-                // doorbell without an event. The byte is then consumed, or it would wake this client repeatedly.
+                // An event is written before its byte, so it must be in the ring now. If it is not,
+                // the server sent a doorbell without an event. The byte is then consumed, or it
+                // would wake this client repeatedly.
                 Silence::Rung => match self.try_read()? {
                     Some(event) => return Ok(Some(event)),
                     None => self.doorbells_due += 1,
                 },
                 Silence::Lasts => return Ok(None),
-                // An event may have been written between the last read and the end of the connection.
+                // An event may have been written between the last read and the end of the
+                // connection.
                 Silence::Forever => {
                     return self
                         .try_read()?
@@ -98,9 +102,9 @@ impl Events {
         }
     }
 
-    /// The next event, if there is one. With shared memory, this only reads memory: it saves one system call
-    /// compared to [`try_next`](Self::try_next) if the caller waits afterwards. It does not detect the end of the
-    /// connection.
+    /// The next event, if there is one. With shared memory, this only reads memory: it saves one
+    /// system call compared to [`try_next`](Self::try_next) if the caller waits afterwards. It does
+    /// not detect the end of the connection.
     ///
     /// # Errors
     /// The shared memory holds invalid data, or a system call failed.
@@ -119,7 +123,8 @@ impl Events {
     fn silence(&mut self) -> Result<Silence, ConnectionError> {
         let mut bytes = [0; DOORBELLS_AT_ONCE];
         let due = self.doorbells_due.min(bytes.len());
-        // Bytes of unread events stay on the stream. Otherwise the descriptor would not be readable for them.
+        // Bytes of unread events stay on the stream. Otherwise the descriptor would not be readable
+        // for them.
         let (bytes, flags) = match due {
             0 => (&mut bytes[..1], RecvFlags::DONTWAIT | RecvFlags::PEEK),
             due => (&mut bytes[..due], RecvFlags::DONTWAIT),
@@ -147,8 +152,8 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// Waits until there may be an event or the connection may have ended. Without a timeout there is no limit. A
-    /// signal also ends the wait.
+    /// Waits until there may be an event or the connection may have ended. Without a timeout there
+    /// is no limit. A signal also ends the wait.
     ///
     /// # Errors
     /// A system call failed.
@@ -175,8 +180,8 @@ impl Readiness {
         self.stream.pause(time)
     }
 
-    /// The stream socket of the connection. It hangs up when the connection ends. [`AsFd`] returns another
-    /// descriptor only if the daemon uses the socket transport.
+    /// The stream socket of the connection. It hangs up when the connection ends. [`AsFd`] returns
+    /// another descriptor only if the daemon uses the socket transport.
     pub fn stream(&self) -> BorrowedFd<'_> {
         self.stream.as_fd()
     }

@@ -1,7 +1,8 @@
 //! Checks which user runs the server that answers on a daemon's socket.
 //!
-//! Any user can bind an abstract socket while no daemon holds its name. Such a process could tell clients that there is
-//! quorum, or read what they send. So a client talks only to a server that runs as root or as its own user.
+//! Any user can bind an abstract socket while no daemon holds its name. Such a process could tell
+//! clients that there is quorum, or read what they send. So a client talks only to a server that
+//! runs as root or as its own user.
 
 use std::{
     fs, io,
@@ -13,8 +14,8 @@ use crate::shm::{Credentials, peer_credentials};
 
 /// Another user's process that listens on a daemon's socket.
 ///
-/// In a user namespace, all outside users map to a single id (usually 65534, `nobody`). There, the daemon must run in the
-/// same namespace as its clients.
+/// In a user namespace, all outside users map to a single id (usually 65534, `nobody`). There, the
+/// daemon must run in the same namespace as its clients.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
     "@{socket} is held by process {pid} ({program:?}) of user {uid}, which is not the daemon \

@@ -33,8 +33,8 @@ impl Replies {
     /// The next reply, if one arrives within this time.
     ///
     /// # Errors
-    /// No reply arrived, and the connection has ended. Use timeouts of a few hundred milliseconds: if the daemon
-    /// exits, the call still waits for the whole timeout.
+    /// No reply arrived, and the connection has ended. Use timeouts of a few hundred milliseconds:
+    /// if the daemon exits, the call still waits for the whole timeout.
     pub fn wait(&mut self, timeout: Duration) -> Result<Option<Bytes>, ConnectionError> {
         let reply = match &mut self.channel {
             Channel::Ring(ring) => ring.wait(&mut self.pool, timeout)?,

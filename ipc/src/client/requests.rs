@@ -44,7 +44,8 @@ pub enum Urgency {
 pub enum Sent {
     /// The request was sent. The daemon reads requests in the order in which they were sent.
     Yes,
-    /// Nothing was sent: there is no room, or flow control forbids it. Try again later. There is no notification.
+    /// Nothing was sent: there is no room, or flow control forbids it. Try again later. There is no
+    /// notification.
     NotNow,
 }
 
@@ -60,8 +61,8 @@ impl Requests {
     /// Sends a request if this is possible without waiting.
     ///
     /// # Errors
-    /// [`ConnectionError::TooBig`] if the request is too large: nothing has changed. Otherwise the connection has
-    /// ended.
+    /// [`ConnectionError::TooBig`] if the request is too large: nothing has changed. Otherwise the
+    /// connection has ended.
     pub fn try_send(
         &mut self,
         request: &(impl Encode + ?Sized),
@@ -96,8 +97,8 @@ impl Requests {
                     self.check_alive()?;
                     Ok(Sent::NotNow)
                 }
-                // The datagram exceeds the system's limit for a send buffer. Only a privileged process may exceed
-                // that limit.
+                // The datagram exceeds the system's limit for a send buffer. Only a privileged
+                // process may exceed that limit.
                 Err(Errno::MSGSIZE) => Err(ConnectionError::TooBig {
                     bytes,
                     max: bytes.saturating_sub(1),
@@ -107,9 +108,9 @@ impl Requests {
         }
     }
 
-    /// Notifies the server of requests that it was not notified of. Returns `false` if bytes are left: try again
-    /// later. The stream is full only if the server has many requests to read, so a late notification causes no
-    /// delay.
+    /// Notifies the server of requests that it was not notified of. Returns `false` if bytes are
+    /// left: try again later. The stream is full only if the server has many requests to read, so a
+    /// late notification causes no delay.
     ///
     /// # Errors
     /// The connection has ended.

@@ -24,7 +24,8 @@ pub enum Request {
         /// The reason for that node's log. At most [`REASON_BYTES_MAX`] bytes without a zero.
         reason: String,
     },
-    /// Id 3: this node leaves the cluster and shuts down. The reply is sent when the decision is known.
+    /// Id 3: this node leaves the cluster and shuts down. The reply is sent when the decision is
+    /// known.
     TryShutdown {
         /// Whether clients are asked for consent: the number of a [`Shutdown`].
         flags: u32,
@@ -83,8 +84,8 @@ impl Request {
     }
 }
 
-/// How a node shuts down. The kinds are used by `corosync-cfgtool -H`, by the same with `--force`, and by pacemaker, in
-/// this order.
+/// How a node shuts down. The kinds are used by `corosync-cfgtool -H`, by the same with `--force`,
+/// and by pacemaker, in this order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, TryFromBytes)]
 #[repr(u32)]
 pub enum Shutdown {
@@ -152,7 +153,8 @@ pub enum Reply {
         /// The node id.
         nodeid: u32,
     },
-    /// `FailedOperation` if the node is not configured, `NotSupported` if the requested version does not exist.
+    /// `FailedOperation` if the node is not configured, `NotSupported` if the requested version
+    /// does not exist.
     NodeStatusGet(Result<NodeStatus, CsError>),
     /// The result of a command.
     Command(Command, CsError),
@@ -180,9 +182,9 @@ pub const INTERFACES_MAX: usize = 16;
 pub struct Interface {
     /// The link's number, a space, and this node's address. Only the first 127 bytes are sent.
     pub name: String,
-    /// One character for each node, in ascending order of node ids: `n` for this node, `d` for a node without this
-    /// link, otherwise a digit. The digit is the sum of 1 (enabled), 2 (connected) and 4 (connected dynamically). Only
-    /// the first 511 bytes are sent.
+    /// One character for each node, in ascending order of node ids: `n` for this node, `d` for a
+    /// node without this link, otherwise a digit. The digit is the sum of 1 (enabled), 2
+    /// (connected) and 4 (connected dynamically). Only the first 511 bytes are sent.
     pub status: String,
 }
 
@@ -193,8 +195,8 @@ pub struct NodeStatus {
     pub nodeid: u32,
     /// Whether at least one link is connected.
     pub reachable: bool,
-    /// The node's links, in ascending order from link 0, at most [`Self::LINKS_MAX`]. `None` for a link that is not
-    /// configured.
+    /// The node's links, in ascending order from link 0, at most [`Self::LINKS_MAX`]. `None` for a
+    /// link that is not configured.
     pub links: Vec<Option<LinkStatus>>,
 }
 

@@ -11,8 +11,8 @@ use zerocopy_derive::TryFromBytes;
 
 use super::{CsError, RingId, variant};
 
-/// A group's name: up to 128 bytes. Names are ordered by length first, then by bytes. pacemaker counts the
-/// terminating NUL as part of the name. An empty name is valid.
+/// A group's name: up to 128 bytes. Names are ordered by length first, then by bytes. pacemaker
+/// counts the terminating NUL as part of the name. An empty name is valid.
 #[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct GroupName {
     len: u8,
@@ -131,8 +131,8 @@ impl IterationKind {
     }
 }
 
-/// Largest number of members in a configuration change or a totem configuration change. corosync's library copies
-/// them into arrays of this size without a check.
+/// Largest number of members in a configuration change or a totem configuration change. corosync's
+/// library copies them into arrays of this size without a check.
 pub const MEMBERS_MAX: usize = 128;
 
 /// Largest number of members in a [`Reply::MembershipGet`].
@@ -149,7 +149,8 @@ pub const ATOMIC_MESSAGE_BYTES_MAX: usize = 1_048_576 - 1024;
 pub enum Request {
     /// Id 0: join a group.
     Join {
-        /// The group's name. `None` if its length exceeds the limit. The reply is then `NameTooLong`.
+        /// The group's name. `None` if its length exceeds the limit. The reply is then
+        /// `NameTooLong`.
         group: Option<GroupName>,
         /// The process id to join with. It is not verified to be the client's own.
         pid: u32,
@@ -196,7 +197,8 @@ pub enum Request {
     },
     /// Id 8: end the use of the service.
     Finalize,
-    /// Id 11: multicast from a zero-copy buffer. The server has already found the buffer and copied the payload.
+    /// Id 11: multicast from a zero-copy buffer. The server has already found the buffer and copied
+    /// the payload.
     ZeroCopyExecute {
         /// As in [`Request::Multicast`].
         guarantee: u32,
@@ -228,10 +230,11 @@ pub struct GroupStatus {
     pub ring: RingId,
     /// The number of messages, joins and leaves of all groups that this ring has delivered.
     pub position: u64,
-    /// The sequence number of the ring since which this node has had quorum without a gap. `None` without quorum. With
-    /// `two_node`, quorum counts only while both nodes are members.
+    /// The sequence number of the ring since which this node has had quorum without a gap. `None`
+    /// without quorum. With `two_node`, quorum counts only while both nodes are members.
     pub quorate_since: Option<u64>,
-    /// How long this ring has had quorum without a gap, in milliseconds. 0 only without quorum, or once its end has begun.
+    /// How long this ring has had quorum without a gap, in milliseconds. 0 only without quorum, or
+    /// once its end has begun.
     pub stable_ms: u64,
     /// No process of the group has ended without a leave for at least this long, in milliseconds.
     pub quiet_ms: u64,
@@ -243,8 +246,8 @@ pub struct GroupStatus {
     pub blocking_votes: u32,
     /// All voters, and all nodes that their files list, are members of the ring.
     pub is_complete: bool,
-    /// Another partition may have had quorum with a higher ring sequence number: this node owes its quorum to a device, and has
-    /// had a gap since it was last in a ring that needed none.
+    /// Another partition may have had quorum with a higher ring sequence number: this node owes its
+    /// quorum to a device, and has had a gap since it was last in a ring that needed none.
     pub may_be_behind: bool,
 }
 
@@ -258,8 +261,8 @@ impl Request {
     }
 }
 
-/// Requests about zero-copy buffers, which the IPC server handles itself. The services never receive them.
-/// [`ZeroCopy::Execute`] is converted to [`Request::ZeroCopyExecute`].
+/// Requests about zero-copy buffers, which the IPC server handles itself. The services never
+/// receive them. [`ZeroCopy::Execute`] is converted to [`Request::ZeroCopyExecute`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ZeroCopy {
     /// Id 9: use a file of the client as a buffer.
@@ -346,8 +349,8 @@ pub enum Event {
     ConfigurationChange {
         /// The group's name.
         group: GroupName,
-        /// All current members, in ascending order, with reason [`Reason::Undefined`]. At most 128 are sent:
-        /// corosync's library copies them into arrays of that size without a check.
+        /// All current members, in ascending order, with reason [`Reason::Undefined`]. At most 128
+        /// are sent: corosync's library copies them into arrays of that size without a check.
         members: Vec<Address>,
         /// The processes that joined, with their reasons.
         joined: Vec<Address>,

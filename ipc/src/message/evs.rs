@@ -1,8 +1,9 @@
 //! The evs service's messages: extended virtual synchrony for clients.
 //!
-//! The layouts are those of corosync's evs service over libqb (version 1.99, the last one that had it), with one
-//! addition. A configuration change also contains its kind and its ring id, in bytes that were always zero before.
-//! Clients that do not know the addition read the same fields as before.
+//! The layouts are those of corosync's evs service over libqb (version 1.99, the last one that had
+//! it), with one addition. A configuration change also contains its kind and its ring id, in bytes
+//! that were always zero before. Clients that do not know the addition read the same fields as
+//! before.
 
 pub(crate) mod codec;
 #[cfg(test)]
@@ -20,8 +21,8 @@ impl Group {
     /// Length of a key in bytes.
     pub const BYTES: usize = 32;
 
-    /// The key that starts with these bytes and is padded with zeros, as C initialises an array from a string.
-    /// `None` if there are more than [`Self::BYTES`] bytes.
+    /// The key that starts with these bytes and is padded with zeros, as C initialises an array
+    /// from a string. `None` if there are more than [`Self::BYTES`] bytes.
     pub fn new(name: &[u8]) -> Option<Self> {
         let mut key = [0; Self::BYTES];
         key.get_mut(..name.len())?.copy_from_slice(name);
@@ -60,8 +61,8 @@ pub const CALL_GROUPS_MAX: usize = 50;
 /// Size of the node lists in messages, in entries.
 const LIST_SLOTS: usize = 384;
 
-/// Largest number of nodes in a list. A ring has fewer nodes, and the ring id takes the last 4 entries of the last
-/// list.
+/// Largest number of nodes in a list. A ring has fewer nodes, and the ring id takes the last 4
+/// entries of the last list.
 pub const MEMBERS_MAX: usize = LIST_SLOTS - 4;
 
 /// A client's requests.
@@ -117,7 +118,8 @@ pub struct Multicast<'a> {
 }
 
 impl<'a> Multicast<'a> {
-    /// Sends to all groups that the connection has joined. The message is the concatenation of all pieces.
+    /// Sends to all groups that the connection has joined. The message is the concatenation of all
+    /// pieces.
     pub fn joined(guarantee: u32, pieces: &'a [&'a [u8]]) -> Self {
         Self {
             guarantee,
@@ -182,12 +184,13 @@ pub enum Event {
 pub struct Configuration {
     /// Regular or transitional.
     pub kind: ConfigurationKind,
-    /// The ring of the messages that follow. For a transitional configuration this is the old ring, for a regular
-    /// configuration the new one.
+    /// The ring of the messages that follow. For a transitional configuration this is the old ring,
+    /// for a regular configuration the new one.
     pub ring: RingId,
     /// The ids of its nodes, in ascending order.
     pub members: Vec<u32>,
-    /// Nodes of the previous configuration that are not in this one. Only a transitional configuration has them.
+    /// Nodes of the previous configuration that are not in this one. Only a transitional
+    /// configuration has them.
     pub left: Vec<u32>,
     /// Nodes that were not in the previous configuration. Only a regular configuration has them.
     pub joined: Vec<u32>,
@@ -202,8 +205,8 @@ pub enum ConfigurationKind {
     Unknown = 0,
     /// A regular configuration: a new ring.
     Regular = 1,
-    /// The members that go from the old ring to the next one together. The messages that follow are the last ones
-    /// of the old ring.
+    /// The members that go from the old ring to the next one together. The messages that follow are
+    /// the last ones of the old ring.
     Transitional = 2,
 }
 

@@ -1,4 +1,5 @@
-//! The quorum service's messages: whether this partition of the cluster is quorate, and its members.
+//! The quorum service's messages: whether this partition of the cluster is quorate, and its
+//! members.
 
 pub(crate) mod codec;
 #[cfg(test)]
@@ -72,8 +73,8 @@ pub enum Reply {
         /// Whether the partition is quorate.
         quorate: bool,
     },
-    /// The reply to [`Request::TrackStart`]. `Exist` if the client is already tracking. A requested report of the
-    /// current state is sent in both cases.
+    /// The reply to [`Request::TrackStart`]. `Exist` if the client is already tracking. A requested
+    /// report of the current state is sent in both cases.
     TrackStart(CsError),
     /// The reply to [`Request::TrackStop`]. Always `Ok`.
     TrackStop(CsError),
@@ -83,8 +84,8 @@ pub enum Reply {
     ModelGetType(Result<QuorumType, CsError>),
 }
 
-/// Events for tracking clients. A client must receive only events of its model: an event of the other one would
-/// break its connection.
+/// Events for tracking clients. A client must receive only events of its model: an event of the
+/// other one would break its connection.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Event {
     /// Id 3, model 0: quorum or the members have changed.

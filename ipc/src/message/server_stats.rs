@@ -1,11 +1,13 @@
-//! The server's statistics of its clients. They are plain values, so that a service can publish them.
+//! The server's statistics of its clients. They are plain values, so that a service can publish
+//! them.
 
 use std::fmt;
 
 use super::{ClientId, Service};
 
-/// The name of a client's process. The client chooses it, so it is stored with escapes for all bytes but printable ASCII. It
-/// is safe to print anywhere, also for programs that read it from cmap.
+/// The name of a client's process. The client chooses it, so it is stored with escapes for all
+/// bytes but printable ASCII. It is safe to print anywhere, also for programs that read it from
+/// cmap.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ProcessName(String);
 

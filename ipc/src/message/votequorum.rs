@@ -75,7 +75,8 @@ pub enum Request {
     },
 }
 
-/// A quorum device's name: 1 to 254 bytes of printable ASCII, because corosync's tools print it as it is.
+/// A quorum device's name: 1 to 254 bytes of printable ASCII, because corosync's tools print it as
+/// it is.
 #[derive(Clone, Eq, PartialEq)]
 pub struct DeviceName(Arc<[u8]>);
 
@@ -168,7 +169,8 @@ pub enum NodeState {
     Leaving = 3,
 }
 
-/// Properties of the cluster as this node sees it (the first six flags), and of one node (the others).
+/// Properties of the cluster as this node sees it (the first six flags), and of one node (the
+/// others).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct InfoFlags(pub u32);
 
@@ -224,7 +226,8 @@ pub enum Event {
         quorate: bool,
         /// The client's value from [`Request::TrackStart`].
         context: u64,
-        /// All nodes that were ever members. If a quorum device is registered here, node 0 is listed too.
+        /// All nodes that were ever members. If a quorum device is registered here, node 0 is
+        /// listed too.
         nodes: Arc<[Node]>,
     },
     /// Id 4: the expected votes have changed.

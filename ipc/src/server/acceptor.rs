@@ -1,11 +1,12 @@
 //! The thread that accepts and closes connections.
 //!
-//! Untrusted processes control how long this work takes, through how often they connect, what they send, and what they do
-//! with the files. So the event loop, which must never block, receives only admitted clients whose files exist. It hands
-//! their connections back for closing. All users share this thread, so it touches no file: see [`super::user_threads`].
+//! Untrusted processes control how long this work takes, through how often they connect, what they
+//! send, and what they do with the files. So the event loop, which must never block, receives only
+//! admitted clients whose files exist. It hands their connections back for closing. All users share
+//! this thread, so it touches no file: see [`super::user_threads`].
 //!
-//! [`Listeners`] accepts connections, [`Handshakes`] sets them up, and [`Resources`] counts them and
-//! tears them down.
+//! [`Listeners`] accepts connections, [`Handshakes`] sets them up, and [`Resources`] counts them
+//! and tears them down.
 //!
 //! ```text
 //! connect -> budget -> quota, turn -> hello -> access rules -> Create -> answer -> client maps -> Seal -> Admitted -> loop
@@ -45,7 +46,8 @@ use handshakes::{AdmissionPolicy, Handshakes, NUMBER_MIN};
 use listeners::Listeners;
 use resources::Resources;
 
-/// The loop's ends of the queues to and from the thread. The thread exits when this value is dropped.
+/// The loop's ends of the queues to and from the thread. The thread exits when this value is
+/// dropped.
 #[derive(Debug)]
 pub(super) struct AcceptorHandle {
     commands: Sender<AcceptorCommand>,

@@ -1,5 +1,5 @@
-//! The server's timer. Its descriptor is in the server's own epoll set, so the caller needs no timer for the
-//! server's deadlines.
+//! The server's timer. Its descriptor is in the server's own epoll set, so the caller needs no
+//! timer for the server's deadlines.
 
 use std::{
     io,
@@ -12,12 +12,13 @@ use rustix::time::{
     timerfd_settime,
 };
 
-/// A timer that is rarely set, because each change is a system call. It may fire early, which causes one spurious
-/// wake-up.
+/// A timer that is rarely set, because each change is a system call. It may fire early, which
+/// causes one spurious wake-up.
 #[derive(Debug)]
 pub(super) struct Alarm {
     timer: OwnedFd,
-    /// When the descriptor becomes readable. It stays readable until the next change. `None`: the timer is disabled.
+    /// When the descriptor becomes readable. It stays readable until the next change. `None`: the
+    /// timer is disabled.
     armed: Option<Instant>,
 }
 
@@ -30,8 +31,9 @@ impl Alarm {
         })
     }
 
-    /// The descriptor becomes readable at `due`, and is not readable before. The exception is a timer that was set for an
-    /// earlier time: it fires once spuriously. `None`: there is no deadline.
+    /// The descriptor becomes readable at `due`, and is not readable before. The exception is a
+    /// timer that was set for an earlier time: it fires once spuriously. `None`: there is no
+    /// deadline.
     pub(super) fn set(&mut self, due: Option<Instant>, now: Instant) {
         if !must_change(self.armed, due, now) {
             return;

@@ -46,7 +46,8 @@ pub(super) struct Connection {
     queue: VecDeque<Queued>,
     queue_bytes: usize,
     backlog: EventBacklog,
-    /// The flow-control value for all clients, see [`Server::set_flow_control`](super::Server::set_flow_control).
+    /// The flow-control value for all clients, see
+    /// [`Server::set_flow_control`](super::Server::set_flow_control).
     flow_control: u32,
     /// The value for this client alone.
     flow_control_own: u32,
@@ -74,8 +75,8 @@ enum EventBacklog {
     /// No events are queued.
     Empty,
     Short(Retry),
-    /// A client that sends faster than it reads mostly delays its own messages. So its multicasts get
-    /// "try again" until the queue is empty. All other requests still pass.
+    /// A client that sends faster than it reads mostly delays its own messages. So its multicasts
+    /// get "try again" until the queue is empty. All other requests still pass.
     Long(Retry),
 }
 
@@ -92,16 +93,17 @@ enum Backpressure {
 /// An event that waits for room.
 #[derive(Debug)]
 enum Queued {
-    /// Most events wait in encoded form. The event itself may hold a slice of a large buffer, which would then stay
-    /// allocated.
+    /// Most events wait in encoded form. The event itself may hold a slice of a large buffer, which
+    /// would then stay allocated.
     Encoded(Box<[u8]>),
-    /// A large cmap value or a large message. It has its own allocation, shared by all clients that wait for it. A
-    /// message in pieces can pin up to twice its length, which the limits do not count.
+    /// A large cmap value or a large message. It has its own allocation, shared by all clients that
+    /// wait for it. A message in pieces can pin up to twice its length, which the limits do not
+    /// count.
     Shared(Box<Event>),
 }
 
-/// The events that a client has not read when its connection ends. The clients of one user can leave millions in total.
-/// Freeing them all at once takes longer than the loop may block.
+/// The events that a client has not read when its connection ends. The clients of one user can
+/// leave millions in total. Freeing them all at once takes longer than the loop may block.
 #[derive(Debug)]
 pub(super) struct Unread(VecDeque<Queued>);
 
@@ -128,8 +130,8 @@ pub(super) enum State {
         /// Bytes of requests that may still be read.
         bytes_left: usize,
     },
-    /// The server has ended the connection and waits until the client closes it. The client can thus read its last
-    /// reply.
+    /// The server has ended the connection and waits until the client closes it. The client can
+    /// thus read its last reply.
     Closing,
 }
 
@@ -261,7 +263,8 @@ impl Connection {
         }
     }
 
-    /// Sets the flow-control value that applies to all clients. Unread events of this client can limit it further.
+    /// Sets the flow-control value that applies to all clients. Unread events of this client can
+    /// limit it further.
     pub(super) fn set_flow_control(&mut self, value: u32) {
         self.flow_control = value;
         self.show_flow_control();
@@ -325,8 +328,9 @@ impl Connection {
         self.figures.holds += u64::from(self.figures.is_held && !was_held);
     }
 
-    /// The user of this connection, if it is unprivileged and the service has no messages. Its events then only report
-    /// states, need no more than the right to read, and share one small limit with those of the user's other such connections.
+    /// The user of this connection, if it is unprivileged and the service has no messages. Its
+    /// events then only report states, need no more than the right to read, and share one small
+    /// limit with those of the user's other such connections.
     pub(super) fn watcher(&self) -> Option<QuotaOwner> {
         let has_messages = matches!(self.peer.service, Service::Cpg | Service::Evs);
         (!has_messages && self.peer.owner != QuotaOwner::Privileged).then_some(self.peer.owner)
@@ -337,7 +341,8 @@ impl Connection {
         self.queue_bytes
     }
 
-    /// Reads the client's doorbells, as many as one call returns. If bytes are left, the next poll reports them.
+    /// Reads the client's doorbells, as many as one call returns. If bytes are left, the next poll
+    /// reports them.
     pub(super) fn drain_doorbells(&self, descriptors: Descriptors) -> Stream {
         match receive(&self.peer.socket, &mut [0; 512], descriptors) {
             Ok(Received::Bytes(0)) => Stream::Closed,
@@ -405,8 +410,8 @@ impl Connection {
                 Incoming::Request(Request::Evs(request))
                     if self.is_behind() && request.is_multicast() =>
                 {
-                    // The client's library may not support flow control for multicasts, but it waits for this
-                    // reply.
+                    // The client's library may not support flow control for multicasts, but it
+                    // waits for this reply.
                     self.reply(&Reply::Refused(CsError::TryAgain), &mut shared.memory)?;
                 }
                 Incoming::Request(request) => inputs.push(Input::Request { client, request }),
@@ -423,8 +428,8 @@ impl Connection {
         }
     }
 
-    /// Limits the requests that are read from a client that is gone to the size of its ring. Without the limit,
-    /// another process could continue to write there.
+    /// Limits the requests that are read from a client that is gone to the size of its ring.
+    /// Without the limit, another process could continue to write there.
     fn count_last_bytes(&mut self, bytes: usize) -> Result<(), GoneCause> {
         if let State::HungUp { bytes_left } = &mut self.state {
             *bytes_left = bytes_left
@@ -434,8 +439,8 @@ impl Connection {
         Ok(())
     }
 
-    /// A client that has too many unread events may not start another large message. Its library returns this reply to
-    /// the application at once, so the client can read its events.
+    /// A client that has too many unread events may not start another large message. Its library
+    /// returns this reply to the application at once, so the client can read its events.
     fn refuses_fragment(&mut self, request: &Request) -> bool {
         let Request::Cpg(cpg::Request::PartialMulticast { kind, .. }) = request else {
             return false;
@@ -589,8 +594,8 @@ impl Connection {
         }
     }
 
-    /// Rings one doorbell for each event that was sent. With more doorbells, the client would wait for an event
-    /// that does not come. With fewer, it would never look for the event.
+    /// Rings one doorbell for each event that was sent. With more doorbells, the client would wait
+    /// for an event that does not come. With fewer, it would never look for the event.
     pub(super) fn ring_doorbells(&mut self) -> Doorbells {
         while self.owed > 0 {
             let bytes = &[0; 1024][..self.owed.min(1024)];
@@ -642,11 +647,12 @@ pub(super) enum Doorbells {
     Owed,
 }
 
-/// A client is behind if its queue holds more than 1/`BEHIND_SHARE` of the limit, until the queue is empty. The
-/// threshold is far above the bursts that clients send before they read: some clients repeat a refused multicast
-/// without reading in between.
+/// A client is behind if its queue holds more than 1/`BEHIND_SHARE` of the limit, until the queue
+/// is empty. The threshold is far above the bursts that clients send before they read: some clients
+/// repeat a refused multicast without reading in between.
 const BEHIND_SHARE: usize = 4;
-/// All connections of a [watcher](Connection::watcher) together may queue 1/`WATCHER_SHARE` of the limit for one client.
+/// All connections of a [watcher](Connection::watcher) together may queue 1/`WATCHER_SHARE` of the
+/// limit for one client.
 const WATCHER_SHARE: usize = 4;
 /// The flow-control value with which libraries still send all requests except cpg multicasts.
 const NO_MULTICASTS: u32 = 2;
@@ -656,8 +662,8 @@ const VALUE_BYTES_SHARED: usize = 1024;
 const MESSAGE_BYTES_SHARED: usize = 64 * 1024;
 /// Memory that a queued event needs besides its bytes.
 const EVENT_OVERHEAD_BYTES: usize = 64;
-/// First delay before queued events are sent again. A client gives no signal when it has read events, so the server
-/// must poll.
+/// First delay before queued events are sent again. A client gives no signal when it has read
+/// events, so the server must poll.
 const RETRY_FIRST: Duration = Duration::from_micros(200);
 /// Longest delay before queued events are sent again.
 const RETRY_LAST: Duration = Duration::from_millis(20);

@@ -1,4 +1,5 @@
-//! Creates, seals and frees the shared-memory files of one user's connections, on [that user's thread](super::user_threads).
+//! Creates, seals and frees the shared-memory files of one user's connections, on [that user's
+//! thread](super::user_threads).
 
 use std::{
     collections::BTreeMap,
@@ -21,8 +22,8 @@ pub(super) struct Files {
     transport: Transport,
     /// The connections whose files still have names.
     directories: BTreeMap<u64, Directory>,
-    /// Keeps each connection's memory mapped until [`FileJob::Free`], so that this thread frees it. The client can have
-    /// made its files much larger.
+    /// Keeps each connection's memory mapped until [`FileJob::Free`], so that this thread frees it.
+    /// The client can have made its files much larger.
     mapped: BTreeMap<u64, Mapped>,
     /// The server waits until this is dropped, which is after the directories are removed.
     _running: mpsc::Sender<()>,
@@ -38,7 +39,8 @@ pub(super) struct ForConnection<T> {
 /// A step in the life of a connection's files.
 #[derive(Debug)]
 pub(super) enum FileJob {
-    /// Creates and maps the files. `descriptor`: the number of the connection's socket, for the directory's name.
+    /// Creates and maps the files. `descriptor`: the number of the connection's socket, for the
+    /// directory's name.
     Create {
         service: Service,
         client: Credentials,

@@ -127,7 +127,8 @@ impl Holder {
         }
     }
 
-    /// Whether it is another daemon: user 0 or the server's own user listens there. `None`: its user is not known.
+    /// Whether it is another daemon: user 0 or the server's own user listens there. `None`: its
+    /// user is not known.
     pub(super) fn is_daemon(&self) -> Option<bool> {
         if self.listens {
             self.uid.map(is_privileged)

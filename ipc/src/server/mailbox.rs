@@ -1,8 +1,8 @@
 //! A queue between two threads, with a descriptor to wait on.
 //!
-//! The loop uses both ends, and never blocks on the other thread. The kernel may preempt a normal-priority thread in the
-//! middle of a send. Rust's channel would then make the receiver spin. So the descriptor counts the messages that are
-//! complete, and the receiver takes no others.
+//! The loop uses both ends, and never blocks on the other thread. The kernel may preempt a
+//! normal-priority thread in the middle of a send. Rust's channel would then make the receiver
+//! spin. So the descriptor counts the messages that are complete, and the receiver takes no others.
 
 use std::{
     io,
@@ -15,7 +15,8 @@ use rustix::{
     io::{read, write},
 };
 
-/// The sending end. There is only one for each queue, or the count would not show which messages are complete.
+/// The sending end. There is only one for each queue, or the count would not show which messages
+/// are complete.
 #[derive(Debug)]
 pub(super) struct Sender<T> {
     queue: mpsc::Sender<T>,

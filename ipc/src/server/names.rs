@@ -11,8 +11,8 @@ use rustix::{
     },
 };
 
-/// The user whose process has bound this abstract address. `None` if no process has, or if the kernel does not report it:
-/// Linux before 5.3, or without `CONFIG_UNIX_DIAG`.
+/// The user whose process has bound this abstract address. `None` if no process has, or if the
+/// kernel does not report it: Linux before 5.3, or without `CONFIG_UNIX_DIAG`.
 pub(super) fn user_of(address: &SocketAddrUnix) -> Option<u32> {
     let wanted = [&[0], address.abstract_name()?].concat();
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
@@ -39,7 +39,8 @@ pub(super) fn user_of(address: &SocketAddrUnix) -> Option<u32> {
     None
 }
 
-/// Asks for all Unix sockets that listen, or are bound and not connected, with their names and users.
+/// Asks for all Unix sockets that listen, or are bound and not connected, with their names and
+/// users.
 fn request() -> [u8; 40] {
     const REQUEST_ALL: u16 = 0x301;
     const STATES: u32 = 1 << 10 | 1 << 7;

@@ -129,8 +129,8 @@ impl PendingConnection {
         }
     }
 
-    /// Sends the answer in one piece, as the libraries require. Returns `false` if it did not fit. It always fits on a
-    /// socket that nothing was sent to before.
+    /// Sends the answer in one piece, as the libraries require. Returns `false` if it did not fit.
+    /// It always fits on a socket that nothing was sent to before.
     pub(super) fn answer(&self, welcome: &HelloReply) -> bool {
         let bytes = welcome.encode();
         let sent = send(
@@ -141,8 +141,8 @@ impl PendingConnection {
         sent == Ok(bytes.len())
     }
 
-    /// Checks whether the client has mapped its files. If so, it enters [`Stage::Sealing`]; if not, the next check is due
-    /// later.
+    /// Checks whether the client has mapped its files. If so, it enters [`Stage::Sealing`]; if not,
+    /// the next check is due later.
     pub(super) fn check_attached(&mut self, now: Instant) -> bool {
         let Stage::Attaching {
             channel,
@@ -189,13 +189,13 @@ impl Greeting {
     }
 }
 
-/// How long a client may take to map its files. A library does it at once, but its process may be stopped. The thread of
-/// its user has as long for each step.
+/// How long a client may take to map its files. A library does it at once, but its process may be
+/// stopped. The thread of its user has as long for each step.
 const ATTACH_MAX: Duration = Duration::from_secs(60);
 /// How long a client waits for the lookup of its name, which another user can block.
 const NAME_MAX: Duration = Duration::from_millis(500);
-/// Delay before the server first checks whether the client has mapped its files. Usually the client's first request
-/// arrives earlier.
+/// Delay before the server first checks whether the client has mapped its files. Usually the
+/// client's first request arrives earlier.
 const LOOK_FIRST: Duration = Duration::from_millis(1);
 /// Maximum interval between two checks.
 const LOOK_LAST: Duration = Duration::from_millis(50);

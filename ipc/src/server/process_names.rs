@@ -1,6 +1,7 @@
 //! Looks up the names of clients' processes, on a thread that nobody waits for.
 //!
-//! Any user can hold the lock of `/proc`, unless the daemon has one of its own. Clients then have no names.
+//! Any user can hold the lock of `/proc`, unless the daemon has one of its own. Clients then have
+//! no names.
 
 use std::{
     io,

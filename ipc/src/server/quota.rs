@@ -20,7 +20,8 @@ pub(super) enum QuotaOwner {
     Privileged,
     /// Another user who may connect.
     User(u32),
-    /// All users who may not connect, counted together, because one person can have thousands of user ids in a container.
+    /// All users who may not connect, counted together, because one person can have thousands of
+    /// user ids in a container.
     Unauthorised,
 }
 
@@ -48,7 +49,8 @@ pub(super) struct ConnectionQuota {
 #[derive(Clone, Copy, Debug)]
 struct Usage {
     connections: usize,
-    /// When the owner's connections would end if each took [`Limits::connect_interval`], one after the other.
+    /// When the owner's connections would end if each took [`Limits::connect_interval`], one after
+    /// the other.
     busy_until: Instant,
 }
 
@@ -107,8 +109,8 @@ impl ConnectionQuota {
         }
     }
 
-    /// Charges the CPU time spent on creating a connection's files. If it was high, the owner's next connections are
-    /// delayed, so that they use 1/[`PART`] of a CPU at most.
+    /// Charges the CPU time spent on creating a connection's files. If it was high, the owner's
+    /// next connections are delayed, so that they use 1/[`PART`] of a CPU at most.
     pub(super) fn charge(&mut self, owner: QuotaOwner, used: Duration, limits: &Limits) {
         if let Some(usage) = self.owners.get_mut(&owner) {
             usage.busy_until += (used * PART).saturating_sub(limits.connect_interval);
@@ -135,8 +137,8 @@ pub(super) fn cpu_time() -> Duration {
         .unwrap_or_default()
 }
 
-/// Whether only reserved descriptors are left. The kernel assigns the lowest free descriptor, so its number shows how many
-/// are in use.
+/// Whether only reserved descriptors are left. The kernel assigns the lowest free descriptor, so
+/// its number shows how many are in use.
 fn is_reserved(descriptor: i32, limits: &Limits) -> bool {
     let reserve_from = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     u64::try_from(descriptor)

@@ -13,8 +13,8 @@ use crate::{
 pub struct ServerSettings {
     /// The services that clients can connect to; each has a socket of its own.
     pub services: Vec<Service>,
-    /// Prefix of the sockets' names, for several daemons in one network namespace. With `None`, the sockets have
-    /// the standard names that client libraries use.
+    /// Prefix of the sockets' names, for several daemons in one network namespace. With `None`, the
+    /// sockets have the standard names that client libraries use.
     pub instance: Option<String>,
     /// Shared memory or sockets.
     pub transport: Transport,
@@ -24,8 +24,8 @@ pub struct ServerSettings {
     pub limits: Limits,
 }
 
-/// The users and groups that may connect, as in corosync's `uidgid`. User 0, group 0 and the server's own user may
-/// always connect. Only a client's primary group is checked.
+/// The users and groups that may connect, as in corosync's `uidgid`. User 0, group 0 and the
+/// server's own user may always connect. Only a client's primary group is checked.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct AccessRules {
     /// User ids.
@@ -53,18 +53,19 @@ pub struct Limits {
     pub connections_max: usize,
     /// Connections of one user. It does not apply to user 0 and the server's own user.
     pub connections_per_user_max: usize,
-    /// Total connections of users who may not connect. They are closed as soon as the client has sent its hello.
+    /// Total connections of users who may not connect. They are closed as soon as the client has
+    /// sent its hello.
     pub unauthorised_max: usize,
-    /// Minimum interval between two connections of one such user. After an idle period, a burst of 64 is served at once;
-    /// further connections are delayed.
+    /// Minimum interval between two connections of one such user. After an idle period, a burst of
+    /// 64 is served at once; further connections are delayed.
     pub connect_interval: Duration,
-    /// Descriptors reserved for the cluster and for privileged users. Other users are refused once only these are
-    /// left.
+    /// Descriptors reserved for the cluster and for privileged users. Other users are refused once
+    /// only these are left.
     pub descriptors_reserved: u64,
     /// How long a client may take to send its hello.
     pub handshake_timeout: Duration,
-    /// Bytes of events queued for one client, besides those in its ring. A client that exceeds the limit is
-    /// disconnected.
+    /// Bytes of events queued for one client, besides those in its ring. A client that exceeds the
+    /// limit is disconnected.
     pub event_queue_bytes_max: usize,
     /// Bytes of events queued for all clients together.
     pub event_queues_bytes_max: usize,
@@ -72,11 +73,13 @@ pub struct Limits {
     pub zero_copy_buffers_max: usize,
     /// Requests read from one client before the next client's turn.
     pub turn_requests_max: usize,
-    /// Bytes of requests read from one client before the next client's turn. The last request may exceed it.
+    /// Bytes of requests read from one client before the next client's turn. The last request may
+    /// exceed it.
     pub turn_bytes_max: usize,
     /// Requests read in one [`Server::poll`](super::Server::poll).
     pub poll_requests_max: usize,
-    /// Bytes of requests read in one [`Server::poll`](super::Server::poll). The last request may exceed it.
+    /// Bytes of requests read in one [`Server::poll`](super::Server::poll). The last request may
+    /// exceed it.
     pub poll_bytes_max: usize,
 }
 
@@ -84,13 +87,14 @@ impl Default for Limits {
     fn default() -> Self {
         const MIB: usize = 1024 * 1024;
         Self {
-            // For 1,000 clients with one connection to the quorum service and one to cmap, and a reserve of 200.
+            // For 1,000 clients with one connection to the quorum service and one to cmap, and a
+            // reserve of 200.
             connections_max: 2200,
             // For some twenty clients that use several services.
             connections_per_user_max: 64,
             unauthorised_max: 16,
-            // Creating the files for a connection takes about a millisecond. Where it takes longer, the interval grows to
-            // match.
+            // Creating the files for a connection takes about a millisecond. Where it takes longer,
+            // the interval grows to match.
             connect_interval: Duration::from_millis(30),
             descriptors_reserved: 64,
             handshake_timeout: Duration::from_secs(2),
@@ -100,8 +104,8 @@ impl Default for Limits {
             turn_requests_max: 64,
             turn_bytes_max: MIB / 4,
             poll_requests_max: 256,
-            // The ring's token waits while requests are copied, and all clients of the cluster with it. So only one of the
-            // largest messages is copied at a time.
+            // The ring's token waits while requests are copied, and all clients of the cluster with
+            // it. So only one of the largest messages is copied at a time.
             poll_bytes_max: MIB / 2,
         }
     }
@@ -154,8 +158,8 @@ pub enum GoneCause {
         /// The limit in bytes, [`Limits::event_queue_bytes_max`].
         max: usize,
     },
-    /// The unread events of all clients exceed the limit. This user has the largest backlog, and this client the largest
-    /// among that user's.
+    /// The unread events of all clients exceed the limit. This user has the largest backlog, and
+    /// this client the largest among that user's.
     #[error(
         "{bytes} bytes of unread events, the limit for all clients is {max}; this user has the most"
     )]
@@ -165,7 +169,8 @@ pub enum GoneCause {
         /// The limit in bytes, [`Limits::event_queues_bytes_max`].
         max: usize,
     },
-    /// An event does not fit the client's channel. Without the event, the client would have a gap in its order.
+    /// An event does not fit the client's channel. Without the event, the client would have a gap
+    /// in its order.
     #[error("an event of {bytes} bytes does not fit the client's channel")]
     EventTooBig {
         /// The event's size in bytes.
@@ -174,7 +179,8 @@ pub enum GoneCause {
     /// The client sends requests but does not read the replies.
     #[error("the client does not read its replies")]
     RepliesUnread,
-    /// While multicasts were held, the client turned a request into one after the server had looked at its id.
+    /// While multicasts were held, the client turned a request into one after the server had looked
+    /// at its id.
     #[error("the client changed a request to evade flow control")]
     EvadesFlowControl,
     /// The client's shared memory holds invalid data.
@@ -192,8 +198,8 @@ pub enum GoneCause {
 }
 
 impl GoneCause {
-    /// Whether the client is at fault, for example because it does not read its events. Otherwise it has closed the
-    /// connection or crashed.
+    /// Whether the client is at fault, for example because it does not read its events. Otherwise
+    /// it has closed the connection or crashed.
     pub fn is_fault(&self) -> bool {
         !matches!(
             self,

@@ -2,8 +2,8 @@
 
 use crate::message::ClientId;
 
-/// A table whose slots are reused under new ids. The low bits of an id are the slot; the high bits are a serial number
-/// that starts at 1.
+/// A table whose slots are reused under new ids. The low bits of an id are the slot; the high bits
+/// are a serial number that starts at 1.
 #[derive(Debug)]
 pub(super) struct Slots<T> {
     slots: Vec<Option<Occupant<T>>>,

@@ -1,6 +1,8 @@
-//! Reads clients' stream sockets and closes their sockets, without accepting file descriptors passed over them.
+//! Reads clients' stream sockets and closes their sockets, without accepting file descriptors
+//! passed over them.
 //!
-//! From Linux 6.16 on, the kernel refuses such descriptors. On older kernels, the server peeks before it reads.
+//! From Linux 6.16 on, the kernel refuses such descriptors. On older kernels, the server peeks
+//! before it reads.
 
 use std::{
     io::{self, IoSliceMut},
@@ -63,8 +65,8 @@ pub(super) fn receive(
     Ok(Received::Bytes(bytes))
 }
 
-/// Reads from a client that may have passed descriptors, without blocking. For servers of other protocols on Unix
-/// sockets, which close them with [`close_untrusted`].
+/// Reads from a client that may have passed descriptors, without blocking. For servers of other
+/// protocols on Unix sockets, which close them with [`close_untrusted`].
 ///
 /// # Errors
 /// There are descriptors, which are not received, or the socket has an error.
@@ -124,8 +126,9 @@ impl Drop for Closer {
     }
 }
 
-/// Closes the connection of a client that may have passed descriptors. The client controls how long the kernel takes to
-/// close them, so this call does not wait for that. For servers of other protocols on Unix sockets.
+/// Closes the connection of a client that may have passed descriptors. The client controls how long
+/// the kernel takes to close them, so this call does not wait for that. For servers of other
+/// protocols on Unix sockets.
 pub fn close_untrusted(socket: OwnedFd) {
     Closer::new(Descriptors::Possible).close(socket);
 }

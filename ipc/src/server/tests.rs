@@ -1,5 +1,6 @@
-//! The server with other users of the machine: some may not connect, others may. None of them delays the server or its
-//! other clients. Most of these tests need root, because they change to other users.
+//! The server with other users of the machine: some may not connect, others may. None of them
+//! delays the server or its other clients. Most of these tests need root, because they change to
+//! other users.
 
 use std::{
     collections::BTreeSet,
@@ -263,8 +264,8 @@ fn wait_until(what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
-/// A connection that the kernel closes only after [`LINGER`]: there is no room for its last bytes. The thread that closes
-/// the last copy waits.
+/// A connection that the kernel closes only after [`LINGER`]: there is no room for its last bytes.
+/// The thread that closes the last copy waits.
 struct Lingering {
     _listener: TcpListener,
     stream: TcpStream,
@@ -474,7 +475,8 @@ fn no_user_can_open_the_files_of_another_one() {
 
 #[test]
 fn a_client_can_neither_list_nor_change_the_directories_of_clients() {
-    // A user who lists a directory can hold its lock for as long as he wants. Nothing can then be created or deleted there.
+    // A user who lists a directory can hold its lock for as long as he wants. Nothing can then be
+    // created or deleted there.
     let running = Running::start("directory", Transport::SharedMemory, Limits::default());
     let errors = as_user(FRIEND, || {
         let socket = dial(&running.instance).expect("it listens");

@@ -27,8 +27,8 @@ use crate::{
 pub(super) struct BufferPool {
     /// For multicasts, which are kept until the ring has sent them.
     multicasts: BytesMut,
-    /// For all other requests, which are dropped soon. If they shared a block with a multicast, it would keep them
-    /// allocated.
+    /// For all other requests, which are dropped soon. If they shared a block with a multicast, it
+    /// would keep them allocated.
     others: BytesMut,
     scratch: Scratch,
 }
@@ -49,7 +49,8 @@ pub(super) enum Sent {
     Full,
 }
 
-/// The mapped files of a channel. They contain no descriptor, so they can come from a thread with its own descriptors.
+/// The mapped files of a channel. They contain no descriptor, so they can come from a thread with
+/// its own descriptors.
 #[derive(Debug)]
 pub(super) struct ChannelMemory {
     directory: String,
@@ -145,7 +146,8 @@ impl ClientChannel {
         }
     }
 
-    /// The sockets that remain after the connection has ended; other processes could have passed descriptors to them.
+    /// The sockets that remain after the connection has ended; other processes could have passed
+    /// descriptors to them.
     pub(super) fn into_sockets(self) -> Option<[OwnedFd; 2]> {
         match self {
             Self::Rings(_) => None,
@@ -203,7 +205,8 @@ impl ClientChannel {
         }
     }
 
-    /// Writes a reply. If there is no room, the client has not read its earlier replies, and that is an error.
+    /// Writes a reply. If there is no room, the client has not read its earlier replies, and that
+    /// is an error.
     pub(super) fn write_reply(
         &mut self,
         reply: &impl Encode,

@@ -7,8 +7,8 @@ use crate::message::ClientId;
 
 /// The clients with requests, in the order of their turns.
 ///
-/// Each connection of a privileged user gets its own turn. All connections of any other user share one, so that a user
-/// with many connections cannot delay everyone else.
+/// Each connection of a privileged user gets its own turn. All connections of any other user share
+/// one, so that a user with many connections cannot delay everyone else.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     order: VecDeque<Next>,

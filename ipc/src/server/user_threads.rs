@@ -1,8 +1,9 @@
 //! One thread for each user, for work that the user can delay.
 //!
-//! A user who can write to a file, or list a directory, can hold its lock indefinitely: the kernel keeps the lock while it
-//! waits for the memory of that call, which FUSE or userfaultfd can provide. A thread that needs the lock then blocks, and not
-//! even SIGKILL ends it. So such work runs on a thread that serves only this user, and that has none of the daemon's sockets.
+//! A user who can write to a file, or list a directory, can hold its lock indefinitely: the kernel
+//! keeps the lock while it waits for the memory of that call, which FUSE or userfaultfd can
+//! provide. A thread that needs the lock then blocks, and not even SIGKILL ends it. So such work
+//! runs on a thread that serves only this user, and that has none of the daemon's sockets.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -17,7 +18,8 @@ use super::{
 };
 use crate::shm::server::leave_descriptors;
 
-/// The state of one user's thread. Descriptors are valid only on that thread, so jobs and their outcomes must contain none.
+/// The state of one user's thread. Descriptors are valid only on that thread, so jobs and their
+/// outcomes must contain none.
 pub(super) trait Worker: Send + 'static {
     /// The name of the threads.
     const NAME: &str;
@@ -31,11 +33,13 @@ pub(super) trait Worker: Send + 'static {
     fn is_empty(&self) -> bool;
 }
 
-/// The threads of all users. A user's jobs run in order, and each has one outcome. No method blocks.
+/// The threads of all users. A user's jobs run in order, and each has one outcome. No method
+/// blocks.
 #[derive(Debug)]
 pub(super) struct UserThreads<W: Worker> {
     threads: BTreeMap<QuotaOwner, UserThread<W::Job>>,
-    /// The lock makes the threads one sender. Only they take it, and they do not block while they hold it.
+    /// The lock makes the threads one sender. Only they take it, and they do not block while they
+    /// hold it.
     sender: Arc<Mutex<Sender<Finished<W::Outcome>>>>,
     finished: Receiver<Finished<W::Outcome>>,
 }
@@ -66,8 +70,8 @@ impl<W: Worker> UserThreads<W> {
         })
     }
 
-    /// Queues a job, and starts the user's thread with a `new` worker if there is none. Returns `false` if the user has too
-    /// many jobs, or cannot have a thread.
+    /// Queues a job, and starts the user's thread with a `new` worker if there is none. Returns
+    /// `false` if the user has too many jobs, or cannot have a thread.
     #[must_use = "a refused job has no outcome"]
     pub(super) fn begin(
         &mut self,
@@ -94,8 +98,9 @@ impl<W: Worker> UserThreads<W> {
         self.follow_up(owner, job)
     }
 
-    /// Queues a job that concerns what an earlier one has left with the worker. Such jobs are bounded by the earlier ones.
-    /// Returns `false` if the user has no thread, because nothing was left.
+    /// Queues a job that concerns what an earlier one has left with the worker. Such jobs are
+    /// bounded by the earlier ones. Returns `false` if the user has no thread, because nothing was
+    /// left.
     pub(super) fn follow_up(&mut self, owner: QuotaOwner, job: W::Job) -> bool {
         let Some(thread) = self.threads.get_mut(&owner) else {
             return false;
@@ -162,7 +167,8 @@ fn spawn<W: Worker>(
 
 /// Maximum number of users that have a thread at the same time. Root always gets one.
 const THREADS_MAX: usize = 256;
-/// A user with this many unfinished jobs cannot begin another. A user whose thread is not blocked has fewer.
+/// A user with this many unfinished jobs cannot begin another. A user whose thread is not blocked
+/// has fewer.
 const JOBS_MAX: usize = 1024;
 /// The daemon's memory is locked, including stacks.
 const STACK_BYTES: usize = 256 * 1024;

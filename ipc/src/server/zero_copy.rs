@@ -1,12 +1,13 @@
 //! A client's zero-copy buffers: files that the client creates and the server reads payloads from.
 //!
-//! The server never maps the buffers. If a client truncates a file, a read returns fewer bytes, but a mapping
-//! would raise SIGBUS. The payload is thus copied once, like that of all other messages, in spite of the name
-//! "zero-copy".
+//! The server never maps the buffers. If a client truncates a file, a read returns fewer bytes, but
+//! a mapping would raise SIGBUS. The payload is thus copied once, like that of all other messages,
+//! in spite of the name "zero-copy".
 //!
-//! A client can block access to its files indefinitely, and all users can do the same to an unlink in `/dev/shm`. So all of this
-//! runs on [a thread for the client's user](super::user_threads), and not on the one that the user's connections need. The
-//! client's other requests wait in the meantime, as its library does.
+//! A client can block access to its files indefinitely, and all users can do the same to an unlink
+//! in `/dev/shm`. So all of this runs on [a thread for the client's user](super::user_threads), and
+//! not on the one that the user's connections need. The client's other requests wait in the
+//! meantime, as its library does.
 
 #![allow(
     clippy::disallowed_methods,

@@ -1,14 +1,15 @@
 //! Credentials of a socket's peer, as reported by the kernel.
 //!
-//! These are direct `libc` calls. A peer in another PID namespace has process id 0 here, and rustix's type for
-//! credentials cannot hold 0.
+//! These are direct `libc` calls. A peer in another PID namespace has process id 0 here, and
+//! rustix's type for credentials cannot hold 0.
 
 use std::{
     io,
     os::fd::{AsRawFd, BorrowedFd},
 };
 
-/// Credentials of a client's process, as reported by the kernel: effective ids at the time of the connection.
+/// Credentials of a client's process, as reported by the kernel: effective ids at the time of the
+/// connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Credentials {
     /// Process id. It is 0 if the process is in another PID namespace.
@@ -19,7 +20,8 @@ pub struct Credentials {
     pub gid: u32,
 }
 
-/// Credentials of the process that connected this socket. The ids are the effective ids at that time.
+/// Credentials of the process that connected this socket. The ids are the effective ids at that
+/// time.
 pub(crate) fn peer_credentials(socket: BorrowedFd<'_>) -> io::Result<Credentials> {
     let mut credentials = libc::ucred {
         pid: 0,

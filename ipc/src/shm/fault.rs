@@ -1,11 +1,13 @@
 //! Protection against a peer that truncates a file that this process has mapped.
 //!
-//! Access beyond the end of a mapped file raises SIGBUS. Each process that may write to a file may also truncate
-//! it. Each mapping is therefore listed here. If a mapping faults, a signal handler replaces it with zeros, marks
-//! it as broken, and the access continues. The owner of the mapping checks the mark after each use and closes the
-//! peer's connection. A SIGBUS at any other address goes to the handler that was installed before.
+//! Access beyond the end of a mapped file raises SIGBUS. Each process that may write to a file may
+//! also truncate it. Each mapping is therefore listed here. If a mapping faults, a signal handler
+//! replaces it with zeros, marks it as broken, and the access continues. The owner of the mapping
+//! checks the mark after each use and closes the peer's connection. A SIGBUS at any other address
+//! goes to the handler that was installed before.
 //!
-//! Signal handlers belong to the process, and so do the two statics here. They hold no state of a node.
+//! Signal handlers belong to the process, and so do the two statics here. They hold no state of a
+//! node.
 
 use std::{
     ffi::{c_int, c_void},
@@ -47,8 +49,8 @@ impl Listed {
         self.0.broken.load(Ordering::Acquire)
     }
 
-    /// Takes the mapping out of the list: a later fault at these addresses is not handled here. The mapping must no
-    /// longer be in use.
+    /// Takes the mapping out of the list: a later fault at these addresses is not handled here. The
+    /// mapping must no longer be in use.
     pub(super) fn retire(&self) {
         self.0.start.store(0, Ordering::Release);
     }
@@ -107,22 +109,24 @@ fn install() -> io::Result<()> {
 
 fn current_action() -> Option<libc::sigaction> {
     let mut action = std::mem::MaybeUninit::<libc::sigaction>::zeroed();
-    // SAFETY: with a null new action, the call only reads the current one. `action` has room for it.
+    // SAFETY: with a null new action, the call only reads the current one. `action` has room for
+    // it.
     let asked = unsafe { libc::sigaction(libc::SIGBUS, ptr::null(), action.as_mut_ptr()) };
     // SAFETY: zeros are a valid `sigaction`, and the call has filled it in when it succeeded.
     (asked == 0).then(|| unsafe { action.assume_init() })
 }
 
 fn set_action(action: &libc::sigaction) -> bool {
-    // SAFETY: `action` names either `on_sigbus`, which is async-signal-safe, or the handler that was in force
-    // before.
+    // SAFETY: `action` names either `on_sigbus`, which is async-signal-safe, or the handler that
+    // was in force before.
     unsafe { libc::sigaction(libc::SIGBUS, action, ptr::null_mut()) == 0 }
 }
 
-/// Runs in the thread that faulted, at any point of its code. Only atomics and system calls that leave `errno`
-/// unchanged are allowed here.
+/// Runs in the thread that faulted, at any point of its code. Only atomics and system calls that
+/// leave `errno` unchanged are allowed here.
 extern "C" fn on_sigbus(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
-    // SAFETY: the kernel passes a valid `siginfo_t` to a handler with SA_SIGINFO, and SIGBUS has an address.
+    // SAFETY: the kernel passes a valid `siginfo_t` to a handler with SA_SIGINFO, and SIGBUS has an
+    // address.
     let address = unsafe { (*info).si_addr() } as usize;
     if !LIST.iter().any(|entry| replace(entry, address)) {
         pass_on(signal, info, context);
@@ -137,8 +141,8 @@ fn replace(entry: &Entry, address: usize) -> bool {
         return false;
     }
     entry.broken.store(true, Ordering::Release);
-    // SAFETY: `start..end` is a mapping of ours. The thread is using it, so its owner has not unmapped it. All
-    // access to it goes through raw pointers and atomics.
+    // SAFETY: `start..end` is a mapping of ours. The thread is using it, so its owner has not
+    // unmapped it. All access to it goes through raw pointers and atomics.
     let replaced = unsafe {
         rustix::mm::mmap_anonymous(
             ptr::with_exposed_provenance_mut(start),
@@ -157,8 +161,8 @@ fn pass_on(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
     let Some(before) = before else {
         // SAFETY: zeros are a valid `sigaction` and mean the default action.
         set_action(&unsafe { std::mem::zeroed() });
-        // SAFETY: `raise` may be called in a handler. The signal is delivered when this handler returns, even if no
-        // further access would raise it again.
+        // SAFETY: `raise` may be called in a handler. The signal is delivered when this handler
+        // returns, even if no further access would raise it again.
         unsafe { libc::raise(signal) };
         return;
     };

@@ -1,4 +1,5 @@
-//! A ring in private memory, for the fuzz targets: both ends, and the changes that a hostile peer can make.
+//! A ring in private memory, for the fuzz targets: both ends, and the changes that a hostile peer
+//! can make.
 
 use std::{
     os::fd::{AsFd, OwnedFd},
@@ -60,7 +61,8 @@ impl Ring {
         }
     }
 
-    /// Resets both ends and the header. The data area keeps its old contents, which are now meaningless bytes.
+    /// Resets both ends and the header. The data area keeps its old contents, which are now
+    /// meaningless bytes.
     pub fn restart(&mut self) {
         for offset in [WRITE_INDEX, READ_INDEX] {
             self.header.u32(offset).store(0, Ordering::Relaxed);
@@ -80,8 +82,8 @@ impl Ring {
         self.writer.set_next(word);
     }
 
-    /// Overwrites one number of the header, as a hostile peer can: write index, read index, or one half of the
-    /// semaphore.
+    /// Overwrites one number of the header, as a hostile peer can: write index, read index, or one
+    /// half of the semaphore.
     pub fn spoil_header(&mut self, which: u8, value: u32) {
         let offset = [WRITE_INDEX, READ_INDEX, SEMAPHORE, SEMAPHORE + 4][usize::from(which % 4)];
         self.header.u32(offset).store(value, Ordering::Relaxed);

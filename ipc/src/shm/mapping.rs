@@ -1,7 +1,8 @@
 //! Files mapped into memory. Another process may write to them or truncate them at any time.
 //!
-//! [`Area`] is the only access to that memory, and its interface is safe. It checks bounds against sizes held in
-//! this process, gives out atomics, and copies. It never creates a reference to plain bytes in shared memory.
+//! [`Area`] is the only access to that memory, and its interface is safe. It checks bounds against
+//! sizes held in this process, gives out atomics, and copies. It never creates a reference to plain
+//! bytes in shared memory.
 
 use std::{
     io,
@@ -27,8 +28,8 @@ pub(super) struct Area {
 }
 
 impl Area {
-    /// Maps these files next to each other, each with the given number of bytes. A fault in one of them breaks
-    /// all.
+    /// Maps these files next to each other, each with the given number of bytes. A fault in one of
+    /// them breaks all.
     ///
     /// # Errors
     /// The errors of `mmap`.
@@ -52,7 +53,8 @@ impl Area {
         }))
     }
 
-    /// Whether a file was truncated after it was mapped. If it was, all data read from it is invalid.
+    /// Whether a file was truncated after it was mapped. If it was, all data read from it is
+    /// invalid.
     pub(super) fn is_broken(&self) -> bool {
         self.map.listed.is_broken()
     }
@@ -70,18 +72,21 @@ impl Area {
     pub(super) fn u64(&self, offset: usize) -> &AtomicU64 {
         let word = self.at(offset, 8).cast::<u64>();
         assert!(word.is_aligned(), "double words are aligned");
-        // SAFETY: as in `u32`. No code here uses the two halves as separate atomics. The kernel may.
+        // SAFETY: as in `u32`. No code here uses the two halves as separate atomics. The kernel
+        // may.
         unsafe { AtomicU64::from_ptr(word.as_ptr()) }
     }
 
-    /// Copies `into.len()` bytes out of shared memory. The peer may change them even during the copy.
+    /// Copies `into.len()` bytes out of shared memory. The peer may change them even during the
+    /// copy.
     // Not inlined: otherwise the compiler could remove the copy and read the shared memory again.
     #[inline(never)]
     pub(super) fn copy_out(&self, offset: usize, into: &mut [MaybeUninit<u8>]) {
         let len = into.len();
         let from = self.at(offset, len);
-        // SAFETY: `at` checked the source. The destination belongs to this process and has the same length. If the
-        // peer writes during the copy, only the values of bytes change, and all values are valid.
+        // SAFETY: `at` checked the source. The destination belongs to this process and has the same
+        // length. If the peer writes during the copy, only the values of bytes change, and all
+        // values are valid.
         unsafe { from.copy_to_nonoverlapping(NonNull::from(into).cast(), len) };
     }
 
@@ -89,8 +94,8 @@ impl Area {
     #[inline(never)]
     pub(super) fn copy_in(&self, offset: usize, from: &[u8]) {
         let into = self.at(offset, from.len());
-        // SAFETY: `at` checked the destination, and there are no references to it. The source belongs to this
-        // process and is not part of the mapping.
+        // SAFETY: `at` checked the destination, and there are no references to it. The source
+        // belongs to this process and is not part of the mapping.
         unsafe { into.copy_from_nonoverlapping(NonNull::from(from).cast(), from.len()) };
     }
 
@@ -99,16 +104,16 @@ impl Area {
         self.bytes
     }
 
-    /// The address of `len` bytes at this offset. Offsets come from this process's own indexes, never unchecked
-    /// from the peer.
+    /// The address of `len` bytes at this offset. Offsets come from this process's own indexes,
+    /// never unchecked from the peer.
     fn at(&self, offset: usize, len: usize) -> NonNull<u8> {
         assert!(
             offset.checked_add(len).is_some_and(|end| end <= self.bytes),
             "{len} bytes at {offset} of {}",
             self.bytes
         );
-        // SAFETY: the sum is within the mapping. It was just checked against the area, and an area is within
-        // its map.
+        // SAFETY: the sum is within the mapping. It was just checked against the area, and an area
+        // is within its map.
         unsafe { self.map.base.add(self.offset + offset) }
     }
 }
@@ -121,8 +126,8 @@ struct Mapping {
     listed: Listed,
 }
 
-// SAFETY: the memory is accessed only through atomics and copies, which any thread may do. The last owner unmaps
-// it.
+// SAFETY: the memory is accessed only through atomics and copies, which any thread may do. The last
+// owner unmaps it.
 unsafe impl Send for Mapping {}
 // SAFETY: as for `Send`.
 unsafe impl Sync for Mapping {}
@@ -159,7 +164,8 @@ impl Mapping {
             offset + bytes <= self.bytes,
             "the file's address range was reserved"
         );
-        // SAFETY: the range is in what `reserve` mapped for this purpose, and there are no areas yet.
+        // SAFETY: the range is in what `reserve` mapped for this purpose, and there are no areas
+        // yet.
         unsafe {
             rustix::mm::mmap(
                 self.base.as_ptr().add(offset).cast(),
@@ -176,8 +182,8 @@ impl Mapping {
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // Retired first: after `munmap`, another thread may get the same addresses, and its faults must not be
-        // handled here.
+        // Retired first: after `munmap`, another thread may get the same addresses, and its faults
+        // must not be handled here.
         self.listed.retire();
         // SAFETY: mapped by `reserve`. No area is left, so the mapping is not in use.
         let _ = unsafe { rustix::mm::munmap(self.base.as_ptr().cast(), self.bytes) };

@@ -1,8 +1,9 @@
 //! One ring of chunks, with one writer and one reader in different processes.
 //!
-//! The peer may write anywhere in the ring at any time. Each side therefore keeps its own index and the size of the
-//! ring in private memory. It reads each of the peer's numbers once and checks it, and it copies a chunk out before
-//! any code uses it. If the peer writes invalid data, its connection is closed.
+//! The peer may write anywhere in the ring at any time. Each side therefore keeps its own index and
+//! the size of the ring in private memory. It reads each of the peer's numbers once and checks it,
+//! and it copies a chunk out before any code uses it. If the peer writes invalid data, its
+//! connection is closed.
 
 use std::sync::atomic::{Ordering, fence};
 
@@ -81,7 +82,8 @@ impl Reader {
         self.next = word;
     }
 
-    /// The first word of the oldest chunk, if the semaphore counts one. The writer can still change the word.
+    /// The first word of the oldest chunk, if the semaphore counts one. The writer can still change
+    /// the word.
     pub(super) fn peek(&self) -> Option<u32> {
         let first = wrap(&self.data, self.next + CHUNK_HEADER_WORDS);
         let counted = Semaphore::of(&self.header).count() > 0;
@@ -143,7 +145,8 @@ impl Reader {
         }
     }
 
-    /// The index after a chunk of this length. An error if the chunk is longer than the written part.
+    /// The index after a chunk of this length. An error if the chunk is longer than the written
+    /// part.
     fn end_of_chunk(&self, bytes: u32, write: u32) -> Result<u32, RingError> {
         let words = words(&self.data);
         if write >= words {
@@ -206,7 +209,8 @@ impl Writer {
         self.next = word;
     }
 
-    /// Writes a message as one chunk and posts the semaphore. The bytes are copied once, into the ring.
+    /// Writes a message as one chunk and posts the semaphore. The bytes are copied once, into the
+    /// ring.
     pub(super) fn write(&mut self, message: &(impl Encode + ?Sized)) -> Result<(), WriteError> {
         let bytes = message.encoded_bytes();
         assert!(
@@ -263,7 +267,8 @@ impl Writer {
         }
         let free = match wrap(&self.data, read + words - self.next) {
             0 if Semaphore::of(&self.header).count() == 0 => words,
-            // The reader has decremented the semaphore for its last chunk, but has not advanced its index yet.
+            // The reader has decremented the semaphore for its last chunk, but has not advanced its
+            // index yet.
             0 => 0,
             some => some - 1,
         };
@@ -303,6 +308,6 @@ fn wrap(data: &Area, index: u32) -> u32 {
     index.checked_sub(words(data)).unwrap_or(index)
 }
 
-/// Memory for small requests is allocated in blocks of this size. A block is freed when the last message in it is
-/// dropped.
+/// Memory for small requests is allocated in blocks of this size. A block is freed when the last
+/// message in it is dropped.
 const POOL_BYTES: usize = 256 * 1024;

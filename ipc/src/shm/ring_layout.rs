@@ -13,8 +13,9 @@
 //! | 8208..8240 | semaphore    | counts chunks, see [`super::semaphore`]                  |
 //! | 8240..8244 | flow control | only in the request ring: what the client may send       |
 //!
-//! The data file is a ring of 32-bit words. A chunk consists of its length in bytes, a magic number and the
-//! payload, padded to a whole word. All word indexes wrap, including those of length and magic number.
+//! The data file is a ring of 32-bit words. A chunk consists of its length in bytes, a magic number
+//! and the payload, padded to a whole word. All word indexes wrap, including those of length and
+//! magic number.
 
 use std::ops::RangeInclusive;
 
@@ -37,10 +38,12 @@ pub(super) const HEADER_FILE_BYTES: usize = 8248;
 
 /// Size of a data file on this machine, in bytes.
 ///
-/// libqb's clients do not read it from the header. They compute it from the largest message and the page size
-/// (`qb_rb_open_2`), and map the file twice in a row. With any other size, they would not find the end of a chunk that wraps.
+/// libqb's clients do not read it from the header. They compute it from the largest message and the
+/// page size (`qb_rb_open_2`), and map the file twice in a row. With any other size, they would not
+/// find the end of a chunk that wraps.
 pub(crate) fn data_file_bytes() -> usize {
-    // SAFETY: the call takes no pointers. It is the one that libqb uses, so that both get the same answer.
+    // SAFETY: the call takes no pointers. It is the one that libqb uses, so that both get the same
+    // answer.
     let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
     data_file_bytes_for(usize::try_from(page_bytes).expect("Linux has a page size"))
 }

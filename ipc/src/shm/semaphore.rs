@@ -1,7 +1,8 @@
 //! The counting semaphore in a ring's header file: glibc's `sem_t`, shared between processes.
 //!
-//! One 64-bit word holds the count (low half) and the number of waiters (high half). The word after it states that the
-//! futex is shared between processes. Waiters sleep on the low half while it is zero.
+//! One 64-bit word holds the count (low half) and the number of waiters (high half). The word after
+//! it states that the futex is shared between processes. Waiters sleep on the low half while it is
+//! zero.
 
 use std::{
     sync::atomic::{AtomicU32, AtomicU64, Ordering},

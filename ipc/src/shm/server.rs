@@ -93,7 +93,8 @@ impl ServerRings {
         }
     }
 
-    /// Whether the client has mapped all files. The client increments a count in each header once it has.
+    /// Whether the client has mapped all files. The client increments a count in each header once
+    /// it has.
     pub(crate) fn is_attached(&self) -> bool {
         self.headers
             .iter()

@@ -66,7 +66,8 @@ fn pattern(bytes: usize) -> Vec<u8> {
 fn chunks_of_all_sizes_go_round_the_ring_many_times() {
     let (_files, mut writer, mut reader) = ends();
     let mut pool = BytesMut::new();
-    // No size divides the size of the ring, so that each field of a chunk sometimes crosses the end.
+    // No size divides the size of the ring, so that each field of a chunk sometimes crosses the
+    // end.
     for round in 0..2000_usize {
         let bytes = (round * round * 37) % 20_011;
         writer.write(&pattern(bytes)[..]).expect("room");
@@ -84,7 +85,8 @@ fn chunk_headers_may_lie_across_the_end() {
     let (files, mut writer, mut reader) = ends();
     let [header, data] = files.map();
     let mut pool = BytesMut::new();
-    // One word is left at the end, so that the next chunk's length and magic number are on different sides of it.
+    // One word is left at the end, so that the next chunk's length and magic number are on
+    // different sides of it.
     let mut left = WORDS - 1;
     while left > 0 {
         let words = left.min(200_000);
@@ -260,7 +262,8 @@ fn our_own_indexes_are_not_read_back() {
 
 #[test]
 fn a_file_that_is_cut_breaks_its_ring_and_nothing_else() {
-    // Only whole pages disappear. The rest of a page becomes zeros, which the peer could also have written.
+    // Only whole pages disappear. The rest of a page becomes zeros, which the peer could also have
+    // written.
     let page = rustix::param::page_size();
     let before_semaphore = SEMAPHORE / page * page;
     for (cut_header, bytes) in [
@@ -286,7 +289,8 @@ fn a_file_that_is_cut_breaks_its_ring_and_nothing_else() {
             Err(RingError::Truncated),
             "for good"
         );
-        // The part of the file that is left can still be written to until the truncation is detected.
+        // The part of the file that is left can still be written to until the truncation is
+        // detected.
         let broken = (0..20)
             .any(|_| writer.write(&large[..]) == Err(WriteError::Broken(RingError::Truncated)));
         assert!(broken, "the writer notices as well");

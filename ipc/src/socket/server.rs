@@ -48,7 +48,8 @@ pub(crate) enum Read {
 }
 
 impl ServerSockets {
-    /// Creates the sockets of one connection. `directory`: the path of the directory with its control file.
+    /// Creates the sockets of one connection. `directory`: the path of the directory with its
+    /// control file.
     pub(crate) fn create(
         control: ServerControl,
         directory: &str,
@@ -72,8 +73,8 @@ impl ServerSockets {
         })
     }
 
-    /// Whether the client has mapped the control file and bound its sockets. From then on, only these sockets can send to
-    /// the server's.
+    /// Whether the client has mapped the control file and bound its sockets. From then on, only
+    /// these sockets can send to the server's.
     pub(crate) fn is_attached(&self) -> bool {
         net::connect(&self.requests, &self.replies_to).is_ok()
             && net::connect(&self.events, &self.events_to).is_ok()
@@ -89,8 +90,8 @@ impl ServerSockets {
         self.requests.as_fd()
     }
 
-    /// The id of the next datagram, or -1 if it is too short for one. It may come from another user's process: such a
-    /// datagram is dropped when it is read.
+    /// The id of the next datagram, or -1 if it is too short for one. It may come from another
+    /// user's process: such a datagram is dropped when it is read.
     pub(crate) fn next_id(&self) -> Option<i32> {
         let mut id = [0; 4];
         let (bytes, _) = net::recv(
@@ -106,7 +107,8 @@ impl ServerSockets {
         })
     }
 
-    /// The next request. Datagrams from other users are dropped, at most [`STRANGERS_MAX`] in one call.
+    /// The next request. Datagrams from other users are dropped, at most [`STRANGERS_MAX`] in one
+    /// call.
     pub(crate) fn read_request(&self, scratch: &mut Scratch) -> Result<Read, Errno> {
         for _ in 0..STRANGERS_MAX {
             let incoming = scratch.incoming();
@@ -141,7 +143,8 @@ impl ServerSockets {
         )
     }
 
-    /// Sends an event. `AGAIN` if the client has not bound its socket yet, or if the socket is full.
+    /// Sends an event. `AGAIN` if the client has not bound its socket yet, or if the socket is
+    /// full.
     pub(crate) fn write_event(
         &self,
         event: &(impl Encode + ?Sized),
@@ -177,7 +180,8 @@ fn send(socket: BorrowedFd<'_>, message: &[u8], to: &SocketAddrUnix) -> Result<(
         to,
     ) {
         Ok(_) => Ok(()),
-        // The client's socket is not bound yet. The client binds it after it has read the server's answer.
+        // The client's socket is not bound yet. The client binds it after it has read the server's
+        // answer.
         Err(Errno::CONNREFUSED | Errno::NOBUFS) => Err(Errno::AGAIN),
         Err(errno) => Err(errno),
     }

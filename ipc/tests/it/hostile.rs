@@ -1,5 +1,5 @@
-//! Clients that violate the protocol. In each case only the faulty client is disconnected, and other clients are
-//! not affected.
+//! Clients that violate the protocol. In each case only the faulty client is disconnected, and
+//! other clients are not affected.
 
 mod connections;
 mod memory;
@@ -50,7 +50,8 @@ fn ring_words() -> u32 {
 struct Raw {
     stream: UnixStream,
     welcome: Vec<u8>,
-    /// The files, once they are open. Their names disappear when the server has admitted the client.
+    /// The files, once they are open. Their names disappear when the server has admitted the
+    /// client.
     files: Vec<(Ring, &'static str, File)>,
 }
 
@@ -163,8 +164,8 @@ impl Raw {
         u32::from_le_bytes(bytes)
     }
 
-    /// Writes a chunk at the start of the request ring as a library does, but neither posts the semaphore nor rings
-    /// a doorbell.
+    /// Writes a chunk at the start of the request ring as a library does, but neither posts the
+    /// semaphore nor rings a doorbell.
     fn chunk(&self, payload: &[u8]) {
         let data = self.open(Ring::Request, "data");
         data.write_all_at(payload, 8).expect("written");
@@ -258,7 +259,8 @@ fn wait_until(what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
-/// Lets the servers that this test starts run without protection from truncated files, as on old kernels.
+/// Lets the servers that this test starts run without protection from truncated files, as on old
+/// kernels.
 fn without_seals() {
     let mut sets = capabilities(None).expect("readable");
     sets.effective.remove(CapabilitySet::LINUX_IMMUTABLE);

@@ -1,4 +1,5 @@
-//! Programs that are linked against corosync's own library. Each test runs in its own network namespace.
+//! Programs that are linked against corosync's own library. Each test runs in its own network
+//! namespace.
 
 use std::{
     io::{BufRead, BufReader},
@@ -103,7 +104,8 @@ fn expect_ok(client: &mut Command) {
     );
 }
 
-/// Builds the client, then runs the test in a new process of this program in its own network namespace.
+/// Builds the client, then runs the test in a new process of this program in its own network
+/// namespace.
 fn in_namespace(test: &str, body: impl FnOnce(&Path)) {
     const INSIDE: &str = "IPC_TEST_CLIENT";
     if let Some(client) = std::env::var_os(INSIDE) {

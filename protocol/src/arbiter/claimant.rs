@@ -43,8 +43,8 @@ impl Claimant {
         }
     }
 
-    /// The next claim to send. The arbiter may replace the present grant with it at any time, so from now on only what
-    /// follows from both counts.
+    /// The next claim to send. The arbiter may replace the present grant with it at any time, so
+    /// from now on only what follows from both counts.
     pub fn claim(&mut self, now: Instant, side: &Side) -> Claim {
         self.sent_at = now.max(self.sent_at + Duration::from_nanos(1));
         if *side != self.side {
@@ -77,7 +77,8 @@ impl Claimant {
         }
     }
 
-    /// Handles an authentic answer. Returns whether it is news: it is for this claimant, and for a later claim than all before.
+    /// Handles an authentic answer. Returns whether it is news: it is for this claimant, and for a
+    /// later claim than all before.
     pub fn handle_answer(&mut self, now: Instant, answer: &Answer) -> bool {
         let is_later = self
             .latest
@@ -88,7 +89,8 @@ impl Claimant {
         self.latest = Some(*answer);
         let mut is_granted = match answer.ruling {
             Ruling::Granted => true,
-            // The old grant has excluded all rivals until now, so the arbiter cannot have forgotten one.
+            // The old grant has excluded all rivals until now, so the arbiter cannot have forgotten
+            // one.
             Ruling::Renewed => self.holds(now),
             Ruling::Taken | Ruling::Starting | Ruling::Stale | Ruling::Released => false,
         };

@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use super::{Answer, Claim, Cookie, LEASE, Ruling, Side};
 use crate::{Instant, Member, mutant};
 
-/// What an arbiter has granted to the nodes of one cluster. There must be only one such value for each key.
+/// What an arbiter has granted to the nodes of one cluster. There must be only one such value for
+/// each key.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Grants {
     instance: u64,
@@ -29,7 +30,8 @@ const COOKIE_LIFE: Duration = LEASE;
 const CLAIMANTS_MAX: usize = 256;
 
 impl Grants {
-    /// An arbiter starts to serve a cluster. `instance` must be random, and `now` come from a monotonic clock.
+    /// An arbiter starts to serve a cluster. `instance` must be random, and `now` come from a
+    /// monotonic clock.
     pub fn new(instance: u64, now: Instant) -> Self {
         let mut unsure_until = now + LEASE;
         if mutant!(ArbiterForgets) {
@@ -42,7 +44,8 @@ impl Grants {
         }
     }
 
-    /// Decides an authentic claim. `None`: a later claim of the same node has overtaken it, and it gets no answer.
+    /// Decides an authentic claim. `None`: a later claim of the same node has overtaken it, and it
+    /// gets no answer.
     pub fn decide(&mut self, now: Instant, claim: &Claim) -> Option<Answer> {
         self.granted.retain(|_, entry| now < entry.until);
         let mut is_overtaken = self

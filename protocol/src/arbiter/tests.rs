@@ -1,4 +1,5 @@
-//! The format, and what one exchange decides. `tests/model` checks the rule for all orders of events.
+//! The format, and what one exchange decides. `tests/model` checks the rule for all orders of
+//! events.
 
 use super::*;
 use crate::{BootId, Instant, Member};

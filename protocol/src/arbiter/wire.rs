@@ -1,4 +1,5 @@
-//! The datagrams between a node and an arbiter. They hold nothing secret, so they are authenticated and not encrypted.
+//! The datagrams between a node and an arbiter. They hold nothing secret, so they are authenticated
+//! and not encrypted.
 //!
 //! | bytes   | field   | note                                                                     |
 //! |---------|---------|--------------------------------------------------------------------------|
@@ -11,7 +12,8 @@
 //! | 46..    | side    | only in a claim: node ids (4 each)                                       |
 //! | last 16 | tag     | HMAC-SHA256 of all bytes before it, truncated as in RFC 4868             |
 //!
-//! Integers are big-endian. An answer is never longer than a claim. All versions begin with the version and the key id.
+//! Integers are big-endian. An answer is never longer than a claim. All versions begin with the
+//! version and the key id.
 
 use std::fmt;
 
@@ -52,7 +54,8 @@ pub struct Answer {
     pub ruling: Ruling,
 }
 
-/// Proves that a claim is recent. Otherwise a recorded claim could hold the vote for a node that is gone.
+/// Proves that a claim is recent. Otherwise a recorded claim could hold the vote for a node that is
+/// gone.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Cookie {
     /// Random for each start of the arbiter.
@@ -66,7 +69,8 @@ pub struct Cookie {
 pub enum Ruling {
     /// The side has the vote for a lease.
     Granted = 16,
-    /// The same, if the grant that the claim renews is still valid. The arbiter has just started, and cannot check that.
+    /// The same, if the grant that the claim renews is still valid. The arbiter has just started,
+    /// and cannot check that.
     Renewed = 17,
     /// Another side has the vote.
     Taken = 18,
@@ -116,8 +120,8 @@ impl ArbiterKey {
         key
     }
 
-    /// Derives the key from a secret of the cluster and from the `salt` that the configuration has for this arbiter. The
-    /// secret cannot be computed from it.
+    /// Derives the key from a secret of the cluster and from the `salt` that the configuration has
+    /// for this arbiter. The secret cannot be computed from it.
     pub fn derive(cluster_secret: &[u8], salt: &[u8]) -> Self {
         let mut secret = Zeroizing::new([0; 32]);
         Hkdf::<Sha256>::new(Some(salt), cluster_secret)
@@ -200,13 +204,15 @@ impl fmt::Debug for ArbiterKey {
 }
 
 impl ArbiterKeyId {
-    /// The key that a datagram names, not authenticated. `None` if its version or its length is wrong.
+    /// The key that a datagram names, not authenticated. `None` if its version or its length is
+    /// wrong.
     pub fn of(datagram: &[u8]) -> Option<Self> {
         let is_valid = (HEAD_BYTES + TAG_BYTES..=DATAGRAM_BYTES_MAX).contains(&datagram.len());
         (is_valid && datagram[0] == VERSION).then(|| Self((&datagram[1..]).get_u64()))
     }
 
-    /// The key that a datagram of a later version names, and that version. Neither is authenticated.
+    /// The key that a datagram of a later version names, and that version. Neither is
+    /// authenticated.
     pub fn of_later(datagram: &[u8]) -> Option<(Self, u8)> {
         let (version, mut rest) = datagram
             .split_first()

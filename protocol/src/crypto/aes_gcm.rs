@@ -5,8 +5,8 @@
 //! | `native` | assembler, from the crate `ring` | with the feature `native-cipher`, which is on by default |
 //! | `portable` | Rust, from the crate `aes-gcm` | without it |
 //!
-//! Nodes with different implementations form one cluster. `docs/decisions/0009-two-ciphers.md` has the reasons and
-//! benchmarks.
+//! Nodes with different implementations form one cluster. `docs/decisions/0009-two-ciphers.md` has
+//! the reasons and benchmarks.
 
 #[cfg(feature = "native-cipher")]
 pub(super) mod native;
@@ -41,10 +41,12 @@ pub(super) trait Aead {
     ) -> bool;
 }
 
-/// One key with its initialisation vector. The nonce is the vector XOR the lower half of the packet number and the salt.
+/// One key with its initialisation vector. The nonce is the vector XOR the lower half of the packet
+/// number and the salt.
 ///
-/// The number alone makes the nonce unique in normal operation: one key serves fewer than 2^32 numbers. If the sender's
-/// memory is rolled back or cloned, numbers repeat, and the salt keeps nonces distinct.
+/// The number alone makes the nonce unique in normal operation: one key serves fewer than 2^32
+/// numbers. If the sender's memory is rolled back or cloned, numbers repeat, and the salt keeps
+/// nonces distinct.
 pub(super) struct AesGcmCipher {
     cipher: Aes256Gcm,
     iv: Zeroizing<[u8; 12]>,

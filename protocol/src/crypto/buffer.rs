@@ -5,7 +5,8 @@ use std::ops::Range;
 use super::{Class, Header, Sealed, SenderKeys, TAG_BYTES};
 use crate::identity::NodeId;
 
-/// Datagrams of one batch. [`Sealer::seal`](super::Sealer::seal) seals those that are still in clear.
+/// Datagrams of one batch. [`Sealer::seal`](super::Sealer::seal) seals those that are still in
+/// clear.
 #[derive(Debug, Default)]
 pub struct SealBuffer {
     pub(super) bytes: Vec<u8>,
@@ -33,7 +34,8 @@ pub(super) struct Draft {
 }
 
 impl SealBuffer {
-    /// Appends a datagram with this frame and returns its range. If there is a recipient, only that node can open it.
+    /// Appends a datagram with this frame and returns its range. If there is a recipient, only that
+    /// node can open it.
     ///
     /// Allocates only if the buffer is full.
     pub fn lay_out(&mut self, class: Class, to: Option<NodeId>, frame: &[u8]) -> Range<usize> {
@@ -69,7 +71,8 @@ impl SealBuffer {
         start..self.bytes.len()
     }
 
-    /// The sender keys were replaced. The frames that are laid out already still get the former ones, which are then wiped.
+    /// The sender keys were replaced. The frames that are laid out already still get the former
+    /// ones, which are then wiped.
     pub fn retire(&mut self, former: SenderKeys) {
         if !self.drafts.is_empty() {
             self.retired.get_or_insert(RetiredKeys {

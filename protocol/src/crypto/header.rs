@@ -2,8 +2,8 @@
 
 use crate::identity::{BootId, Member, NodeId};
 
-/// The protection of a datagram. It is part of the header so that a node with another suite is distinguished from one
-/// with another key.
+/// The protection of a datagram. It is part of the header so that a node with another suite is
+/// distinguished from one with another key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Suite {
     /// No protection.
@@ -74,7 +74,8 @@ impl Class {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Salt(pub u64);
 
-/// The name of a key in headers, 24 bits: the beginning of a cluster key's fingerprint, or the end of a sender key's number.
+/// The name of a key in headers, 24 bits: the beginning of a cluster key's fingerprint, or the end
+/// of a sender key's number.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct KeyId(pub [u8; 3]);
 

@@ -1,5 +1,5 @@
-//! The HMAC-SHA256 suite: authenticated, not encrypted. The tag is truncated to 128 bits, as RFC 4868
-//! does.
+//! The HMAC-SHA256 suite: authenticated, not encrypted. The tag is truncated to 128 bits, as RFC
+//! 4868 does.
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
@@ -26,8 +26,8 @@ impl HmacCipher {
             .is_ok()
     }
 
-    /// The associated data has the same length in all datagrams. So bytes cannot be moved between it and the text
-    /// without changing the tag.
+    /// The associated data has the same length in all datagrams. So bytes cannot be moved between
+    /// it and the text without changing the tag.
     fn digest(&self, associated: &[u8], text: &[u8]) -> Hmac<Sha256> {
         self.0.clone().chain_update(associated).chain_update(text)
     }

@@ -1,15 +1,17 @@
-//! `Noise_NNpsk0_25519_AESGCM_SHA256` (<https://noiseprotocol.org/noise.html>), as implemented by `snow`.
+//! `Noise_NNpsk0_25519_AESGCM_SHA256` (<https://noiseprotocol.org/noise.html>), as implemented by
+//! `snow`.
 //!
 //! ```text
 //!   -> psk, e
 //!   <- e, ee
 //! ```
 //!
-//! The payload of the first message is protected by the pre-shared key alone, and can be replayed. The payload of the second
-//! message, and all transport messages, also depend on both ephemeral keys: they have forward secrecy.
+//! The payload of the first message is protected by the pre-shared key alone, and can be replayed.
+//! The payload of the second message, and all transport messages, also depend on both ephemeral
+//! keys: they have forward secrecy.
 //!
-//! This module adds two things to `snow`: the caller supplies the ephemeral key, so that the crate stays free of I/O, and keys are
-//! overwritten when they are dropped.
+//! This module adds two things to `snow`: the caller supplies the ephemeral key, so that the crate
+//! stays free of I/O, and keys are overwritten when they are dropped.
 
 use std::hint::black_box;
 
@@ -54,7 +56,8 @@ pub struct NoiseError;
 pub struct Handshake(Box<HandshakeState>);
 
 impl Handshake {
-    /// Both sides need the same `psk` and `prologue`. `ephemeral` must be random, and is used for this handshake only.
+    /// Both sides need the same `psk` and `prologue`. `ephemeral` must be random, and is used for
+    /// this handshake only.
     pub fn new(role: Role, psk: &Key, prologue: &[u8], ephemeral: &Key) -> Self {
         Self(Box::new(build(role, psk, prologue, ephemeral)))
     }

@@ -1,6 +1,7 @@
 //! The replay window: records which packet numbers of a session were received.
 //!
-//! It is a ring of words as in RFC 6479: when the window moves, whole words are cleared and no bits are shifted.
+//! It is a ring of words as in RFC 6479: when the window moves, whole words are cleared and no bits
+//! are shifted.
 
 use crate::mutant;
 
@@ -43,9 +44,10 @@ pub enum ReplayError {
 impl ReplayWindow {
     /// Length of the window in packet numbers.
     pub const WINDOW: u64 = 65_536;
-    /// Maximum distance of a new number above the highest one received. A node that the others wait for during an announced
-    /// pause may miss all datagrams of that time: at 100,000 a second, this is eleven minutes. One generation of keys has as
-    /// many numbers, so a forged number needs no later key than the next one.
+    /// Maximum distance of a new number above the highest one received. A node that the others wait
+    /// for during an announced pause may miss all datagrams of that time: at 100,000 a second, this
+    /// is eleven minutes. One generation of keys has as many numbers, so a forged number needs no
+    /// later key than the next one.
     pub const AHEAD_MAX: u64 = 1 << 26;
 
     /// One word more than the window needs, because its two ends may share a word.
@@ -88,7 +90,8 @@ impl ReplayWindow {
         Ok(())
     }
 
-    /// Records `number`. It must have passed [`check`](Self::check), and its datagram must be authentic.
+    /// Records `number`. It must have passed [`check`](Self::check), and its datagram must be
+    /// authentic.
     pub fn mark(&mut self, number: u64) {
         if number > self.highest {
             let mut words_ahead = number / 64 - self.highest / 64;

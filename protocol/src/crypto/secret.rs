@@ -1,4 +1,5 @@
-//! What is derived from the cluster key, with HKDF-SHA256 (RFC 5869), and how random keys are drawn.
+//! What is derived from the cluster key, with HKDF-SHA256 (RFC 5869), and how random keys are
+//! drawn.
 //!
 //! ```text
 //! root           = Extract(salt = cluster name, key)
@@ -10,7 +11,8 @@
 //! link frames    = HMAC(link key, sender u32 | incarnation u64 | packet number >> 26 as u64)
 //! ```
 //!
-//! Keys are wiped from memory when they are dropped. They live on the heap, so that moving them leaves no copies.
+//! Keys are wiped from memory when they are dropped. They live on the heap, so that moving them
+//! leaves no copies.
 
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
@@ -26,14 +28,16 @@ use super::{
 
 /// One cipher key serves 2^26 packet numbers.
 ///
-/// Datagrams are shorter than 64 KiB. So a key protects at most 2^38 blocks, far below the limits of GCM.
+/// Datagrams are shorter than 64 KiB. So a key protects at most 2^38 blocks, far below the limits
+/// of GCM.
 pub(super) const GENERATION_SHIFT: u32 = 26;
 
-/// Returns random bytes from the kernel. A simulation may return a constant: the keys then differ, but are not secret.
+/// Returns random bytes from the kernel. A simulation may return a constant: the keys then differ,
+/// but are not secret.
 pub type Entropy = fn() -> Key;
 
-/// Identifies a cluster key without revealing it. Equal keys have equal fingerprints in one cluster, and different ones in
-/// clusters with other names.
+/// Identifies a cluster key without revealing it. Equal keys have equal fingerprints in one
+/// cluster, and different ones in clusters with other names.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Fingerprint(pub u64);
 
@@ -68,7 +72,8 @@ struct DerivedKeys {
 }
 
 impl ClusterSecret {
-    /// Derives the keys from the cluster's key and name. Cleartext has no key, and does not use them.
+    /// Derives the keys from the cluster's key and name. Cleartext has no key, and does not use
+    /// them.
     pub fn new(protection: &Protection, cluster_name: &str) -> Self {
         let secret = Self::derive(protection, cluster_name);
         wipe_stack();
@@ -154,7 +159,8 @@ impl ClusterSecret {
             })
     }
 
-    /// Two blocks of SHA-256 and a key schedule. That is cheap enough to do for each link frame, and to keep nothing.
+    /// Two blocks of SHA-256 and a key schedule. That is cheap enough to do for each link frame,
+    /// and to keep nothing.
     fn link_cipher(&self, header: &Header) -> Option<AesGcmCipher> {
         (self.suite != Suite::Cleartext).then(|| {
             let key = (self.keys.link.clone())
@@ -169,8 +175,9 @@ impl ClusterSecret {
 
     /// Encrypts another cluster key with this one. `nonce` must be random.
     ///
-    /// The frames that carry it are encrypted with sender keys. But they stay in memory for a while, the key is stored in this
-    /// form until it is used, and the suite HMAC-SHA256 does not encrypt frames.
+    /// The frames that carry it are encrypted with sender keys. But they stay in memory for a
+    /// while, the key is stored in this form until it is used, and the suite HMAC-SHA256 does not
+    /// encrypt frames.
     ///
     /// | bytes | field       | note                                                             |
     /// |--------|-------------|------------------------------------------------------------------|

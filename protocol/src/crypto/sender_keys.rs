@@ -1,7 +1,8 @@
 //! Sender keys: the random keys with which one incarnation of a node seals the ring's frames.
 //!
-//! A node has two, the current one and the next one, and hands both to each peer. So it can switch to the next one without
-//! waiting for any peer. Keys are numbered, and each header names the number of its key.
+//! A node has two, the current one and the next one, and hands both to each peer. So it can switch
+//! to the next one without waiting for any peer. Keys are numbered, and each header names the
+//! number of its key.
 //!
 //! ```text
 //! generation = Expand(sender key, "totem generation 1" | packet number >> 26 as u64, 44) = key 32 | iv 12
@@ -28,7 +29,8 @@ pub struct SenderKeys {
 
 struct SenderKey {
     secret: Key,
-    /// The ciphers of two consecutive generations; the lowest bit of the generation selects the slot.
+    /// The ciphers of two consecutive generations; the lowest bit of the generation selects the
+    /// slot.
     ciphers: [Option<Generation>; 2],
 }
 
@@ -46,7 +48,8 @@ pub(super) enum Cipher {
 }
 
 impl SenderKeys {
-    /// Length of the encoded keys in bytes: the number as a big-endian u32, the current key, and the next key.
+    /// Length of the encoded keys in bytes: the number as a big-endian u32, the current key, and
+    /// the next key.
     pub const BYTES: usize = 4 + 2 * 32;
 
     /// The keys `number` and `number + 1`. Both must be random.
@@ -167,7 +170,8 @@ impl Cipher {
         }
     }
 
-    /// Checks `tag` and decrypts `text` in place. If the tag is wrong, the buffer's contents are destroyed.
+    /// Checks `tag` and decrypts `text` in place. If the tag is wrong, the buffer's contents are
+    /// destroyed.
     pub(super) fn open(
         &self,
         header: &Header,

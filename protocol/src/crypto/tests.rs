@@ -98,8 +98,8 @@ impl Pair {
 
 #[test]
 fn datagrams_are_these_bytes() {
-    // Computed from docs/internals/cryptography.md with other implementations of the ciphers: cluster key 00..1f, cluster
-    // "alpha", sender key 11..11.
+    // Computed from docs/internals/cryptography.md with other implementations of the ciphers:
+    // cluster key 00..1f, cluster "alpha", sender key 11..11.
     let seal = |suite: usize, class, number| {
         let cluster = cluster(&suites()[suite]);
         let mut sealer = Sealer::new(&cluster, sender(), keys(&cluster, 0x11));
@@ -298,8 +298,8 @@ fn generations_change_under_loss_and_reordering() {
         pair.opener.window = ReplayWindow::after(boundary - 1_000);
         pair.sealer.skip_to(boundary - 40);
         let datagrams: Vec<Vec<u8>> = (0..80).map(|_| pair.seal(None)).collect();
-        // Every third datagram is lost. The others arrive around the boundary in blocks of seven, each in reverse
-        // order.
+        // Every third datagram is lost. The others arrive around the boundary in blocks of seven,
+        // each in reverse order.
         let arrived: Vec<usize> = (0..80).filter(|at| at % 3 != 0).collect();
         let order: Vec<usize> = arrived
             .chunks(7)
@@ -332,7 +332,8 @@ fn generations_change_under_loss_and_reordering() {
 
 #[test]
 fn no_key_and_nonce_repeat() {
-    // Across sender keys, generations and recipients. The nonce is the one that the cipher receives.
+    // Across sender keys, generations and recipients. The nonce is the one that the cipher
+    // receives.
     let mut seen = BTreeSet::new();
     for byte in [0x11, 0x21, 0x31] {
         let mut pair = Pair::new(&suites()[0]);

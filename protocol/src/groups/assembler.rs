@@ -1,7 +1,8 @@
 //! Reassembles fragmented messages.
 //!
-//! Fragments are normally copied into one buffer. A long message in large frames is instead delivered as slices of those
-//! frames: it does not fit the CPU cache, so copying it would cost about as much as decrypting it.
+//! Fragments are normally copied into one buffer. A long message in large frames is instead
+//! delivered as slices of those frames: it does not fit the CPU cache, so copying it would cost
+//! about as much as decrypting it.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +17,10 @@ use crate::{
 
 /// Incomplete messages, at most one in each [`Lane`] of a sender.
 ///
-/// Fragments arrive in the total order, so the fragments of one sender and lane are in sequence. A fragment that does
-/// not continue the stored message is a sender's fault, or the rest of a message that was discarded at a configuration
-/// change. Such a fragment is dropped together with the stored message.
+/// Fragments arrive in the total order, so the fragments of one sender and lane are in sequence. A
+/// fragment that does not continue the stored message is a sender's fault, or the rest of a message
+/// that was discarded at a configuration change. Such a fragment is dropped together with the
+/// stored message.
 #[derive(Debug)]
 pub struct Assembler {
     begun: BTreeMap<(NodeId, Lane), Reassembly>,
@@ -30,10 +32,11 @@ pub struct Assembler {
 /// A complete message.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Assembled {
-    /// The whole message, or its first piece. A piece has at least 256 bytes, so a service's header is never split.
+    /// The whole message, or its first piece. A piece has at least 256 bytes, so a service's header
+    /// is never split.
     pub first: Bytes,
-    /// The other pieces. Only messages of 64 KiB or more have any. The frames that they keep alive total at most twice the
-    /// message's length.
+    /// The other pieces. Only messages of 64 KiB or more have any. The frames that they keep alive
+    /// total at most twice the message's length.
     pub rest: Vec<Bytes>,
 }
 
@@ -49,7 +52,8 @@ struct Reassembly {
 #[derive(Debug)]
 enum Body {
     Copied(BytesMut),
-    /// Parts of frames, and the bytes of these frames. `was_copied`: the last piece has memory of its own.
+    /// Parts of frames, and the bytes of these frames. `was_copied`: the last piece has memory of
+    /// its own.
     Pieces {
         pieces: Vec<Bytes>,
         kept: usize,
@@ -61,8 +65,8 @@ impl Assembler {
     /// A frame of this size or more must have memory of its own, because a message may keep it.
     pub const LARGE_FRAME_BYTES: usize = 8 * 1024;
 
-    /// An assembler for messages of at most `message_bytes_max` bytes. It uses at most four times that memory for each
-    /// member of the ring, and one chunk.
+    /// An assembler for messages of at most `message_bytes_max` bytes. It uses at most four times
+    /// that memory for each member of the ring, and one chunk.
     pub fn new(message_bytes_max: usize) -> Self {
         Self {
             begun: BTreeMap::new(),
@@ -71,7 +75,8 @@ impl Assembler {
         }
     }
 
-    /// Adds the next fragment, whose `bytes` are in `frame`. Returns the message if this was the last one.
+    /// Adds the next fragment, whose `bytes` are in `frame`. Returns the message if this was the
+    /// last one.
     pub fn push(
         &mut self,
         sender: NodeId,
@@ -133,8 +138,8 @@ impl Assembler {
         std::mem::replace(&mut self.pool, rest)
     }
 
-    /// Discards all incomplete messages, because a regular configuration was installed. Their senders send them again
-    /// from the start.
+    /// Discards all incomplete messages, because a regular configuration was installed. Their
+    /// senders send them again from the start.
     pub fn clear(&mut self) {
         if mutant!(SplitMessageCrosses) {
             return;
@@ -209,8 +214,9 @@ impl Body {
     }
 }
 
-/// Messages of up to a quarter of this size are cut from chunks, so that not every one needs an allocation. A delivered message
-/// keeps its whole chunk. The IPC server copies messages of this size if a client does not read them.
+/// Messages of up to a quarter of this size are cut from chunks, so that not every one needs an
+/// allocation. A delivered message keeps its whole chunk. The IPC server copies messages of this
+/// size if a client does not read them.
 const CHUNK_BYTES: usize = 128 * 1024;
 
 /// A message of this length may be delivered in pieces.
@@ -244,8 +250,8 @@ mod tests {
             .map(Assembled::joined)
     }
 
-    /// Sends one message in fragments: bytes of each one, and of its frame. Returns the lengths of the pieces that are
-    /// delivered, and how many frames these keep.
+    /// Sends one message in fragments: bytes of each one, and of its frame. Returns the lengths of
+    /// the pieces that are delivered, and how many frames these keep.
     fn pieces(fragments: &[(usize, usize)]) -> (Vec<usize>, usize) {
         let message: Vec<u8> = (0..fragments.iter().map(|(len, _)| len).sum())
             .map(|at: usize| (at % 251) as u8)

@@ -1,15 +1,17 @@
 //! The backlog of messages that wait for the token, and how they are packed into frames.
 //!
-//! Packing happens while this node holds the token, and takes all queued messages. No message is ever delayed to fill a
-//! frame. A message that fits a datagram is never split. A larger message may be split over several frames, and counts as
-//! sent when its last fragment was sequenced. If the configuration ends before that, the whole message is sent again in the
-//! next one. So a message always belongs to exactly one configuration.
+//! Packing happens while this node holds the token, and takes all queued messages. No message is
+//! ever delayed to fill a frame. A message that fits a datagram is never split. A larger message
+//! may be split over several frames, and counts as sent when its last fragment was sequenced. If
+//! the configuration ends before that, the whole message is sent again in the next one. So a
+//! message always belongs to exactly one configuration.
 //!
-//! Sync and control messages take priority over client messages, even before the rest of one that is half sent. So fragments
-//! of two messages can alternate. Their numbers contain the [`Lane`] to which they belong.
+//! Sync and control messages take priority over client messages, even before the rest of one that
+//! is half sent. So fragments of two messages can alternate. Their numbers contain the [`Lane`] to
+//! which they belong.
 //!
-//! Clients' messages wait in one queue for each client ([`FairQueue`]). So a small message waits for a datagram of each
-//! other client, and not for all that these have queued.
+//! Clients' messages wait in one queue for each client ([`FairQueue`]). So a small message waits
+//! for a datagram of each other client, and not for all that these have queued.
 
 mod fair;
 
@@ -24,7 +26,8 @@ use crate::{
     wire::{Entry, FRAGMENT_HEAD_BYTES, Fragment, Lane, WHOLE_HEAD_BYTES},
 };
 
-/// The minimum size of a first fragment in bytes. If less room is left, the message starts in the next frame.
+/// The minimum size of a first fragment in bytes. If less room is left, the message starts in the
+/// next frame.
 pub(super) const PIECE_BYTES_MIN: usize = 256;
 
 /// Which messages the next visit of the token sequences first.
@@ -32,12 +35,13 @@ pub(super) const PIECE_BYTES_MIN: usize = 256;
 pub enum Class {
     /// Messages of the sync barrier: sequenced as soon as a configuration is installed.
     Sync,
-    /// Changes of votes, joins and leaves of groups, commands to daemons. Held back from a configuration's installation
-    /// until [`Ring::release_clients`](crate::ring::Ring::release_clients), then sequenced before clients' messages.
-    /// Each visit of the token has room for them.
+    /// Changes of votes, joins and leaves of groups, commands to daemons. Held back from a
+    /// configuration's installation until
+    /// [`Ring::release_clients`](crate::ring::Ring::release_clients), then sequenced before
+    /// clients' messages. Each visit of the token has room for them.
     Control,
-    /// Messages of clients. Held back like control messages. Each client's messages keep their order, and clients take
-    /// turns.
+    /// Messages of clients. Held back like control messages. Each client's messages keep their
+    /// order, and clients take turns.
     Client,
 }
 
@@ -90,7 +94,8 @@ impl Queue {
         self.messages.front().map_or(0, Queued::len) - self.offset
     }
 
-    /// The next bytes of the first message were sequenced. Returns whether the message is complete; then it is removed.
+    /// The next bytes of the first message were sequenced. Returns whether the message is complete;
+    /// then it is removed.
     fn advance(&mut self, bytes: usize) -> bool {
         if bytes < self.left() {
             self.offset += bytes;
@@ -137,7 +142,8 @@ pub struct Packed {
 }
 
 impl Packer {
-    /// An empty packer. Clients' messages may use `queue_bytes_max` bytes, and each message `message_bytes_max`.
+    /// An empty packer. Clients' messages may use `queue_bytes_max` bytes, and each message
+    /// `message_bytes_max`.
     pub fn new(queue_bytes_max: usize, message_bytes_max: usize) -> Self {
         Self {
             sync: Queue::default(),
@@ -150,12 +156,13 @@ impl Packer {
         }
     }
 
-    /// Queues a message that consists of `head` and `body`. Neither is copied yet. Messages of one class keep their order,
-    /// but client messages only per `client`, which is an arbitrary identifier.
+    /// Queues a message that consists of `head` and `body`. Neither is copied yet. Messages of one
+    /// class keep their order, but client messages only per `client`, which is an arbitrary
+    /// identifier.
     ///
     /// # Errors
-    /// [`QueueFull`] if the message does not fit; then it is not queued. Sync and control messages are always
-    /// accepted: the sync barrier and the senders of control messages limit them.
+    /// [`QueueFull`] if the message does not fit; then it is not queued. Sync and control messages
+    /// are always accepted: the sync barrier and the senders of control messages limit them.
     pub fn push(
         &mut self,
         class: Class,
@@ -213,8 +220,8 @@ impl Packer {
             .is_some_and(|class| class != Class::Client)
     }
 
-    /// Handles the installation of a new configuration. All messages except sync messages are held back, and partly sent
-    /// messages start again.
+    /// Handles the installation of a new configuration. All messages except sync messages are held
+    /// back, and partly sent messages start again.
     pub fn hold(&mut self) {
         self.held = true;
         if mutant!(ClientsNotHeld) {
@@ -235,7 +242,8 @@ impl Packer {
 
     /// Appends entries of at most `room` bytes to `out`. `None` if no message may be sent.
     ///
-    /// `room` must be the room in an empty frame, and enough for a fragment. Only a message that needs more is ever split.
+    /// `room` must be the room in an empty frame, and enough for a fragment. Only a message that
+    /// needs more is ever split.
     pub fn fill(&mut self, out: &mut BytesMut, mut room: usize) -> Option<Packed> {
         let whole_max = room;
         let mut packed: Option<Packed> = None;
@@ -249,8 +257,8 @@ impl Packer {
                 .messages
                 .front()
                 .expect("next_class names a queue that is not empty");
-            // A frame with a safe message is delivered only when it is stable. Agreed messages before it must not wait
-            // for that.
+            // A frame with a safe message is delivered only when it is stable. Agreed messages
+            // before it must not wait for that.
             if packed.is_some_and(|packed| packed.guarantee < message.guarantee) {
                 break;
             }
@@ -305,8 +313,8 @@ impl Packer {
         }
     }
 
-    /// The class of the next message: sync, then control, then client. A control message that is half sent goes first,
-    /// because it shares a lane with sync messages.
+    /// The class of the next message: sync, then control, then client. A control message that is
+    /// half sent goes first, because it shares a lane with sync messages.
     fn next_class(&self) -> Option<Class> {
         if self.control.offset > 0 {
             Some(Class::Control)

@@ -27,7 +27,8 @@ pub struct Transmit {
     pub len: usize,
     /// The datagram must not be sent together with others as one message.
     pub alone: bool,
-    /// The datagram probes the path MTU, so an error that says it is too large is expected. It is also `alone`.
+    /// The datagram probes the path MTU, so an error that says it is too large is expected. It is
+    /// also `alone`.
     pub probe: bool,
 }
 
@@ -42,9 +43,10 @@ pub struct Recipient {
 
 /// Datagrams in the order in which they must be sent, in one buffer.
 ///
-/// Consecutive datagrams are adjacent in the buffer. So a run of equal length to the same recipients can be sent in one
-/// system call with UDP segmentation offload. The exception is a datagram that is queued several times, for several
-/// recipients: its transmits share one range of the buffer.
+/// Consecutive datagrams are adjacent in the buffer. So a run of equal length to the same
+/// recipients can be sent in one system call with UDP segmentation offload. The exception is a
+/// datagram that is queued several times, for several recipients: its transmits share one range of
+/// the buffer.
 #[derive(Debug, Default)]
 pub struct TransmitBatch {
     bytes: SealBuffer,
@@ -54,7 +56,8 @@ pub struct TransmitBatch {
 }
 
 impl TransmitBatch {
-    /// The bytes of all datagrams. [`Transmit::start`] and [`Transmit::len`] select one. They must be sealed.
+    /// The bytes of all datagrams. [`Transmit::start`] and [`Transmit::len`] select one. They must
+    /// be sealed.
     pub fn bytes(&self) -> &[u8] {
         self.bytes.bytes()
     }
@@ -64,12 +67,14 @@ impl TransmitBatch {
         &self.transmits
     }
 
-    /// The links in use to the peers with proven sessions. In a ring, its next member is the last one.
+    /// The links in use to the peers with proven sessions. In a ring, its next member is the last
+    /// one.
     pub fn peers(&self) -> &[Recipient] {
         &self.peers
     }
 
-    /// The other connected links to the same peers. A datagram goes there, too, if an earlier copy may be lost.
+    /// The other connected links to the same peers. A datagram goes there, too, if an earlier copy
+    /// may be lost.
     pub fn spares(&self) -> &[Recipient] {
         &self.spares
     }

@@ -57,15 +57,18 @@ impl Bucket {
 
 /// Limits the answers to link frames of one peer's unproven sessions on one link.
 ///
-/// These frames are authentic, but an attacker can replay recorded ones. So each session has a limit of its own, which no
-/// recording of another session uses up, and each frame is answered only once.
+/// These frames are authentic, but an attacker can replay recorded ones. So each session has a
+/// limit of its own, which no recording of another session uses up, and each frame is answered only
+/// once.
 #[derive(Clone, Debug)]
 pub(super) struct Attempts {
-    /// The oldest one is forgotten first. That refuses nothing: it gets a new limit with its next frame.
+    /// The oldest one is forgotten first. That refuses nothing: it gets a new limit with its next
+    /// frame.
     sessions: VecDeque<Attempt>,
     /// The last proven session that has ended, and the highest packet number that it has used.
     past: Option<UsedNumbers>,
-    /// For numbers that `past` has used. They are repeated by an attacker, or by a clone of that incarnation.
+    /// For numbers that `past` has used. They are repeated by an attacker, or by a clone of that
+    /// incarnation.
     repeats: Bucket,
 }
 
@@ -96,11 +99,13 @@ struct Attempt {
 /// Number of sessions that are remembered.
 const SESSIONS_MAX: usize = 64;
 
-/// Limit on the answers to one unproven session: this many at once, and one more after each refill time.
+/// Limit on the answers to one unproven session: this many at once, and one more after each refill
+/// time.
 const ATTEMPT_BURST: u32 = 125;
 const ATTEMPT_REFILL: Duration = Duration::from_millis(8);
 
-/// The same limit for datagrams from all other addresses together. Their only use is to detect a duplicate node id.
+/// The same limit for datagrams from all other addresses together. Their only use is to detect a
+/// duplicate node id.
 const UNKNOWN_BURST: u32 = 100;
 const UNKNOWN_REFILL: Duration = Duration::from_millis(20);
 
@@ -117,8 +122,8 @@ impl Attempts {
         }
     }
 
-    /// Decides whether to handle an authentic link frame. `is_limited`: it asks for an answer, and does not prove that its
-    /// sender is alive.
+    /// Decides whether to handle an authentic link frame. `is_limited`: it asks for an answer, and
+    /// does not prove that its sender is alive.
     ///
     /// # Errors
     /// If it is a replay, or the rate limit is exceeded.

@@ -1,9 +1,11 @@
-//! The challenges that this node issues. An echo proves that its sender is alive, or that this node is a clone.
+//! The challenges that this node issues. An echo proves that its sender is alive, or that this node
+//! is a clone.
 //!
-//! A *clone* is a virtual machine that was rolled back to a snapshot with its memory, or was copied while it ran.
-//! It continues an incarnation that has already run further, or that still runs elsewhere. Its packets are sealed
-//! safely (see [`crate::crypto`]). But it reuses packet numbers, its ring has ended, and the others have seen messages that
-//! it has not. So it must exit, and restart as a new incarnation.
+//! A *clone* is a virtual machine that was rolled back to a snapshot with its memory, or was copied
+//! while it ran. It continues an incarnation that has already run further, or that still runs
+//! elsewhere. Its packets are sealed safely (see [`crate::crypto`]). But it reuses packet numbers,
+//! its ring has ended, and the others have seen messages that it has not. So it must exit, and
+//! restart as a new incarnation.
 //!
 //! ```text
 //!   A, restored                       B
@@ -17,9 +19,9 @@
 //!     | <---------- pong(echo of NEVER) |    A has not issued this challenge: A exits
 //! ```
 //!
-//! No attacker without the key can cause either case: an echo of a challenge that this incarnation has not issued
-//! exists only if a clone has issued it, and `NEVER` follows only after a fresh echo. In a cluster without a key, any
-//! machine could, so there is no such check.
+//! No attacker without the key can cause either case: an echo of a challenge that this incarnation
+//! has not issued exists only if a clone has issued it, and `NEVER` follows only after a fresh
+//! echo. In a cluster without a key, any machine could, so there is no such check.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -40,8 +42,8 @@ const ISSUED_MAX: usize = 1_024;
 pub(super) struct Challenges {
     /// This challenge and all above it were not issued yet.
     next: Challenge,
-    /// The last ones. The clock may continue while the memory is rolled back, so a challenge of a clone is not always above
-    /// all that were issued.
+    /// The last ones. The clock may continue while the memory is rolled back, so a challenge of a
+    /// clone is not always above all that were issued.
     issued: VecDeque<Challenge>,
 }
 
@@ -78,7 +80,8 @@ impl Challenges {
         Challenge(self.next.0.saturating_sub(1))
     }
 
-    /// Whether `challenge` was issued by this node, is not below `floor`, and is at most [`CHALLENGE_AGE_MAX`] old.
+    /// Whether `challenge` was issued by this node, is not below `floor`, and is at most
+    /// [`CHALLENGE_AGE_MAX`] old.
     pub(super) fn is_fresh(&self, challenge: Challenge, floor: Challenge, now: Instant) -> bool {
         (floor..self.next).contains(&challenge)
             && now.since(challenge.issued()) <= CHALLENGE_AGE_MAX

@@ -1,7 +1,7 @@
 //! The crash notice: a datagram that notifies the peers that a daemon has crashed.
 //!
-//! A dead daemon cannot send it. So it is sealed in advance, and the crash notifier keeps it. That process has no key.
-//! It sends the notice when the daemon exits without having withdrawn it.
+//! A dead daemon cannot send it. So it is sealed in advance, and the crash notifier keeps it. That
+//! process has no key. It sends the notice when the daemon exits without having withdrawn it.
 //!
 //! ```text
 //!   daemon                      crash notifier                  peers
@@ -10,12 +10,13 @@
 //!                                  | notice, three times --> |   the session ends: DownCause::Crashed
 //! ```
 //!
-//! A notice ends one session of one incarnation, and only once. So a recorded one, or one of an earlier incarnation, has no
-//! effect. If a machine was cloned while it ran, the death of the clone ends the sessions of the original, too. They are
-//! re-established with the next hello.
+//! A notice ends one session of one incarnation, and only once. So a recorded one, or one of an
+//! earlier incarnation, has no effect. If a machine was cloned while it ran, the death of the clone
+//! ends the sessions of the original, too. They are re-established with the next hello.
 //!
-//! The daemon's port must be free for the next daemon. So a notice comes from another port, and its sender's address does
-//! not matter. It is sealed long before it is sent, so its packet number is not compared with the replay window.
+//! The daemon's port must be free for the next daemon. So a notice comes from another port, and its
+//! sender's address does not matter. It is sealed long before it is sent, so its packet number is
+//! not compared with the replay window.
 
 use super::{
     LinkAddress,

@@ -42,7 +42,8 @@ pub(super) struct Endpoint {
     pub(super) challenges: Challenges,
     pub(super) rotation: Rotation,
     pub(super) jitter: Jitter,
-    /// Rate limit for datagrams from unconfigured addresses and for datagrams with this node's own id.
+    /// Rate limit for datagrams from unconfigured addresses and for datagrams with this node's own
+    /// id.
     pub(super) unknown_senders: Bucket,
     pub(super) batch: TransmitBatch,
     pub(super) events: VecDeque<LinkEvent>,
@@ -51,8 +52,8 @@ pub(super) struct Endpoint {
     pub(super) is_stopped: bool,
     /// The batch's lists of recipients must be rebuilt.
     pub(super) are_recipients_stale: bool,
-    /// Not later than the earliest deadline of any peer. A received frame moves its peer's deadline away; recomputing
-    /// the minimum over all peers for each frame would cost too much.
+    /// Not later than the earliest deadline of any peer. A received frame moves its peer's deadline
+    /// away; recomputing the minimum over all peers for each frame would cost too much.
     pub(super) due: Instant,
     log: Throttle<Instant, (NodeId, Fault)>,
 }
@@ -65,7 +66,8 @@ pub(super) enum Fault {
     NarrowPath(LinkId),
 }
 
-/// The hellos in the batch, by their lengths as frames. Hellos of one size are sealed once for all peers.
+/// The hellos in the batch, by their lengths as frames. Hellos of one size are sealed once for all
+/// peers.
 pub(super) type Hellos = BTreeMap<usize, Range<usize>>;
 
 impl Endpoint {
@@ -113,7 +115,8 @@ impl Endpoint {
         !matches!(self.keyring.present().suite(), Suite::Cleartext)
     }
 
-    /// The challenge that a frame echoes, if that proves that its sender is alive. Challenges below `floor` do not.
+    /// The challenge that a frame echoes, if that proves that its sender is alive. Challenges below
+    /// `floor` do not.
     pub(super) fn proof(&self, frame: &LinkFrame, floor: Challenge) -> Option<Challenge> {
         let echo = frame.echo().filter(|echo| echo.session == self.me.boot)?;
         self.challenges
@@ -121,7 +124,8 @@ impl Endpoint {
             .then_some(echo.challenge)
     }
 
-    /// Stops this node if an authentic frame echoes a challenge that a clone of this incarnation has issued.
+    /// Stops this node if an authentic frame echoes a challenge that a clone of this incarnation
+    /// has issued.
     pub(super) fn detect_clone(&mut self, frame: &LinkFrame) {
         let is_foreign =
             |echo: Echo| echo.session == self.me.boot && self.challenges.is_foreign(echo.challenge);

@@ -9,7 +9,8 @@ use crate::{
     version::Versions,
 };
 
-/// Why a datagram was dropped. The state of all peers is unchanged, except where a variant says otherwise.
+/// Why a datagram was dropped. The state of all peers is unchanged, except where a variant says
+/// otherwise.
 ///
 /// Limit the rate at which these errors are logged: any machine on the network can cause them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -54,7 +55,8 @@ pub enum DatagramError {
         /// The claimed sender.
         node: NodeId,
     },
-    /// The sender has proven that it is alive, but speaks no version of the protocol that this node speaks.
+    /// The sender has proven that it is alive, but speaks no version of the protocol that this node
+    /// speaks.
     #[error(
         "node {node} speaks {theirs} of the protocol between nodes, and this node {ours}: {}",
         remedy(.node, .ours, .theirs)
@@ -73,8 +75,8 @@ pub enum DatagramError {
         /// The claimed sender.
         node: NodeId,
     },
-    /// The datagram does not come from the configured IP address of its sender. A link frame is nevertheless checked, and
-    /// perhaps answered, because it can reveal a duplicate node id.
+    /// The datagram does not come from the configured IP address of its sender. A link frame is
+    /// nevertheless checked, and perhaps answered, because it can reveal a duplicate node id.
     #[error("node {node} is not configured to send from {source_address}")]
     UnlistedSource {
         /// The claimed sender.
@@ -113,8 +115,8 @@ pub enum DatagramError {
         /// The fault in the frame.
         cause: LinkFrameError,
     },
-    /// The datagram echoes a challenge that was never issued, has expired, or belongs to another incarnation. Or it is part of
-    /// a handshake that is over.
+    /// The datagram echoes a challenge that was never issued, has expired, or belongs to another
+    /// incarnation. Or it is part of a handshake that is over.
     #[error("node {node} answered an expired or unknown challenge")]
     Stale {
         /// The authenticated sender.

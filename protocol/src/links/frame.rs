@@ -1,15 +1,17 @@
-//! Link frames: the frames that links exchange with each other. Their keys are derived from the cluster key.
+//! Link frames: the frames that links exchange with each other. Their keys are derived from the
+//! cluster key.
 
 use bytes::Buf;
 
 use super::Tally;
 use crate::{identity::BootId, time::Instant, version::Versions};
 
-/// A number that its issuer uses only once: its clock in nanoseconds, which also gives the challenge's age.
+/// A number that its issuer uses only once: its clock in nanoseconds, which also gives the
+/// challenge's age.
 ///
-/// It need not be secret. Every echo is authenticated, and no echo can have been recorded before the challenge was
-/// issued. The lowest bit is set if the datagram that carried it had at least the base size, so the issuer need not
-/// store that.
+/// It need not be secret. Every echo is authenticated, and no echo can have been recorded before
+/// the challenge was issued. The lowest bit is set if the datagram that carried it had at least the
+/// base size, so the issuer need not store that.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Challenge(pub u64);
 
@@ -19,8 +21,8 @@ impl Challenge {
         Instant::from_nanos(self.0 & !1)
     }
 
-    /// Whether it was sent in a datagram of at least the base size. If the echo also arrives in such a datagram, the
-    /// path carries the base size in both directions.
+    /// Whether it was sent in a datagram of at least the base size. If the echo also arrives in
+    /// such a datagram, the path carries the base size in both directions.
     pub const fn is_base(self) -> bool {
         self.0 & 1 == 1
     }
@@ -44,15 +46,18 @@ pub enum Kind {
     Ping(Echo),
     /// The answer to a hello, a ping or a probe.
     Pong(Echo),
-    /// A request to prove that the recipient is alive. It answers a hello whose sender uses the node id of another
-    /// proven incarnation. Requires an answer, and does not mean that the sender was accepted.
+    /// A request to prove that the recipient is alive. It answers a hello whose sender uses the
+    /// node id of another proven incarnation. Requires an answer, and does not mean that the sender
+    /// was accepted.
     Probe(Echo),
-    /// The recipient's node id is in use by another running node. Only the incarnation that the frame echoes obeys it.
+    /// The recipient's node id is in use by another running node. Only the incarnation that the
+    /// frame echoes obeys it.
     Refused(Echo),
-    /// The sender's daemon has crashed. Its crash notifier sends this; see [`CrashNotice`](super::CrashNotice). Needs
-    /// no answer.
+    /// The sender's daemon has crashed. Its crash notifier sends this; see
+    /// [`CrashNotice`](super::CrashNotice). Needs no answer.
     Crashed,
-    /// The first message of a Noise handshake, which asks for the recipient's sender keys. It follows the frame.
+    /// The first message of a Noise handshake, which asks for the recipient's sender keys. It
+    /// follows the frame.
     KeyRequest,
     /// The second message, with the sender keys.
     KeyGrant,
@@ -60,8 +65,8 @@ pub enum Kind {
 
 /// A link frame. An answer is as long as its request, up to the base size.
 ///
-/// The padding is not read: a later version may begin it with more fields, such as bits for features. A node that does not
-/// speak that version then finds zeros there, or ignores them.
+/// The padding is not read: a later version may begin it with more fields, such as bits for
+/// features. A node that does not speak that version then finds zeros there, or ignores them.
 ///
 /// | bytes  | field          | note                                                      |
 /// |--------|----------------|-----------------------------------------------------------|
@@ -79,8 +84,8 @@ pub enum Kind {
 pub struct LinkFrame {
     /// The purpose, in most cases with an echo.
     pub kind: Kind,
-    /// Links over which the sender does not reach the recipient, or only unreliably, while another one works. The lowest bit
-    /// is link 0. The recipient should avoid them, too.
+    /// Links over which the sender does not reach the recipient, or only unreliably, while another
+    /// one works. The lowest bit is link 0. The recipient should avoid them, too.
     pub avoided: u8,
     /// The versions that the sender speaks.
     pub versions: Versions,

@@ -1,7 +1,9 @@
-//! The health of a connected link: which answers are missing, and when the link therefore counts as disconnected.
+//! The health of a connected link: which answers are missing, and when the link therefore counts as
+//! disconnected.
 //!
-//! A silent link is disconnected only after a ping without an answer. The time counts from the last proof of liveness
-//! before that ping. So a dead member is detected as early with suppressed heartbeats as with frequent ones.
+//! A silent link is disconnected only after a ping without an answer. The time counts from the last
+//! proof of liveness before that ping. So a dead member is detected as early with suppressed
+//! heartbeats as with frequent ones.
 
 use std::time::Duration;
 
@@ -13,12 +15,13 @@ use crate::{rtt::Rtt, time::Instant};
 pub(super) struct Health {
     /// Time of the last authentic datagram.
     heard: Instant,
-    /// The latest of this node's challenges that the peer echoed. The peer received a datagram of this node at that
-    /// time or later.
+    /// The latest of this node's challenges that the peer echoed. The peer received a datagram of
+    /// this node at that time or later.
     echoed: Challenge,
     /// The latest challenge that was sent and echoed in datagrams of the base size.
     echoed_base: Challenge,
-    /// The challenge of the last ping that the peer must answer, and that of the last one of the base size.
+    /// The challenge of the last ping that the peer must answer, and that of the last one of the
+    /// base size.
     asked: Challenge,
     asked_base: Challenge,
     /// Outstanding answers, and since when. No answer is expected on a link that was not pinged.
@@ -29,7 +32,8 @@ pub(super) struct Health {
     rtt: Option<Rtt>,
 }
 
-/// For each kind of answer, when it was last seen before the first unanswered ping. `None`: no answer is outstanding.
+/// For each kind of answer, when it was last seen before the first unanswered ping. `None`: no
+/// answer is outstanding.
 #[derive(Clone, Copy, Debug, Default)]
 struct Waits {
     /// Any authentic datagram.
@@ -62,9 +66,11 @@ impl Health {
         }
     }
 
-    /// Records a ping. `vouched`: until this time, the rotation of the token has shown that the peer is alive.
+    /// Records a ping. `vouched`: until this time, the rotation of the token has shown that the
+    /// peer is alive.
     pub(super) fn on_ping(&mut self, challenge: Challenge, vouched: Instant, limits: &Timeouts) {
-        // If the last sign is old because this node has not asked, the peer has most of the timeout to answer.
+        // If the last sign is old because this node has not asked, the peer has most of the timeout
+        // to answer.
         let asked = challenge.issued();
         let earliest = vouched.min(asked).max(asked - limits.silence / ASKED_SHARE);
         self.asked = challenge;
@@ -86,7 +92,8 @@ impl Health {
         self.waits.sign = None;
     }
 
-    /// Records a link frame with the peer's `challenge`, and its `echo` if that is fresh. `base`: it has the base size.
+    /// Records a link frame with the peer's `challenge`, and its `echo` if that is fresh. `base`:
+    /// it has the base size.
     pub(super) fn on_frame(&mut self, challenge: Challenge, echo: Option<Challenge>, base: bool) {
         self.challenge = self.challenge.max(challenge);
         let Some(echo) = echo else { return };
@@ -104,8 +111,9 @@ impl Health {
         self.rtt = Some(Rtt::update(self.rtt, time));
     }
 
-    /// The peer's silence was expected. Once it is back, it gets the usual timeout for outstanding answers. `is_in_ring`: the
-    /// ring continues. The peer may then be back although nothing has come over this link yet.
+    /// The peer's silence was expected. Once it is back, it gets the usual timeout for outstanding
+    /// answers. `is_in_ring`: the ring continues. The peer may then be back although nothing has
+    /// come over this link yet.
     pub(super) fn forgive(&mut self, now: Instant, limits: &Timeouts, is_in_ring: bool) {
         if is_in_ring {
             self.waits.sign = self
@@ -133,7 +141,8 @@ impl Health {
             .map_or(Duration::ZERO, |since| now.since(since.max(limits.resumed)))
     }
 
-    /// Whether answers of the base size have been missing for so long that each heartbeat should ask for one.
+    /// Whether answers of the base size have been missing for so long that each heartbeat should
+    /// ask for one.
     pub(super) fn lacks_base(&self, now: Instant, limits: &Timeouts) -> bool {
         self.waits
             .base
@@ -158,8 +167,9 @@ impl Health {
         self.challenge
     }
 
-    /// When the link counts as disconnected if no further datagram arrives, and why. If several causes apply at once,
-    /// silence is reported. Datagrams that this node missed during a pause do not count against the peer.
+    /// When the link counts as disconnected if no further datagram arrives, and why. If several
+    /// causes apply at once, silence is reported. Datagrams that this node missed during a pause do
+    /// not count against the peer.
     pub(super) fn expiry(&self, limits: &Timeouts, poor_since: Option<Instant>) -> Expiry {
         let resumed = limits.resumed;
         let after = |last: Option<Instant>, limit: Duration| {
@@ -197,8 +207,9 @@ impl Health {
     }
 }
 
-/// Since when an answer has been missing, after `echo` has arrived. Pings up to `asked` were sent, and the last ones may
-/// still be without an answer. The echo may be older than `since`, because frames without a request carry echoes, too.
+/// Since when an answer has been missing, after `echo` has arrived. Pings up to `asked` were sent,
+/// and the last ones may still be without an answer. The echo may be older than `since`, because
+/// frames without a request carry echoes, too.
 fn still_waits(since: Option<Instant>, echo: Challenge, asked: Challenge) -> Option<Instant> {
     if echo >= asked {
         return None;
@@ -206,7 +217,8 @@ fn still_waits(since: Option<Instant>, echo: Challenge, asked: Challenge) -> Opt
     since.map(|since| since.max(echo.issued()))
 }
 
-/// The time that a busy machine may need to schedule the daemon. It is short compared with the time in which a ring forms.
+/// The time that a busy machine may need to schedule the daemon. It is short compared with the time
+/// in which a ring forms.
 pub(super) const SCHEDULING: Duration = Duration::from_millis(30);
 
 /// Time limits after which a link counts as disconnected.
@@ -215,7 +227,8 @@ pub(super) struct Timeouts {
     pub(super) heartbeat: Duration,
     /// Maximum time without any datagram from the peer.
     pub(super) silence: Duration,
-    /// Maximum time without an echo. It is longer, because an echo needs both directions of the path.
+    /// Maximum time without an echo. It is longer, because an echo needs both directions of the
+    /// path.
     echo: Duration,
     /// Maximum time without an echo in a datagram of the base size.
     base: Duration,
@@ -230,7 +243,8 @@ impl Timeouts {
     pub(super) fn new(settings: &LinkSettings, resumed: Instant) -> Self {
         let silence = settings.peer_timeout;
         let heartbeat = settings.heartbeat;
-        // With a long timeout, there are enough heartbeats anyway, and twice the timeout would double the failover time.
+        // With a long timeout, there are enough heartbeats anyway, and twice the timeout would
+        // double the failover time.
         let echo = (silence * 2)
             .min(heartbeat * ECHO_HEARTBEATS)
             .max(silence + heartbeat * 2);
@@ -263,28 +277,32 @@ impl Timeouts {
     }
 }
 
-/// The time before the first ping that counts as silence is at most this fraction of the peer timeout (1/3). It covers
-/// the time until a missing token is noticed.
+/// The time before the first ping that counts as silence is at most this fraction of the peer
+/// timeout (1/3). It covers the time until a missing token is noticed.
 const ASKED_SHARE: u32 = 3;
 
-/// Factor by which the timeouts of a poor link are extended, if any datagram arrived since the link became poor. The
-/// ring uses a poor link only if the cluster needs it for quorum; then its session must last.
+/// Factor by which the timeouts of a poor link are extended, if any datagram arrived since the link
+/// became poor. The ring uses a poor link only if the cluster needs it for quorum; then its session
+/// must last.
 const TIMEOUT_FACTOR_POOR: u32 = 4;
 
-/// Answers are expected within this fraction of the peer timeout (1/4). A slower peer would make one rotation of the
-/// token take a large part of the token timeout.
+/// Answers are expected within this fraction of the peer timeout (1/4). A slower peer would make
+/// one rotation of the token take a large part of the token timeout.
 const LATE_SHARE: u32 = 4;
 
-/// Minimum time, absolute and in heartbeats, after which a path that carries no datagram of the base size ends the
-/// contact. At the default heartbeat there are about forty attempts in this time. So even a path that loses every third
-/// datagram stays connected.
+/// Minimum time, absolute and in heartbeats, after which a path that carries no datagram of the
+/// base size ends the contact. At the default heartbeat there are about forty attempts in this
+/// time. So even a path that loses every third datagram stays connected.
 const BASE_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const BASE_TIMEOUT_HEARTBEATS: u32 = 50;
-/// Only every fifth heartbeat has the base size, so the last such echo is older than the last sign of a peer that falls silent.
+/// Only every fifth heartbeat has the base size, so the last such echo is older than the last sign
+/// of a peer that falls silent.
 const BASE_LATER_HEARTBEATS: u32 = 10;
 
-/// A path that loses many datagrams gets at least this many attempts for an echo, within twice the peer timeout.
+/// A path that loses many datagrams gets at least this many attempts for an echo, within twice the
+/// peer timeout.
 const ECHO_HEARTBEATS: u32 = 20;
 
-/// After a pause of this node, peers have this many heartbeat intervals to show that they are alive.
+/// After a pause of this node, peers have this many heartbeat intervals to show that they are
+/// alive.
 const GRACE_HEARTBEATS: u32 = 5;

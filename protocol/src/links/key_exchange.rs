@@ -6,11 +6,12 @@
 //!     | <------------- key grant: e, ee, B's sender keys  |     B stores nothing
 //! ```
 //!
-//! Each direction has its own handshake, and each handover a new one. No transport state exists that a snapshot could repeat.
+//! Each direction has its own handshake, and each handover a new one. No transport state exists
+//! that a snapshot could repeat.
 //!
-//! **Invariant.** A frame of the ring opens only with keys that the peer has granted under an accepted cluster key, and that it
-//! has not declared retired since. Each link frame names the sender's current key, so a node learns within a heartbeat that it
-//! must ask again.
+//! **Invariant.** A frame of the ring opens only with keys that the peer has granted under an
+//! accepted cluster key, and that it has not declared retired since. Each link frame names the
+//! sender's current key, so a node learns within a heartbeat that it must ask again.
 
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ pub(super) struct AnnouncedKey {
     pub(super) key: u32,
 }
 
-/// A handshake that waits for its second message. The first one is repeated unchanged, so that a late answer still fits.
+/// A handshake that waits for its second message. The first one is repeated unchanged, so that a
+/// late answer still fits.
 #[derive(Debug)]
 struct Request {
     handshake: Handshake,
@@ -110,7 +112,8 @@ impl KeyExchange {
             .map(|request| request.message.as_slice())
     }
 
-    /// Takes the keys from the body of a key grant. Returns whether it is the answer to the open request.
+    /// Takes the keys from the body of a key grant. Returns whether it is the answer to the open
+    /// request.
     pub(super) fn on_grant(
         &mut self,
         local: &Endpoint,
@@ -152,7 +155,8 @@ impl KeyExchange {
         }
     }
 
-    /// The cluster key has changed to `present`. What was granted or requested under another one is void.
+    /// The cluster key has changed to `present`. What was granted or requested under another one is
+    /// void.
     pub(super) fn on_cluster_key(
         &mut self,
         now: Instant,
@@ -168,14 +172,16 @@ impl KeyExchange {
     }
 }
 
-/// The body of the key grant that answers `request` of `peer`. `None` if the request is not authentic.
+/// The body of the key grant that answers `request` of `peer`. `None` if the request is not
+/// authentic.
 pub(super) fn grant(
     keyring: &mut Keyring,
     [peer, me]: [Member; 2],
     request: &[u8],
 ) -> Option<Vec<u8>> {
     let keys = keyring.sender_keys().encode();
-    // If a restored snapshot repeats its random numbers, equal ephemeral keys still mean equal messages.
+    // If a restored snapshot repeats its random numbers, equal ephemeral keys still mean equal
+    // messages.
     let ephemeral = keyring.draw(&[request, &keys]);
     let mut handshake = handshake(
         Role::Responder,

@@ -8,20 +8,23 @@
 //!     | key; answers each peer with its key  | seals with new sender keys
 //! ```
 //!
-//! **Invariant.** A replaced cluster key has no grace period: it is wiped, together with all sender keys that were exchanged
-//! under it. No frame that is sent after a reload has a sender key from before it.
+//! **Invariant.** A replaced cluster key has no grace period: it is wiped, together with all sender
+//! keys that were exchanged under it. No frame that is sent after a reload has a sender key from
+//! before it.
 //!
-//! All nodes apply a reload at the same position in the total order, but each one at its own time. A node reports that its
-//! file is valid only after it accepts the file's key. So a member that has not changed yet can talk to one that has, and
-//! sessions stay up. Frames that arrive before the new sender keys are retransmitted by the ring.
+//! All nodes apply a reload at the same position in the total order, but each one at its own time.
+//! A node reports that its file is valid only after it accepts the file's key. So a member that has
+//! not changed yet can talk to one that has, and sessions stay up. Frames that arrive before the
+//! new sender keys are retransmitted by the ring.
 //!
-//! If a reload is refused, the next key is dropped after a minute. If it is interrupted, a peer may have applied it. Then both
-//! keys stay for as long as that peer has a session.
+//! If a reload is refused, the next key is dropped after a minute. If it is interrupted, a peer may
+//! have applied it. Then both keys stay for as long as that peer has a session.
 //!
-//! The next key comes from the key files, or a node has distributed it (*proposed*). A proposed key is stored on each
-//! node before the reload is applied. So a node that missed the decision, because it was restarted or cut off at that
-//! moment, still has the key. It changes to it when a peer uses it, because that peer knows that the reload was
-//! applied. A key from the key file displaces a proposed one only until its reload is applied or it is dropped.
+//! The next key comes from the key files, or a node has distributed it (*proposed*). A proposed key
+//! is stored on each node before the reload is applied. So a node that missed the decision, because
+//! it was restarted or cut off at that moment, still has the key. It changes to it when a peer uses
+//! it, because that peer knows that the reload was applied. A key from the key file displaces a
+//! proposed one only until its reload is applied or it is dropped.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -68,14 +71,17 @@ struct NextKey {
 pub(super) enum Origin {
     /// The key file has it, but the reload is not applied yet.
     File,
-    /// Another node has distributed it, and the reload is not applied yet, as far as this node knows.
+    /// Another node has distributed it, and the reload is not applied yet, as far as this node
+    /// knows.
     Proposed,
 }
 
-/// A key from the key file is accepted for this long without a reload. A reload takes ten seconds at most.
+/// A key from the key file is accepted for this long without a reload. A reload takes ten seconds
+/// at most.
 const NEXT_KEY_TIME: Duration = Duration::from_secs(60);
 
-/// A node seals with one sender key for this long. It limits how much recorded traffic a stolen sender key reveals.
+/// A node seals with one sender key for this long. It limits how much recorded traffic a stolen
+/// sender key reveals.
 pub(super) const SENDER_KEY_TIME: Duration = Duration::from_secs(600);
 
 /// Number of replaced keys that are recognised.
@@ -103,7 +109,8 @@ impl Keyring {
         keyring
     }
 
-    /// Checks that a header belongs to this cluster, and uses its protection and an accepted cluster key.
+    /// Checks that a header belongs to this cluster, and uses its protection and an accepted
+    /// cluster key.
     pub(super) fn filter(&self, header: &Header) -> Result<(), DatagramError> {
         let ours = self.present.tag();
         let theirs = header.cluster_tag;
@@ -158,7 +165,8 @@ impl Keyring {
         &self.present
     }
 
-    /// The cluster key for link frames and handshakes with this peer: the next one if the peer uses it.
+    /// The cluster key for link frames and handshakes with this peer: the next one if the peer uses
+    /// it.
     pub(super) fn for_peer(&self, node: NodeId) -> &ClusterSecret {
         key_for(node, &self.present, self.next.as_ref())
     }
@@ -219,8 +227,9 @@ impl Keyring {
         self.change_if(|next| next.secret.fingerprint() == key)
     }
 
-    /// Changes to the proposed key if this node has missed the decision, and returns whether it did. A peer with a session has
-    /// probably only been faster, so the decision gets some time to arrive.
+    /// Changes to the proposed key if this node has missed the decision, and returns whether it
+    /// did. A peer with a session has probably only been faster, so the decision gets some time to
+    /// arrive.
     pub(super) fn adopt(&mut self, now: Instant, has_session: impl Fn(NodeId) -> bool) -> bool {
         if mutant!(StoredKeyNotAdopted) {
             return false;
@@ -231,7 +240,8 @@ impl Keyring {
         self.change_if(|next| next.origin == Origin::Proposed && next.users.iter().any(shows))
     }
 
-    /// Drops a next key that was never applied, and switches to the next sender key when it is time.
+    /// Drops a next key that was never applied, and switches to the next sender key when it is
+    /// time.
     pub(super) fn expire(&mut self, now: Instant, has_session: impl Fn(NodeId) -> bool) {
         let is_over = |next: &mut NextKey| {
             next.origin == Origin::File
@@ -251,7 +261,8 @@ impl Keyring {
         }
     }
 
-    /// Seals with a sender key that no other node has yet. Returns the former ones, unless the cluster has no key.
+    /// Seals with a sender key that no other node has yet. Returns the former ones, unless the
+    /// cluster has no key.
     pub(super) fn replace_sender_keys(&mut self, now: Instant) -> Option<SenderKeys> {
         let suite = self.present.suite();
         if suite == Suite::Cleartext {

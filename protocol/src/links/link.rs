@@ -1,4 +1,5 @@
-//! The link to one peer over one network. It sends the probes, and hands what arrives to the types that judge it.
+//! The link to one peer over one network. It sends the probes, and hands what arrives to the types
+//! that judge it.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -31,19 +32,22 @@ pub(super) struct Link {
     pub(super) estimator: QualityEstimator,
     /// How long the link must be good before it replaces another one.
     pub(super) stability: Backoff,
-    /// Rate limit for datagrams of unproven sessions. A first datagram comes over all links, and counts on each.
+    /// Rate limit for datagrams of unproven sessions. A first datagram comes over all links, and
+    /// counts on each.
     pub(super) attempts: Attempts,
     pub(super) traffic: LinkTraffic,
-    /// While the link is not connected: how often the peer proved that it is alive, without proof that the path carries
-    /// the base size.
+    /// While the link is not connected: how often the peer proved that it is alive, without proof
+    /// that the path carries the base size.
     narrow: u32,
-    /// While the link is not connected: since when the peer's frames have arrived without a long gap, and without a report.
+    /// While the link is not connected: since when the peer's frames have arrived without a long
+    /// gap, and without a report.
     greeted: Instant,
     /// The result of the last path MTU discovery.
     mtu_found: Option<usize>,
     /// Time at which the link was last connected or disconnected.
     since: Instant,
-    /// When the last authentic datagram arrived, and the last "port unreachable". Only for administrators.
+    /// When the last authentic datagram arrived, and the last "port unreachable". Only for
+    /// administrators.
     heard: Option<Instant>,
     pub(super) refused: Option<Instant>,
 }
@@ -63,11 +67,12 @@ pub(super) struct Remote {
     pub(super) is_awaited: bool,
 }
 
-/// After this many proofs without one of the base size, the narrow path is reported. On a path that loses datagrams, a
-/// small one sometimes gets through first.
+/// After this many proofs without one of the base size, the narrow path is reported. On a path that
+/// loses datagrams, a small one sometimes gets through first.
 const NARROW_MIN: u32 = 8;
 
-/// A link connects within this many heartbeat intervals if both directions work, even if it loses many packets.
+/// A link connects within this many heartbeat intervals if both directions work, even if it loses
+/// many packets.
 const UNANSWERED_HEARTBEATS: u32 = 30;
 
 impl Link {
@@ -105,11 +110,12 @@ impl Link {
         self.is_from(to) && self.to.address.port() == to.address.port()
     }
 
-    /// Whether the peer's datagrams from `source` belong to this link. NAT may have changed the port, and the header
-    /// tells apart the nodes that share an address.
+    /// Whether the peer's datagrams from `source` belong to this link. NAT may have changed the
+    /// port, and the header tells apart the nodes that share an address.
     ///
-    /// Answers still go to the configured port. The source port is not authenticated, so any host that could repeat a
-    /// datagram could otherwise redirect them. And an echo must prove the path that all other frames take.
+    /// Answers still go to the configured port. The source port is not authenticated, so any host
+    /// that could repeat a datagram could otherwise redirect them. And an echo must prove the path
+    /// that all other frames take.
     pub(super) fn is_from(&self, source: LinkAddress) -> bool {
         self.id() == source.link && self.to.address.ip() == source.address.ip()
     }
@@ -123,7 +129,8 @@ impl Link {
         }
     }
 
-    /// The peer has echoed `proof` in a datagram of the base size. `challenge` is the peer's latest one.
+    /// The peer has echoed `proof` in a datagram of the base size. `challenge` is the peer's latest
+    /// one.
     pub(super) fn connect(&mut self, local: &mut Endpoint, proof: Challenge, challenge: Challenge) {
         self.health = Some(Health::new(local.now, proof, challenge));
         self.path.restart(local.now, self.to.address, local.netmtu);
@@ -146,8 +153,9 @@ impl Link {
         }
     }
 
-    /// Gives the link another address. A connected link stays connected, because the session still authenticates the peer.
-    /// If the peer does not answer there, the link goes down like any other.
+    /// Gives the link another address. A connected link stays connected, because the session still
+    /// authenticates the peer. If the peer does not answer there, the link goes down like any
+    /// other.
     pub(super) fn move_to(&mut self, local: &mut Endpoint, address: SocketAddr) {
         self.to.address = address;
         if self.is_connected() {
@@ -202,7 +210,8 @@ impl Link {
         }
     }
 
-    /// Sends a hello over a link that is not connected. If the peer has a session over another link, it is a ping.
+    /// Sends a hello over a link that is not connected. If the peer has a session over another
+    /// link, it is a ping.
     pub(super) fn greet(&mut self, local: &mut Endpoint, remote: Remote, hellos: &mut Hellos) {
         let is_small = self
             .prober
@@ -221,8 +230,8 @@ impl Link {
         }
     }
 
-    /// Sends a heartbeat. Every fifth one is as large as the path carries. While answers of the base size are missing, a
-    /// second ping of that size is sent each time.
+    /// Sends a heartbeat. Every fifth one is as large as the path carries. While answers of the
+    /// base size are missing, a second ping of that size is sent each time.
     pub(super) fn beat(&mut self, local: &mut Endpoint, remote: Remote, pace: Pace) {
         let Some(health) = &self.health else { return };
         // On a link that loses many packets, silence is often chance, and more pings end it sooner.
@@ -308,7 +317,8 @@ impl Link {
         );
     }
 
-    /// Sends a link frame with a new challenge, padded to `bytes` bytes. Only pings may exceed the base size.
+    /// Sends a link frame with a new challenge, padded to `bytes` bytes. Only pings may exceed the
+    /// base size.
     pub(super) fn say(&mut self, local: &mut Endpoint, remote: Remote, kind: Kind, bytes: usize) {
         if local.is_stopped {
             return;
@@ -321,7 +331,8 @@ impl Link {
             avoided: remote.avoided,
             ..local.frame(kind, challenge)
         };
-        // Frames above the base size are probes of the path MTU. If one is lost, that is no evidence of a bad link.
+        // Frames above the base size are probes of the path MTU. If one is lost, that is no
+        // evidence of a bad link.
         if bytes <= base {
             frame.tally = self.estimator.number();
         }
@@ -338,8 +349,8 @@ impl Link {
         counter.count(1, local.post(self.node, self.to, &frame, bytes));
     }
 
-    /// Records an authentic link frame, with or without a session. If they keep arriving and the link does not connect, it
-    /// returns the reason from time to time.
+    /// Records an authentic link frame, with or without a session. If they keep arriving and the
+    /// link does not connect, it returns the reason from time to time.
     pub(super) fn on_claim(&mut self, local: &Endpoint) -> Option<DownCause> {
         let now = local.now;
         let long = local.timeouts.heartbeat * UNANSWERED_HEARTBEATS;
@@ -374,8 +385,8 @@ impl Link {
         }
     }
 
-    /// Records a link frame that has arrived over the connected link. `proof`: its fresh echo. `is_base`: it has at least
-    /// the base size.
+    /// Records a link frame that has arrived over the connected link. `proof`: its fresh echo.
+    /// `is_base`: it has at least the base size.
     pub(super) fn on_frame(
         &mut self,
         now: Instant,
@@ -397,7 +408,8 @@ impl Link {
         }
     }
 
-    /// The peer is alive, but there is no proof that datagrams of the base size pass over this link.
+    /// The peer is alive, but there is no proof that datagrams of the base size pass over this
+    /// link.
     pub(super) fn on_narrow(&mut self, local: &mut Endpoint) {
         self.narrow = self.narrow.saturating_add(1);
         self.hurry(local);
@@ -420,8 +432,9 @@ impl Link {
         }
     }
 
-    /// Updates the quality, and reports changes. Returns whether there was one. `has_others`: other links to the peer are
-    /// connected. The quality of a peer's only link is reported as that of the peer.
+    /// Updates the quality, and reports changes. Returns whether there was one. `has_others`: other
+    /// links to the peer are connected. The quality of a peer's only link is reported as that of
+    /// the peer.
     pub(super) fn evaluate(&mut self, local: &mut Endpoint, has_others: bool) -> bool {
         let was_poor = self.estimator.poor_since().is_some();
         let changed = self.estimator.evaluate(local.now);
@@ -463,7 +476,8 @@ impl Link {
         true
     }
 
-    /// Reports a changed path MTU to the ring at once, and to the administrator when the search is finished.
+    /// Reports a changed path MTU to the ring at once, and to the administrator when the search is
+    /// finished.
     pub(super) fn report_path(&mut self, local: &mut Endpoint) {
         let node = self.node;
         let link = self.id();

@@ -1,28 +1,31 @@
 //! Path MTU discovery for each peer.
 //!
-//! A session is proven with packets of the base size, which every path must carry. From then on this node searches for
-//! larger sizes as in RFC 8899. It sends pings that are padded to several sizes at once; an answer proves that a packet
-//! of that size arrived. Each sender searches its own direction of the path. A ping counts as lost only if a later one
-//! was answered, because a silent peer proves nothing about sizes. Only then is it repeated: if it waits in the queue of a
-//! slow port, more large pings would lengthen that queue.
+//! A session is proven with packets of the base size, which every path must carry. From then on
+//! this node searches for larger sizes as in RFC 8899. It sends pings that are padded to several
+//! sizes at once; an answer proves that a packet of that size arrived. Each sender searches its own
+//! direction of the path. A ping counts as lost only if a later one was answered, because a silent
+//! peer proves nothing about sizes. Only then is it repeated: if it waits in the queue of a slow
+//! port, more large pings would lengthen that queue.
 //!
-//! The size in use is tested with every fifth heartbeat, and at once if the ring loses a frame repeatedly. A larger size is tried
-//! every ten seconds. MTU reports from the local interface or a router shorten the search.
+//! The size in use is tested with every fifth heartbeat, and at once if the ring loses a frame
+//! repeatedly. A larger size is tried every ten seconds. MTU reports from the local interface or a
+//! router shorten the search.
 
 use std::{net::SocketAddr, time::Duration};
 
 use super::frame::Challenge;
 use crate::{crypto::OVERHEAD_BYTES, time::Instant};
 
-/// The packet size that every IPv4 host must accept (RFC 791), and that every IPv6 link must carry (RFC 8200).
+/// The packet size that every IPv4 host must accept (RFC 791), and that every IPv6 link must carry
+/// (RFC 8200).
 const IPV4_BASE: usize = 576;
 const IPV6_BASE: usize = 1_280;
 
 /// The MTU of most paths. It is tried first, together with the largest size.
 const USUAL: usize = 1_500;
 
-/// Common path MTUs where [`USUAL`] does not pass or is exceeded: tunnels, DSL, clouds, jumbo frames. Other sizes are found
-/// by dividing the remaining interval.
+/// Common path MTUs where [`USUAL`] does not pass or is exceeded: tunnels, DSL, clouds, jumbo
+/// frames. Other sizes are found by dividing the remaining interval.
 const COMMON: [usize; 13] = [
     1_280, 1_400, 1_420, 1_450, 1_480, 1_492, 1_500, 2_000, 4_000, 8_000, 8_896, 8_950, 9_000,
 ];
@@ -36,8 +39,8 @@ const GRAIN: usize = 8;
 /// After this many lost pings, a larger size counts as too large.
 const LOSSES_SEARCH: u32 = 3;
 
-/// The same for the size in use. The limit is higher, because smaller frames reduce throughput. On a path that loses
-/// every tenth datagram, seven losses in a row happen by chance once in days.
+/// The same for the size in use. The limit is higher, because smaller frames reduce throughput. On
+/// a path that loses every tenth datagram, seven losses in a row happen by chance once in days.
 const LOSSES_IN_USE: u32 = 7;
 
 /// Time between two attempts to raise the size in use.
@@ -115,8 +118,8 @@ impl PathMtu {
 
     /// Starts a test of the size in use, and every ten seconds one of a larger size.
     ///
-    /// Returns `false` if no ping of the size in use is needed from here: a search is already running, or the base size
-    /// is in use.
+    /// Returns `false` if no ping of the size in use is needed from here: a search is already
+    /// running, or the base size is in use.
     pub(super) fn check(&mut self, now: Instant) -> bool {
         if !self.asked.is_empty() {
             return false;
@@ -137,8 +140,9 @@ impl PathMtu {
         in_use
     }
 
-    /// Evaluates the pending pings. Returns the sizes to send now, and whether a small ping must follow. `echoed` is the
-    /// latest challenge that the peer has echoed, and `wait` the time that it has to answer.
+    /// Evaluates the pending pings. Returns the sizes to send now, and whether a small ping must
+    /// follow. `echoed` is the latest challenge that the peer has echoed, and `wait` the time that
+    /// it has to answer.
     pub(super) fn step(&mut self, now: Instant, echoed: Challenge, wait: Duration) -> Probes {
         self.evaluate(echoed);
         self.search();
@@ -178,7 +182,8 @@ impl PathMtu {
         }
     }
 
-    /// Counts losses when the time to answer is over. `echoed` is the latest challenge that the peer has echoed.
+    /// Counts losses when the time to answer is over. `echoed` is the latest challenge that the
+    /// peer has echoed.
     fn evaluate(&mut self, echoed: Challenge) {
         for asked in &mut self.asked {
             asked.losses += u32::from(asked.challenge.is_some_and(|challenge| challenge < echoed));
@@ -270,7 +275,8 @@ impl PathMtu {
         self.go_on(now);
     }
 
-    /// Handles a report that no packet above `mtu` passes. A forged report can lower the size at most to the base size.
+    /// Handles a report that no packet above `mtu` passes. A forged report can lower the size at
+    /// most to the base size.
     pub(super) fn on_report(&mut self, now: Instant, mtu: usize) {
         let mtu = mtu.max(self.base);
         self.limit = self.limit.min(mtu + 1);

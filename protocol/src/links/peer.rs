@@ -45,7 +45,8 @@ enum RingRole {
 }
 
 impl Peer {
-    /// A peer that is down; its first hellos are due now. Challenges that were issued before do not prove its session.
+    /// A peer that is down; its first hellos are due now. Challenges that were issued before do not
+    /// prove its session.
     pub(super) fn new(local: &Endpoint, settings: &PeerSettings) -> Self {
         let node = settings.node;
         let addresses = settings.addresses.iter();
@@ -81,7 +82,8 @@ impl Peer {
     }
 
     pub(super) fn remote(&self, local: &Endpoint) -> Remote {
-        // The peer should avoid the links that are not connected or are poor, while another one works.
+        // The peer should avoid the links that are not connected or are poor, while another one
+        // works.
         let works = |link: &Link| link.is_connected() && link.estimator.quality() != Quality::Poor;
         Remote {
             boot: self.session.boot(),
@@ -100,7 +102,8 @@ impl Peer {
         }
     }
 
-    /// The earliest time at which this peer needs a call of [`handle_timeout`](Self::handle_timeout).
+    /// The earliest time at which this peer needs a call of
+    /// [`handle_timeout`](Self::handle_timeout).
     pub(super) fn deadline(&self, local: &Endpoint) -> Instant {
         let remote = self.remote(local);
         self.links
@@ -171,7 +174,8 @@ impl Peer {
         Ok(Opened { from, frame })
     }
 
-    /// Handles an authentic link frame that names this peer as its sender. `rest` follows its fields.
+    /// Handles an authentic link frame that names this peer as its sender. `rest` follows its
+    /// fields.
     pub(super) fn on_claim(
         &mut self,
         local: &mut Endpoint,
@@ -255,7 +259,8 @@ impl Peer {
         }
     }
 
-    /// This node seals with a sender key that the peer lacks. The next heartbeats tell it so, and they follow quickly.
+    /// This node seals with a sender key that the peer lacks. The next heartbeats tell it so, and
+    /// they follow quickly.
     pub(super) fn announce_keys(&mut self, local: &Endpoint) {
         self.links
             .iter_mut()
@@ -273,7 +278,8 @@ impl Peer {
         }
     }
 
-    /// Handles a link frame of the proven session that is no part of a handshake. Returns `false` if it is stale.
+    /// Handles a link frame of the proven session that is no part of a handshake. Returns `false`
+    /// if it is stale.
     fn on_heartbeat(&mut self, local: &mut Endpoint, at: usize, claim: &Claim) -> bool {
         let Claim { frame, bytes, .. } = *claim;
         let link = &mut self.links[at];
@@ -298,7 +304,8 @@ impl Peer {
         true
     }
 
-    /// Learns from a link frame of the proven session. `proof`: its fresh echo. `is_base`: it has at least the base size.
+    /// Learns from a link frame of the proven session. `proof`: its fresh echo. `is_base`: it has
+    /// at least the base size.
     fn on_link_frame(
         &mut self,
         local: &mut Endpoint,
@@ -332,7 +339,8 @@ impl Peer {
         }
     }
 
-    /// Handles a link frame that has come over link `at`, but belongs to a session that is not proven.
+    /// Handles a link frame that has come over link `at`, but belongs to a session that is not
+    /// proven.
     fn on_unproven(
         &mut self,
         local: &mut Endpoint,
@@ -381,8 +389,8 @@ impl Peer {
         Ok(())
     }
 
-    /// Checks that a claim does not use the packet numbers of a session that has ended. If its sender is alive, it learns
-    /// that it is a clone.
+    /// Checks that a claim does not use the packet numbers of a session that has ended. If its
+    /// sender is alive, it learns that it is a clone.
     fn check_numbers(
         &mut self,
         local: &mut Endpoint,
@@ -420,8 +428,9 @@ impl Peer {
         })
     }
 
-    /// Handles a datagram that claims to be from this peer, but comes from another address. It is always dropped. But a
-    /// second incarnation of a peer that is up may receive a refusal, so that its administrator learns the cause.
+    /// Handles a datagram that claims to be from this peer, but comes from another address. It is
+    /// always dropped. But a second incarnation of a peer that is up may receive a refusal, so that
+    /// its administrator learns the cause.
     fn on_unlisted(&mut self, local: &mut Endpoint, claim: Claim) {
         if self
             .session
@@ -440,7 +449,8 @@ impl Peer {
         }
     }
 
-    /// A second incarnation has proven that it is alive. Checks whether the incumbent is alive, too.
+    /// A second incarnation has proven that it is alive. Checks whether the incumbent is alive,
+    /// too.
     fn contend(&mut self, local: &Endpoint, claim: Claim) {
         if self.session.contend(local, claim) {
             self.begin_check(Check::quick(
@@ -451,7 +461,8 @@ impl Peer {
         }
     }
 
-    /// The incumbent has not answered. The new incarnation replaces it, provided that it sends from a configured address.
+    /// The incumbent has not answered. The new incarnation replaces it, provided that it sends from
+    /// a configured address.
     fn end_contest(&mut self, local: &mut Endpoint) {
         let Some(Contest { claim, after }) = self.session.contest.take() else {
             return;
@@ -462,7 +473,8 @@ impl Peer {
         }
     }
 
-    /// A frame to or from the peer was probably lost: watches its links, and compares them if there are several.
+    /// A frame to or from the peer was probably lost: watches its links, and compares them if there
+    /// are several.
     pub(super) fn compare_links(&mut self, local: &Endpoint) {
         self.links
             .iter_mut()
@@ -517,7 +529,8 @@ impl Peer {
             .unwrap_or_default()
     }
 
-    /// Starts the session of a claim, if the echo of `proof` shows that datagrams of the base size pass in both directions.
+    /// Starts the session of a claim, if the echo of `proof` shows that datagrams of the base size
+    /// pass in both directions.
     fn accept(&mut self, local: &mut Endpoint, at: usize, claim: &Claim, proof: Challenge) -> bool {
         if !proof.is_base() || claim.bytes < local.base_bytes(claim.source.address) {
             return false;
@@ -608,7 +621,8 @@ impl Peer {
         }
     }
 
-    /// Queues the frame of the ring at `range` of the batch: over the links in use, or over all connected ones.
+    /// Queues the frame of the ring at `range` of the batch: over the links in use, or over all
+    /// connected ones.
     pub(super) fn queue(&mut self, local: &mut Endpoint, range: &Range<usize>, is_redundant: bool) {
         let carriers = if is_redundant {
             u8::MAX

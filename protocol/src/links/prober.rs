@@ -14,39 +14,45 @@ use std::time::Duration;
 use super::frame::Challenge;
 use crate::time::Instant;
 
-/// Time between two probes that cannot wait for a heartbeat. So a lost one delays a start or a failover only a little.
+/// Time between two probes that cannot wait for a heartbeat. So a lost one delays a start or a
+/// failover only a little.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// A link that seems to work is not examined more often than this: by a ping while heartbeats are suppressed, by a
-/// comparison with the other links, or by a test of its path MTU because the ring has lost frames.
+/// A link that seems to work is not examined more often than this: by a ping while heartbeats are
+/// suppressed, by a comparison with the other links, or by a test of its path MTU because the ring
+/// has lost frames.
 pub const RECHECK: Duration = Duration::from_secs(1);
 
 /// The time in which the losses of a link can be measured. A link is watched for this long.
 pub const WATCHED: Duration = Duration::from_secs(5);
 
-/// Minimum time between two pings over different links. So a node with many peers sends at most 200 pings a second over
-/// each network, and as many over all watched links together.
+/// Minimum time between two pings over different links. So a node with many peers sends at most 200
+/// pings a second over each network, and as many over all watched links together.
 const CROWD_SPACING: Duration = Duration::from_millis(5);
 
-/// The longest time between two probes without an answer, in heartbeats. A node that starts or resumes sends probes
-/// itself, so this delays only networks that come back.
+/// The longest time between two probes without an answer, in heartbeats. A node that starts or
+/// resumes sends probes itself, so this delays only networks that come back.
 const SLOWEST_HEARTBEATS: u32 = 5;
 /// After this many hellos, their interval grows beyond the heartbeat interval.
 const HELLOS_QUICK: u32 = 100;
-/// Pings over a silent link wait for this fraction (1/8) of the silence so far, or of the time that is left.
+/// Pings over a silent link wait for this fraction (1/8) of the silence so far, or of the time that
+/// is left.
 const SILENT_SHARE: u32 = 8;
 
-/// Every fourth hello is small. Without it, a peer behind a path whose MTU is too small looks like one that is not running.
+/// Every fourth hello is small. Without it, a peer behind a path whose MTU is too small looks like
+/// one that is not running.
 const SMALL_EVERY: u32 = 4;
 /// Every fifth heartbeat tests the packet size in use.
 const WIDE_EVERY: u32 = 5;
-/// Quick heartbeats after a pause of this node. The peer may have ended the session, and each can prove a new one.
+/// Quick heartbeats after a pause of this node. The peer may have ended the session, and each can
+/// prove a new one.
 const URGENT_BEATS: u32 = 5;
 
 /// Schedules the probes of one link. It sends nothing itself.
 #[derive(Debug)]
 pub(super) struct Prober {
-    /// When the next probe is due: usually, if the link is watched, and if heartbeats are suppressed.
+    /// When the next probe is due: usually, if the link is watched, and if heartbeats are
+    /// suppressed.
     usual: Instant,
     watched: Instant,
     suppressed: Instant,
@@ -85,7 +91,8 @@ pub(super) struct Pace {
     suppressed: Duration,
 }
 
-/// A few quick pings that find out whether the peer answers over this link right now. The first answer ends them.
+/// A few quick pings that find out whether the peer answers over this link right now. The first
+/// answer ends them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Check {
     /// An echo of this challenge or of a later one is an answer.
@@ -98,7 +105,8 @@ pub(super) struct Check {
 }
 
 impl Pace {
-    /// The pace of a node with this many connected links, and this many peers for which no token vouches.
+    /// The pace of a node with this many connected links, and this many peers for which no token
+    /// vouches.
     pub(super) fn new(heartbeat: Duration, links: usize, unvouched: usize) -> Self {
         let [links, unvouched] =
             [links, unvouched].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
@@ -112,7 +120,8 @@ impl Pace {
 }
 
 impl Check {
-    /// For a comparison of links. A path that loses every third datagram rarely loses four pings or their answers.
+    /// For a comparison of links. A path that loses every third datagram rarely loses four pings or
+    /// their answers.
     pub(super) const fn thorough(now: Instant, first: Challenge, answer_timeout: Duration) -> Self {
         Self {
             first,
@@ -136,7 +145,8 @@ impl Check {
 }
 
 impl Prober {
-    /// The prober of a link that has just been connected or disconnected. Its first probe is due `at`.
+    /// The prober of a link that has just been connected or disconnected. Its first probe is due
+    /// `at`.
     pub(super) const fn new(at: Instant) -> Self {
         Self {
             usual: at,
@@ -182,11 +192,11 @@ impl Prober {
         self.count.is_multiple_of(SMALL_EVERY)
     }
 
-    /// Counts a heartbeat, and plans the next one. `silence`: for how long nothing has arrived, and how much of the timeout
-    /// is left. Returns the interval for which this heartbeat stands.
+    /// Counts a heartbeat, and plans the next one. `silence`: for how long nothing has arrived, and
+    /// how much of the timeout is left. Returns the interval for which this heartbeat stands.
     ///
-    /// The pings over a silent link speed up again towards the end of the timeout, so that a peer that returns just in time
-    /// is heard in time.
+    /// The pings over a silent link speed up again towards the end of the timeout, so that a peer
+    /// that returns just in time is heard in time.
     pub(super) fn on_heartbeat(
         &mut self,
         now: Instant,
@@ -210,8 +220,9 @@ impl Prober {
         if is_silent { slow } else { pace.usual }
     }
 
-    /// Whether the last heartbeat tests the packet size in use. `answer_timeout`: how long an answer may take. If that is long, the
-    /// path may be a slow one with a queue, and large pings become rare.
+    /// Whether the last heartbeat tests the packet size in use. `answer_timeout`: how long an
+    /// answer may take. If that is long, the path may be a slow one with a queue, and large pings
+    /// become rare.
     pub(super) fn take_wide(&mut self, answer_timeout: Duration) -> bool {
         let is_wide = self.count.is_multiple_of(WIDE_EVERY)
             && self.last.since(self.last_wide) >= answer_timeout * WIDE_EVERY;
@@ -236,8 +247,8 @@ impl Prober {
         self.watched_until = now + WATCHED;
     }
 
-    /// The peer is reachable, or the network has just come back: the next hellos follow each other quickly. Peers that come
-    /// up at the same time can then form a ring in one step.
+    /// The peer is reachable, or the network has just come back: the next hellos follow each other
+    /// quickly. Peers that come up at the same time can then form a ring in one step.
     pub(super) fn hurry_hellos(&mut self, now: Instant, heartbeat: Duration) {
         if self.hello_wait >= heartbeat {
             self.hello_wait = RETRY;
@@ -246,7 +257,8 @@ impl Prober {
         self.count %= SMALL_EVERY;
     }
 
-    /// This node was paused, or has urgent news: the next probe is due now, and some heartbeats follow quickly.
+    /// This node was paused, or has urgent news: the next probe is due now, and some heartbeats
+    /// follow quickly.
     pub(super) fn resume(&mut self, now: Instant) {
         self.plan(now);
         self.urgent = URGENT_BEATS;
@@ -270,7 +282,8 @@ impl Prober {
         self.check.map(|check| check.due)
     }
 
-    /// Advances the check. `echoed`: the latest challenge that the peer has echoed. Returns whether to send a ping.
+    /// Advances the check. `echoed`: the latest challenge that the peer has echoed. Returns whether
+    /// to send a ping.
     pub(super) fn poll_check(&mut self, now: Instant, echoed: Challenge) -> bool {
         let Some(mut check) = self.check.take_if(|check| check.due <= now) else {
             return false;

@@ -1,20 +1,23 @@
 //! The quality of the link to a peer: losses in each direction, and late answers.
 //!
-//! Link frames to one peer are numbered. Each one reports how many of the peer's frames have arrived ([`Tally`]).
-//! Heartbeats produce about twenty of them a second in each direction. This rate does not depend on other traffic, so
-//! all periods have the same weight.
+//! Link frames to one peer are numbered. Each one reports how many of the peer's frames have
+//! arrived ([`Tally`]). Heartbeats produce about twenty of them a second in each direction. This
+//! rate does not depend on other traffic, so all periods have the same weight.
 //!
-//! Two hypotheses are tested against each other: "more than every second frame is lost" against "fewer than every third
-//! one", and "every fifth answer is late" against "one in twenty". The evidence is the sum of each frame's
-//! log-likelihood ratio, never below zero (Page 1954, "Continuous inspection schemes"). A path that loses most of its
-//! frames is detected within seconds, and one that loses three of ten almost never.
+//! Two hypotheses are tested against each other: "more than every second frame is lost" against
+//! "fewer than every third one", and "every fifth answer is late" against "one in twenty". The
+//! evidence is the sum of each frame's log-likelihood ratio, never below zero (Page 1954,
+//! "Continuous inspection schemes"). A path that loses most of its frames is detected within
+//! seconds, and one that loses three of ten almost never.
 //!
-//! The *share* of lost frames is what administrators see. An outage is not packet loss: a long gap on a link that was losing
-//! nothing does not count, and losses are reported only after several separate gaps.
+//! The *share* of lost frames is what administrators see. An outage is not packet loss: a long gap
+//! on a link that was losing nothing does not count, and losses are reported only after several
+//! separate gaps.
 //!
-//! A poor link is good again after a period without evidence: two seconds, doubled after each relapse, up to five
-//! minutes. By then, a second test must have decided for "every fourth frame is lost" against "two of five". Otherwise
-//! a link between these shares would change its quality repeatedly, and its node would enter and leave the ring.
+//! A poor link is good again after a period without evidence: two seconds, doubled after each
+//! relapse, up to five minutes. By then, a second test must have decided for "every fourth frame is
+//! lost" against "two of five". Otherwise a link between these shares would change its quality
+//! repeatedly, and its node would enter and leave the ring.
 
 use super::{backoff::Backoff, prober::WATCHED};
 use crate::{mutant, time::Instant};
@@ -57,7 +60,8 @@ pub(super) struct QualityEstimator {
     from: Direction,
     to: Direction,
     late: Evidence,
-    /// Heartbeats since the last frame from the peer. Losses show in the numbers only when a later frame arrives.
+    /// Heartbeats since the last frame from the peer. Losses show in the numbers only when a later
+    /// frame arrives.
     silent_beats: u32,
     /// Whether an answer was overdue at the last heartbeat.
     overdue: bool,
@@ -66,7 +70,8 @@ pub(super) struct QualityEstimator {
     probation: Option<Probation>,
     /// Time without evidence after which a poor link is good again.
     backoff: Backoff,
-    /// Since when losses have been above [`LOSSY`], or below [`LOSSY_OVER`] after they were reported.
+    /// Since when losses have been above [`LOSSY`], or below [`LOSSY_OVER`] after they were
+    /// reported.
     lossy: Option<Instant>,
     reported_lossy: bool,
 }
@@ -104,16 +109,16 @@ const LOST_MAX: u32 = 4;
 
 /// ln(0.65 / 0.35) in thousandths: added for a lost frame, subtracted for a received one.
 const LOSS_WEIGHT: u32 = 619;
-/// ln(0.75 / 0.6) and ln(0.4 / 0.25) in thousandths: added to the evidence of a recovery for a received frame, and subtracted
-/// for a lost one.
+/// ln(0.75 / 0.6) and ln(0.4 / 0.25) in thousandths: added to the evidence of a recovery for a
+/// received frame, and subtracted for a lost one.
 const CAME_RECOVERS: u32 = 223;
 const LOST_RELAPSES: u32 = 470;
 /// Evidence at which a link has recovered: 27 frames without a loss.
 const RECOVERY_LIMIT: u32 = 6_000;
 
-/// Answers that are overdue for one and a half peer timeouts make a link poor. (If the link is cut completely, the
-/// session ends earlier.) A heartbeat without an overdue answer subtracts an eighth of the weight: the ratio of ln(0.95
-/// / 0.8) to ln(0.2 / 0.05).
+/// Answers that are overdue for one and a half peer timeouts make a link poor. (If the link is cut
+/// completely, the session ends earlier.) A heartbeat without an overdue answer subtracts an eighth
+/// of the weight: the ratio of ln(0.95 / 0.8) to ln(0.2 / 0.05).
 const LATE_HALF_TIMEOUTS: u32 = 3;
 const PROMPT_SHARE: u32 = 8;
 /// Evidence at which a link is poor. At half of it the link is suspect, at a quarter doubtful.
@@ -126,13 +131,16 @@ const DOUBTFUL_LOST: u32 = WHOLE / 6;
 const DOUBTFUL_BEATS: u32 = 3;
 /// A poor link that loses a larger share than this cannot become good.
 const CLEAN_LOST: u32 = WHOLE / 5 * 2;
-/// A link is also good after this many probations if there are too few frames for the test of its recovery.
+/// A link is also good after this many probations if there are too few frames for the test of its
+/// recovery.
 const PROBATIONS_UNSURE: u32 = 5;
 
-/// Losses at which a warning is logged, and those below which they count as over. Either must last for [`WATCHED`].
+/// Losses at which a warning is logged, and those below which they count as over. Either must last
+/// for [`WATCHED`].
 const LOSSY: u32 = WHOLE / 20;
 const LOSSY_OVER: u32 = WHOLE / 50;
-/// The warning needs more gaps than this in one direction. The share from a single one lasts while few frames arrive.
+/// The warning needs more gaps than this in one direction. The share from a single one lasts while
+/// few frames arrive.
 const LOSSY_GAPS: u32 = 4;
 
 impl Evidence {
@@ -197,7 +205,8 @@ impl QualityEstimator {
         }
     }
 
-    /// A session begins. Frames lost between sessions, and the end of the last session, are no evidence about this one.
+    /// A session begins. Frames lost between sessions, and the end of the last session, are no
+    /// evidence about this one.
     pub(super) fn begin(&mut self) {
         self.seen = None;
         self.reported = None;
@@ -248,7 +257,8 @@ impl QualityEstimator {
 
     /// Records the state of answers at a heartbeat.
     ///
-    /// `overdue`: the last echoed challenge is older than allowed. `beats`: number of heartbeats in a peer timeout.
+    /// `overdue`: the last echoed challenge is older than allowed. `beats`: number of heartbeats in
+    /// a peer timeout.
     pub(super) fn on_beat(&mut self, overdue: bool, beats: u32) {
         self.overdue = overdue;
         self.silent_beats = self.silent_beats.saturating_add(1);
@@ -289,7 +299,8 @@ impl QualityEstimator {
         self.to.recovery = Evidence(0);
     }
 
-    /// The quality that counts if the evidence shows `found`. A link that was poor is not good again at once.
+    /// The quality that counts if the evidence shows `found`. A link that was poor is not good
+    /// again at once.
     fn evaluate_probation(&mut self, now: Instant, found: Quality) -> Quality {
         let Some(probation) = &mut self.probation else {
             if found == Quality::Poor {
@@ -298,8 +309,8 @@ impl QualityEstimator {
             return found;
         };
         if found >= Quality::Suspect {
-            // The evidence restarts at zero. Otherwise, what was collected in a long period of losses would delay the
-            // recovery.
+            // The evidence restarts at zero. Otherwise, what was collected in a long period of
+            // losses would delay the recovery.
             self.from.evidence = Evidence(0);
             self.to.evidence = Evidence(0);
             self.late = Evidence(0);
@@ -327,7 +338,8 @@ impl QualityEstimator {
         Quality::Good
     }
 
-    /// `Some(true)` when losses have been high for [`WATCHED`], `Some(false)` when they have been over for that long.
+    /// `Some(true)` when losses have been high for [`WATCHED`], `Some(false)` when they have been
+    /// over for that long.
     pub(super) fn evaluate_losses(&mut self, now: Instant) -> Option<bool> {
         let most = self.from.lost.max(self.to.lost);
         let turns = if self.reported_lossy {
@@ -371,7 +383,8 @@ impl QualityEstimator {
         evidence > 0 || self.quality != Quality::Good || self.probation.is_some() || is_lossy
     }
 
-    /// The link has lost several frames in a row while another link to the peer has lost none: it is poor.
+    /// The link has lost several frames in a row while another link to the peer has lost none: it
+    /// is poor.
     pub(super) fn mark_poor(&mut self, now: Instant) {
         self.begin_probation(now);
         self.quality = Quality::Poor;
@@ -427,8 +440,9 @@ mod tests {
             (self.random >> 33) % 100 < percent
         }
 
-        /// Sends twenty frames a second in each direction, and loses `to` and `from` percent of them. Stops when `one`
-        /// finds the link poor or good again. Returns the time that this took, and the new quality.
+        /// Sends twenty frames a second in each direction, and loses `to` and `from` percent of
+        /// them. Stops when `one` finds the link poor or good again. Returns the time that this
+        /// took, and the new quality.
         fn run(&mut self, to: u64, from: u64, most: Duration) -> Option<(Duration, Quality)> {
             let start = self.now;
             while self.now.since(start) < most {

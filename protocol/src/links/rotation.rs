@@ -1,16 +1,17 @@
-//! The rotation of the token, as the links see it. While the token circulates, heartbeats are suppressed.
+//! The rotation of the token, as the links see it. While the token circulates, heartbeats are
+//! suppressed.
 //!
-//! Each visit of the token shows that all members of the ring are alive. So a node pings the links to them only
-//! occasionally, about twice a second in total, to measure loss, latency and path MTU. This cost does not grow with the
-//! number of nodes. Pings resume at the normal rate
+//! Each visit of the token shows that all members of the ring are alive. So a node pings the links
+//! to them only occasionally, about twice a second in total, to measure loss, latency and path MTU.
+//! This cost does not grow with the number of nodes. Pings resume at the normal rate
 //!
 //! - to all members, when the token is overdue;
 //! - over a link with an unanswered ping;
 //! - to all peers outside the ring.
 //!
-//! Nothing comes from the members of an idle ring while the token is held. A member may be paused when the token is
-//! forwarded, and must have as much time as in a busy ring. So its silence counts from the end of the hold, and a dead
-//! member may be detected later by the length of a hold.
+//! Nothing comes from the members of an idle ring while the token is held. A member may be paused
+//! when the token is forwarded, and must have as much time as in a busy ring. So its silence counts
+//! from the end of the hold, and a dead member may be detected later by the length of a hold.
 
 use std::time::Duration;
 
@@ -30,12 +31,15 @@ pub struct TokenVisit<'a> {
     pub members: &'a [Member],
     /// The time of the visit.
     pub at: Instant,
-    /// How long the token may have been held since, or may still be held, at this node or at another one.
+    /// How long the token may have been held since, or may still be held, at this node or at
+    /// another one.
     pub hold: Duration,
-    /// The member whose pause was announced, if there is one. Its silence ends no session. If it is this node, the silence of the
-    /// others ends none: after the pause, the network may be late. It is also this node while the ring waits for a queue.
+    /// The member whose pause was announced, if there is one. Its silence ends no session. If it is
+    /// this node, the silence of the others ends none: after the pause, the network may be late. It
+    /// is also this node while the ring waits for a queue.
     pub awaited: Option<NodeId>,
-    /// The last time at which this node retransmitted a frame twice in a row. A path may carry less than before.
+    /// The last time at which this node retransmitted a frame twice in a row. A path may carry less
+    /// than before.
     pub repeated_at: Instant,
     /// A member has more to send than it may.
     pub is_saturated: bool,
@@ -64,8 +68,8 @@ pub(super) struct Rotation {
     sizes_tested_at: Instant,
 }
 
-/// The token is overdue if it takes a quarter longer than the last rotation, within these limits. An idle ring holds it for
-/// 180 ms.
+/// The token is overdue if it takes a quarter longer than the last rotation, within these limits.
+/// An idle ring holds it for 180 ms.
 const OVERDUE_MIN: Duration = Duration::from_millis(250);
 const OVERDUE_MAX: Duration = Duration::from_millis(400);
 
@@ -80,7 +84,8 @@ impl Rotation {
         self.ring == Some(ring)
     }
 
-    /// Records the last visit of the token to node `me`. Returns whether heartbeats are no longer suppressed.
+    /// Records the last visit of the token to node `me`. Returns whether heartbeats are no longer
+    /// suppressed.
     pub(super) fn update(
         &mut self,
         now: Instant,
@@ -106,8 +111,9 @@ impl Rotation {
         std::mem::replace(&mut self.is_suppressed, is_suppressed) && !is_suppressed
     }
 
-    /// Whether to test the path MTU to all members now. A frame was lost twice in a row, by chance or because of its size.
-    /// The next regular test of a link may be seconds away, and meanwhile the ring would wait for the frame.
+    /// Whether to test the path MTU to all members now. A frame was lost twice in a row, by chance
+    /// or because of its size. The next regular test of a link may be seconds away, and meanwhile
+    /// the ring would wait for the frame.
     pub(super) fn take_size_test(&mut self, now: Instant, visit: &TokenVisit<'_>) -> bool {
         let is_due =
             visit.repeated_at > self.sizes_tested_at && now.since(self.sizes_tested_at) >= RECHECK;
@@ -143,7 +149,8 @@ impl Rotation {
         self.successor
     }
 
-    /// Until this time, the token is a sign that the members are alive: they have forwarded it, or it may be held.
+    /// Until this time, the token is a sign that the members are alive: they have forwarded it, or
+    /// it may be held.
     pub(super) fn vouches_until(&self) -> Instant {
         self.last_visit + self.hold
     }

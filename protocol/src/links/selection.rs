@@ -1,15 +1,16 @@
 //! Link selection: which links carry the frames to a peer.
 //!
-//! Each node chooses for itself and for each peer. A link with losses or late answers is avoided while a better one is
-//! connected. A link that comes back is used again when it was good for a while; that time doubles with each failure.
+//! Each node chooses for itself and for each peer. A link with losses or late answers is avoided
+//! while a better one is connected. A link that comes back is used again when it was good for a
+//! while; that time doubles with each failure.
 //!
-//! A link can fail under load. The ring then retransmits the token, over all connected links. This starts a *comparison*:
-//! each link to the peer gets some pings within a tenth of a second. If one link answers and another does not, the silent
-//! one is poor, and the peer learns that at once.
+//! A link can fail under load. The ring then retransmits the token, over all connected links. This
+//! starts a *comparison*: each link to the peer gets some pings within a tenth of a second. If one
+//! link answers and another does not, the silent one is poor, and the peer learns that at once.
 //!
-//! The token shows only links between neighbours on the ring. For all others, the recipient notices the loss: it requests a
-//! frame, and gets it from another member. Then it compares its links to the frame's sender
-//! ([`Links::compare`](super::Links::compare)).
+//! The token shows only links between neighbours on the ring. For all others, the recipient notices
+//! the loss: it requests a frame, and gets it from another member. Then it compares its links to
+//! the frame's sender ([`Links::compare`](super::Links::compare)).
 //!
 //! ```text
 //!   link 0 is cut      token again, over both links       link 0 has not answered, link 1 has
@@ -94,7 +95,8 @@ impl Selection {
         std::mem::replace(&mut self.avoided, avoided) != avoided
     }
 
-    /// Begins a comparison with the challenge `first`, unless the last one is recent. The caller checks the links.
+    /// Begins a comparison with the challenge `first`, unless the last one is recent. The caller
+    /// checks the links.
     pub(super) fn begin_comparison(&mut self, now: Instant, first: Challenge) -> bool {
         self.comparison = (self.compare_after <= now).then_some(first);
         self.comparison.is_some()
@@ -104,7 +106,8 @@ impl Selection {
         self.comparison = None;
     }
 
-    /// The checks are over. If some links have answered and others have not, those are poor, and it returns the former.
+    /// The checks are over. If some links have answered and others have not, those are poor, and it
+    /// returns the former.
     pub(super) fn end_comparison(
         &mut self,
         now: Instant,
@@ -172,8 +175,8 @@ impl Selection {
         }
     }
 
-    /// The best connected link. The link in use stays unless another one is healthier, or has a higher priority and was good
-    /// for long enough.
+    /// The best connected link. The link in use stays unless another one is healthier, or has a
+    /// higher priority and was good for long enough.
     fn best<'l>(
         &self,
         now: Instant,
@@ -241,10 +244,12 @@ impl Selection {
         if self.quality < Quality::Suspect
             && local.timeouts.poor_min().is_some_and(|min| poor_for < min)
         {
-            // Short outages and pauses in a row look like a poor link, and corosync would keep the node.
+            // Short outages and pauses in a row look like a poor link, and corosync would keep the
+            // node.
             quality = quality.min(Quality::Doubtful);
         } else if quality == Quality::Poor && connected > 1 && poor_for < RECHECK {
-            // One link may still count as poor because of the last comparison, and answer again in a moment.
+            // One link may still count as poor because of the last comparison, and answer again in
+            // a moment.
             quality = self.quality.max(Quality::Suspect);
         }
         if std::mem::replace(&mut self.quality, quality) != quality {

@@ -1,20 +1,22 @@
 //! The session with one peer: which incarnation has it, and what another one gets.
 //!
-//! A datagram may come from another incarnation of a node than the one with the proven session. Three questions decide
-//! what happens:
+//! A datagram may come from another incarnation of a node than the one with the proven session.
+//! Three questions decide what happens:
 //!
-//! 1. *Is the new incarnation alive?* It is if it echoes a fresh challenge. Until then nothing is stored about it.
+//! 1. *Is the new incarnation alive?* It is if it echoes a fresh challenge. Until then nothing is
+//!    stored about it.
 //! 2. *Does it send from the configured address of its node?* Otherwise it is never accepted.
-//! 3. *Is the proven incarnation alive, too?* It is if it echoes a challenge that was issued after the new one
-//!    appeared. Then two nodes use the same node id. The proven one stays; the new one receives a refusal and stops.
+//! 3. *Is the proven incarnation alive, too?* It is if it echoes a challenge that was issued after
+//!    the new one appeared. Then two nodes use the same node id. The proven one stays; the new one
+//!    receives a refusal and stops.
 //!
-//! An attacker without the key can delay or repeat datagrams, but cannot produce an echo. So it can neither replace a
-//! node nor cause a node to be refused.
+//! An attacker without the key can delay or repeat datagrams, but cannot produce an echo. So it can
+//! neither replace a node nor cause a node to be refused.
 //!
-//! "Port unreachable" messages (RFC 792, RFC 4443) never end a session, and shorten no timeout. A machine sends them when no
-//! daemon runs, but so does a firewall that rejects packets for a moment, and any machine on the path can forge them. They
-//! only name the cause when the peer timeout has expired. The proof that a daemon has died is its
-//! [crash notice](super::CrashNotice).
+//! "Port unreachable" messages (RFC 792, RFC 4443) never end a session, and shorten no timeout. A
+//! machine sends them when no daemon runs, but so does a firewall that rejects packets for a
+//! moment, and any machine on the path can forge them. They only name the cause when the peer
+//! timeout has expired. The proof that a daemon has died is its [crash notice](super::CrashNotice).
 
 use std::time::Duration;
 
@@ -42,12 +44,13 @@ pub(super) struct Session {
     /// [`LinkEvent::PeerUp`] was reported. That waits for the peer's first sender keys.
     is_reported: bool,
     pub(super) contest: Option<Contest>,
-    /// Only challenges from this one on can prove a session. It is raised whenever a session ends, so that recorded
-    /// datagrams of that session cannot prove it again.
+    /// Only challenges from this one on can prove a session. It is raised whenever a session ends,
+    /// so that recorded datagrams of that session cannot prove it again.
     pub(super) floor: Challenge,
     /// The peer was last refused because it speaks only these versions, at this time.
     pub(super) refused: Option<VersionRefusal>,
-    /// The incarnation that was last reported as unreachable, and when, unless it has echoed a later challenge.
+    /// The incarnation that was last reported as unreachable, and when, unless it has echoed a
+    /// later challenge.
     unreachable: Option<ClosedPort>,
     /// The last crash notice that ended a session: its incarnation and its packet number.
     crash_notice: Option<UsedNumbers>,
@@ -60,8 +63,8 @@ struct ClosedPort {
     at: Instant,
 }
 
-/// Two incarnations of one node that may both be alive. The links to the old one are checked. After a restart it is silent,
-/// and the new one replaces it. If it answers, the new one is refused.
+/// Two incarnations of one node that may both be alive. The links to the old one are checked. After
+/// a restart it is silent, and the new one replaces it. If it answers, the new one is refused.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Contest {
     /// The latest claim of the new incarnation.
@@ -70,7 +73,8 @@ pub(super) struct Contest {
     pub(super) after: Challenge,
 }
 
-/// An authentic link frame. Unless its session is proven, it may be a replay, or come from a second node with the same node id.
+/// An authentic link frame. Unless its session is proven, it may be a replay, or come from a second
+/// node with the same node id.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claim {
     pub(super) member: Member,
@@ -87,17 +91,20 @@ pub(super) struct Claim {
 /// Why a link, or the session of a peer, has ended.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum DownCause {
-    /// No datagram arrived from the peer for [`LinkSettings::peer_timeout`](super::LinkSettings::peer_timeout).
+    /// No datagram arrived from the peer for
+    /// [`LinkSettings::peer_timeout`](super::LinkSettings::peer_timeout).
     Silent,
-    /// Datagrams arrive from the peer, but for longer than the peer timeout none echoed a challenge of this node. Only one
-    /// direction of the path works.
+    /// Datagrams arrive from the peer, but for longer than the peer timeout none echoed a challenge
+    /// of this node. Only one direction of the path works.
     OneWay,
-    /// The same as [`Silent`](Self::Silent), and the peer's machine reported "port unreachable" meanwhile.
+    /// The same as [`Silent`](Self::Silent), and the peer's machine reported "port unreachable"
+    /// meanwhile.
     Unreachable,
-    /// The peer's daemon has exited without leaving the ring: see [`CrashNotice`](super::CrashNotice).
+    /// The peer's daemon has exited without leaving the ring: see
+    /// [`CrashNotice`](super::CrashNotice).
     Crashed,
-    /// Smaller datagrams pass in both directions, but for seconds none of the base size did. The cause is an MTU or a
-    /// firewall on the path.
+    /// Smaller datagrams pass in both directions, but for seconds none of the base size did. The
+    /// cause is an MTU or a firewall on the path.
     BaseSizeLost,
     /// A newer incarnation of the same node replaced it.
     Replaced,
@@ -220,9 +227,11 @@ impl Session {
         false
     }
 
-    /// The proven incarnation has echoed `proof`. Returns the claim that must be refused therefore, if there is one.
+    /// The proven incarnation has echoed `proof`. Returns the claim that must be refused therefore,
+    /// if there is one.
     pub(super) fn on_echo(&mut self, proof: Challenge) -> Option<Claim> {
-        // An answer to an older ping proves nothing: it was in flight when "port unreachable" arrived.
+        // An answer to an older ping proves nothing: it was in flight when "port unreachable"
+        // arrived.
         self.unreachable.take_if(|port| proof.issued() >= port.at);
         self.contest
             .take_if(|contest| proof >= contest.after)
@@ -262,8 +271,8 @@ impl Session {
             .is_some_and(|port| Some(port.boot) == self.boot())
     }
 
-    /// This incarnation still sends. Returns whether the machine at its address has reported long ago that no daemon runs
-    /// there: then it is another machine.
+    /// This incarnation still sends. Returns whether the machine at its address has reported long
+    /// ago that no daemon runs there: then it is another machine.
     pub(super) fn is_address_taken(&mut self, now: Instant, boot: BootId) -> bool {
         self.unreachable
             .take_if(|port| port.boot == boot && now.since(port.at) > LAST_MAX)
@@ -331,8 +340,8 @@ impl Claim {
         }
     }
 
-    /// Answers a claim that has come over no configured link. The answer is not larger than the claim. All such answers share
-    /// one rate limit.
+    /// Answers a claim that has come over no configured link. The answer is not larger than the
+    /// claim. All such answers share one rate limit.
     pub(super) fn answer(&self, local: &mut Endpoint, kind: Kind) {
         if !local.is_stopped && local.unknown_senders.take(local.now) {
             let base = local.base_bytes(self.source.address);
@@ -358,7 +367,8 @@ impl Claim {
         }
     }
 
-    /// Handles a claim to this node's own id. Of two nodes with one id, the one that has peers stays.
+    /// Handles a claim to this node's own id. Of two nodes with one id, the one that has peers
+    /// stays.
     pub(super) fn on_own_id(
         &self,
         local: &mut Endpoint,

@@ -8,8 +8,8 @@ use crate::{
     version::Versions,
 };
 
-/// The number of a link, 0 to 7. A link is one network that connects the nodes, for example that of the addresses
-/// `ring1_addr`.
+/// The number of a link, 0 to 7. A link is one network that connects the nodes, for example that of
+/// the addresses `ring1_addr`.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct LinkId(u8);
 
@@ -116,7 +116,8 @@ pub enum LinkMode {
 /// How soon a member that does not respond is evicted.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum FailureDetection {
-    /// After the peer timeout or the token timeout, and after a few seconds of heavy loss or late answers.
+    /// After the peer timeout or the token timeout, and after a few seconds of heavy loss or late
+    /// answers.
     #[default]
     Fast,
     /// Never before the peer timeout, which stands for corosync's `token` plus `consensus`.
@@ -138,8 +139,8 @@ impl FailureDetection {
 pub struct PeerSettings {
     /// The node's id.
     pub node: NodeId,
-    /// The addresses at which the peer is reached, and the only ones from which it may send. Only links on which this
-    /// node has an address, too; at least one.
+    /// The addresses at which the peer is reached, and the only ones from which it may send. Only
+    /// links on which this node has an address, too; at least one.
     pub addresses: Addresses,
 }
 
@@ -150,25 +151,28 @@ pub struct LinkSettings {
     pub node: NodeId,
     /// How datagrams are protected.
     pub protection: Protection,
-    /// The cluster's name. All keys are derived from it, so clusters with the same key are still separate.
+    /// The cluster's name. All keys are derived from it, so clusters with the same key are still
+    /// separate.
     pub cluster_name: String,
     /// All other nodes of the cluster.
     pub peers: Vec<PeerSettings>,
-    /// The largest IP packet that may be sent, in bytes (corosync's `netmtu`). At least 576; 9,216 by default. The
-    /// links detect how much each path carries, up to this size.
+    /// The largest IP packet that may be sent, in bytes (corosync's `netmtu`). At least 576; 9,216
+    /// by default. The links detect how much each path carries, up to this size.
     pub netmtu: u16,
     /// Time between two heartbeats to a peer. 100 ms by default; 10 ms to 2 s.
     pub heartbeat: Duration,
-    /// A peer that was silent for this long is reported as down. One second by default. At least three heartbeats, so
-    /// that one lost datagram does not count as a dead node.
+    /// A peer that was silent for this long is reported as down. One second by default. At least
+    /// three heartbeats, so that one lost datagram does not count as a dead node.
     pub peer_timeout: Duration,
     /// Whether anything but proof may evict a peer before the peer timeout.
     pub detection: FailureDetection,
     /// Which links carry the frames.
     pub mode: LinkMode,
-    /// The priority of each link, by number, for [`LinkMode::Passive`]. The highest one is preferred.
+    /// The priority of each link, by number, for [`LinkMode::Passive`]. The highest one is
+    /// preferred.
     pub priorities: [u8; LinkId::COUNT],
-    /// The versions of the protocol that this node speaks: [`Versions::OURS`], unless a test simulates another release.
+    /// The versions of the protocol that this node speaks: [`Versions::OURS`], unless a test
+    /// simulates another release.
     pub versions: Versions,
 }
 
@@ -183,8 +187,8 @@ impl LinkSettings {
     pub const HEARTBEAT_DEFAULT: Duration = Duration::from_millis(100);
     /// The shortest time between two heartbeats.
     pub const HEARTBEAT_MIN: Duration = Duration::from_millis(10);
-    /// The longest time between two heartbeats. A heartbeat echoes the last received challenge, which must not have
-    /// expired by then.
+    /// The longest time between two heartbeats. A heartbeat echoes the last received challenge,
+    /// which must not have expired by then.
     pub const HEARTBEAT_MAX: Duration = Duration::from_secs(2);
     /// The default silence after which a peer is down.
     pub const PEER_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
@@ -220,8 +224,8 @@ impl LinkSettings {
         }
     }
 
-    /// The largest frame that, sealed, fits into one IPv4 packet of `netmtu` bytes. Over IPv6 the limit is 20 bytes
-    /// lower; there, the size that the links find for the path applies.
+    /// The largest frame that, sealed, fits into one IPv4 packet of `netmtu` bytes. Over IPv6 the
+    /// limit is 20 bytes lower; there, the size that the links find for the path applies.
     pub fn frame_bytes_max(&self) -> usize {
         usize::from(self.netmtu).saturating_sub(IPV4_UDP_BYTES + OVERHEAD_BYTES)
     }

@@ -10,7 +10,8 @@ use crate::{
     version::Versions,
 };
 
-/// Number and size of datagrams. Sizes include the sealed header and tag, but not the IP and UDP headers.
+/// Number and size of datagrams. Sizes include the sealed header and tag, but not the IP and UDP
+/// headers.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Traffic {
     /// Number of datagrams.
@@ -44,11 +45,13 @@ pub struct LinkStats {
     pub dropped: Drops,
     /// Frames of the ring that were dropped because no recipient had a proven session.
     pub unreachable: u64,
-    /// Frames of the ring that were dropped because they were too large. A non-zero value is a bug in this daemon.
+    /// Frames of the ring that were dropped because they were too large. A non-zero value is a bug
+    /// in this daemon.
     pub too_large: u64,
     /// "Port unreachable" messages about a peer that is up.
     pub hints: u64,
-    /// "Port unreachable" messages that match no peer that is up, or quote no datagram of this node.
+    /// "Port unreachable" messages that match no peer that is up, or quote no datagram of this
+    /// node.
     pub hints_ignored: u64,
 }
 
@@ -57,7 +60,8 @@ pub struct LinkStats {
 pub struct Drops {
     /// Shorter than a sealed header and tag.
     pub too_short: u64,
-    /// With an unknown version, from a node with other versions, or not a datagram of this protocol.
+    /// With an unknown version, from a node with other versions, or not a datagram of this
+    /// protocol.
     pub header: u64,
     /// From a cluster with another name.
     pub other_cluster: u64,
@@ -213,7 +217,8 @@ pub struct PeerStatus {
     pub session: Option<BootId>,
     /// Quality of the best link to the peer.
     pub quality: Quality,
-    /// The largest frame that reaches the peer over all links in use, in bytes; 0 while the peer is down.
+    /// The largest frame that reaches the peer over all links in use, in bytes; 0 while the peer is
+    /// down.
     pub frame_bytes: usize,
     /// Set if the peer was refused and has no session since.
     pub refused: Option<VersionRefusal>,
@@ -243,7 +248,8 @@ pub struct LinkStatus {
     pub is_in_use: bool,
     /// Time at which the link was last connected or disconnected.
     pub since: Instant,
-    /// When the last authentic datagram arrived, with or without a session. Without one, it may have been replayed.
+    /// When the last authentic datagram arrived, with or without a session. Without one, it may
+    /// have been replayed.
     pub heard: Option<Instant>,
     /// It has been losing packets for several seconds.
     pub is_lossy: bool,
@@ -257,7 +263,8 @@ pub struct LinkStatus {
     pub lost_from_percent: u32,
     /// Share of link frames to the peer that are lost, in percent, over recent frames.
     pub lost_to_percent: u32,
-    /// The largest IP packet known to reach the peer, in bytes; `None` while the link is not connected.
+    /// The largest IP packet known to reach the peer, in bytes; `None` while the link is not
+    /// connected.
     pub path_mtu: Option<usize>,
     /// The largest frame that fits such a packet, in bytes; 0 while the link is not connected.
     pub frame_bytes: usize,

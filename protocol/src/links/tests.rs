@@ -57,7 +57,8 @@ fn home(id: u32) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, u8::try_from(id).unwrap()], 5405))
 }
 
-/// The address on this link of the node that has `home` on link 0. The second byte is the number of the link.
+/// The address on this link of the node that has `home` on link 0. The second byte is the number of
+/// the link.
 fn on_link(home: SocketAddr, link: u8) -> SocketAddr {
     let SocketAddr::V4(address) = home else {
         return home;
@@ -151,7 +152,8 @@ impl Host {
         peer.links[0].ping(local, remote, LinkFrame::BYTES);
     }
 
-    /// Whether it has logged this fault of a node. The log suppresses a line that is not later than the last one.
+    /// Whether it has logged this fault of a node. The log suppresses a line that is not later than
+    /// the last one.
     fn has_logged(&mut self, node: NodeId, fault: Fault) -> bool {
         self.links.local.now = Instant::ZERO;
         !self.links.local.may_report(node, fault)
@@ -207,8 +209,8 @@ struct World {
     captured: Vec<Packet>,
     weather: Weather,
     dice: Jitter,
-    /// An attacker that sends copies of the first address's packets from the second one. It forwards packets for the
-    /// second address to the first.
+    /// An attacker that sends copies of the first address's packets from the second one. It
+    /// forwards packets for the second address to the first.
     relay: Option<(SocketAddr, SocketAddr)>,
     /// If several hosts have one address, they receive its packets in turns.
     takes_turns: bool,
@@ -223,7 +225,8 @@ struct World {
 }
 
 impl World {
-    /// The token visits all nodes of a ring now, and may be held for 180 ms. They wait for this member.
+    /// The token visits all nodes of a ring now, and may be held for 180 ms. They wait for this
+    /// member.
     fn visit(&mut self, awaited: Option<NodeId>) {
         let (at, members) = (
             self.now,
@@ -363,7 +366,8 @@ impl World {
         }
     }
 
-    /// All hosts with the address receive the packet, as if a hub connected them, unless they take turns.
+    /// All hosts with the address receive the packet, as if a hub connected them, unless they take
+    /// turns.
     fn deliver_due(&mut self) {
         while let Some(entry) = self
             .flying

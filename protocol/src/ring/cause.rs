@@ -28,7 +28,8 @@ pub enum GatherCause {
     RecoveryTokenLost,
     /// This node was paused for so long that the others must have continued without it.
     Paused,
-    /// A missing frame did not arrive although the token kept circulating, or a token never reaches the next member.
+    /// A missing frame did not arrive although the token kept circulating, or a token never reaches
+    /// the next member.
     Stalled,
     /// An administrator or a client has requested it.
     Asked,

@@ -33,8 +33,8 @@ use crate::{
     },
 };
 
-/// A ring that needs a member with poor links waits this many token timeouts. Then a node that answers two seconds
-/// late, or loses four of five packets, rarely breaks the ring.
+/// A ring that needs a member with poor links waits this many token timeouts. Then a node that
+/// answers two seconds late, or loses four of five packets, rarely breaks the ring.
 const TIMEOUT_FACTOR_POOR: u32 = 4;
 
 /// Frames are cut from chunks of this size, so that not every frame needs an allocation.
@@ -43,7 +43,8 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// Size of a standard Ethernet packet in bytes.
 pub(crate) const FRAME_BYTES_USUAL: usize = 1_500;
 
-/// At most this many bytes of padding. Any larger gap is filled with the beginning of the next message.
+/// At most this many bytes of padding. Any larger gap is filled with the beginning of the next
+/// message.
 const PADDING_MAX: usize = 272;
 
 /// Bytes of a frame that fits, sealed, into the smallest packet that every link carries: 576 bytes.
@@ -65,13 +66,15 @@ pub(crate) struct Common {
     pub(crate) packer: Packer,
     pub(crate) assembler: Assembler,
     pub(crate) installed: Installed,
-    /// Whether `installed` was formed with the protocol; otherwise it is the ring of one that a node starts with.
+    /// Whether `installed` was formed with the protocol; otherwise it is the ring of one that a
+    /// node starts with.
     pub(crate) formed: bool,
     /// The highest ring sequence number known, of this node and of all others.
     pub(crate) ring_seq: RingSeq,
     /// The ring sequence number on this node's disk.
     pub(crate) storage: Storage,
-    /// The installed ring, or the one that is being formed, waits this many token timeouts for its token.
+    /// The installed ring, or the one that is being formed, waits this many token timeouts for its
+    /// token.
     pub(crate) timeout_factor: u32,
     /// Which nodes reach each other.
     pub(crate) reach: Reach,
@@ -84,13 +87,13 @@ pub(crate) struct Common {
     pub(crate) progress: Progress,
     /// The last time at which this node retransmitted a frame twice in a row.
     pub(crate) repeated_at: Instant,
-    /// A member whose pause was announced is away. Meanwhile no other node is admitted: the larger ring would lack the
-    /// member.
+    /// A member whose pause was announced is away. Meanwhile no other node is admitted: the larger
+    /// ring would lack the member.
     pub(crate) is_waiting: bool,
     /// The nodes with which this node wanted to merge when it abandoned the installed ring.
     pub(crate) tried: Vec<Member>,
-    /// The successor that has not taken the token of the last rings that ended or failed, and the number of these rings.
-    /// It is forgotten when the token of an installed ring has come back.
+    /// The successor that has not taken the token of the last rings that ended or failed, and the
+    /// number of these rings. It is forgotten when the token of an installed ring has come back.
     pub(crate) stuck: Option<StuckHop>,
     pub(crate) trace: Trace,
     pub(crate) stats: RingStats,
@@ -106,8 +109,8 @@ impl Common {
             boot: boot.id,
         };
         let mut random = boot.seed ^ boot.id.0;
-        // The configuration of this node alone, before any ring. It is never delivered. Its id is unique to this
-        // incarnation, so no other node can claim to come from it.
+        // The configuration of this node alone, before any ring. It is never delivered. Its id is
+        // unique to this incarnation, so no other node can claim to come from it.
         let seq = rules::first_ring_seq(boot.ring_seq);
         let ring = RingId {
             seq,
@@ -165,7 +168,8 @@ impl Common {
         next_random(&mut self.random)
     }
 
-    /// A ring of `members` is about to be formed. If it needs a member with poor links, its timeouts are longer.
+    /// A ring of `members` is about to be formed. If it needs a member with poor links, its
+    /// timeouts are longer.
     pub(crate) fn choose_timeout_factor(&mut self, members: &[Member]) {
         self.timeout_factor = if self.reach.rows.has_poor_links(members) {
             TIMEOUT_FACTOR_POOR
@@ -179,14 +183,15 @@ impl Common {
         self.settings.token_timeout * self.timeout_factor
     }
 
-    /// How long the installed ring waits for its token after a visit. An idle token is held at another member first,
-    /// and when it is forwarded, a member may be paused for as long as in a busy ring.
+    /// How long the installed ring waits for its token after a visit. An idle token is held at
+    /// another member first, and when it is forwarded, a member may be paused for as long as in a
+    /// busy ring.
     pub(crate) fn absence_max(&self) -> Duration {
         self.token_timeout() + self.settings.token_hold
     }
 
-    /// Requests that this ring sequence number is put on stable storage, if it is not there yet. It is asked for as soon as
-    /// it may be needed, so that a ring rarely waits for the disk.
+    /// Requests that this ring sequence number is put on stable storage, if it is not there yet. It
+    /// is asked for as soon as it may be needed, so that a ring rarely waits for the disk.
     pub(crate) fn store(&mut self, seq: RingSeq) {
         let due = self.now + ANSWER_MAX.min(self.settings.token_timeout / 4);
         if let Some(seq) = self.storage.want(seq, due) {
@@ -229,8 +234,9 @@ impl Common {
             })
     }
 
-    /// Writes the new ring's flap table into the commit token, if this node comes from the latest ring with quorum. A ring
-    /// without quorum gets an empty table: there, a node that flaps is better than none.
+    /// Writes the new ring's flap table into the commit token, if this node comes from the latest
+    /// ring with quorum. A ring without quorum gets an empty table: there, a node that flaps is
+    /// better than none.
     pub(crate) fn hand_over_flaps(&self, token: &mut CommitToken) {
         let source = self.installed.ring.seq;
         let old = &self.installed.members;
@@ -294,8 +300,9 @@ impl Common {
         self.pool.split().freeze()
     }
 
-    /// Packs waiting messages into the frame for sequence number `seq` of the installed ring. `None` if nothing may be sent.
-    /// `before`: the length of the previous frame, if both are sent together, or 0.
+    /// Packs waiting messages into the frame for sequence number `seq` of the installed ring.
+    /// `None` if nothing may be sent. `before`: the length of the previous frame, if both are sent
+    /// together, or 0.
     pub(crate) fn next_frame(&mut self, seq: Seq, before: usize) -> Option<Slot> {
         let frame_bytes = self.frame_bytes();
         let is_large = frame_bytes.min(self.packer.queued_bytes()) >= Assembler::LARGE_FRAME_BYTES;
@@ -367,8 +374,9 @@ impl Common {
         );
     }
 
-    /// Retransmits a control frame that did not arrive, perhaps because of its size: it goes in fragments that every
-    /// path carries. From the fifth copy on, every second one has still smaller fragments, in case a path loses just that size.
+    /// Retransmits a control frame that did not arrive, perhaps because of its size: it goes in
+    /// fragments that every path carries. From the fifth copy on, every second one has still
+    /// smaller fragments, in case a path loses just that size.
     pub(crate) fn send_again(&mut self, to: Destination, frame: Bytes, copy: u32) {
         let divisor = if copy >= 5 && copy % 2 == 1 { 3 } else { 1 };
         self.send_within(
@@ -379,11 +387,12 @@ impl Common {
         );
     }
 
-    /// Retransmits a sequenced frame. It may be larger than the paths carry now: they have
-    /// changed, or a node with other paths has sequenced it. Then it goes in fragments, because those of several
-    /// attempts add up. Returns its weight.
+    /// Retransmits a sequenced frame. It may be larger than the paths carry now: they have changed,
+    /// or a node with other paths has sequenced it. Then it goes in fragments, because those of
+    /// several attempts add up. Returns its weight.
     ///
-    /// A remedy that this node keeps does not apply: the receiver concludes from the way that it has asked for.
+    /// A remedy that this node keeps does not apply: the receiver concludes from the way that it
+    /// has asked for.
     pub(crate) fn send_ordered_again(&mut self, way: Way, frame: Bytes) -> u32 {
         if mutant!(LargeFrameNotResent) {
             self.send(Destination::All, frame);
@@ -418,7 +427,8 @@ impl Common {
             return 1;
         }
         self.stats.sent.count_sent(&frame);
-        // With 128 members and long bit maps, a commit token takes more than 255 of the smallest datagrams.
+        // With 128 members and long bit maps, a commit token takes more than 255 of the smallest
+        // datagrams.
         let room = (frame_bytes - PART_HEAD_BYTES).max(frame.len().div_ceil(PARTS_MAX));
         let count = frame.len().div_ceil(room);
         let id = digest(&frame);
@@ -445,8 +455,8 @@ impl Common {
         u32::from(total)
     }
 
-    /// Stores a frame of the installed ring if a member has sent it, if it is new, and if its sequence number is within the
-    /// queue.
+    /// Stores a frame of the installed ring if a member has sent it, if it is new, and if its
+    /// sequence number is within the queue.
     pub(crate) fn take_regular(&mut self, regular: &Regular<'_>) {
         if !self.installed.has_node(regular.head.sender)
             || !self.installed.queue.wants(regular.head.seq)
@@ -546,8 +556,9 @@ pub(crate) struct StuckHop {
 
 /// The last two visits of the token.
 ///
-/// The token visits each member once in a rotation. So the second-to-last visit to a member that drops out is never
-/// later than the last visit to any member that stays. The quorum lease relies on this bound.
+/// The token visits each member once in a rotation. So the second-to-last visit to a member that
+/// drops out is never later than the last visit to any member that stays. The quorum lease relies
+/// on this bound.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Visits {
     /// The visit before the last one.
@@ -574,14 +585,15 @@ fn frame_bytes_in(way: Way) -> usize {
     }
 }
 
-/// The flow-control weight of a frame: the number of standard Ethernet packets that its bytes would fill. So a full window
-/// takes the same room in the receivers' buffers, whatever the size of frames.
+/// The flow-control weight of a frame: the number of standard Ethernet packets that its bytes would
+/// fill. So a full window takes the same room in the receivers' buffers, whatever the size of
+/// frames.
 pub(crate) fn weight(frame: &[u8]) -> u32 {
     u32::try_from(frame.len().div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX)
 }
 
-/// Bytes of padding for a frame that others follow: the kernel takes datagrams of equal length at once. It is
-/// padded only if it is a little shorter than the one `before`.
+/// Bytes of padding for a frame that others follow: the kernel takes datagrams of equal length at
+/// once. It is padded only if it is a little shorter than the one `before`.
 fn padding(frame_bytes: usize, before: usize) -> usize {
     let missing = before.saturating_sub(frame_bytes);
     if missing <= PADDING_MAX { missing } else { 0 }

@@ -1,4 +1,5 @@
-//! Settings, frames and shortcuts for tests. The shortcuts set up states that would take days to reach through the protocol.
+//! Settings, frames and shortcuts for tests. The shortcuts set up states that would take days to
+//! reach through the protocol.
 
 use std::time::Duration;
 

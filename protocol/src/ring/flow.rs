@@ -1,4 +1,5 @@
-//! Flow control: how much a node sends in one visit of the token, in which form, and how long it holds the token.
+//! Flow control: how much a node sends in one visit of the token, in which form, and how long it
+//! holds the token.
 
 pub(super) mod congestion;
 pub(super) mod drain;

@@ -1,5 +1,5 @@
-//! The inputs of membership decisions: which nodes reach each other, the best ring among them, flap damping, and the
-//! stored ring sequence number. The states that act on them are in `state`.
+//! The inputs of membership decisions: which nodes reach each other, the best ring among them, flap
+//! damping, and the stored ring sequence number. The states that act on them are in `state`.
 
 pub(super) mod clique;
 pub(super) mod damping;

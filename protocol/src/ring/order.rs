@@ -1,4 +1,5 @@
-//! The total order: received frames by sequence number, and which of them recovery delivers in which configuration.
+//! The total order: received frames by sequence number, and which of them recovery delivers in
+//! which configuration.
 
 pub(super) mod installed;
 pub(super) mod parts;

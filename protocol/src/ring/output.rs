@@ -66,8 +66,9 @@ pub enum Configuration {
 #[derive(Clone, Debug)]
 #[must_use]
 pub enum Output {
-    /// Put the sequence number on stable storage, then call [`Ring::handle_stored`](super::Ring::handle_stored). This may
-    /// take any time, or never complete: a ring waits only briefly. There is one request at a time.
+    /// Put the sequence number on stable storage, then call
+    /// [`Ring::handle_stored`](super::Ring::handle_stored). This may take any time, or never
+    /// complete: a ring waits only briefly. There is one request at a time.
     StoreRingSeq(RingSeq),
     /// Seal the plain frame and send it.
     Send {
@@ -80,7 +81,8 @@ pub enum Output {
     },
     /// Compare the links to this member: a frame that it had sent was lost on its way here.
     CompareLinks(NodeId),
-    /// Report that frames from or to this node arrive only in a certain way, which is used from now on.
+    /// Report that frames from or to this node arrive only in a certain way, which is used from now
+    /// on.
     Remedied(Remedy),
     /// Report that a frame has not reached a member in any way. The ring ends.
     Stalled {

@@ -1,4 +1,5 @@
-//! The roll call: while the token is overdue, the members show each other that they are still in the ring.
+//! The roll call: while the token is overdue, the members show each other that they are still in
+//! the ring.
 //!
 //! ```text
 //!   1                        2                   3, silent, has the token
@@ -7,13 +8,14 @@
 //!   2 was in the ring at 7.0 or later, and has promised 1 to respect a quorum lease from then on
 //! ```
 //!
-//! So a majority keeps its quorum lease while it waits for a silent member, and the lease of that member runs out meanwhile.
-//! The calls continue while the next ring is formed. A member that sends but receives nothing gets no promise: the others would
-//! wait for a lease that it does not have.
+//! So a majority keeps its quorum lease while it waits for a silent member, and the lease of that
+//! member runs out meanwhile. The calls continue while the next ring is formed. A member that sends
+//! but receives nothing gets no promise: the others would wait for a lease that it does not have.
 //!
-//! If the pause of a member was announced, the answers also postpone the loss of the token, but only while all other members
-//! answer. No other member can replace the token: the paused one may have sequenced frames with it. If none of the others answers
-//! the awaited member after its pause, it waits like them: after a live migration, the network may be late.
+//! If the pause of a member was announced, the answers also postpone the loss of the token, but
+//! only while all other members answer. No other member can replace the token: the paused one may
+//! have sequenced frames with it. If none of the others answers the awaited member after its pause,
+//! it waits like them: after a live migration, the network may be late.
 //!
 //! Calls and answers also report a queue that is ahead of the token: see [`Drain`].
 
@@ -29,18 +31,19 @@ use crate::{
     wire,
 };
 
-/// A member is called when its last answer is older than the token timeout divided by this. The first call comes when the token
-/// is as much overdue.
+/// A member is called when its last answer is older than the token timeout divided by this. The
+/// first call comes when the token is as much overdue.
 const CALLS: u32 = 8;
 
 /// Number of checks per token timeout, so that a lost call or answer is soon repeated.
 const LOOKS: u32 = 16;
 
-/// The longest time between two checks. An outage that ends just within a long token timeout must not cost the lease.
+/// The longest time between two checks. An outage that ends just within a long token timeout must
+/// not cost the lease.
 const LOOK_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// A wait is logged when the calls have gone on for this long, and they begin after this time at the latest. With a short token
-/// timeout, the ring has ended by then.
+/// A wait is logged when the calls have gone on for this long, and they begin after this time at
+/// the latest. With a short token timeout, the ring has ended by then.
 const WARN_AFTER: Duration = Duration::from_secs(1);
 
 /// A member counts as away when its last answer is older than the token timeout divided by this.
@@ -139,7 +142,8 @@ impl RollCall {
             .map(|other| (other.node, other.confirmed))
     }
 
-    /// The members that do not answer the calls. `None` unless the token is so overdue that they have had time for that.
+    /// The members that do not answer the calls. `None` unless the token is so overdue that they
+    /// have had time for that.
     pub(super) fn silent(&self, now: Instant, common: &Common) -> Option<Vec<NodeId>> {
         let first = common.visits.last + first_call(common);
         let lately = common
@@ -162,7 +166,8 @@ impl RollCall {
         self.awaited
     }
 
-    /// A member will be paused, and the others wait for it until then. A time in the past ends the wait.
+    /// A member will be paused, and the others wait for it until then. A time in the past ends the
+    /// wait.
     pub(super) fn expect_pause(&mut self, common: &mut Common, node: NodeId, until: Instant) {
         if until > common.now {
             self.awaited = Some(AwaitedPause { node, until });
@@ -302,7 +307,8 @@ impl RollCall {
         if answer.awaits_caller {
             other.waited = other.waited.max(Some(called_at));
         }
-        // It has seen the end of the pause. This node may not have noticed the pause: its clock can be paused, too.
+        // It has seen the end of the pause. This node may not have noticed the pause: its clock can
+        // be paused, too.
         let is_over =
             !answer.awaits_caller && other.waited.is_some_and(|waited| waited < called_at);
         if is_over && self.awaits(common.me.node) {

@@ -1,12 +1,15 @@
 //! The rules of the ring: each one a pure function, named after what it decides.
 //!
-//! A rule is listed here if a paper has a paragraph on it, or if a deliberate mutation breaks it. The first line of
-//! each says what holds and why; then come the source and the switches that break it ([`crate::mutant`]). "Amir" is
-//! Amir, Moser, Melliar-Smith, Agarwal and Ciarfella 1995, "Moser" is Moser, Amir, Melliar-Smith and Agarwal 1994, and
-//! a "deviation" is a row of `docs/internals/deviations.md`. The table in section 9 of `docs/internals/protocol.md`
-//! adds the property or test that fails when a rule is broken; `tests/sim/scenarios/meta/rule_book.rs` compares the two.
+//! A rule is listed here if a paper has a paragraph on it, or if a deliberate mutation breaks it.
+//! The first line of each says what holds and why; then come the source and the switches that break
+//! it ([`crate::mutant`]). "Amir" is Amir, Moser, Melliar-Smith, Agarwal and Ciarfella 1995,
+//! "Moser" is Moser, Amir, Melliar-Smith and Agarwal 1994, and a "deviation" is a row of
+//! `docs/internals/deviations.md`. The table in section 9 of `docs/internals/protocol.md` adds the
+//! property or test that fails when a rule is broken; `tests/sim/scenarios/meta/rule_book.rs`
+//! compares the two.
 //!
-//! A step that is always taken needs no function. Its switch stands beside it, and that section lists it, too.
+//! A step that is always taken needs no function. Its switch stands beside it, and that section
+//! lists it, too.
 
 use crate::{
     identity::{Member, NodeId},
@@ -19,9 +22,10 @@ use super::output::Guarantee;
 
 // Ordering.
 
-/// A frame is stable once `aru` has been at or above it for a full rotation. `sent`: the value with which the token
-/// left here. `returned`: the value with which it came back; alone it proves nothing, because a member may have lowered
-/// `aru` and raised it again after the token had passed another member that still lacks frames in between.
+/// A frame is stable once `aru` has been at or above it for a full rotation. `sent`: the value with
+/// which the token left here. `returned`: the value with which it came back; alone it proves
+/// nothing, because a member may have lowered `aru` and raised it again after the token had passed
+/// another member that still lacks frames in between.
 ///
 /// Amir, section 3. Broken by: LoweredAruIgnored, OneVisitStability.
 pub(super) fn stable_after_rotation(sent: Seq, returned: Seq) -> Seq {
@@ -34,7 +38,8 @@ pub(super) fn stable_after_rotation(sent: Seq, returned: Seq) -> Seq {
     sent.min(returned)
 }
 
-/// Any member may lower `aru` to what it holds, but only the member that lowered it may raise it again.
+/// Any member may lower `aru` to what it holds, but only the member that lowered it may raise it
+/// again.
 ///
 /// Amir, section 3. Broken by: AruRaisedByOthers.
 pub(super) fn may_set_aru(token: &Token, me: NodeId, held: Seq) -> bool {
@@ -44,7 +49,8 @@ pub(super) fn may_set_aru(token: &Token, me: NodeId, held: Seq) -> bool {
     held < token.aru || token.aru_setter.is_none_or(|setter| setter == me)
 }
 
-/// A frame is freed when it is both delivered here and stable: until then another member may request it.
+/// A frame is freed when it is both delivered here and stable: until then another member may
+/// request it.
 ///
 /// Amir, section 3. Broken by: FreedWhenDelivered.
 pub(super) fn freed_up_to(delivered: Seq, stable: Seq) -> Seq {
@@ -64,8 +70,9 @@ pub(super) fn lacks_nothing(token: &Token) -> bool {
     token.aru == token.seq && token.rtr.is_empty()
 }
 
-/// The token may be held only when a full rotation has shown that all members have everything. `stable`: what rotations
-/// have shown. The `aru` that has just come back is no proof: see [`stable_after_rotation`].
+/// The token may be held only when a full rotation has shown that all members have everything.
+/// `stable`: what rotations have shown. The `aru` that has just come back is no proof: see
+/// [`stable_after_rotation`].
 ///
 /// Broken by: HeldDespiteRequests.
 pub(super) fn may_hold(token: &Token, stable: Seq) -> bool {
@@ -125,7 +132,8 @@ pub(super) fn may_cancel_hold(is_member: bool) -> bool {
     is_member
 }
 
-/// Frames follow the token only if all members have offered that. `agreed`: they have. `offered`: this node has.
+/// Frames follow the token only if all members have offered that. `agreed`: they have. `offered`:
+/// this node has.
 ///
 /// Deviation 15. Broken by: AcceleratedAlone.
 pub(super) fn accelerates(agreed: bool, offered: bool) -> bool {
@@ -137,8 +145,9 @@ pub(super) fn accelerates(agreed: bool, offered: bool) -> bool {
 
 // Membership.
 
-/// A join counts only if it is newer than the last one of the same incarnation, and not older than the installed ring:
-/// every member has known the ring's sequence since before the installation, so an older join of a member was late.
+/// A join counts only if it is newer than the last one of the same incarnation, and not older than
+/// the installed ring: every member has known the ring's sequence since before the installation, so
+/// an older join of a member was late.
 ///
 /// Broken by: StaleJoinCounts.
 pub(super) fn is_join_current(
@@ -153,8 +162,8 @@ pub(super) fn is_join_current(
     is_new && !(is_member && join < installed)
 }
 
-/// When a member starts to gather, this node follows: the ring cannot continue without it. The exception is a member that
-/// reports this node as failed; it forms a ring of its own.
+/// When a member starts to gather, this node follows: the ring cannot continue without it. The
+/// exception is a member that reports this node as failed; it forms a ring of its own.
 ///
 /// Amir, section 4.2; corosync 2011 dropped these joins. Broken by: JoinDiscarded.
 pub(super) fn is_member_followed(reports_me_failed: bool) -> bool {
@@ -164,7 +173,8 @@ pub(super) fn is_member_followed(reports_me_failed: bool) -> bool {
     !reports_me_failed
 }
 
-/// Consensus waits for nodes that this node reaches, and not for members that the links have reported as down.
+/// Consensus waits for nodes that this node reaches, and not for members that the links have
+/// reported as down.
 ///
 /// Broken by: KnownDownWaitedFor.
 pub(super) fn is_waited_for(is_reached: bool, was_member: bool) -> bool {
@@ -194,7 +204,8 @@ pub(super) fn may_pass_commit_token(from: Member, predecessor: Member) -> bool {
     from == predecessor
 }
 
-/// A node that starts continues above the sequence number that it has stored, so that no ring id is reused.
+/// A node that starts continues above the sequence number that it has stored, so that no ring id is
+/// reused.
 ///
 /// Amir, section 5; corosync 2011 and 2019. Broken by: RingSeqRestarts.
 pub(super) fn first_ring_seq(stored: RingSeq) -> RingSeq {
@@ -204,8 +215,8 @@ pub(super) fn first_ring_seq(stored: RingSeq) -> RingSeq {
     RingSeq(stored.0.saturating_add(1))
 }
 
-/// Two members are linked only if both reach each other. `row`: the nodes that one of them reaches, as bits. `by`: the
-/// nodes that reach it.
+/// Two members are linked only if both reach each other. `row`: the nodes that one of them reaches,
+/// as bits. `by`: the nodes that reach it.
 ///
 /// Deviation 17. Broken by: OneEndMakesALink.
 pub(super) fn links(row: u128, by: u128) -> u128 {
@@ -217,7 +228,8 @@ pub(super) fn links(row: u128, by: u128) -> u128 {
 
 // Recovery.
 
-/// The representative starts the regular token once: when the commit token comes back from its second rotation.
+/// The representative starts the regular token once: when the commit token comes back from its
+/// second rotation.
 ///
 /// Amir, section 4.4; corosync 2015. Broken by: FirstTokenTwice.
 pub(super) fn may_start_token(has_started: bool, is_new: &mut dyn FnMut() -> bool) -> bool {
@@ -228,8 +240,8 @@ pub(super) fn may_start_token(has_started: bool, is_new: &mut dyn FnMut() -> boo
     is_first
 }
 
-/// The old regular configuration ends before the first hole, and before the first safe message that is not proven
-/// stable.
+/// The old regular configuration ends before the first hole, and before the first safe message that
+/// is not proven stable.
 ///
 /// Moser, section 4. Broken by: UnprovenSafeInRegular.
 pub(super) fn ends_regular(is_hole: bool, is_safe: bool, seq: Seq, proven: Seq) -> bool {
@@ -239,8 +251,9 @@ pub(super) fn ends_regular(is_hole: bool, is_safe: bool, seq: Seq, proven: Seq) 
     is_hole || (is_safe && seq > proven)
 }
 
-/// Beyond a hole, messages are delivered only if their sender is in the transitional configuration or is in the obligations.
-/// A survivor's messages cannot depend on what is missing, because the survivor did not have it either.
+/// Beyond a hole, messages are delivered only if their sender is in the transitional configuration
+/// or is in the obligations. A survivor's messages cannot depend on what is missing, because the
+/// survivor did not have it either.
 ///
 /// Moser, section 4. Broken by: HoleWithoutSenderFilter.
 pub(super) fn may_deliver_beyond_hole(survives: bool, is_obligation: bool) -> bool {

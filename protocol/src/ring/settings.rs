@@ -27,38 +27,43 @@ pub struct Boot {
 pub struct RingSettings {
     /// This node.
     pub node: NodeId,
-    /// How long a node waits for the token before it declares the ring lost. In an idle ring, `token_hold` is added.
+    /// How long a node waits for the token before it declares the ring lost. In an idle ring,
+    /// `token_hold` is added.
     pub token_timeout: Duration,
-    /// How long a node waits for a sign that the next member has the token, before it retransmits the token.
+    /// How long a node waits for a sign that the next member has the token, before it retransmits
+    /// the token.
     pub token_retransmit: Duration,
     /// How long the token of an idle ring is held at the member that sent last.
     pub token_hold: Duration,
-    /// Time between two joins of a node that gathers. Above 16 nodes it grows proportionally, because each join goes to all
-    /// nodes.
+    /// Time between two joins of a node that gathers. Above 16 nodes it grows proportionally,
+    /// because each join goes to all nodes.
     pub join: Duration,
     /// How long a node waits for consensus before it excludes unresponsive nodes.
     pub consensus: Duration,
-    /// Time between two merge-detects, which announce the ring to nodes outside it. It grows like `join`.
+    /// Time between two merge-detects, which announce the ring to nodes outside it. It grows like
+    /// `join`.
     pub merge: Duration,
-    /// How long a node that has just started waits for its configured peers before it sends the first join.
+    /// How long a node that has just started waits for its configured peers before it sends the
+    /// first join.
     pub listen: Duration,
     /// Frames that the whole ring may send in one rotation.
     pub window_size: u32,
     /// Frames that one node may send in one visit of the token.
     pub max_messages: u32,
-    /// Offer to forward the token before the last frames of a visit (Babay and Amir 2016). It takes effect if all
-    /// members of the ring offer it.
+    /// Offer to forward the token before the last frames of a visit (Babay and Amir 2016). It takes
+    /// effect if all members of the ring offer it.
     pub accelerated: bool,
     /// Idle rotations before the token is held, at least one.
     pub seqno_unchanged_const: u32,
-    /// Largest frame in one datagram in bytes, even if the paths carry larger ones (`Ring::handle_path`).
+    /// Largest frame in one datagram in bytes, even if the paths carry larger ones
+    /// (`Ring::handle_path`).
     pub frame_bytes_max: usize,
     /// Largest message in bytes, head and body together.
     pub message_bytes_max: usize,
     /// Bytes of messages that may wait for the token.
     pub send_queue_bytes_max: usize,
-    /// Number of configured nodes besides this one. If it is zero, the node forms a ring at once and does not wait for
-    /// peers.
+    /// Number of configured nodes besides this one. If it is zero, the node forms a ring at once
+    /// and does not wait for peers.
     pub peers: usize,
 }
 
@@ -66,9 +71,9 @@ pub struct RingSettings {
 const CROWD: usize = 16;
 
 impl RingSettings {
-    /// The settings that the ring runs with. corosync gives up its ring after `token`, and waits for `consensus` while it forms the
-    /// next one. This ring is kept for the whole time instead, so that a member that returns costs no membership change and no
-    /// quorum lease.
+    /// The settings that the ring runs with. corosync gives up its ring after `token`, and waits
+    /// for `consensus` while it forms the next one. This ring is kept for the whole time instead,
+    /// so that a member that returns costs no membership change and no quorum lease.
     pub fn for_detection(&self, links: &LinkSettings) -> Self {
         let mut ring = self.clone();
         if links.detection == FailureDetection::Compatible {
@@ -78,8 +83,8 @@ impl RingSettings {
         ring
     }
 
-    /// These settings with intervals scaled to the cluster size. Otherwise a ring of 64 nodes would need more CPU time for
-    /// joins than one machine has.
+    /// These settings with intervals scaled to the cluster size. Otherwise a ring of 64 nodes would
+    /// need more CPU time for joins than one machine has.
     pub(crate) fn paced(mut self) -> Self {
         let nodes = u32::try_from((self.peers + 1).max(CROWD)).unwrap_or(u32::MAX);
         let crowd = u32::try_from(CROWD).unwrap_or(1);

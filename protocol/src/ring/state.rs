@@ -1,7 +1,8 @@
-//! The states of the ring. [`State`] passes each event to the current one, which may request a change with a [`Step`].
+//! The states of the ring. [`State`] passes each event to the current one, which may request a
+//! change with a [`Step`].
 //!
-//! `gather` finds the members, `commit` collects their reports, `recovery` exchanges missing messages, and `operational`
-//! sequences, retransmits and delivers.
+//! `gather` finds the members, `commit` collects their reports, `recovery` exchanges missing
+//! messages, and `operational` sequences, retransmits and delivers.
 
 mod commit;
 mod gather;
@@ -53,7 +54,8 @@ impl State {
             // This node's report may already have gone without the frame. So it is kept, and the
             // recovery plan decides where it is delivered.
             Self::Commit(_) if is_installed => common.take_regular(regular),
-            // A late frame of an older ring, or one of a ring that will announce itself by merge-detects.
+            // A late frame of an older ring, or one of a ring that will announce itself by
+            // merge-detects.
             _ => {}
         }
     }
@@ -99,7 +101,8 @@ impl State {
         }
     }
 
-    /// A token with this counter has come from another member than the predecessor: see [`stuck_token`].
+    /// A token with this counter has come from another member than the predecessor: see
+    /// [`stuck_token`].
     pub(super) fn on_given_up(
         &mut self,
         common: &mut Common,
@@ -139,9 +142,9 @@ impl State {
             .damping
             .on_announced(common.now, from.node, &notice.waits);
         if !common.formed {
-            // The stored sequence may be out of date, and this node's first ring may have no other member. There may be
-            // a node that this one receives from, and that does not receive from this one yet. That node must never see
-            // an old ring id again.
+            // The stored sequence may be out of date, and this node's first ring may have no other
+            // member. There may be a node that this one receives from, and that does not receive
+            // from this one yet. That node must never see an old ring id again.
             gather::learn_ring_seq(common, notice.ring.seq);
         }
         match self {
@@ -203,8 +206,8 @@ impl State {
         }
     }
 
-    /// What this node reports about itself and its links has changed. `spoils`: the ring that is being formed with
-    /// `node` would not last.
+    /// What this node reports about itself and its links has changed. `spoils`: the ring that is
+    /// being formed with `node` would not last.
     pub(super) fn on_own_row(&mut self, common: &mut Common, spoils: bool, node: NodeId) -> Step {
         match self {
             Self::Operational(operational) => operational.merge.on_peer(common),

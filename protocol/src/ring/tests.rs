@@ -1,4 +1,5 @@
-//! One ring, driven by hand. Tests with several rings are in the simulator: `tests/sim/scenarios/delivery/rings`.
+//! One ring, driven by hand. Tests with several rings are in the simulator:
+//! `tests/sim/scenarios/delivery/rings`.
 
 use super::{
     fixtures::{join, settings},
@@ -37,8 +38,9 @@ fn a_node_forms_no_ring_before_it_is_started_and_none_with_a_stored_sequence() {
 
 #[test]
 fn a_join_that_teaches_nothing_is_not_answered() {
-    // Two rings detect each other just after each has lost a member. If every join were answered at once, the answers
-    // would go on as fast as the network carries them. Found by the simulator, random seed 24.
+    // Two rings detect each other just after each has lost a member. If every join were answered at
+    // once, the answers would go on as fast as the network carries them. Found by the simulator,
+    // random seed 24.
     let member = |node| Member {
         node: NodeId::new(node).unwrap(),
         boot: BootId(node.into()),
@@ -73,9 +75,9 @@ fn a_join_that_teaches_nothing_is_not_answered() {
 
 #[test]
 fn a_node_that_completes_a_recovery_takes_over_the_obligations_of_the_others() {
-    // Node 1 recovers with node 2, which had completed an earlier attempt with node 3. If node 2 installs the ring now,
-    // it may deliver a message of node 3 beyond a hole. So node 1 has to deliver it, too, even if this attempt fails
-    // for node 1.
+    // Node 1 recovers with node 2, which had completed an earlier attempt with node 3. If node 2
+    // installs the ring now, it may deliver a message of node 3 beyond a hole. So node 1 has to
+    // deliver it, too, even if this attempt fails for node 1.
     let boot = Boot {
         id: BootId(1),
         seed: 7,

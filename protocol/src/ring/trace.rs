@@ -1,7 +1,8 @@
 //! A trace of a ring's internal events, for tests.
 //!
-//! With it, the simulator checks extended virtual synchrony frame by frame, and injects faults in states that last
-//! microseconds. A ring starts with tracing off; then each event costs one comparison.
+//! With it, the simulator checks extended virtual synchrony frame by frame, and injects faults in
+//! states that last microseconds. A ring starts with tracing off; then each event costs one
+//! comparison.
 
 use super::output::{Configuration, Guarantee};
 use crate::{identity::NodeId, ring_id::RingId, wire::Seq};
@@ -20,7 +21,8 @@ pub enum TraceEvent {
         /// The guarantee that its messages have.
         guarantee: Guarantee,
     },
-    /// This node has received a frame and holds it. Its own frames are held from [`Self::Sequenced`] on.
+    /// This node has received a frame and holds it. Its own frames are held from
+    /// [`Self::Sequenced`] on.
     Held {
         /// The ring that orders the frame.
         ring: RingId,

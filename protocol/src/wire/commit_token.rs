@@ -8,15 +8,16 @@ use crate::{
     ring_id::RingId,
 };
 
-/// Maximum size of a report's bit map in bytes. It has one bit for each sequence number between aru and the highest
-/// sequence number seen.
+/// Maximum size of a report's bit map in bytes. It has one bit for each sequence number between aru
+/// and the highest sequence number seen.
 const HELD_BYTES_MAX: usize = 2048;
 
 /// Maximum number of bytes that a later version may add to a report.
 const MORE_BYTES_MAX: usize = 1024;
 
-/// The commit token visits the members of the new ring twice. In the first rotation each member adds a report about its
-/// old ring. In the second rotation all members read the reports (Amir et al. 1995, section 4.3).
+/// The commit token visits the members of the new ring twice. In the first rotation each member
+/// adds a report about its old ring. In the second rotation all members read the reports (Amir et
+/// al. 1995, section 4.3).
 ///
 /// | bytes  | field | note                                                    |
 /// |--------|-------|---------------------------------------------------------|
@@ -75,29 +76,30 @@ pub struct CommitReport {
     pub stable: Seq,
     /// The highest sequence number that the member has seen in a frame or token.
     pub high_seen: Seq,
-    /// Senders whose messages this member must deliver even beyond a hole. They result from earlier attempts that
-    /// failed late.
+    /// Senders whose messages this member must deliver even beyond a hole. They result from earlier
+    /// attempts that failed late.
     pub obligations: Vec<NodeId>,
     /// The sequence numbers above `aru` whose frames the member holds.
     pub held: Held,
-    /// Fields that only a later version knows. They are forwarded, because all members must read the same reports.
+    /// Fields that only a later version knows. They are forwarded, because all members must read
+    /// the same reports.
     pub more: Vec<u8>,
 }
 
-/// A member's terms for a ring. The ring uses what all members support: a feature is used if all offer it, and the
-/// window is the smallest one offered.
+/// A member's terms for a ring. The ring uses what all members support: a feature is used if all
+/// offer it, and the window is the smallest one offered.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Terms {
-    /// One bit for each feature, such as [`Terms::ACCELERATED`]. Unknown bits are not an error: a feature is used only
-    /// if all members offer it.
+    /// One bit for each feature, such as [`Terms::ACCELERATED`]. Unknown bits are not an error: a
+    /// feature is used only if all members offer it.
     pub features: u32,
     /// Maximum number of frames that all members together may send in one rotation.
     pub window: u32,
 }
 
 impl Terms {
-    /// The token is sent before the last frames of a visit (Babay and Amir 2016). Members without this feature would
-    /// request these frames again at once.
+    /// The token is sent before the last frames of a visit (Babay and Amir 2016). Members without
+    /// this feature would request these frames again at once.
     pub const ACCELERATED: u32 = 1;
 
     /// The terms that both members support.
@@ -123,7 +125,8 @@ impl Held {
     /// Maximum number of sequence numbers in the set.
     pub const SPAN_MAX: u64 = HELD_BYTES_MAX as u64 * 8;
 
-    /// Adds the sequence number `aru + 1 + offset`. Sequence numbers beyond [`Self::SPAN_MAX`] are left out.
+    /// Adds the sequence number `aru + 1 + offset`. Sequence numbers beyond [`Self::SPAN_MAX`] are
+    /// left out.
     pub fn insert(&mut self, offset: u64) {
         let Some(offset) = usize::try_from(offset)
             .ok()
@@ -147,7 +150,8 @@ impl Held {
 }
 
 impl CommitReport {
-    /// Whether this member holds the frame at `seq` of its old ring, or has already freed it after all members held it.
+    /// Whether this member holds the frame at `seq` of its old ring, or has already freed it after
+    /// all members held it.
     pub fn holds(&self, seq: Seq) -> bool {
         seq <= self.aru || self.held.contains(seq.since(self.aru).saturating_sub(1))
     }

@@ -1,4 +1,5 @@
-//! Bounded reading and writing of big-endian values. This module checks lengths, not the meaning of values.
+//! Bounded reading and writing of big-endian values. This module checks lengths, not the meaning of
+//! values.
 
 use bytes::{BufMut, BytesMut};
 
@@ -8,8 +9,8 @@ use crate::{
     wire::{FrameError, FrameKind, Seq},
 };
 
-/// Reads values from the front of a frame; never reads past its end. What nothing reads is ignored: a later version may have
-/// added it.
+/// Reads values from the front of a frame; never reads past its end. What nothing reads is ignored:
+/// a later version may have added it.
 #[derive(Clone, Debug)]
 pub(crate) struct Reader<'a> {
     kind: FrameKind,
@@ -81,8 +82,9 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Reads a count of items that follow, each of at least `item_bytes` bytes. The count is compared with its limit
-    /// and with the bytes left, so that a forged count cannot cause a large allocation.
+    /// Reads a count of items that follow, each of at least `item_bytes` bytes. The count is
+    /// compared with its limit and with the bytes left, so that a forged count cannot cause a large
+    /// allocation.
     pub(crate) fn count(&mut self, max: usize, item_bytes: usize) -> Result<usize, FrameError> {
         let count = usize::from(self.u16()?);
         if count > max {

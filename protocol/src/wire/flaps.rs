@@ -1,4 +1,5 @@
-//! The data of flap damping: the table that a commit token hands to the new ring, and the waits in a merge-detect.
+//! The data of flap damping: the table that a commit token hands to the new ring, and the waits in
+//! a merge-detect.
 
 use bytes::{BufMut, BytesMut};
 
@@ -25,7 +26,8 @@ pub struct FlapTable {
     pub records: Vec<FlapRecord>,
 }
 
-/// How often one node was lost, in all its incarnations. Times are relative, because nodes have no common clock.
+/// How often one node was lost, in all its incarnations. Times are relative, because nodes have no
+/// common clock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct FlapRecord {
     /// The incarnation that joined last.

@@ -5,8 +5,8 @@ use bytes::{BufMut, BytesMut};
 use super::{FrameError, FrameKind, Marks, ReachTable, Reader, put_head};
 use crate::ring_id::RingSeq;
 
-/// The members with which the sender would form a ring (Amir et al. 1995, section 4), and the information behind that
-/// choice.
+/// The members with which the sender would form a ring (Amir et al. 1995, section 4), and the
+/// information behind that choice.
 ///
 /// | bytes  | field    | note                                                                |
 /// |--------|----------|---------------------------------------------------------------------|
@@ -18,7 +18,8 @@ use crate::ring_id::RingSeq;
 /// | ..     | chosen   | one bit for each member                                             |
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Join {
-    /// The sender's highest ring sequence number. The new ring's number will be above those of all members.
+    /// The sender's highest ring sequence number. The new ring's number will be above those of all
+    /// members.
     pub ring_seq: RingSeq,
     /// Distinguishes a new join from one that was delayed.
     pub serial: u32,
@@ -26,7 +27,8 @@ pub struct Join {
     pub reach: ReachTable,
     /// Members that are excluded: they left, or were replaced by a newer incarnation.
     pub fail: Marks,
-    /// Members from which a join was received since the sender entered Gather, by the sender or by another member.
+    /// Members from which a join was received since the sender entered Gather, by the sender or by
+    /// another member.
     pub heard: Marks,
     /// The members that the sender wants in the new ring.
     pub chosen: Marks,

@@ -5,9 +5,9 @@ use bytes::{BufMut, BytesMut};
 use super::{FlapWait, FrameError, FrameKind, Marks, ReachTable, Reader, Writer, put_head};
 use crate::ring_id::RingId;
 
-/// A member sends this frame if it reaches a node outside its ring. The frame contains the ring's members, and the
-/// members that the sender wants in the merged ring. Rings merge when all members of the merged ring have chosen the
-/// same set.
+/// A member sends this frame if it reaches a node outside its ring. The frame contains the ring's
+/// members, and the members that the sender wants in the merged ring. Rings merge when all members
+/// of the merged ring have chosen the same set.
 ///
 /// | bytes  | field    | note                                                |
 /// |--------|----------|-----------------------------------------------------|
@@ -23,7 +23,8 @@ pub struct MergeDetect {
     pub ring: RingId,
     /// Distinguishes a new frame from one that was delayed.
     pub serial: u32,
-    /// The members of the ring, the other nodes that the sender reaches, and which of them reach each other.
+    /// The members of the ring, the other nodes that the sender reaches, and which of them reach
+    /// each other.
     pub reach: ReachTable,
     /// The members of the ring.
     pub members: Marks,

@@ -12,8 +12,8 @@ use crate::ring_id::RingId;
 pub struct HoldCancel {
     /// The sender's ring.
     pub ring: RingId,
-    /// The highest `token_seq` that the sender has accepted. If the token has visited the sender since, the request is
-    /// out of date.
+    /// The highest `token_seq` that the sender has accepted. If the token has visited the sender
+    /// since, the request is out of date.
     pub token_seq: u64,
 }
 
@@ -35,7 +35,8 @@ pub struct TokenAck {
     pub token_seq: u64,
 }
 
-/// A negative acknowledgement: a request for frames that are missing between two frames of the receiver.
+/// A negative acknowledgement: a request for frames that are missing between two frames of the
+/// receiver.
 ///
 /// Body: the ring's id, the first missing [`Seq`] (8 bytes), the number of frames (2 bytes).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -48,10 +49,11 @@ pub struct Nack {
     pub count: u16,
 }
 
-/// A call to the other members of a ring, or an answer to it. Either shows that its sender is in the ring.
+/// A call to the other members of a ring, or an answer to it. Either shows that its sender is in
+/// the ring.
 ///
-/// Body: the ring's id, the time of the call (8 bytes), flags (1 byte): 1 for an answer, 2 if its sender waits for the
-/// caller, 4 for a promise, 8 for a queue; then the generation (8 bytes).
+/// Body: the ring's id, the time of the call (8 bytes), flags (1 byte): 1 for an answer, 2 if its
+/// sender waits for the caller, 4 for a promise, 8 for a queue; then the generation (8 bytes).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[expect(
     clippy::struct_excessive_bools,

@@ -9,10 +9,11 @@ pub const PART_HEAD_BYTES: usize = 12;
 
 /// A fragment of a frame that does not fit one datagram.
 ///
-/// This applies to commit tokens and joins of large rings, and ordered frames that were sequenced when the paths had a
-/// larger MTU. The receiver reassembles the fragments. If some are lost and the frame is sent again, the new fragments
-/// complete the old ones. If the path MTU has changed in between, they do not fit: the digest shows that, and the receiver
-/// drops them and waits for the next transmission.
+/// This applies to commit tokens and joins of large rings, and ordered frames that were sequenced
+/// when the paths had a larger MTU. The receiver reassembles the fragments. If some are lost and
+/// the frame is sent again, the new fragments complete the old ones. If the path MTU has changed in
+/// between, they do not fit: the digest shows that, and the receiver drops them and waits for the
+/// next transmission.
 ///
 /// | bytes  | field | note                                       |
 /// |--------|-------|--------------------------------------------|
@@ -22,7 +23,8 @@ pub const PART_HEAD_BYTES: usize = 12;
 /// | 10..   | piece | content of the fragment                    |
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Part<'a> {
-    /// A digest of the frame. All fragments of one frame have the same id, however often it is sent.
+    /// A digest of the frame. All fragments of one frame have the same id, however often it is
+    /// sent.
     pub id: u64,
     /// Number of the fragment, from 0.
     pub index: u8,

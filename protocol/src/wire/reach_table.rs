@@ -69,8 +69,8 @@ impl Marks {
 
 /// A member's contribution to quorum in a new ring.
 ///
-/// Numbers are in halves of a vote. So the member that decides a tie can have half a vote more than the others. Values
-/// that do not fit are limited to the maximum.
+/// Numbers are in halves of a vote. So the member that decides a tie can have half a vote more than
+/// the others. Values that do not fit are limited to the maximum.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Stake {
     /// The member's own votes.
@@ -93,7 +93,8 @@ impl Stake {
 }
 
 impl Default for Stake {
-    /// The stake of a member from which no row was received: one vote, and a quorum that cannot be reached.
+    /// The stake of a member from which no row was received: one vote, and a quorum that cannot be
+    /// reached.
     fn default() -> Self {
         Self {
             votes: 2,
@@ -103,7 +104,8 @@ impl Default for Stake {
     }
 }
 
-/// A list of members, and for some of them a row with the members that they reach in both directions.
+/// A list of members, and for some of them a row with the members that they reach in both
+/// directions.
 ///
 /// | bytes  | field   | note                                                                 |
 /// |--------|---------|----------------------------------------------------------------------|
@@ -128,8 +130,8 @@ pub struct ReachTable {
     pub rows: Vec<ReachRow>,
 }
 
-/// What one member reports. `reaches`, `poor` and `doubtful` are facts about its links. `ring` and `damped` are decisions
-/// of its ring, and say nothing about links.
+/// What one member reports. `reaches`, `poor` and `doubtful` are facts about its links. `ring` and
+/// `damped` are decisions of its ring, and say nothing about links.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct ReachRow {
     /// The owner's index among the members.
@@ -140,7 +142,8 @@ pub struct ReachRow {
     pub stake: Stake,
     /// Members with a working link to the owner in both directions.
     pub reaches: Marks,
-    /// Members whose link to the owner is poor. A new ring leaves out one end of such a link if it can.
+    /// Members whose link to the owner is poor. A new ring leaves out one end of such a link if it
+    /// can.
     pub poor: Marks,
     /// Members whose link to the owner may be poor.
     pub doubtful: Marks,

@@ -59,7 +59,8 @@ impl RegularHead {
         out.put_u64(self.seq.0);
     }
 
-    /// Overwrites guarantee and count at the front of a frame. They are known only after the entries were written.
+    /// Overwrites guarantee and count at the front of a frame. They are known only after the
+    /// entries were written.
     pub(crate) fn rewrite(&self, frame: &mut [u8]) {
         if let Some([_, _, flags, _, count @ ..]) = frame.get_mut(..6) {
             *flags = u8::from(self.guarantee == Guarantee::Safe);
@@ -121,8 +122,8 @@ pub struct Entry<'a> {
     pub bytes: &'a [u8],
 }
 
-/// A sender can have two incomplete messages at a time, one in each lane. In one lane, a message ends before the next
-/// begins.
+/// A sender can have two incomplete messages at a time, one in each lane. In one lane, a message
+/// ends before the next begins.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Lane {
     /// Messages of clients.

@@ -1,4 +1,5 @@
-//! What the token carries about frames that do not arrive. The rules are in `ring/flow/progress.rs`.
+//! What the token carries about frames that do not arrive. The rules are in
+//! `ring/flow/progress.rs`.
 
 use bytes::{BufMut, BytesMut};
 
@@ -53,7 +54,8 @@ pub struct MissingFrame {
     pub lacking: Marks,
 }
 
-/// Frames from one member reach another only in a certain way. 4 bytes for each node, and 1 for the way.
+/// Frames from one member reach another only in a certain way. 4 bytes for each node, and 1 for the
+/// way.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Remedy {
     /// The member that sequenced them.

@@ -7,8 +7,8 @@ use bytes::{BufMut, BytesMut};
 use super::{FrameError, FrameKind, MissingFrame, Reader, Remedy, Seq, Writer, put_head};
 use crate::{identity::NodeId, ring_id::RingId};
 
-/// Maximum number of ranges in a token's retransmission request list. With a full list a token has at most 1,400 bytes and
-/// still fits a datagram of the usual size.
+/// Maximum number of ranges in a token's retransmission request list. With a full list a token has
+/// at most 1,400 bytes and still fits a datagram of the usual size.
 pub const RTR_MAX: usize = 48;
 
 /// The token gives its holder the right to send. A ring has exactly one.
@@ -39,7 +39,8 @@ pub struct Token {
     pub token_seq: u64,
     /// The highest sequence number given to a frame.
     pub seq: Seq,
-    /// All members that the token has visited since `aru` was last raised hold every frame up to here.
+    /// All members that the token has visited since `aru` was last raised hold every frame up to
+    /// here.
     pub aru: Seq,
     /// The member that lowered `aru` last. Only this member may raise it.
     pub aru_setter: Option<NodeId>,
@@ -47,7 +48,8 @@ pub struct Token {
     pub fcc: u32,
     /// Number of frames that wait at all members.
     pub backlog: u32,
-    /// Number of consecutive members, up to the last one visited, that hold all frames that recovery must provide.
+    /// Number of consecutive members, up to the last one visited, that hold all frames that
+    /// recovery must provide.
     pub complete: u16,
     /// Requests for retransmission.
     pub rtr: Vec<RetransmitRange>,
@@ -55,16 +57,18 @@ pub struct Token {
     pub missing: Option<MissingFrame>,
     /// What has helped a member, on its way to the sender of the frames.
     pub remedy: Option<Remedy>,
-    /// The number of following members that should shrink their congestion windows, because a member has missed many frames.
+    /// The number of following members that should shrink their congestion windows, because a
+    /// member has missed many frames.
     pub congestion: u8,
     /// The shortest rotation of this ring. Zero before the first measurement.
     pub shortest: Duration,
-    /// The time of a rotation without load, from which all members derive the same target. Zero before the first measurement.
+    /// The time of a rotation without load, from which all members derive the same target. Zero
+    /// before the first measurement.
     pub unloaded: Duration,
 }
 
-/// A range of sequence numbers whose frames a member lacks. `ring` is the ring that sequenced them: the token's own ring, or
-/// an old one during recovery.
+/// A range of sequence numbers whose frames a member lacks. `ring` is the ring that sequenced them:
+/// the token's own ring, or an old one during recovery.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct RetransmitRange {
     /// The ring in which the sequence numbers were assigned.

@@ -1,5 +1,6 @@
-//! Announced pauses: a member will be paused for a while, because its virtual machine is live-migrated or the host is
-//! under maintenance. The others wait for it, so the ring and quorum are unchanged.
+//! Announced pauses: a member will be paused for a while, because its virtual machine is
+//! live-migrated or the host is under maintenance. The others wait for it, so the ring and quorum
+//! are unchanged.
 //!
 //! ```text
 //!   client              its node                      all members
@@ -8,8 +9,8 @@
 //! ```
 //!
 //! The wait ends when the member is back after a pause, on a timeout, or with the ring: see
-//! [`protocol::ring::Ring::expect_pause`]. The members wait only if nobody else can have quorum meanwhile
-//! ([`votes::VoteState::stands_without`]). Only the last announcement applies.
+//! [`protocol::ring::Ring::expect_pause`]. The members wait only if nobody else can have quorum
+//! meanwhile ([`votes::VoteState::stands_without`]). Only the last announcement applies.
 
 use api::{Error, ErrorKind, NodeEvent, PAUSE_SECONDS_MAX};
 use protocol::{Instant, Member, NodeId};
@@ -77,7 +78,8 @@ impl PauseAnnouncements {
         Ok(())
     }
 
-    /// Decides about an announcement. `can_wait`: without the member, the others keep quorum, and nobody else can have it.
+    /// Decides about an announcement. `can_wait`: without the member, the others keep quorum, and
+    /// nobody else can have it.
     pub(super) fn on_announcement(
         &mut self,
         pause: ExpectedPause,
@@ -123,7 +125,8 @@ impl PauseAnnouncements {
         self.awaited = None;
     }
 
-    /// A ring is synchronised. An announcement that has not been delivered before must be repeated: the member may be lost.
+    /// A ring is synchronised. An announcement that has not been delivered before must be repeated:
+    /// the member may be lost.
     pub(super) fn on_ring(&mut self, out: &mut Outbox) {
         self.reply(
             Err(Error::new(ErrorKind::Busy, "the membership has changed")),

@@ -15,7 +15,8 @@ use crate::node::{
 /// A decoded message.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) enum AdminMessage {
-    /// The daemon of this incarnation must exit immediately. A later incarnation of the node is not affected.
+    /// The daemon of this incarnation must exit immediately. A later incarnation of the node is not
+    /// affected.
     Kill {
         /// Node and incarnation.
         target: Member,

@@ -1,10 +1,11 @@
 //! The one way to ask all members something.
 //!
-//! The question is an ordered message, so all members take their states at the same position in the total order. Each sends
-//! its answer in parts, the next one when the last was delivered, so that long answers starve no other messages. This
-//! service does not interpret them.
+//! The question is an ordered message, so all members take their states at the same position in the
+//! total order. Each sends its answer in parts, the next one when the last was delivered, so that
+//! long answers starve no other messages. This service does not interpret them.
 //!
-//! Whatever a member sends, a node holds at most one question of it, one answer for it, and [`ANSWER_BYTES_MAX`] from it.
+//! Whatever a member sends, a node holds at most one question of it, one answer for it, and
+//! [`ANSWER_BYTES_MAX`] from it.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -42,7 +43,8 @@ pub(crate) struct Queries {
     members: BTreeSet<NodeId>,
     number: u64,
     query: Option<Query>,
-    /// The nodes for which the daemon prepares an answer, each with its latest question if that is another one.
+    /// The nodes for which the daemon prepares an answer, each with its latest question if that is
+    /// another one.
     preparing: BTreeMap<NodeId, Option<Asked>>,
 
     uploads: VecDeque<Upload>,
@@ -101,7 +103,8 @@ impl Queries {
         self.give_up(|_| false, out);
     }
 
-    /// A ring of these members starts. What is in transit from members that stay comes in the new ring.
+    /// A ring of these members starts. What is in transit from members that stay comes in the new
+    /// ring.
     pub(crate) fn enter(&mut self, members: &[Member], out: &mut Outbox) {
         self.members = members.iter().map(|member| member.node).collect();
         self.uploads
@@ -239,7 +242,8 @@ impl Queries {
         }
     }
 
-    /// Sends the next part, unless one is in transit. The askers take turns, so that none waits for a long answer to another.
+    /// Sends the next part, unless one is in transit. The askers take turns, so that none waits for
+    /// a long answer to another.
     fn send_next(&mut self, out: &mut Outbox) {
         if self.is_sending {
             return;
@@ -283,7 +287,8 @@ enum QueryMessage {
 }
 
 impl QueryMessage {
-    /// Wraps the message for the ring. It waits like the messages of clients, and behind control messages.
+    /// Wraps the message for the ring. It waits like the messages of clients, and behind control
+    /// messages.
     fn send(self) -> OrderedMessage {
         let head = codec::encode(Topic::Query as u8, &self);
         OrderedMessage::own(Class::Client, Guarantee::Agreed, head)

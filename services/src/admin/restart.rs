@@ -1,5 +1,5 @@
-//! Restarts: a member leaves the ring, and its service manager starts the daemon again. This lets an administrator run a
-//! rolling upgrade from one node.
+//! Restarts: a member leaves the ring, and its service manager starts the daemon again. This lets
+//! an administrator run a rolling upgrade from one node.
 //!
 //! ```text
 //!   client             its node           all members               the member
@@ -7,12 +7,14 @@
 //!     | <-- reply ------ | <------------------------------ RestartAnswer - |   leaves if it has agreed
 //! ```
 //!
-//! All members receive the requests in the same order. From the first one until that member is back, or a minute later, no
-//! other member agrees. So two members never restart at the same time, however many clients request it. Nor does a member
-//! agree if the others would have no quorum without it, counting the quorum device only if it votes for one of them.
+//! All members receive the requests in the same order. From the first one until that member is
+//! back, or a minute later, no other member agrees. So two members never restart at the same time,
+//! however many clients request it. Nor does a member agree if the others would have no quorum
+//! without it, counting the quorum device only if it votes for one of them.
 //!
-//! Under the package's unit, the member does not leave by itself, because systemd restarts no daemon that has exited. Root's
-//! agent restarts the unit, in pacemaker's maintenance mode if that runs. If it cannot, it cancels the restart.
+//! Under the package's unit, the member does not leave by itself, because systemd restarts no
+//! daemon that has exited. Root's agent restarts the unit, in pacemaker's maintenance mode if that
+//! runs. If it cannot, it cancels the restart.
 
 use std::time::Duration;
 
@@ -35,7 +37,8 @@ pub enum Supervisor {
     None,
     /// A service manager does, after [`Effect::Restart`].
     Manager,
-    /// `corosync-restart.service` does, together with pacemaker and sbd, after [`Effect::RestartByAgent`].
+    /// `corosync-restart.service` does, together with pacemaker and sbd, after
+    /// [`Effect::RestartByAgent`].
     Agent,
 }
 
@@ -103,7 +106,8 @@ impl Restarts {
         is_needed: bool,
         out: &mut Outbox,
     ) {
-        // Also for the same member: the cancellation of its first restart would let another one begin during its second.
+        // Also for the same member: the cancellation of its first restart would let another one
+        // begin during its second.
         let is_first = self.away.is_none_or(|(_, until)| until <= now);
         if is_first {
             self.away = Some((target, now + AWAY_MAX));

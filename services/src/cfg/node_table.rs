@@ -1,4 +1,5 @@
-//! Addresses of the nodes and state of the links to them, for requests that are answered from local data.
+//! Addresses of the nodes and state of the links to them, for requests that are answered from local
+//! data.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -63,7 +64,8 @@ impl NodeTable {
         self.node
     }
 
-    /// Replaces the list of nodes. A link keeps its state, even if it gets another address: it stays connected.
+    /// Replaces the list of nodes. A link keeps its state, even if it gets another address: it
+    /// stays connected.
     pub(super) fn reconfigure(&mut self, addresses: &Addresses, links: &LinkSettings) {
         let before = std::mem::replace(self, Self::new(addresses, links));
         for (node, peer) in before.peers {

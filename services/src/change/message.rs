@@ -52,7 +52,8 @@ pub(super) struct MemberState {
     pub(super) stored_votes: u64,
 }
 
-/// Identifies a reload. It is unique: ring ids never repeat, and within a ring each incarnation counts its requests.
+/// Identifies a reload. It is unique: ring ids never repeat, and within a ring each incarnation
+/// counts its requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) struct RoundId {
     /// The ring that delivered the request.
@@ -70,7 +71,8 @@ pub(super) enum CheckResult {
     Good(CommonSettings),
     /// The configuration cannot be applied. The lines give the reasons.
     Bad(#[serde(with = "CutLines")] Vec<String>),
-    /// The ring has no quorum, or cannot change its votes as proposed. The text gives the reason and the way out.
+    /// The ring has no quorum, or cannot change its votes as proposed. The text gives the reason
+    /// and the way out.
     NoQuorum(#[serde(with = "CutText::<REFUSAL_BYTES_MAX>")] String),
     /// These listed nodes would miss a new cluster key.
     Absent(Vec<NodeId>),

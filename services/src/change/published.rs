@@ -30,10 +30,12 @@ const ERROR_MESSAGE: Key = Key::constant("config.reload_error_message");
 
 const WAITS_FOR: Key = Key::constant("config.reload_waits_for");
 
-/// Maximum length of a text in bytes. Clients have buffers of [`Value::BYTES_MAX`], including the final zero.
+/// Maximum length of a text in bytes. Clients have buffers of [`Value::BYTES_MAX`], including the
+/// final zero.
 const TEXT_BYTES_MAX: usize = Value::BYTES_MAX - 1;
 
-/// Writes the reasons of a refused reload. Clients see the start and the end of the reload, as for one that is applied.
+/// Writes the reasons of a refused reload. Clients see the start and the end of the reload, as for
+/// one that is applied.
 pub(super) fn refused(map: &mut Map, error: CsError, reasons: &BTreeMap<NodeId, Vec<String>>) {
     map.set(well_known::TOTEM_RELOADING, 1u8);
     map.set(well_known::RELOADING, 1u8);
@@ -83,7 +85,8 @@ fn forget_reasons(map: &mut Map) {
     map.delete(ERROR_MESSAGE.as_str());
 }
 
-/// Truncates a text to [`TEXT_BYTES_MAX`] and replaces zero bytes, which a text in cmap cannot contain.
+/// Truncates a text to [`TEXT_BYTES_MAX`] and replaces zero bytes, which a text in cmap cannot
+/// contain.
 fn text(text: &str) -> String {
     cut(text, TEXT_BYTES_MAX).replace('\0', " ")
 }

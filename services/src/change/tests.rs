@@ -531,7 +531,8 @@ fn a_client_that_asks_during_its_nodes_round_gets_the_result_of_the_next_one() {
 
 #[test]
 fn a_node_that_is_taken_from_the_list_while_it_runs_goes_when_it_stops() {
-    // Nodes 1 and 2 have the new list. The file of node 3 is the old one, as `pcs` leaves it, or lacks this node.
+    // Nodes 1 and 2 have the new list. The file of node 3 is the old one, as `pcs` leaves it, or
+    // lacks this node.
     for third in [good(3), bad("this node is not in the list")] {
         let mut cluster = Cluster::new();
         cluster.round([short(1), short(2), third]);

@@ -1,8 +1,8 @@
 //! Config sync: transfers a newer configuration file to a node that missed a change.
 //!
-//! Such a node may know too few nodes to enter their ring. So this does not use the ring, but single frames between two
-//! nodes that have a session. The node with the newer file starts, and the other one fetches the text piece by piece. The
-//! next announcement recovers from a lost frame.
+//! Such a node may know too few nodes to enter their ring. So this does not use the ring, but
+//! single frames between two nodes that have a session. The node with the newer file starts, and
+//! the other one fetches the text piece by piece. The next announcement recovers from a lost frame.
 //!
 //! ```text
 //!   newer                            older
@@ -14,8 +14,9 @@
 //!     | <------------------ have 9      |    the answer to the next announcement
 //! ```
 //!
-//! Only a file with an [`Agreement`] is announced, so one node's edit never reaches the others. The receiver decides by
-//! [`InstalledFile::yields_to`]. A file without `totem.config_version` is not announced.
+//! Only a file with an [`Agreement`] is announced, so one node's edit never reaches the others. The
+//! receiver decides by [`InstalledFile::yields_to`]. A file without `totem.config_version` is not
+//! announced.
 //!
 //! A frame is [`KIND`] and a [`Note`], in [`codec`].
 
@@ -54,7 +55,8 @@ const FRAME_BYTES_MIN: usize = 400;
 const NEWS_INTERVAL: Duration = Duration::from_secs(1);
 const NEWS_QUICK: u8 = 30;
 
-/// Time between further announcements. The node cannot use the file, or has an older version of the daemon.
+/// Time between further announcements. The node cannot use the file, or has an older version of the
+/// daemon.
 const NEWS_INTERVAL_LONG: Duration = Duration::from_secs(60);
 
 /// What this node serves to others, and what it fetches.
@@ -70,8 +72,8 @@ pub(crate) struct ConfigSync {
     outputs: VecDeque<Output>,
 }
 
-/// A newer file that this node is fetching. All of it comes from the node that has announced it: other nodes have other
-/// local settings, and so other texts, under the same digest.
+/// A newer file that this node is fetching. All of it comes from the node that has announced it:
+/// other nodes have other local settings, and so other texts, under the same digest.
 #[derive(Debug)]
 struct Fetch {
     from: NodeId,
@@ -112,7 +114,8 @@ pub(crate) enum Output {
 pub(crate) enum Note {
     /// The sender has this file.
     News(FileNews),
-    /// The sender does not need this file. `edited`: the version of its own one if that is not agreed, else 0.
+    /// The sender does not need this file. `edited`: the version of its own one if that is not
+    /// agreed, else 0.
     Have { digest: u64, edited: u64 },
     /// The sender wants the text of this file from this offset on.
     Ask(u64, u32),
@@ -169,7 +172,8 @@ impl ConfigSync {
         (news.version > 0).then_some(news)
     }
 
-    /// The largest frame that reaches a node has changed. The links also report it for a new session.
+    /// The largest frame that reaches a node has changed. The links also report it for a new
+    /// session.
     pub(crate) fn handle_path(&mut self, node: NodeId, frame_bytes: usize) {
         let frame_bytes = frame_bytes.clamp(FRAME_BYTES_MIN, FRAME_BYTES_MAX);
         let peer = self.peers.entry(node).or_insert(SyncPeer {
@@ -432,8 +436,8 @@ mod tests {
         pair
     }
 
-    /// Carries frames between the two until none is left. Each frame whose number `loses` names is lost. Returns the
-    /// texts that node 2 has got.
+    /// Carries frames between the two until none is left. Each frame whose number `loses` names is
+    /// lost. Returns the texts that node 2 has got.
     fn talk(pair: &mut [ConfigSync; 2], now: Instant, loses: &[usize]) -> Vec<Bytes> {
         let (mut taken, mut frames) = (Vec::new(), 0);
         pair.iter_mut()

@@ -26,8 +26,8 @@ pub(super) const ITERATIONS_MAX: usize = 64;
 /// Maximum number of trackings that one connection may have open.
 pub(super) const TRACKINGS_MAX: usize = 128;
 
-/// Maximum number of trackings of one connection that the same key may match. Each of them gets an event with the key's old
-/// and new value.
+/// Maximum number of trackings of one connection that the same key may match. Each of them gets an
+/// event with the key's old and new value.
 pub(super) const OVERLAPS_MAX: usize = 8;
 
 /// An iteration over the keys. It sees changes that are made while it is open.
@@ -125,7 +125,8 @@ impl Connection {
     /// Starts to send changes to the client, under `handle`.
     ///
     /// # Errors
-    /// `track_type` is not valid, or the connection already has [`TRACKINGS_MAX`], or [`OVERLAPS_MAX`] for one of the keys.
+    /// `track_type` is not valid, or the connection already has [`TRACKINGS_MAX`], or
+    /// [`OVERLAPS_MAX`] for one of the keys.
     pub(super) fn track(
         &mut self,
         handle: u64,
@@ -136,7 +137,8 @@ impl Connection {
         if track_type & !track::ALL != 0 {
             return Err(CsError::InvalidParam);
         }
-        // Keys of statistics appear and disappear with their objects, so a prefix must be tracked for both.
+        // Keys of statistics appear and disappear with their objects, so a prefix must be tracked
+        // for both.
         let both = track::ADD | track::DELETE;
         if self.map == MapId::Stats && track_type & track::PREFIX != 0 && track_type & both != both
         {
@@ -156,7 +158,8 @@ impl Connection {
 
     /// The largest number of trackings that match the same key as this new one.
     fn overlaps(&self, new: &Tracking) -> usize {
-        // Between the names of two trackings, no tracking starts to match. So these names are enough.
+        // Between the names of two trackings, no tracking starts to match. So these names are
+        // enough.
         let names = self
             .trackings
             .values()

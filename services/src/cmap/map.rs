@@ -8,8 +8,8 @@ use ipc::message::cmap::{Change, Key, Value};
 
 /// Keys and their values, ascending by the bytes of the keys.
 ///
-/// All parts of the node write through [`set`](Self::set) and [`delete`](Self::delete). Clients are notified when the
-/// node has finished its current input.
+/// All parts of the node write through [`set`](Self::set) and [`delete`](Self::delete). Clients are
+/// notified when the node has finished its current input.
 #[derive(Debug, Default)]
 pub(crate) struct Map {
     entries: BTreeMap<Key, Slot>,
@@ -58,8 +58,8 @@ struct ClientUsage {
 pub(crate) struct Full;
 
 impl Map {
-    /// Maximum number of keys that clients may write, all clients together. There is a limit, because keys outlive the
-    /// connections that created them.
+    /// Maximum number of keys that clients may write, all clients together. There is a limit,
+    /// because keys outlive the connections that created them.
     pub(crate) const CLIENT_KEYS_MAX: usize = 16_384;
 
     /// Maximum total size in bytes of these keys and their values.
@@ -108,9 +108,9 @@ impl Map {
             .then_some((key, &entry.value))
     }
 
-    /// Replaces the keys of the configuration. Keys that are missing in `entries` are deleted first. Keys that clients
-    /// have added under the prefixes of [`CONFIGURED`] are deleted too, so that the result is the same as after a
-    /// restart.
+    /// Replaces the keys of the configuration. Keys that are missing in `entries` are deleted
+    /// first. Keys that clients have added under the prefixes of [`CONFIGURED`] are deleted too, so
+    /// that the result is the same as after a restart.
     pub(crate) fn configure(&mut self, entries: impl IntoIterator<Item = (Key, Value)>) {
         let new: BTreeMap<Key, Value> = entries.into_iter().collect();
         let is_stale = |(key, entry): (&Key, &Slot)| {
@@ -163,7 +163,8 @@ impl Map {
     fn write(&mut self, key: Key, value: Value, author: Author) {
         let old = self.entries.get(&key);
         let same = old.is_some_and(|entry| entry.value == value);
-        // A client that writes the existing value does not become its author, so the key does not count for the limits.
+        // A client that writes the existing value does not become its author, so the key does not
+        // count for the limits.
         if same && author == Author::Client {
             return;
         }
@@ -376,8 +377,8 @@ mod tests {
     }
 
     proptest! {
-        /// Applied to an empty model, the journal must produce the map: no change is missing or repeated, and old
-        /// values are correct. Iterations and usage must agree with the model.
+        /// Applied to an empty model, the journal must produce the map: no change is missing or
+        /// repeated, and old values are correct. Iterations and usage must agree with the model.
         #[test]
         fn the_journal_is_the_map(steps in prop::collection::vec(steps(), 0..60), prefix in names()) {
             let mut map = Map::default();

@@ -1,4 +1,5 @@
-//! `runtime.members`: the current and former members, and the version of each one's configuration file.
+//! `runtime.members`: the current and former members, and the version of each one's configuration
+//! file.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -75,7 +76,8 @@ impl Members {
                 joins: 0,
             }
         });
-        // A node may restart so fast that the others never lost it. Its new incarnation is a new member and is counted.
+        // A node may restart so fast that the others never lost it. Its new incarnation is a new
+        // member and is counted.
         if seen.life != Some(member) {
             seen.life = Some(member);
             seen.joins = seen.joins.saturating_add(1);
@@ -84,7 +86,8 @@ impl Members {
         }
     }
 
-    /// This node's part of the sync: the version of its configuration file. `None`: the file has no version.
+    /// This node's part of the sync: the version of its configuration file. `None`: the file has no
+    /// version.
     pub(super) fn part(map: &Map) -> Option<Bytes> {
         let version = version(map);
         (version != 0).then(|| Bytes::copy_from_slice(&version.to_be_bytes()))
@@ -106,7 +109,8 @@ impl Members {
         out.freeze()
     }
 
-    /// Records the version that a member has sent after a reload. `false`: the message is malformed.
+    /// Records the version that a member has sent after a reload. `false`: the message is
+    /// malformed.
     pub(super) fn handle_message(&mut self, sender: NodeId, message: &[u8], map: &mut Map) -> bool {
         let [_, VERSION, told @ ..] = message else {
             return false;

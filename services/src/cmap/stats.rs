@@ -1,10 +1,11 @@
 //! The `stats` map: statistics of the ring, the links and the clients.
 //!
-//! They are refreshed when a client reads them, at most once in each [`REFRESH_INTERVAL`]. While a client tracks them,
-//! they are refreshed every [`TRACK_INTERVAL`]. Clients cannot set them, but can reset the counters.
+//! They are refreshed when a client reads them, at most once in each [`REFRESH_INTERVAL`]. While a
+//! client tracks them, they are refreshed every [`TRACK_INTERVAL`]. Clients cannot set them, but
+//! can reset the counters.
 //!
-//! Connections are not sampled: tracking clients see them appear and disappear immediately. Otherwise they would miss a
-//! client that connects for a second.
+//! Connections are not sampled: tracking clients see them appear and disappear immediately.
+//! Otherwise they would miss a client that connects for a second.
 
 mod values;
 
@@ -99,15 +100,15 @@ impl Stats {
         self.update_connections();
     }
 
-    /// A client of any service has connected or disconnected. If several do at once, the daemon's values have all these
-    /// changes, and are needed once.
+    /// A client of any service has connected or disconnected. If several do at once, the daemon's
+    /// values have all these changes, and are needed once.
     pub(super) fn on_connection(&mut self, client: ClientId, change: ClientChange) {
         let is_shown = self.connections.contains_key(&client);
         self.connections_changed |= is_shown == (change == ClientChange::Gone);
     }
 
-    /// Adds the keys of new connections, and deletes those of connections that are gone. All other values stay as they
-    /// are until the next refresh.
+    /// Adds the keys of new connections, and deletes those of connections that are gone. All other
+    /// values stay as they are until the next refresh.
     fn update_connections(&mut self) {
         let mut gone = std::mem::take(&mut self.connections);
         let mut new = StatsSnapshot::default();
@@ -135,8 +136,9 @@ impl Stats {
             .is_none_or(|at| now.since(at) >= REFRESH_INTERVAL)
     }
 
-    /// A client selects this map. If its own connection is not in it yet, the next read refreshes all values. Otherwise they
-    /// expire as usual: a refresh takes milliseconds, and clients can select the map endlessly.
+    /// A client selects this map. If its own connection is not in it yet, the next read refreshes
+    /// all values. Otherwise they expire as usual: a refresh takes milliseconds, and clients can
+    /// select the map endlessly.
     pub(super) fn select(&mut self, client: ClientId) {
         self.clients.insert(client);
         if !self.connections.contains_key(&client) {

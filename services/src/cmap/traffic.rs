@@ -19,7 +19,8 @@ struct Counts {
     received: u64,
 }
 
-/// Maximum number of message kinds per service. Kind 0 is its part of a sync; its own messages are numbered from 1.
+/// Maximum number of message kinds per service. Kind 0 is its part of a sync; its own messages are
+/// numbered from 1.
 const KINDS: usize = 16;
 
 impl Traffic {

@@ -30,8 +30,8 @@ pub(crate) enum Trigger {
     ShutdownTimeout(Option<Duration>),
 }
 
-/// The action that a client requests by this value. It is carried out even if the key has this value already: expected
-/// votes, for example, may have changed in another way meanwhile.
+/// The action that a client requests by this value. It is carried out even if the key has this
+/// value already: expected votes, for example, may have changed in another way meanwhile.
 pub(super) fn requested(key: &str, value: &Value) -> Option<Trigger> {
     let is = |known: &Key| key == known.as_str();
     match value {
@@ -66,7 +66,8 @@ pub(super) fn of(record: &JournalEntry) -> Option<Trigger> {
     })
 }
 
-/// Whether this value of a key has a meaning for the node. If not, the client has to learn that it has no effect.
+/// Whether this value of a key has a meaning for the node. If not, the client has to learn that it
+/// has no effect.
 pub(super) fn accepts(key: &str, value: &Value) -> bool {
     let is = |known: &Key| key == known.as_str();
     if is(&well_known::EXPECTED_VOTES) || is(&well_known::SHUTDOWN_TIMEOUT) {
@@ -86,17 +87,18 @@ pub(super) fn accepts(key: &str, value: &Value) -> bool {
     }
 }
 
-/// Whether a change of this key affects all nodes. Then it is sent through the ring, and refused if the ring's queue is
-/// full.
+/// Whether a change of this key affects all nodes. Then it is sent through the ring, and refused if
+/// the ring's queue is full.
 pub(super) fn is_ordered(key: &[u8]) -> bool {
     [well_known::CANCEL_WAIT_FOR_ALL, well_known::EXPECTED_VOTES]
         .iter()
         .any(|ordered| ordered.as_str().as_bytes() == key)
 }
 
-/// Reads the allowed users and groups from cmap. Their keys end in the id. The value is the name of a right, or
-/// corosync's `u8` value 1, which stands for [`Right::Use`]. Keys under `uidgid.config.` come from the configuration
-/// file; root may add others. If an id has two keys, the higher right counts.
+/// Reads the allowed users and groups from cmap. Their keys end in the id. The value is the name of
+/// a right, or corosync's `u8` value 1, which stands for [`Right::Use`]. Keys under
+/// `uidgid.config.` come from the configuration file; root may add others. If an id has two keys,
+/// the higher right counts.
 pub(super) fn access(map: &Map) -> Access {
     let rights = |prefixes: [&str; 2]| {
         let mut rights = BTreeMap::new();

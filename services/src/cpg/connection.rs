@@ -12,7 +12,8 @@ use crate::node::rights::{Caller, Priority};
 pub(super) struct Connection {
     /// The client, as the kernel reports it.
     pub(super) caller: Caller,
-    /// Joins and leaves take effect when the ring delivers them, so the state lags behind the requests.
+    /// Joins and leaves take effect when the ring delivers them, so the state lags behind the
+    /// requests.
     pub(super) state: JoinState,
     /// Progress of a message that the client sends in fragments.
     pub(super) upload: Option<FragmentCheck>,
@@ -32,8 +33,8 @@ pub(super) enum JoinState {
     JoinStarted(Membership),
     /// The join was delivered. The client may send and receives the group's messages.
     Joined(Membership),
-    /// The leave was sent and is not delivered yet. The client may not send; from the delivery of its join on, it still
-    /// receives all messages.
+    /// The leave was sent and is not delivered yet. The client may not send; from the delivery of
+    /// its join on, it still receives all messages.
     LeaveStarted(Membership),
 }
 
@@ -60,10 +61,11 @@ impl Connection {
 
     /// The process id for the group's members. `requested`: the id that the client claims.
     ///
-    /// The two differ for a client in another PID namespace, such as a container, and for one that has forked since it
-    /// connected. A client looks for the requested id in the lists of members. But an unprivileged client could request
-    /// another client's id, so an unprivileged client gets the kernel's. Without one (0), only the requested id is left;
-    /// [`displaces`](Self::displaces) limits the harm.
+    /// The two differ for a client in another PID namespace, such as a container, and for one that
+    /// has forked since it connected. A client looks for the requested id in the lists of members.
+    /// But an unprivileged client could request another client's id, so an unprivileged client gets
+    /// the kernel's. Without one (0), only the requested id is left; [`displaces`](Self::displaces)
+    /// limits the harm.
     pub(super) fn process_id(&self, requested: u32) -> u32 {
         match self.caller.process.pid {
             pid if pid != 0 && self.caller.priority == Priority::Unprivileged => pid,
@@ -71,13 +73,13 @@ impl Connection {
         }
     }
 
-    /// Whether this client gets the process id of `holder`, which is in the same group. Otherwise the first one keeps
-    /// it, as in corosync.
+    /// Whether this client gets the process id of `holder`, which is in the same group. Otherwise
+    /// the first one keeps it, as in corosync.
     pub(super) fn displaces(&self, holder: &Self) -> bool {
         let own = self.caller;
         let other = holder.caller;
-        // Two unprivileged clients with one id from the kernel: the holder's process has exited, and a child keeps its
-        // connection.
+        // Two unprivileged clients with one id from the kernel: the holder's process has exited,
+        // and a child keeps its connection.
         let is_successor = own.priority == Priority::Unprivileged && own.process.pid != 0;
         own.process.uid != other.process.uid
             && (own.priority > other.priority || own.priority == other.priority && is_successor)

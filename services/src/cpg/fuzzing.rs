@@ -9,8 +9,8 @@ use super::{
     message::{self, HeadPool},
 };
 
-/// Decodes an ordered message and encodes it again. Both must have the same bytes after the topic, but a later version may
-/// have appended some.
+/// Decodes an ordered message and encodes it again. Both must have the same bytes after the topic,
+/// but a later version may have appended some.
 pub(crate) fn message(bytes: &Bytes) {
     if let Ok(ordered) = message::decode(bytes) {
         let group = GroupName::new(ordered.group).expect("its length was checked");

@@ -78,8 +78,8 @@ impl Group {
         }
     }
 
-    /// Cancels the messages of which only some fragments were delivered. Processes that have just joined lack
-    /// those fragments, and a message reaches all members of a view or none.
+    /// Cancels the messages of which only some fragments were delivered. Processes that have just
+    /// joined lack those fragments, and a message reaches all members of a view or none.
     pub(super) fn cancel_unfinished(&mut self) {
         self.members
             .iter_mut()
@@ -115,15 +115,17 @@ impl Group {
 /// All groups that have members, by name.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
-    /// The key is a boxed slice, so that a name inside a message finds its group without an allocation.
+    /// The key is a boxed slice, so that a name inside a message finds its group without an
+    /// allocation.
     groups: BTreeMap<Box<[u8]>, Group>,
     /// Number of memberships of each node, at most [`Groups::NODE_MEMBERSHIPS_MAX`].
     counts: BTreeMap<NodeId, usize>,
 }
 
 impl Groups {
-    /// Maximum number of memberships of all processes of one node. All nodes ignore further joins in the same way. Each
-    /// membership needs a connection, so a correct node does not reach this limit.
+    /// Maximum number of memberships of all processes of one node. All nodes ignore further joins
+    /// in the same way. Each membership needs a connection, so a correct node does not reach this
+    /// limit.
     pub(super) const NODE_MEMBERSHIPS_MAX: usize = 16_384;
 
     /// The group with this name. `None`: it has no members.
@@ -155,8 +157,8 @@ impl Groups {
         self.counts.get(&node).copied().unwrap_or(0)
     }
 
-    /// Adds a member and returns its group. `None`: the process is a member already, or its node has reached
-    /// [`Self::NODE_MEMBERSHIPS_MAX`].
+    /// Adds a member and returns its group. `None`: the process is a member already, or its node
+    /// has reached [`Self::NODE_MEMBERSHIPS_MAX`].
     pub(super) fn insert(&mut self, name: &[u8], id: ProcessId) -> Option<&mut Group> {
         let count = self.counts.entry(id.node).or_insert(0);
         if *count >= Self::NODE_MEMBERSHIPS_MAX {
@@ -173,8 +175,8 @@ impl Groups {
         Some(group)
     }
 
-    /// Removes a member and returns its group. `None`: the process was not a member. The group may be empty now: call
-    /// [`Self::prune`] after handling it.
+    /// Removes a member and returns its group. `None`: the process was not a member. The group may
+    /// be empty now: call [`Self::prune`] after handling it.
     pub(super) fn remove(&mut self, name: &[u8], id: ProcessId) -> Option<&mut Group> {
         let group = self.groups.get_mut(name)?;
         if !group.remove(id) {
@@ -184,8 +186,8 @@ impl Groups {
         Some(group)
     }
 
-    /// Removes all members for which `gone` returns true. `each` is called for every group that lost members, in order
-    /// of the names.
+    /// Removes all members for which `gone` returns true. `each` is called for every group that
+    /// lost members, in order of the names.
     pub(super) fn remove_all(
         &mut self,
         gone: impl Fn(&Group, ProcessId) -> bool,

@@ -45,7 +45,8 @@ impl Iterations {
 #[derive(Debug)]
 pub(super) struct Iteration {
     names: Vec<GroupName>,
-    /// Ascending. The first part is an index into `names`. The process is `None` if the client asked for names only.
+    /// Ascending. The first part is an index into `names`. The process is `None` if the client
+    /// asked for names only.
     entries: Vec<(usize, Option<ProcessId>)>,
     index: usize,
 }
@@ -95,8 +96,9 @@ impl Iteration {
     }
 }
 
-/// Generates iteration handles. The lower 32 bits are a counter; the upper 32 bits depend on the secret seed. A handle
-/// is valid only on its own connection, so a guessed handle gives no access to other clients' iterations.
+/// Generates iteration handles. The lower 32 bits are a counter; the upper 32 bits depend on the
+/// secret seed. A handle is valid only on its own connection, so a guessed handle gives no access
+/// to other clients' iterations.
 #[derive(Debug)]
 pub(super) struct HandleSource {
     seed: u64,
@@ -111,8 +113,8 @@ impl HandleSource {
     /// A handle that was not used before.
     pub(super) fn next(&mut self) -> u64 {
         self.count += 1;
-        // The finaliser of SplitMix64 (Steele, Lea, Flood 2014), applied twice with the seed in between. Only the upper
-        // half is used.
+        // The finaliser of SplitMix64 (Steele, Lea, Flood 2014), applied twice with the seed in
+        // between. Only the upper half is used.
         let mixed = mix(mix(self.seed.wrapping_add(self.count)) ^ self.seed.rotate_left(32));
         (mixed & 0xffff_ffff_0000_0000) | (self.count & 0xffff_ffff)
     }

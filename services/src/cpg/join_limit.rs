@@ -1,7 +1,7 @@
 //! Limits how often a user's clients join groups.
 //!
-//! All members of a group learn of each join and each leave. An unprivileged client that joins and leaves endlessly would
-//! cause more events than pacemaker's clients can read.
+//! All members of a group learn of each join and each leave. An unprivileged client that joins and
+//! leaves endlessly would cause more events than pacemaker's clients can read.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Joinlists: in a sync, each node reports its local group members, and each node collects all reports.
+//! Joinlists: in a sync, each node reports its local group members, and each node collects all
+//! reports.
 //!
 //! A part of a report is a sequence of records. Integers are big-endian:
 //!
@@ -23,7 +24,8 @@ use super::{
 /// Largest part in bytes.
 pub(super) const PART_BYTES_MAX: usize = 16 * 1024;
 
-/// The processes of `node` in parts of at most [`PART_BYTES_MAX`]. Empty if the node has no processes in groups.
+/// The processes of `node` in parts of at most [`PART_BYTES_MAX`]. Empty if the node has no
+/// processes in groups.
 pub(super) fn encode(groups: &Groups, node: NodeId) -> Vec<Bytes> {
     let mut parts = Vec::new();
     let mut part = BytesMut::new();
@@ -99,8 +101,8 @@ impl From<TryGetError> for JoinlistError {
 }
 
 impl Staging {
-    /// Adds a part of the report of `node`. After an error the whole report of this node counts as empty, including its
-    /// later parts.
+    /// Adds a part of the report of `node`. After an error the whole report of this node counts as
+    /// empty, including its later parts.
     pub(super) fn add(&mut self, node: NodeId, part: &[u8]) -> Result<(), JoinlistError> {
         let result = self.add_records(node, part);
         if result.is_err() {

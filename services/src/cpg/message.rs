@@ -1,6 +1,7 @@
 //! cpg's ordered messages, which every node's cpg service sends to all others through the ring.
 //!
-//! A message is a short head, followed by the client's payload without changes. Integers are big-endian.
+//! A message is a short head, followed by the client's payload without changes. Integers are
+//! big-endian.
 //!
 //! | bytes              | field   | note                                                           |
 //! |--------------------|---------|----------------------------------------------------------------|
@@ -26,8 +27,8 @@ use crate::node::outbox::Topic;
 /// What an ordered message reports about one process of the sending node.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum CpgContent {
-    /// The process joined the group. The client number identifies the connection on its own node. The process id
-    /// cannot: a new connection may use the process id of one that has ended.
+    /// The process joined the group. The client number identifies the connection on its own node.
+    /// The process id cannot: a new connection may use the process id of one that has ended.
     Join(ClientId),
     /// The process left the group.
     Leave(ClientId),

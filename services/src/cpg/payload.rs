@@ -1,5 +1,5 @@
-//! A client's payload as the ring has delivered it. A long one is in pieces, which are only joined in the memory of each
-//! listener.
+//! A client's payload as the ring has delivered it. A long one is in pieces, which are only joined
+//! in the memory of each listener.
 
 use std::sync::Arc;
 

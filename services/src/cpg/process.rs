@@ -25,7 +25,8 @@ impl ProcessId {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Process {
     pub(super) id: ProcessId,
-    /// Progress of a fragmented message from this process. `None`: there is none, or a join has cancelled it.
+    /// Progress of a fragmented message from this process. `None`: there is none, or a join has
+    /// cancelled it.
     pub(super) fragments: Option<FragmentCheck>,
 }
 
@@ -40,9 +41,9 @@ impl Process {
 
 /// Progress of a message that is sent in fragments.
 ///
-/// Client libraries allocate the length that the first fragment announces, and copy all fragments into it. A wrong sum
-/// would overflow that buffer. So the sum is checked at the sender, which can return an error to the client, and at
-/// every receiver, because a peer may be faulty.
+/// Client libraries allocate the length that the first fragment announces, and copy all fragments
+/// into it. A wrong sum would overflow that buffer. So the sum is checked at the sender, which can
+/// return an error to the client, and at every receiver, because a peer may be faulty.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct FragmentCheck {
     message_bytes: u32,
@@ -59,8 +60,8 @@ pub(super) enum FragmentError {
 }
 
 impl FragmentCheck {
-    /// Adds a fragment of `len` bytes. After an error `fragments` is `None`: the sender must start with a first
-    /// fragment.
+    /// Adds a fragment of `len` bytes. After an error `fragments` is `None`: the sender must start
+    /// with a first fragment.
     pub(super) fn add(
         fragments: &mut Option<Self>,
         kind: Fragment,

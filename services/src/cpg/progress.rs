@@ -1,4 +1,5 @@
-//! The facts behind [`GroupStatus`]: what a process that has just joined a group cannot know about the past.
+//! The facts behind [`GroupStatus`]: what a process that has just joined a group cannot know about
+//! the past.
 //!
 //! Locks and replicated state rest on them: see `docs/decisions/0020-replicated-state.md`.
 
@@ -20,7 +21,8 @@ pub(crate) struct GroupProgress {
     ring: RingId,
     position: u64,
     unbroken: Option<UnbrokenQuorum>,
-    /// When a process last ended without a leave. Groups share the slots, because an empty group has no state.
+    /// When a process last ended without a leave. Groups share the slots, because an empty group
+    /// has no state.
     ended: BTreeMap<u8, Instant>,
 }
 
@@ -113,7 +115,8 @@ impl GroupProgress {
         if voters().any(|voter| voter.is_none()) && sets.iter().any(|set| set.rules().two_node) {
             return status;
         }
-        // While the voters change, or a device can decide alone, no number of votes is sure to block.
+        // While the voters change, or a device can decide alone, no number of votes is sure to
+        // block.
         let set = sets
             .first()
             .filter(|set| sets.len() == 1 && !set.rules().master_wins);

@@ -1,4 +1,5 @@
-//! Several nodes' cpg services on the [`Bus`]. Its clients check each event against all earlier ones.
+//! Several nodes' cpg services on the [`Bus`]. Its clients check each event against all earlier
+//! ones.
 
 mod configuration;
 mod membership;

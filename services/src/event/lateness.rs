@@ -1,7 +1,8 @@
 //! Detects a slow machine: the daemon runs, but is repeatedly scheduled late.
 //!
-//! A single long delay is a pause, which is a different event. This module finds the many short delays that trigger no
-//! timeout: an overloaded machine, or a hypervisor that gives it too little CPU time.
+//! A single long delay is a pause, which is a different event. This module finds the many short
+//! delays that trigger no timeout: an overloaded machine, or a hypervisor that gives it too little
+//! CPU time.
 
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ pub(super) struct Lateness {
 /// The length of a period.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// A machine is slow if it was late for this share of a period, in per cent, in at least this many delays.
+/// A machine is slow if it was late for this share of a period, in per cent, in at least this many
+/// delays.
 const SLOW_PERCENT: u128 = 10;
 const SLOW_DELAYS: u32 = 8;
 
@@ -33,8 +35,8 @@ pub(crate) const DELAY_MIN: Duration = Duration::from_millis(20);
 const SILENT: u32 = 120;
 
 impl Lateness {
-    /// Records a scheduling delay. Returns the share of the last period for which it was late, in per cent, if the machine
-    /// has become slow.
+    /// Records a scheduling delay. Returns the share of the last period for which it was late, in
+    /// per cent, if the machine has become slow.
     pub(super) fn add(&mut self, now: Instant, late: Duration) -> Option<u32> {
         let period = now.since(self.since);
         let mut slow = None;

@@ -5,8 +5,8 @@ use protocol::{Instant, RingId};
 
 /// Where and when an event happened, and its position in the total order.
 ///
-/// All members of a ring deliver the same messages in the same order, so this orders the events of different nodes in one
-/// ring regardless of their clocks.
+/// All members of a ring deliver the same messages in the same order, so this orders the events of
+/// different nodes in one ring regardless of their clocks.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct EventPosition {
     /// The node.

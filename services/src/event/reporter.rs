@@ -51,20 +51,23 @@ struct RefusedPacket {
     error: DatagramError,
 }
 
-/// Time between two reports that the packets of a node are refused for the same reason. A node with a wrong key keeps
-/// sending indefinitely.
+/// Time between two reports that the packets of a node are refused for the same reason. A node with
+/// a wrong key keeps sending indefinitely.
 const REJECTED_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A node whose packets are refused sends again within this time.
 pub(crate) const REFUSAL_MAX: Duration = Duration::from_secs(30);
 
-/// A node without a connection sends several hellos in this time, unless its heartbeat interval was raised.
+/// A node without a connection sends several hellos in this time, unless its heartbeat interval was
+/// raised.
 const HELLO_MAX: Duration = Duration::from_secs(2);
 
-/// Maximum number of reports in this interval, and of nodes whose refusal is remembered. Forged packets can carry any node id.
+/// Maximum number of reports in this interval, and of nodes whose refusal is remembered. Forged
+/// packets can carry any node id.
 const REJECTED_MAX: usize = 32;
 
-/// Maximum number of these reports for one reason, so that packets with invented node ids hide no other reason.
+/// Maximum number of these reports for one reason, so that packets with invented node ids hide no
+/// other reason.
 const REJECTED_ALIKE_MAX: usize = REJECTED_MAX / 2;
 
 impl Reporter {
@@ -133,7 +136,8 @@ impl Reporter {
         }
     }
 
-    /// The links have reported a change. `None`: it is of no interest to administrators, or another event covers it.
+    /// The links have reported a change. `None`: it is of no interest to administrators, or another
+    /// event covers it.
     pub(crate) fn on_link(
         &mut self,
         now: Instant,
@@ -191,7 +195,8 @@ impl Reporter {
                 link,
                 frame_bytes,
             } => {
-                // A peer's first link is covered by the peer-up event, and its last link by the peer-down event.
+                // A peer's first link is covered by the peer-up event, and its last link by the
+                // peer-down event.
                 let has_others = to(node).any(|other| other.link != link && other.is_connected);
                 let address = to(node)
                     .find(|status| status.link == link)
@@ -279,8 +284,8 @@ impl Reporter {
         }
     }
 
-    /// Adds an event for each unreachable peer whose packets were still arriving, and have stopped. Otherwise a one-way
-    /// fault would seem to last until the peer is back.
+    /// Adds an event for each unreachable peer whose packets were still arriving, and have stopped.
+    /// Otherwise a one-way fault would seem to last until the peer is back.
     pub(crate) fn on_timeout(&mut self, now: Instant, links: &Links, events: &mut Vec<NodeEvent>) {
         for (&node, peer) in &mut self.peers {
             if !matches!(peer.down, Some(PeerLoss::OneWay | PeerLoss::BaseSizeLost)) {
@@ -305,8 +310,8 @@ impl Reporter {
 
     /// Adds an event for each wait in `damped` that is new or has started again. `me`: this node.
     ///
-    /// The members' links do not come up at the same moment. So a wait has started again only if it ends later by the time in
-    /// which the loss of a node is noticed.
+    /// The members' links do not come up at the same moment. So a wait has started again only if it
+    /// ends later by the time in which the loss of a node is noticed.
     pub(crate) fn on_damped(
         &mut self,
         now: Instant,

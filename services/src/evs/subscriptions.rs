@@ -21,8 +21,9 @@ struct Joined {
     entries: usize,
 }
 
-/// A set of clients, with one bit for the slot of each. A message can name a thousand groups, and each of them can have
-/// many listeners. So finding all listeners must take few steps for each group.
+/// A set of clients, with one bit for the slot of each. A message can name a thousand groups, and
+/// each of them can have many listeners. So finding all listeners must take few steps for each
+/// group.
 #[derive(Debug, Default)]
 struct SlotSet(Vec<u64>);
 

@@ -1,4 +1,5 @@
-//! The service on a bus of several nodes. Some tests call it directly, for moments that the bus cannot produce.
+//! The service on a bus of several nodes. Some tests call it directly, for moments that the bus
+//! cannot produce.
 
 use ipc::message::{Event as AnyEvent, Request as AnyRequest, Service};
 use protocol::{BootId, RingSeq};
@@ -465,8 +466,8 @@ fn what_the_ring_delivers_goes_on_at_once_whether_its_sync_has_completed_or_not(
     let client = listener(&mut bus, 1, &["a"]);
     bus.form(&[1, 2]);
     told(&mut bus, client);
-    // A survivor receives further messages between the regular and the transitional configuration: other members have
-    // delivered them after a sync whose end this node did not see.
+    // A survivor receives further messages between the regular and the transitional configuration:
+    // other members have delivered them after a sync whose end this node did not see.
     let head = message::encode_head(&groups(&["a"]));
     bus.deliver(2, [&head[..], b"owed"].concat().into());
     assert_eq!(told(&mut bus, client), ["2: owed"]);

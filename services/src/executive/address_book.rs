@@ -1,9 +1,10 @@
 //! The addresses of all nodes, and address changes at run time.
 //!
-//! A node applies a reload when it has the last check result, and the others do so up to one rotation of the token later. They
-//! must receive the token until then. If two nodes keep a connected link with its addresses, they do. If this node has no
-//! such link to a peer, all its links keep their old addresses for one more token timeout. The peer reaches the same result,
-//! so both change at about the same time, and their session survives.
+//! A node applies a reload when it has the last check result, and the others do so up to one
+//! rotation of the token later. They must receive the token until then. If two nodes keep a
+//! connected link with its addresses, they do. If this node has no such link to a peer, all its
+//! links keep their old addresses for one more token timeout. The peer reaches the same result, so
+//! both change at about the same time, and their session survives.
 //!
 //! ```text
 //!   last result        all nodes have it              addresses change
@@ -56,8 +57,8 @@ impl AddressBook {
             .map(|(&node, _)| node)
     }
 
-    /// The node that a rejected datagram is attributed to. If NAT has changed the port, that is the node that the header
-    /// names, provided that it has this IP address.
+    /// The node that a rejected datagram is attributed to. If NAT has changed the port, that is the
+    /// node that the header names, provided that it has this IP address.
     pub(super) fn sender_of(&self, source: LinkAddress, error: DatagramError) -> Option<NodeId> {
         let named = match error {
             DatagramError::OtherSuite { node, .. }
@@ -121,7 +122,8 @@ impl AddressBook {
             .collect()
     }
 
-    /// Applies new settings to the links. New addresses are applied later if they would disconnect a peer.
+    /// Applies new settings to the links. New addresses are applied later if they would disconnect
+    /// a peer.
     pub(super) fn reconfigure(
         &mut self,
         now: Instant,

@@ -1,16 +1,17 @@
 //! Back-pressure: limits what clients may queue for the ring.
 //!
-//! Clients must hold their multicasts as soon as the queue has no room for another message of the largest size.
-//! Multicasts that were sent before the clients could know this fill the rest of the queue. Those that do not fit wait
-//! here, in order: a multicast has no reply, so it cannot be refused. Messages of the sync do not pass here, because
-//! the ring always takes them.
+//! Clients must hold their multicasts as soon as the queue has no room for another message of the
+//! largest size. Multicasts that were sent before the clients could know this fill the rest of the
+//! queue. Those that do not fit wait here, in order: a multicast has no reply, so it cannot be
+//! refused. Messages of the sync do not pass here, because the ring always takes them.
 //!
-//! Control messages do not wait here either. The exception is a join or leave of a process that has messages waiting:
-//! it must not overtake them, so it takes its position among client messages.
+//! Control messages do not wait here either. The exception is a join or leave of a process that has
+//! messages waiting: it must not overtake them, so it takes its position among client messages.
 //!
-//! A client that sends endlessly is throttled individually, before the queue is full. So there is always room for others.
-//! Its limit is a multiple of the room that is left (dynamic thresholds, Choudhury and Hahne 1998): one client gets two
-//! thirds of the queue, and several get equal shares.
+//! A client that sends endlessly is throttled individually, before the queue is full. So there is
+//! always room for others. Its limit is a multiple of the room that is left (dynamic thresholds,
+//! Choudhury and Hahne 1998): one client gets two thirds of the queue, and several get equal
+//! shares.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,14 +30,15 @@ use crate::node::{
 pub(crate) trait Queue {
     /// Bytes that wait for the token.
     fn queued_bytes(&self) -> usize;
-    /// Bytes of client messages that wait for the token and come from this [sender](OrderedMessage::sender_id).
+    /// Bytes of client messages that wait for the token and come from this
+    /// [sender](OrderedMessage::sender_id).
     fn queued_by(&self, sender_id: u64) -> usize;
     /// Queues a message. The caller has checked that there is room.
     fn push(&mut self, message: OrderedMessage);
 }
 
-/// A client's multicast was dropped. The client must be disconnected: a multicast has no reply, so the client could not
-/// learn of the loss in any other way.
+/// A client's multicast was dropped. The client must be disconnected: a multicast has no reply, so
+/// the client could not learn of the loss in any other way.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Overflow {
     pub(crate) client: ClientId,
@@ -63,11 +65,12 @@ pub(crate) struct Backpressure {
     waiting_bytes: usize,
 }
 
-/// Maximum bytes of client multicasts that wait here. This is several times what the server reads of their requests at once,
-/// and nothing more comes after clients were held.
+/// Maximum bytes of client multicasts that wait here. This is several times what the server reads
+/// of their requests at once, and nothing more comes after clients were held.
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// A client with fewer bytes in the queue than this is never throttled individually, so few clients are.
+/// A client with fewer bytes in the queue than this is never throttled individually, so few clients
+/// are.
 const SHARE_BYTES_MIN: usize = 256 * 1024;
 
 impl Backpressure {
@@ -113,11 +116,11 @@ impl Backpressure {
         self.waiting.is_empty()
     }
 
-    /// Accepts a message of [`Class::Client`] or [`Class::Control`]. A client message goes to the ring at once or in a later
-    /// [`Self::flush`], and never overtakes another one on the way.
+    /// Accepts a message of [`Class::Client`] or [`Class::Control`]. A client message goes to the
+    /// ring at once or in a later [`Self::flush`], and never overtakes another one on the way.
     ///
-    /// Messages of the node itself about joins and leaves are never dropped. Their number is bounded by the number of
-    /// clients.
+    /// Messages of the node itself about joins and leaves are never dropped. Their number is
+    /// bounded by the number of clients.
     pub(crate) fn submit(
         &mut self,
         mut message: OrderedMessage,
@@ -127,7 +130,8 @@ impl Backpressure {
             queue.push(message);
             return Ok(());
         }
-        // A control message overtakes client messages, but a process must not leave ahead of its own.
+        // A control message overtakes client messages, but a process must not leave ahead of its
+        // own.
         if message.class == Class::Control && !self.follows(&message, queue) {
             queue.push(message);
             return Ok(());
@@ -161,7 +165,8 @@ impl Backpressure {
         Ok(())
     }
 
-    /// Submits waiting messages to the ring, as far as there is room. Returns whether there were any.
+    /// Submits waiting messages to the ring, as far as there is room. Returns whether there were
+    /// any.
     pub(crate) fn flush(&mut self, queue: &mut impl Queue) -> bool {
         let before = self.waiting.len();
         while self

@@ -1,8 +1,8 @@
 //! Limits how many control messages clients may send.
 //!
 //! Control messages are sequenced before the messages of clients
-//! ([`Class::Control`](protocol::ring::Class::Control)). Without a bound, a client could flood the ring with them
-//! and block all other messages.
+//! ([`Class::Control`](protocol::ring::Class::Control)). Without a bound, a client could flood the
+//! ring with them and block all other messages.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ pub(crate) struct ControlLimit {
 }
 
 impl ControlLimit {
-    /// Whether a client may send one more, which then counts. `waiting_bytes`: control messages that wait for the
-    /// token.
+    /// Whether a client may send one more, which then counts. `waiting_bytes`: control messages
+    /// that wait for the token.
     pub(crate) fn admit(
         &mut self,
         client: ClientId,
@@ -42,11 +42,12 @@ impl ControlLimit {
     }
 }
 
-/// Requests of one client between two visits of the token. With changes of votes they fill about one frame.
+/// Requests of one client between two visits of the token. With changes of votes they fill about
+/// one frame.
 const CLIENT_MAX: u32 = 16;
 
-/// Bytes of control messages that may wait when another one is admitted. It is enough for the joins of all processes
-/// that a node can have in groups.
+/// Bytes of control messages that may wait when another one is admitted. It is enough for the joins
+/// of all processes that a node can have in groups.
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
 
 #[cfg(test)]

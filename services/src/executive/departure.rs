@@ -1,4 +1,5 @@
-//! Graceful shutdown: the node announces the exit of its client processes, and then leaves the ring.
+//! Graceful shutdown: the node announces the exit of its client processes, and then leaves the
+//! ring.
 
 use std::time::Duration;
 
@@ -9,9 +10,11 @@ use protocol::{Instant, ring::Ring};
 pub(super) enum Departure {
     /// The node is not leaving.
     Staying,
-    /// A client or a command has asked for it. Clients still get what the ring has delivered so far.
+    /// A client or a command has asked for it. Clients still get what the ring has delivered so
+    /// far.
     Requested,
-    /// The exits of its processes are being sent through the ring. The node waits for them until this deadline.
+    /// The exits of its processes are being sent through the ring. The node waits for them until
+    /// this deadline.
     AnnouncingUntil(Instant),
     /// They are announced. The node leaves at this time, together with others that are leaving.
     LeavingAt(Instant),
@@ -36,8 +39,8 @@ impl Departure {
         }
     }
 
-    /// Returns `true` once, when the node must leave the ring. `is_announcing`: whether messages or processes of this node
-    /// are left.
+    /// Returns `true` once, when the node must leave the ring. `is_announcing`: whether messages or
+    /// processes of this node are left.
     pub(super) fn advance(
         &mut self,
         now: Instant,
@@ -63,11 +66,11 @@ impl Departure {
     }
 }
 
-/// How long a leaving node waits until the exits of its processes are announced. Otherwise the others would learn of
-/// them only when the node is lost.
+/// How long a leaving node waits until the exits of its processes are announced. Otherwise the
+/// others would learn of them only when the node is lost.
 const ANNOUNCE_MAX: Duration = Duration::from_millis(200);
 
-/// Delay between announcing the exits of the processes and leaving the ring. Nodes that shut down together then cause
-/// one membership change instead of one each. It is enough for a rotation of the token that was delayed, which shows
-/// whether the other nodes have the last frames.
+/// Delay between announcing the exits of the processes and leaving the ring. Nodes that shut down
+/// together then cause one membership change instead of one each. It is enough for a rotation of
+/// the token that was delayed, which shows whether the other nodes have the last frames.
 const TOGETHER: Duration = Duration::from_millis(40);

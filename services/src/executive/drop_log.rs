@@ -52,7 +52,8 @@ impl DropLog {
         }
         let source = source.address;
         match error {
-            // Networks that duplicate datagrams, and nodes that restart or replace their keys, cause these errors.
+            // Networks that duplicate datagrams, and nodes that restart or replace their keys,
+            // cause these errors.
             DatagramError::Unproven { .. }
             | DatagramError::Stale { .. }
             | DatagramError::Open {
@@ -61,7 +62,8 @@ impl DropLog {
             } => {
                 debug!(%source, cause = %error, suppressed, "datagram dropped");
             }
-            // A node of another release retries indefinitely, and one of the next release may send unknown frames.
+            // A node of another release retries indefinitely, and one of the next release may send
+            // unknown frames.
             DatagramError::OtherVersion { .. } => {}
             DatagramError::LinkFrame {
                 cause: LinkFrameError::Kind { .. },

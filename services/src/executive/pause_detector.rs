@@ -44,14 +44,15 @@ impl PauseDetector {
         self.token_timeout = token_timeout;
     }
 
-    /// Notes an input. Returns the time of the previous one, if that was long enough ago for a timeout to be late. This
-    /// check avoids scanning all timers for every batch of datagrams.
+    /// Notes an input. Returns the time of the previous one, if that was long enough ago for a
+    /// timeout to be late. This check avoids scanning all timers for every batch of datagrams.
     pub(super) fn on_input(&mut self, now: Instant) -> Option<Instant> {
         let before = std::mem::replace(&mut self.latest, now);
         (now.since(before) >= DELAY_MIN.min(self.token_timeout / 2)).then_some(before)
     }
 
-    /// Counts a timeout that is `late`. `is_announced`: the cluster expected this node to be paused.
+    /// Counts a timeout that is `late`. `is_announced`: the cluster expected this node to be
+    /// paused.
     pub(super) fn record(&mut self, now: Instant, late: Duration, is_announced: bool) -> DelayKind {
         if late >= DELAY_MIN {
             self.stats.late += late;
@@ -71,8 +72,8 @@ impl PauseDetector {
         }
     }
 
-    /// Counts the last rotation of the token. It includes every pause of a member and every delay of the network that the
-    /// ring has survived.
+    /// Counts the last rotation of the token. It includes every pause of a member and every delay
+    /// of the network that the ring has survived.
     pub(super) fn on_visits(&mut self, Visits { previous, last }: Visits, is_announced: bool) {
         if std::mem::replace(&mut self.visit, last) != last && !is_announced {
             self.stats.observed += last.since(previous);

@@ -10,7 +10,8 @@ use crate::{
     node::outbox::{ExpectedPause, Outbox},
 };
 
-/// Keeps the ring and the services in agreement on which member is waited for, and reports why each wait ended.
+/// Keeps the ring and the services in agreement on which member is waited for, and reports why each
+/// wait ended.
 #[derive(Debug, Default)]
 pub(super) struct PauseWait {
     awaited: Option<Awaited>,
@@ -55,7 +56,8 @@ impl PauseWait {
         }
     }
 
-    /// A message was delivered. If it has changed the votes, the others may need the paused member now.
+    /// A message was delivered. If it has changed the votes, the others may need the paused member
+    /// now.
     pub(super) fn on_delivery(
         &mut self,
         now: Instant,

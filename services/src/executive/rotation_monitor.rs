@@ -1,7 +1,7 @@
 //! Detects rings in which the token takes too long for one rotation.
 //!
-//! A ring breaks if its token is away for the token timeout. If a rotation takes more than half of that, a few late
-//! packets can break it.
+//! A ring breaks if its token is away for the token timeout. If a rotation takes more than half of
+//! that, a few late packets can break it.
 
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ pub(crate) struct RotationMonitor {
 }
 
 impl RotationMonitor {
-    /// Checks the ring's last rotation; `visits` is `None` if no ring is up. After [`SLOW_MAX`] slow rotations in a row
-    /// it returns the time of the last one, once for each ring. Fewer prove nothing, because nodes pause and tokens are
-    /// lost.
+    /// Checks the ring's last rotation; `visits` is `None` if no ring is up. After [`SLOW_MAX`]
+    /// slow rotations in a row it returns the time of the last one, once for each ring. Fewer prove
+    /// nothing, because nodes pause and tokens are lost.
     pub(crate) fn watch(
         &mut self,
         visits: Option<Visits>,

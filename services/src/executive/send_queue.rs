@@ -101,7 +101,8 @@ impl SendQueue {
         ready && !node.is_leaving && self.control.admit(client, visits, waiting_bytes)
     }
 
-    /// Submits the messages of the services and of waiting clients to the ring. Returns whether there were any.
+    /// Submits the messages of the services and of waiting clients to the ring. Returns whether
+    /// there were any.
     pub(super) fn submit(
         &mut self,
         now: Instant,
@@ -133,8 +134,9 @@ impl SendQueue {
                 out.disconnect(client, cause);
             }
         }
-        // All outputs of the ring are handled, so the services are in the ring's present configuration. Before that, a
-        // sync could be complete although the next configuration was already waiting.
+        // All outputs of the ring are handled, so the services are in the ring's present
+        // configuration. Before that, a sync could be complete although the next configuration was
+        // already waiting.
         if services.barrier.is_complete() && !self.clients_released {
             self.clients_released = true;
             queue.ring.release_clients(now);
@@ -166,7 +168,8 @@ impl SendQueue {
                 })
                 .map(|(client, _)| *client)
         };
-        // This runs after every input, and usually no client is held. Inserting costs nothing then, unlike `collect`.
+        // This runs after every input, and usually no client is held. Inserting costs nothing then,
+        // unlike `collect`.
         let mut held = BTreeSet::new();
         held.extend(self.backpressure.held());
         self.windows

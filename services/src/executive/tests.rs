@@ -1,4 +1,5 @@
-//! One node without peers. Tests with several nodes are in the simulator: `tests/sim/scenarios/clients/executive.rs`.
+//! One node without peers. Tests with several nodes are in the simulator:
+//! `tests/sim/scenarios/clients/executive.rs`.
 
 mod rights;
 

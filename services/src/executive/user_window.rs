@@ -1,14 +1,16 @@
 //! Limits what the clients of one unprivileged user together have in the ring's queue.
 //!
-//! With a share for each process, a user with many could fill the queue, and all clients would be held. And messages that are
-//! queued are delivered even if their readers [cannot keep up](crate::overrun), so there must be few.
+//! With a share for each process, a user with many could fill the queue, and all clients would be
+//! held. And messages that are queued are delivered even if their readers [cannot keep
+//! up](crate::overrun), so there must be few.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::backpressure::Queue;
 use crate::{node::outbox::OrderedMessage, overrun::EVENT_OVERHEAD_BYTES};
 
-/// The unprivileged users that have messages in the queue, by user id. A user's entry outlives its connections.
+/// The unprivileged users that have messages in the queue, by user id. A user's entry outlives its
+/// connections.
 #[derive(Debug, Default)]
 pub(super) struct UserWindows(BTreeMap<u32, UserWindow>);
 
@@ -19,8 +21,8 @@ struct UserWindow {
     is_full: bool,
 }
 
-/// The lengths of one sender's latest messages, oldest first, and their sum. The queue knows only bytes, and small messages
-/// take more memory as events.
+/// The lengths of one sender's latest messages, oldest first, and their sum. The queue knows only
+/// bytes, and small messages take more memory as events.
 #[derive(Debug, Default)]
 struct Unsent {
     lengths: VecDeque<usize>,
@@ -75,5 +77,6 @@ impl UserWindows {
     }
 }
 
-/// A window is full above this size, until half of it is free. It has room for two messages of the largest size.
+/// A window is full above this size, until half of it is free. It has room for two messages of the
+/// largest size.
 const WINDOW_BYTES: usize = 2 << 20;

@@ -95,7 +95,8 @@ pub enum CheckSubject {
 /// A new cluster key that is proposed to all nodes.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct KeyProposal {
-    /// The key, encrypted with the current one: see [`ClusterSecret::wrap_key`](protocol::crypto::ClusterSecret::wrap_key).
+    /// The key, encrypted with the current one: see
+    /// [`ClusterSecret::wrap_key`](protocol::crypto::ClusterSecret::wrap_key).
     #[serde(with = "ByteString")]
     pub wrapped: Bytes,
     /// The administrator has declared that the absent nodes are off. They keep the old key.
@@ -108,8 +109,8 @@ pub struct FileProposal {
     /// Its text.
     #[serde(with = "ByteString")]
     pub text: Bytes,
-    /// The [`common_digest`](crate::executive::ExecutiveSettings::common_digest) of the proposing node. The text was made
-    /// from that node's file.
+    /// The [`common_digest`](crate::executive::ExecutiveSettings::common_digest) of the proposing
+    /// node. The text was made from that node's file.
     pub base: [u64; 3],
     /// The administrator has declared that the absent nodes are off.
     pub force: bool,
@@ -153,8 +154,8 @@ pub struct RecordId(pub u64);
 /// The result of a configuration check.
 #[derive(Clone, Debug)]
 pub enum Checked {
-    /// The settings can replace the current ones while the node runs: only timeouts, nodes, addresses, the cluster key
-    /// and quorum settings may differ.
+    /// The settings can replace the current ones while the node runs: only timeouts, nodes,
+    /// addresses, the cluster key and quorum settings may differ.
     Good(Box<ExecutiveSettings>),
     /// Errors, and changes that need a restart: one line for each, with its position in the file.
     Bad(Vec<String>),
@@ -190,14 +191,15 @@ pub enum DisconnectCause {
     /// The client finalised; the connection closes after the reply.
     #[error("the client finalised its handle")]
     Finalized,
-    /// The client kept multicasting while multicasts were held, beyond what is queued for it. Multicasts have no
-    /// reply, so the client can learn of a lost one only in this way.
+    /// The client kept multicasting while multicasts were held, beyond what is queued for it.
+    /// Multicasts have no reply, so the client can learn of a lost one only in this way.
     #[error("the client ignored flow control")]
     IgnoresFlowControl,
     /// The message is larger than the ring's settings allow.
     #[error("the client's message exceeds the maximum message size")]
     MessageTooBig,
-    /// Its user or group has lost rights. The client may connect again, with the rights that are left.
+    /// Its user or group has lost rights. The client may connect again, with the rights that are
+    /// left.
     #[error("the rights of the client's user were reduced")]
     RightsReduced,
     /// Another client with this process id joins the same group, and has a higher priority.
@@ -219,7 +221,8 @@ impl DisconnectCause {
 #[derive(Clone, Debug)]
 #[must_use]
 pub enum Effect {
-    /// Datagrams wait in [`Executive::transmits`](crate::Executive::transmits): send them and clear it.
+    /// Datagrams wait in [`Executive::transmits`](crate::Executive::transmits): send them and clear
+    /// it.
     Transmit,
     /// Send a datagram to an arbiter, over every link. Pass what comes back to
     /// [`Executive::handle_arbiter_datagram`](crate::Executive::handle_arbiter_datagram).
@@ -229,11 +232,12 @@ pub enum Effect {
         /// The bytes.
         datagram: Vec<u8>,
     },
-    /// Put the ring sequence number on stable storage off the event loop, then submit [`Done::RingSeqStored`]. This and all
-    /// other asynchronous effects may never complete: the node and the cluster keep running.
+    /// Put the ring sequence number on stable storage off the event loop, then submit
+    /// [`Done::RingSeqStored`]. This and all other asynchronous effects may never complete: the
+    /// node and the cluster keep running.
     StoreRingSeq(RingSeq),
-    /// Put these votes on stable storage off the event loop, replacing any earlier ones, then submit
-    /// [`Done::VotesStored`]. The next incarnation gets them by
+    /// Put these votes on stable storage off the event loop, replacing any earlier ones, then
+    /// submit [`Done::VotesStored`]. The next incarnation gets them by
     /// [`Executive::restore`](crate::Executive::restore). A later record may overtake this one.
     StoreVotes {
         /// The record's number.
@@ -266,15 +270,16 @@ pub enum Effect {
     },
     /// Limit what clients may send from now on.
     FlowControl(FlowControl),
-    /// Limit what this client may send from now on, in addition to [`Effect::FlowControl`]. It may be gone already.
+    /// Limit what this client may send from now on, in addition to [`Effect::FlowControl`]. It may
+    /// be gone already.
     ClientFlowControl {
         /// The client.
         client: ClientId,
         /// Its limit.
         flow: FlowControl,
     },
-    /// Let the clients of these users and groups connect from now on, besides root's. The node itself decides what a
-    /// connected client may request.
+    /// Let the clients of these users and groups connect from now on, besides root's. The node
+    /// itself decides what a connected client may request.
     Authorise(Access),
     /// A client's request was refused, because its user lacks the right: log it.
     Denied(Denial),
@@ -286,14 +291,15 @@ pub enum Effect {
     Status(String),
     /// An event: log it, store it in the history and count it.
     Event(EventPosition, Box<NodeEvent>),
-    /// A member asks a question. Take this node's state now, add the rest off the event loop, and submit [`Done::Answered`]
-    /// within 1.5 s. Until then, that member's later questions wait.
+    /// A member asks a question. Take this node's state now, add the rest off the event loop, and
+    /// submit [`Done::Answered`] within 1.5 s. Until then, that member's later questions wait.
     Asked(Asked),
     /// The result of [`Executive::ask_members`](crate::Executive::ask_members).
     Answers(Answers),
     /// A request to the node's [`FileStore`](crate::store::FileStore).
     File(FileRequest),
-    /// Let a new machine join, or revoke that, and report the outcome of this command. No [`Effect::Outcome`] follows.
+    /// Let a new machine join, or revoke that, and report the outcome of this command. No
+    /// [`Effect::Outcome`] follows.
     Invite(CommandId, Invitation),
     /// Generate a new cluster key for this command, and submit [`Done::KeyDrawn`].
     DrawKey {
@@ -304,11 +310,11 @@ pub enum Effect {
     },
     /// Open the log files again: they may have been rotated.
     ReopenLogs,
-    /// The node is leaving, because [`Executive::leave`](crate::Executive::leave) was called or a client has requested
-    /// it. Accept no new clients; [`Effect::Left`] follows.
+    /// The node is leaving, because [`Executive::leave`](crate::Executive::leave) was called or a
+    /// client has requested it. Accept no new clients; [`Effect::Left`] follows.
     Leaving,
-    /// The node is leaving, because a client has requested that it restarts. When it has left, exit so that the service
-    /// manager starts the daemon again.
+    /// The node is leaving, because a client has requested that it restarts. When it has left, exit
+    /// so that the service manager starts the daemon again.
     Restart,
     /// A client has requested that the node restarts: ask the agent to do that, and keep running.
     RestartByAgent,
@@ -319,8 +325,8 @@ pub enum Effect {
         /// The reason, as the client or the sync has given it.
         reason: String,
     },
-    /// Exit immediately, so that a new incarnation of this node starts: the memory of this one was restored from a
-    /// snapshot, or cloned.
+    /// Exit immediately, so that a new incarnation of this node starts: the memory of this one was
+    /// restored from a snapshot, or cloned.
     Cloned,
     /// The node has left; the daemon may exit.
     Left,

@@ -13,28 +13,34 @@ pub struct InstalledFile {
     /// Its text. Empty for the file of another node.
     #[serde(skip)]
     pub text: Bytes,
-    /// A hash of the settings that the nodes share. Their texts may differ in comments and local settings.
+    /// A hash of the settings that the nodes share. Their texts may differ in comments and local
+    /// settings.
     pub digest: u64,
     /// `totem.config_version`; 0 without one.
     pub version: u64,
     /// The nodes that it lists.
     pub nodes: Vec<NodeId>,
-    /// `None`: no quorate ring has agreed on this text, as far as the node knows. No other node gets it then.
+    /// `None`: no quorate ring has agreed on this text, as far as the node knows. No other node
+    /// gets it then.
     pub agreement: Option<Agreement>,
 }
 
-/// The quorate ring that has agreed on a file. Two quorate rings share a node, so the later one has the higher sequence.
+/// The quorate ring that has agreed on a file. Two quorate rings share a node, so the later one has
+/// the higher sequence.
 ///
-/// The default is below all others: the members have agreed on the version and the settings, but not on the text.
+/// The default is below all others: the members have agreed on the version and the settings, but
+/// not on the text.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct Agreement {
-    /// How often quorum had been forced. A forced ring shares no node with earlier ones, and may have missed their files.
+    /// How often quorum had been forced. A forced ring shares no node with earlier ones, and may
+    /// have missed their files.
     pub forced: u32,
     /// The ring's sequence.
     pub seq: u64,
     /// Its representative. It breaks the tie if two sides have quorum, as with `two_node`.
     pub rep: u32,
-    /// The reload of that ring that has distributed the file, counted from 1. 0: the members had the file already.
+    /// The reload of that ring that has distributed the file, counted from 1. 0: the members had
+    /// the file already.
     pub round: u32,
 }
 
@@ -52,8 +58,9 @@ impl InstalledFile {
         }
     }
 
-    /// Whether an agreed file of this rank replaces this one. With equal versions, only a file that a command has
-    /// distributed is replaced: any other may be an administrator's edit that has not reached all nodes yet.
+    /// Whether an agreed file of this rank replaces this one. With equal versions, only a file that
+    /// a command has distributed is replaced: any other may be an administrator's edit that has not
+    /// reached all nodes yet.
     pub fn yields_to(&self, version: u64, agreement: Agreement) -> bool {
         if let Some(own) = self
             .agreement

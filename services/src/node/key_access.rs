@@ -1,7 +1,8 @@
 //! Which keys of cmap clients may write.
 //!
-//! A write takes effect or fails. Most keys of the configuration can change only by a reload of its file, on all nodes at
-//! once. So a client that writes such a key learns immediately that this has no effect.
+//! A write takes effect or fails. Most keys of the configuration can change only by a reload of its
+//! file, on all nodes at once. So a client that writes such a key learns immediately that this has
+//! no effect.
 
 use api::Right;
 use ipc::message::CsError;
@@ -31,8 +32,8 @@ const COMMANDS: [&str; 4] = [
 /// A key that clients may delete, too: the default applies then.
 const SHUTDOWN_TIMEOUT: &str = "cfg.shutdown_timeout";
 
-/// Prefixes of local settings, which only root may set and delete. The table of configuration keys says which settings are
-/// local, and a test there compares the two.
+/// Prefixes of local settings, which only root may set and delete. The table of configuration keys
+/// says which settings are local, and a test there compares the two.
 const LOCAL: [&str; 5] = [
     // corosync-qdevice tracks these keys, and runs the heuristics as root.
     "logging.logger_subsys.QDEVICE.",
@@ -42,7 +43,8 @@ const LOCAL: [&str; 5] = [
     "uidgid.uid.",
 ];
 
-/// Keys of parts of corosync that do not exist here: its flight recorder, resource monitor, watchdog and load test.
+/// Keys of parts of corosync that do not exist here: its flight recorder, resource monitor,
+/// watchdog and load test.
 const ABSENT: [&str; 4] = [
     "pload.",
     "resources.system.",
@@ -64,7 +66,8 @@ pub fn right_to_set(key: &str) -> Option<Right> {
 /// Checks that a client with [that right](right_to_set) may set this key.
 ///
 /// # Errors
-/// `Access`: only the node writes the key. `NotSupported`: it belongs to a part that does not exist here.
+/// `Access`: only the node writes the key. `NotSupported`: it belongs to a part that does not exist
+/// here.
 pub(crate) fn check_set(key: &str) -> Result<(), CsError> {
     if COMMANDS.contains(&key) {
         Ok(())

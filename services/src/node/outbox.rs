@@ -82,7 +82,8 @@ pub(crate) struct OrderedMessage {
     pub(crate) class: Class,
     /// When it may be delivered.
     pub(crate) guarantee: Guarantee,
-    /// The client whose payload it carries. `None`: a message of the node itself, which must not be lost.
+    /// The client whose payload it carries. `None`: a message of the node itself, which must not be
+    /// lost.
     pub(crate) origin: Option<ClientId>,
     /// The local process that sends it, joins or leaves. Messages of one process keep their order.
     pub(crate) process: Option<u32>,
@@ -110,8 +111,8 @@ impl OrderedMessage {
         self.head.len() + self.body.len()
     }
 
-    /// Identifies the sender in the ring's queue: the process id, or one for each client if the process is
-    /// unknown. The node's own messages have 0.
+    /// Identifies the sender in the ring's queue: the process id, or one for each client if the
+    /// process is unknown. The node's own messages have 0.
     pub(crate) fn sender_id(&self) -> u64 {
         // Client ids are small, so their complements are never valid process ids.
         let client = self.origin.map_or(0, |client| !client.0);

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 pub struct Question {
     /// A test of the disk, and a check of the files.
     pub with_checks: bool,
-    /// The history of this many milliseconds. It is an age, because the clocks of the nodes may differ.
+    /// The history of this many milliseconds. It is an age, because the clocks of the nodes may
+    /// differ.
     pub history_ms: Option<u64>,
 }
 
@@ -29,7 +30,8 @@ pub struct Asked {
 /// The result of a query.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Answers {
-    /// The whole answers, each in parts. This node's own is among them if the ring has delivered the question.
+    /// The whole answers, each in parts. This node's own is among them if the ring has delivered
+    /// the question.
     pub answers: BTreeMap<NodeId, Vec<Bytes>>,
     /// The other members that were asked.
     pub missing: Vec<NodeId>,

@@ -1,7 +1,8 @@
 //! Authorisation of clients: the right that each request needs, and the right that each client has.
 //!
-//! The IPC server only knows which users may connect. What a connected client may request is decided here, from the
-//! user and group that the kernel reports. corosync has no such levels: each client that may connect may stop nodes.
+//! The IPC server only knows which users may connect. What a connected client may request is
+//! decided here, from the user and group that the kernel reports. corosync has no such levels: each
+//! client that may connect may stop nodes.
 
 use std::collections::BTreeMap;
 
@@ -65,8 +66,8 @@ pub(crate) struct Admission {
 pub(crate) struct AccessChange {
     /// The rules for the server.
     pub(crate) access: Access,
-    /// The clients that have lost rights. They must be disconnected: they may be in groups that they
-    /// could not join now, and a multicast has no reply that could refuse it.
+    /// The clients that have lost rights. They must be disconnected: they may be in groups that
+    /// they could not join now, and a multicast has no reply that could refuse it.
     pub(crate) reduced: Vec<ClientId>,
 }
 
@@ -89,8 +90,8 @@ impl Admission {
         }
     }
 
-    /// Applies the users and groups of a new configuration. A known pacemaker group is kept: a name service that does not
-    /// answer during a reload must not cost the node its resources.
+    /// Applies the users and groups of a new configuration. A known pacemaker group is kept: a name
+    /// service that does not answer during a reload must not cost the node its resources.
     pub(crate) fn reconfigure(&mut self, accounts: Accounts) {
         let pacemaker_gid = self.accounts.pacemaker_gid.or(accounts.pacemaker_gid);
         self.accounts = Accounts {
@@ -122,7 +123,8 @@ impl Admission {
         Some(AccessChange { access, reduced })
     }
 
-    /// Adds a client that has connected. `None`: it has lost its right since the server admitted it.
+    /// Adds a client that has connected. `None`: it has lost its right since the server admitted
+    /// it.
     pub(crate) fn connect(&mut self, client: ClientId, process: ClientProcess) -> Option<Caller> {
         let caller = self.caller(process, self.right_of(process)?);
         self.callers.insert(client, caller);
@@ -244,8 +246,9 @@ pub(crate) fn raise(rights: &mut BTreeMap<u32, Right>, id: u32, right: Right) {
 
 /// The right that a request needs, and the library call that sends it.
 ///
-/// Requests that only end what the client itself has started need no more than [`Right::Read`]. The server handles the
-/// buffers of `cpg_zcb_alloc` and `cpg_zcb_free` itself: they are the client's own files.
+/// Requests that only end what the client itself has started need no more than [`Right::Read`]. The
+/// server handles the buffers of `cpg_zcb_alloc` and `cpg_zcb_free` itself: they are the client's
+/// own files.
 pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
     use Right::{Manage, Read, Use};
     // cmap itself refuses a key that no client can write.

@@ -21,9 +21,11 @@ use crate::node::rights::Accounts;
 pub struct ExecutiveSettings {
     /// Timeouts and limits of the ring.
     pub ring: RingSettings,
-    /// Peers, keys and timeouts of the links. The peers have all their addresses, also on links that this node lacks.
+    /// Peers, keys and timeouts of the links. The peers have all their addresses, also on links
+    /// that this node lacks.
     pub links: LinkSettings,
-    /// How quorum is decided. `None`: there is no quorum provider, and every partition counts as quorate.
+    /// How quorum is decided. `None`: there is no quorum provider, and every partition counts as
+    /// quorate.
     pub quorum: Option<votes::Settings>,
     /// The arbiters, if `quorum` has a device that consists of them.
     pub arbiters: ArbiterList,
@@ -37,7 +39,8 @@ pub struct ExecutiveSettings {
 }
 
 impl ExecutiveSettings {
-    /// What all nodes must have in common: one hash for each of the sections `nodelist`, `totem` and `quorum`.
+    /// What all nodes must have in common: one hash for each of the sections `nodelist`, `totem`
+    /// and `quorum`.
     pub fn common_digest(&self) -> [u64; 3] {
         Digest::of(self).parts()
     }
@@ -88,7 +91,8 @@ impl ExecutiveSettings {
             .collect()
     }
 
-    /// The settings of the links, with only those addresses of the peers that are on links of this node.
+    /// The settings of the links, with only those addresses of the peers that are on links of this
+    /// node.
     pub(crate) fn usable_links(&self) -> LinkSettings {
         let mut links = self.links.clone();
         for peer in &mut links.peers {

@@ -1,18 +1,22 @@
 //! The sync barrier between a new configuration and the first client message in it.
 //!
-//! Nodes that come from different rings agree on the members, but not yet on the state of the services. So each node
-//! multicasts the state of its services in parts, and then DONE. The last DONE is the same message at all members. When
-//! it is delivered, they all activate the new state. Client messages are sequenced only after it. If the votes are undecided
-//! until a quorum device has voted, only votequorum is activated at that position, and the others when the device has voted.
+//! Nodes that come from different rings agree on the members, but not yet on the state of the
+//! services. So each node multicasts the state of its services in parts, and then DONE. The last
+//! DONE is the same message at all members. When it is delivered, they all activate the new state.
+//! Client messages are sequenced only after it. If the votes are undecided until a quorum device
+//! has voted, only votequorum is activated at that position, and the others when the device has
+//! voted.
 //!
-//! All services share one round, and all its messages carry the ring's id, whose nonce makes it unique. A round is
-//! aborted by forgetting it: its late messages name another ring and are ignored.
+//! All services share one round, and all its messages carry the ring's id, whose nonce makes it
+//! unique. A round is aborted by forgetting it: its late messages name another ring and are
+//! ignored.
 //!
-//! If a peer leaves out a part or sends one twice, only the contribution of that peer is void. All members receive the
-//! same messages, so they all reach this result.
+//! If a peer leaves out a part or sends one twice, only the contribution of that peer is void. All
+//! members receive the same messages, so they all reach this result.
 //!
-//! The same happens to a member that does not finish its contribution by the [`deadline`], and that member stops. If a member
-//! does not report its quorum device's vote in time, its device counts as dead.
+//! The same happens to a member that does not finish its contribution by the [`deadline`], and that
+//! member stops. If a member does not report its quorum device's vote in time, its device counts as
+//! dead.
 //!
 //! A message, with big-endian integers:
 //!
@@ -45,9 +49,9 @@ use crate::node::outbox::{OrderedMessage, Outbox, Topic};
 #[derive(Debug)]
 pub(crate) struct Barrier {
     node: NodeId,
-    /// Members of the last completed round that have been in all configurations since. Only they have the same state as
-    /// this node. Any other member of that round counts as gone, even if it is back: as a new incarnation, or after it
-    /// was in another ring.
+    /// Members of the last completed round that have been in all configurations since. Only they
+    /// have the same state as this node. Any other member of that round counts as gone, even if it
+    /// is back: as a new incarnation, or after it was in another ring.
     survivors: Vec<Member>,
     configuration: Option<(RingId, usize)>,
     phase: SyncPhase,
@@ -60,8 +64,8 @@ pub(crate) struct Barrier {
 pub(crate) enum Effectiveness {
     /// All live members have received it.
     Certain,
-    /// The message was delivered while the configuration was ending. Some members, or even all others, may not have
-    /// received it.
+    /// The message was delivered while the configuration was ending. Some members, or even all
+    /// others, may not have received it.
     Uncertain,
 }
 
@@ -72,11 +76,13 @@ enum SyncPhase {
     Waiting,
     /// The members are sending their contributions.
     Running(SyncRound),
-    /// All members have sent their contributions. The services have not activated this new state yet.
+    /// All members have sent their contributions. The services have not activated this new state
+    /// yet.
     Deciding(Completion),
     /// The current configuration's round has completed.
     Complete,
-    /// The round has completed, and the configuration is ending. Messages that are delivered now still belong to it.
+    /// The round has completed, and the configuration is ending. Messages that are delivered now
+    /// still belong to it.
     Ending,
 }
 
@@ -92,7 +98,8 @@ pub(crate) enum SyncOutput {
     },
     /// All members have sent their contributions. The votes can be counted.
     Completed(Completion),
-    /// The members continue without this node's contribution. Its state differs from theirs now, so it must stop.
+    /// The members continue without this node's contribution. Its state differs from theirs now, so
+    /// it must stop.
     Dropped,
     /// The members no longer wait for the votes of quorum devices.
     VotesOverdue,
@@ -104,7 +111,8 @@ pub(crate) struct Completion {
     pub(crate) ring: RingId,
     /// Ascending by node.
     pub(crate) members: Vec<Member>,
-    /// Members that also took part in the last completed round, and have been in every configuration since.
+    /// Members that also took part in the last completed round, and have been in every
+    /// configuration since.
     pub(crate) survivors: Vec<Member>,
     /// Members that sent an incomplete contribution. It counts as empty.
     pub(crate) void: Vec<NodeId>,
@@ -155,8 +163,8 @@ impl Barrier {
         matches!(self.phase, SyncPhase::Complete)
     }
 
-    /// Whether a client message may be delivered now: after the round has completed, and until the next regular
-    /// configuration.
+    /// Whether a client message may be delivered now: after the round has completed, and until the
+    /// next regular configuration.
     pub(crate) fn admits_clients(&self) -> bool {
         matches!(self.phase, SyncPhase::Complete | SyncPhase::Ending)
     }
@@ -166,12 +174,14 @@ impl Barrier {
         self.admits_clients() || matches!(self.phase, SyncPhase::Deciding(_))
     }
 
-    /// Whether a message that is delivered now may not have reached all members, because the configuration is ending.
+    /// Whether a message that is delivered now may not have reached all members, because the
+    /// configuration is ending.
     pub(crate) fn is_ending(&self) -> bool {
         !matches!(self.phase, SyncPhase::Complete | SyncPhase::Deciding(_))
     }
 
-    /// Ends the round, after all members have contributed. Returns the new state, which the services activate now.
+    /// Ends the round, after all members have contributed. Returns the new state, which the
+    /// services activate now.
     pub(crate) fn finish(&mut self) -> Option<Completion> {
         let SyncPhase::Deciding(completion) = &self.phase else {
             return None;
@@ -200,7 +210,8 @@ impl Barrier {
         };
     }
 
-    /// Handles a regular configuration: starts its round. `out` gets this node's parts and its DONE.
+    /// Handles a regular configuration: starts its round. `out` gets this node's parts and its
+    /// DONE.
     pub(crate) fn begin(
         &mut self,
         ring: RingId,
@@ -240,8 +251,8 @@ impl Barrier {
         }
     }
 
-    /// Logs who holds up the sync, and sends a reminder, if that is due. `devices`: the members that have not reported
-    /// the vote of their quorum device.
+    /// Logs who holds up the sync, and sends a reminder, if that is due. `devices`: the members
+    /// that have not reported the vote of their quorum device.
     pub(crate) fn handle_timeout(&mut self, now: Instant, devices: &[NodeId], out: &mut Outbox) {
         let (ring, kind, awaited): (_, _, Vec<_>) = match &self.phase {
             SyncPhase::Running(round) => {
@@ -278,8 +289,8 @@ impl Barrier {
                 return SyncOutput::Nothing;
             }
         };
-        // A message that names another ring belongs to an aborted round: its sender had queued it before the
-        // configuration changed.
+        // A message that names another ring belongs to an aborted round: its sender had queued it
+        // before the configuration changed.
         if let (SyncPhase::Deciding(completion), SyncMessage::VotesReminder { count }) =
             (&self.phase, &frame)
         {
@@ -358,8 +369,8 @@ impl SyncRound {
         }
     }
 
-    /// The members that have not finished, each with the service that it has got to. cpg is the last one, and may have
-    /// any number of parts.
+    /// The members that have not finished, each with the service that it has got to. cpg is the
+    /// last one, and may have any number of parts.
     fn awaited(&self) -> impl Iterator<Item = (NodeId, Service)> {
         self.progress
             .iter()
@@ -438,7 +449,8 @@ const KIND_PARTS_REMINDER: u8 = 3;
 const KIND_VOTES_REMINDER: u8 = 4;
 
 enum SyncMessage {
-    /// `service` is `None` if this version does not know the service. The part is counted and dropped.
+    /// `service` is `None` if this version does not know the service. The part is counted and
+    /// dropped.
     Part {
         count: u32,
         service: Option<Service>,

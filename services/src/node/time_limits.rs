@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use protocol::Instant;
 
-/// How long a node waits for one step of an exchange with the members: the delivery of its request, their answers, or its own
-/// check of a file. A step usually takes milliseconds. The limit also covers a new ring, and host names that resolve slowly.
+/// How long a node waits for one step of an exchange with the members: the delivery of its request,
+/// their answers, or its own check of a file. A step usually takes milliseconds. The limit also
+/// covers a new ring, and host names that resolve slowly.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(10);
 
-/// How long the members may take to write what they have agreed on. Until then, it is no fault that their files differ.
+/// How long the members may take to write what they have agreed on. Until then, it is no fault that
+/// their files differ.
 pub(crate) const INSTALL_MAX: Duration = Duration::from_secs(2);
 
 /// The earlier one of two deadlines, either of which may be unset.

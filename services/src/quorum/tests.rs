@@ -34,8 +34,8 @@ fn announcement(is_quorate: bool) -> QuorumView {
     QuorumView { view, is_quorate }
 }
 
-/// A service with one client that tracks in this model and with these flags. Also returns the events and the reply that
-/// the client got.
+/// A service with one client that tracks in this model and with these flags. Also returns the
+/// events and the reply that the client got.
 fn listening(provided: bool, model: u32, flags: u32) -> (Quorum, Vec<Event>, CsError) {
     let mut quorum = Quorum::new(provided);
     quorum.connect(CLIENT);

@@ -31,8 +31,8 @@ pub(super) struct QuorumDevice {
     local: LocalDevice,
     /// The arbiters of the configuration file.
     listed: ArbiterList,
-    /// The arbiters of the voter set, which differ from those of the file while a change waits. `None`:
-    /// the device is a client, if there is one.
+    /// The arbiters of the voter set, which differ from those of the file while a change waits.
+    /// `None`: the device is a client, if there is one.
     arbitration: Option<Arbitration>,
     /// The devices that the members have registered.
     names: BTreeMap<NodeId, DeviceName>,
@@ -80,7 +80,8 @@ impl QuorumDevice {
         }
     }
 
-    /// A ring is installed. Returns the state for this node's report: the device has not voted for it.
+    /// A ring is installed. Returns the state for this node's report: the device has not voted for
+    /// it.
     pub(super) fn begin_sync(&mut self) -> Device {
         self.local.ask_again();
         self.state()
@@ -144,8 +145,8 @@ impl QuorumDevice {
         }
     }
 
-    /// Sends the device's state to the members. If an earlier state is still in transit, this one follows
-    /// it. During a sync they would drop it, so it follows the sync then.
+    /// Sends the device's state to the members. If an earlier state is still in transit, this one
+    /// follows it. During a sync they would drop it, so it follows the sync then.
     fn announce(&mut self, route: Route, out: &mut Outbox) {
         if route.is_current()
             && let Some(state) = self.local.announce()
@@ -189,7 +190,8 @@ impl QuorumDevice {
 
 /// Requests of corosync-qdevice.
 impl QuorumDevice {
-    /// Returns the status for the reply. `None`: the reply follows when a registration is delivered.
+    /// Returns the status for the reply. `None`: the reply follows when a registration is
+    /// delivered.
     pub(super) fn handle_request(
         &mut self,
         now: Instant,
@@ -199,7 +201,8 @@ impl QuorumDevice {
         route: Route,
         out: &mut Outbox,
     ) -> Option<CsError> {
-        // Each of these decides a tie in its own way, so it could choose another side than the device.
+        // Each of these decides a tie in its own way, so it could choose another side than the
+        // device.
         let rules = settings.voter_set.rules();
         if rules.two_node
             || rules.tie_breaker.is_some()
@@ -294,7 +297,8 @@ impl QuorumDevice {
         self.arbiters().map_or(0, Arbiters::id)
     }
 
-    /// The voter sets or the file may name other arbiters now. Returns whether others vote from now on.
+    /// The voter sets or the file may name other arbiters now. Returns whether others vote from now
+    /// on.
     pub(super) fn select_arbiters(
         &mut self,
         node: &NodeVotes,

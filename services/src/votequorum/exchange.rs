@@ -32,7 +32,8 @@ use crate::node::{
 pub(crate) struct VoteExchange {
     node: NodeVotes,
     store: VoteStore,
-    /// The members that had quorum when this node joined them without, and have stayed with it since.
+    /// The members that had quorum when this node joined them without, and have stayed with it
+    /// since.
     incumbents: BTreeSet<u32>,
     /// When `last_man_standing` lowers the expected votes, unless the configuration changes before.
     shrink_at: Option<Instant>,
@@ -126,9 +127,9 @@ impl VoteExchange {
         self.store.begin(lease);
     }
 
-    /// Whether a member of the last configuration has had quorum in another one since, which the members
-    /// that have stayed together could not rule out. After a pause, only this shows that corosync-qdevice
-    /// has chosen the other side: its last vote still counts here.
+    /// Whether a member of the last configuration has had quorum in another one since, which the
+    /// members that have stayed together could not rule out. After a pause, only this shows that
+    /// corosync-qdevice has chosen the other side: its last vote still counts here.
     fn was_left_behind(&self, completion: &Completion, reports: &[VoteReport]) -> bool {
         let Some(old_votes) = self.node.vote_state() else {
             return false;
@@ -316,8 +317,8 @@ impl VoteExchange {
         self.incumbents.contains(&node)
     }
 
-    /// Why the votes of a file with these settings could not take effect in this ring now. `None` also
-    /// if the present file has the same votes.
+    /// Why the votes of a file with these settings could not take effect in this ring now. `None`
+    /// also if the present file has the same votes.
     pub(crate) fn obstacle(&self, settings: &Settings) -> Option<Obstacle> {
         if settings.voter_set == self.node.settings().voter_set {
             return None;
@@ -333,8 +334,8 @@ impl VoteExchange {
         })
     }
 
-    /// Whether the other members can wait for this one: they have quorum without it, and nobody else
-    /// can have it then.
+    /// Whether the other members can wait for this one: they have quorum without it, and nobody
+    /// else can have it then.
     pub(crate) fn stands_without(&self, node: NodeId) -> bool {
         if mutant!(NeededMemberAwaited) {
             return true;
@@ -354,7 +355,8 @@ impl VoteExchange {
             .map_or(0, |set| set.version.number)
     }
 
-    /// Whether only force gives the members quorum, or lets the votes of this node's file take effect.
+    /// Whether only force gives the members quorum, or lets the votes of this node's file take
+    /// effect.
     pub(crate) fn needs_force(&self) -> bool {
         self.outcome() != VoteOutcome::Enough
             || matches!(
@@ -380,7 +382,8 @@ impl VoteExchange {
             .collect()
     }
 
-    /// The members that have reported neither the vote of their quorum device nor its timeout, if that decides.
+    /// The members that have reported neither the vote of their quorum device nor its timeout, if
+    /// that decides.
     pub(crate) fn awaited_devices(&self) -> Vec<NodeId> {
         let members = self
             .node

@@ -7,7 +7,8 @@ use super::{
     message::{SyncPart, VoteMessage},
 };
 
-/// Decodes a part of the sync. If that succeeds, it survives encoding and decoding, and can be evaluated.
+/// Decodes a part of the sync. If that succeeds, it survives encoding and decoding, and can be
+/// evaluated.
 pub(crate) fn part(bytes: &[u8]) -> Option<VoteState> {
     let part = SyncPart::decode(bytes).ok()?;
     assert_eq!(SyncPart::decode(&part.clone().encode()).as_ref(), Ok(&part));

@@ -4,7 +4,8 @@
 //!
 //! 1. The members of a ring had enough votes ([`votes::Verdict`]), and that was final: no quorum
 //!    device that could change it was still to vote.
-//! 2. Every lost node that might have said "quorate" in an earlier view has stopped ([`LeaseHolders`]).
+//! 2. Every lost node that might have said "quorate" in an earlier view has stopped
+//!    ([`LeaseHolders`]).
 //! 3. The others cannot have given this node up since ([`QuorumLease`]).
 //!
 //! [`ViewGate::handle_votes`] checks the first two, and [`ViewGate::view`] the third. `two_node`
@@ -292,7 +293,8 @@ impl ViewGate {
             self.lease.grant(now, renewer)
         };
         if is_new_view && event.is_none() {
-            // Nothing was granted for the new view, and a lease for the old one does not carry over.
+            // Nothing was granted for the new view, and a lease for the old one does not carry
+            // over.
             event = Some(self.lease.revoke());
         }
         self.check_leases(now, out);
@@ -322,7 +324,8 @@ impl ViewGate {
             return false;
         };
         self.state = if outcome == VoteOutcome::Undecided {
-            // With the new members and the old quorum, pacemaker would fence the other half from both sides.
+            // With the new members and the old quorum, pacemaker would fence the other half from
+            // both sides.
             GateState::AwaitingDevice(next)
         } else if must_wait && next.replaces_quorate_view {
             // With the new members and no quorum, pacemaker would stop all resources.
@@ -397,8 +400,8 @@ impl ViewGate {
         }
     }
 
-    /// While quorum waits for the leases of lost nodes: asks those nodes, and tells the members when
-    /// the leases are over.
+    /// While quorum waits for the leases of lost nodes: asks those nodes, and tells the members
+    /// when the leases are over.
     fn check_leases(&mut self, now: Instant, out: &mut Outbox) {
         let Some(ring) = self.route().ring() else {
             return;

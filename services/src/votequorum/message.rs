@@ -1,7 +1,7 @@
 //! Messages between nodes: each member's part of the sync, and changes of votes in the total order.
 //!
-//! The declarations here and in [`votes`] are the format: see [`codec`]. A node drops a kind of change
-//! that it does not know, so a new kind needs a feature that all members support
+//! The declarations here and in [`votes`] are the format: see [`codec`]. A node drops a kind of
+//! change that it does not know, so a new kind needs a feature that all members support
 //! (`docs/internals/protocol.md`, section 11).
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};

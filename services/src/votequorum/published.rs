@@ -121,8 +121,8 @@ impl Published<'_> {
         });
     }
 
-    /// Updates the keys in `runtime.votequorum`, which corosync has, too, and in `runtime.quorum`, which explain the
-    /// verdict.
+    /// Updates the keys in `runtime.votequorum`, which corosync has, too, and in `runtime.quorum`,
+    /// which explain the verdict.
     pub(crate) fn write(&self, map: &mut Map) {
         const THIS_NODE: Key = Key::constant("runtime.votequorum.this_node_id");
         const TWO_NODE: Key = Key::constant("runtime.votequorum.two_node");

@@ -220,7 +220,8 @@ impl Cluster {
         {}
     }
 
-    /// The disk has written the votes. Returns `false` if there was nothing to write, or if the disk is full.
+    /// The disk has written the votes. Returns `false` if there was nothing to write, or if the
+    /// disk is full.
     fn write(&mut self, node: u32) -> bool {
         let Some(host) = self.nodes.get_mut(&node).filter(|host| !host.disk.full) else {
             return false;
@@ -293,8 +294,8 @@ impl Cluster {
             self.now = next.map_or(end, |at| at.max(self.now)).min(end);
             let now = self.now;
             for host in self.nodes.values_mut() {
-                // Without this turn, the lease would expire: the token has visited the node many times since the last
-                // step.
+                // Without this turn, the lease would expire: the token has visited the node many
+                // times since the last step.
                 host.turn(now);
                 let _figures = host.services.handle_timeout(now, &mut host.out);
                 host.turn(now);
@@ -321,7 +322,8 @@ impl Cluster {
         Client(node, id)
     }
 
-    /// Connects a client that tracks votequorum with context 9, and one that tracks quorum in model 1.
+    /// Connects a client that tracks votequorum with context 9, and one that tracks quorum in
+    /// model 1.
     fn listen(&mut self, node: u32) -> (Client, Client) {
         let votes = self.connect(node, Service::Votequorum);
         let flags = TrackFlags::CHANGES_ONLY;

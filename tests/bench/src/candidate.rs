@@ -1,6 +1,7 @@
 //! A cluster under measurement: the CPU time and memory of its daemons.
 //!
-//! Several clusters are measured alternately ([`in_turn`]), so that other load on the machine affects them alike.
+//! Several clusters are measured alternately ([`in_turn`]), so that other load on the machine
+//! affects them alike.
 
 use std::{
     fs,
@@ -78,7 +79,8 @@ impl Candidate {
         }
     }
 
-    /// The time from the start of the first daemon until each node's client has received the ring of all nodes.
+    /// The time from the start of the first daemon until each node's client has received the ring
+    /// of all nodes.
     pub(crate) fn start_to_ring(&self) -> Duration {
         self.start_to_ring
     }
@@ -105,8 +107,8 @@ impl Candidate {
         idle.collect()
     }
 
-    /// Nodes 1 to `senders` send `count` messages each, as fast as they can. Returns the messages that each node delivers
-    /// per second.
+    /// Nodes 1 to `senders` send `count` messages each, as fast as they can. Returns the messages
+    /// that each node delivers per second.
     fn rate(&self, size: usize, count: u64, senders: NodeNumber) -> f64 {
         let options = ClientOptions {
             size: Some(size),
@@ -171,9 +173,9 @@ impl Candidate {
         &self.cluster
     }
 
-    /// The system calls of the last node's main loop for each visit of the token, by name, the most frequent first. Meanwhile
-    /// nodes 1 to `senders` send messages of `size` bytes, as fast as they can. strace counts the calls, and slows that
-    /// daemon down.
+    /// The system calls of the last node's main loop for each visit of the token, by name, the most
+    /// frequent first. Meanwhile nodes 1 to `senders` send messages of `size` bytes, as fast as
+    /// they can. strace counts the calls, and slows that daemon down.
     ///
     /// # Panics
     /// If strace is not installed.
@@ -220,7 +222,8 @@ impl Candidate {
 
     /// The number of messages that each sender must send for a measurement of this duration.
     fn count(&self, size: usize, senders: NodeNumber, duration: Duration) -> u64 {
-        // The first probe may last only milliseconds and is slowed by page faults, so a second one corrects it.
+        // The first probe may last only milliseconds and is slowed by page faults, so a second one
+        // corrects it.
         let first = (PROBE_BYTES / size as u64).clamp(20, 10_000);
         [duration / 4, duration]
             .into_iter()
@@ -298,7 +301,8 @@ fn calls_per_visit(summary: &str, visits: u64) -> Vec<(String, f64)> {
     calls
 }
 
-/// Measures each candidate once in each round, directly after each other. Returns the results of each candidate.
+/// Measures each candidate once in each round, directly after each other. Returns the results of
+/// each candidate.
 pub(crate) fn in_turn<T>(
     candidates: &mut [Candidate],
     rounds: usize,

@@ -17,7 +17,8 @@ impl CpuLoad {
             .skip(1)
             .filter_map(|field| field.parse().ok())
             .collect();
-        // The fields are user, nice, system, idle, iowait, irq, softirq, steal; those after it are counted in user.
+        // The fields are user, nice, system, idle, iowait, irq, softirq, steal; those after it are
+        // counted in user.
         let all = ticks.iter().take(8).sum();
         Self {
             busy: all - ticks.iter().skip(3).take(2).sum::<f64>(),

@@ -1,7 +1,8 @@
-//! `bench kill`, `cut`, `quiet`, `announced` and `faulty`: how quickly a cluster removes a failed node and merges after a
-//! partition, whether packet loss and pauses cause needless membership changes, and how one faulty node affects the others.
-//! All daemons have default settings. Ours has a `corosync.toml`, and so fast failure detection, except in `faulty`, where both
-//! have the same `corosync.conf`.
+//! `bench kill`, `cut`, `quiet`, `announced` and `faulty`: how quickly a cluster removes a failed
+//! node and merges after a partition, whether packet loss and pauses cause needless membership
+//! changes, and how one faulty node affects the others. All daemons have default settings. Ours has
+//! a `corosync.toml`, and so fast failure detection, except in `faulty`, where both have the same
+//! `corosync.conf`.
 
 use std::{path::Path, time::Duration};
 
@@ -37,7 +38,8 @@ pub(crate) enum Trial {
         #[command(flatten)]
         output: Output,
     },
-    /// Lose 10 % of all packets for a while, then pause one daemon after the other for 600 ms every 5 s.
+    /// Lose 10 % of all packets for a while, then pause one daemon after the other for 600 ms every
+    /// 5 s.
     Quiet {
         /// Number of nodes.
         #[arg(long, default_value_t = 3)]
@@ -48,8 +50,8 @@ pub(crate) enum Trial {
         #[command(flatten)]
         output: Output,
     },
-    /// Announce a pause of one node, and pause its daemon for that long. Then the same, and another daemon is killed
-    /// meanwhile.
+    /// Announce a pause of one node, and pause its daemon for that long. Then the same, and another
+    /// daemon is killed meanwhile.
     Announced {
         /// Number of nodes.
         #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(NodeNumber).range(4..))]
@@ -60,9 +62,9 @@ pub(crate) enum Trial {
         #[command(flatten)]
         output: Output,
     },
-    /// Measure the quorum of the healthy nodes while node 3 of three is faulty: it loses 70 % of its packets, then is
-    /// delayed by 600 ms, then has a full disk while node 2 restarts. Debian's corosync is measured as well if it is
-    /// installed.
+    /// Measure the quorum of the healthy nodes while node 3 of three is faulty: it loses 70 % of
+    /// its packets, then is delayed by 600 ms, then has a full disk while node 2 restarts. Debian's
+    /// corosync is measured as well if it is installed.
     Faulty {
         /// Duration of each fault, in seconds.
         #[arg(long, default_value_t = 60)]

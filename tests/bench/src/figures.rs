@@ -1,8 +1,9 @@
-//! `bench figures`: measures this daemon beside Debian's corosync, and writes all figures of `README.md` and
-//! `docs/reference/performance.md`.
+//! `bench figures`: measures this daemon beside Debian's corosync, and writes all figures of
+//! `README.md` and `docs/reference/performance.md`.
 //!
-//! The pages are rewritten after each part. A part that fails or has not run yet appears as "not measured", so a page never
-//! mixes figures of different commits. The results are also saved in the target directory, so that `--only` can repeat a part.
+//! The pages are rewritten after each part. A part that fails or has not run yet appears as "not
+//! measured", so a page never mixes figures of different commits. The results are also saved in the
+//! target directory, so that `--only` can repeat a part.
 
 mod chart;
 mod networks;

@@ -1,5 +1,6 @@
-//! `bench libraries`: compares the self-delivery latency of the Rust client library with that of Debian's libcpg, on the same
-//! daemons. The clients are measured alternately, so that other load on the machine affects them alike.
+//! `bench libraries`: compares the self-delivery latency of the Rust client library with that of
+//! Debian's libcpg, on the same daemons. The clients are measured alternately, so that other load
+//! on the machine affects them alike.
 
 use std::{
     path::Path,
@@ -68,9 +69,9 @@ pub(crate) fn run(arguments: &Libraries) {
     }
 }
 
-/// Prints a table of all clients. Each turn gives one ratio to libcpg's median, because the clients of a turn run
-/// directly after each other. The table contains the median and the quartiles of these ratios, since other load
-/// disturbs single turns.
+/// Prints a table of all clients. Each turn gives one ratio to libcpg's median, because the clients
+/// of a turn run directly after each other. The table contains the median and the quartiles of
+/// these ratios, since other load disturbs single turns.
 fn take_turns(cluster: &Cluster, libcpg: &Path, arguments: &Libraries, load: &str) {
     let mut times: [Vec<u64>; 3] = Default::default();
     let mut ratios: [Vec<f64>; 3] = Default::default();

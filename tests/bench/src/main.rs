@@ -1,6 +1,7 @@
 //! Benchmarks of real daemons in network namespaces, beside Debian's corosync.
 //!
-//! `tests/bench/figures` regenerates the published figures. The other subcommands print single tables:
+//! `tests/bench/figures` regenerates the published figures. The other subcommands print single
+//! tables:
 //!
 //! ```text
 //! cargo run --release -p bench -- matrix --only "rtt=20 senders=1"
@@ -28,14 +29,17 @@ use lab::sandbox::{self, Place};
 
 /// Benchmarks of real daemons.
 ///
-/// The daemon is built with the profile of this binary, unless COROSYNC_BIN names another one. The exit status is 1 if a figure
-/// exceeds its limit or is missing, and 3 if this machine does not allow namespaces.
+/// The daemon is built with the profile of this binary, unless COROSYNC_BIN names another one. The
+/// exit status is 1 if a figure exceeds its limit or is missing, and 3 if this machine does not
+/// allow namespaces.
 #[derive(Debug, Parser)]
 #[command(name = "bench")]
 enum Benchmark {
-    /// Regenerate all figures and charts of README.md and performance.md. Run it through tests/bench/figures.
+    /// Regenerate all figures and charts of README.md and performance.md. Run it through
+    /// tests/bench/figures.
     Figures(figures::FigureOptions),
-    /// Measure latency and throughput on networks with delay, loss and slow ports, beside Debian's corosync.
+    /// Measure latency and throughput on networks with delay, loss and slow ports, beside Debian's
+    /// corosync.
     Matrix(matrix::Matrix),
     /// Count the system calls of the last node's main loop per token visit. Needs strace.
     Syscalls(syscalls::Syscalls),
@@ -45,7 +49,8 @@ enum Benchmark {
     Replicated(replicated::Replicated),
     #[command(flatten)]
     Failover(failover::Trial),
-    /// Measure link failures, idle cost, node failures and bandwidth for several cluster sizes. Takes about two hours.
+    /// Measure link failures, idle cost, node failures and bandwidth for several cluster sizes.
+    /// Takes about two hours.
     Resilience(resilience::Resilience),
     /// Check the quorum information that clients receive.
     #[command(subcommand)]

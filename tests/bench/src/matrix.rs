@@ -1,7 +1,8 @@
-//! `bench matrix`: latency from node to node and throughput, on networks with delay, loss and slow ports.
+//! `bench matrix`: latency from node to node and throughput, on networks with delay, loss and slow
+//! ports.
 //!
-//! Each daemon gets a cluster of its own for each topology. The clusters are measured alternately, so that other load on the
-//! machine affects them alike.
+//! Each daemon gets a cluster of its own for each topology. The clusters are measured alternately,
+//! so that other load on the machine affects them alike.
 
 pub(crate) mod point;
 pub(crate) mod targets;
@@ -27,14 +28,17 @@ use crate::units::{readable, time};
 
 #[derive(Args, Debug)]
 pub(crate) struct Matrix {
-    /// Measure only the points of the matrix that have these values, such as "rtt=2,20 senders=1". Can be repeated.
+    /// Measure only the points of the matrix that have these values, such as "rtt=2,20 senders=1".
+    /// Can be repeated.
     #[arg(long, value_name = "WORDS")]
     only: Vec<Points>,
-    /// Measure these points instead of the matrix, such as "nodes=5 rtt=1,5 rate=100". Can be repeated.
+    /// Measure these points instead of the matrix, such as "nodes=5 rtt=1,5 rate=100". Can be
+    /// repeated.
     ///
-    /// Keys: nodes, links, rtt (ms), loss (percent), port (Mbit/s to the last node), wire (Mbit/s of every interface), queue
-    /// (kB), mtu, senders (a number, or all), size (bytes), rate (per second, max, or wait for the last message), burst, and stream,
-    /// stream_node and stream_size for a sender in another group.
+    /// Keys: nodes, links, rtt (ms), loss (percent), port (Mbit/s to the last node), wire (Mbit/s
+    /// of every interface), queue (kB), mtu, senders (a number, or all), size (bytes), rate (per
+    /// second, max, or wait for the last message), burst, and stream, stream_node and stream_size
+    /// for a sender in another group.
     #[arg(long, value_name = "WORDS", conflicts_with = "only")]
     points: Vec<Points>,
     /// Do not measure Debian's corosync.
@@ -113,7 +117,8 @@ impl Matrix {
         points
     }
 
-    /// Measures the points, and prints each result as soon as it is known. A point that fails has no row.
+    /// Measures the points, and prints each result as soon as it is known. A point that fails has
+    /// no row.
     pub(crate) fn measure(&self) -> Vec<Row> {
         println!("| point | daemon | msg/s | median | p99 | CPU per message | notes |");
         println!("|---|---|---:|---:|---:|---:|---|");
@@ -124,8 +129,8 @@ impl Matrix {
         {
             let mut contenders = self.contenders();
             for point in points {
-                // A client that gets no CPU for a moment falls behind at full speed, and its daemon disconnects it. The panic
-                // has printed its reason.
+                // A client that gets no CPU for a moment falls behind at full speed, and its daemon
+                // disconnects it. The panic has printed its reason.
                 let attempt = |_| {
                     catch_unwind(AssertUnwindSafe(|| {
                         self.measure_point(point, &mut contenders)

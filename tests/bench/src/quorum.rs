@@ -1,5 +1,6 @@
-//! `bench quorum`: checks that a daemon that was paused, and removed from the membership meanwhile, never gives a client a
-//! stale "quorate"; and measures how long a change takes to reach a thousand clients. All daemons have default settings.
+//! `bench quorum`: checks that a daemon that was paused, and removed from the membership meanwhile,
+//! never gives a client a stale "quorate"; and measures how long a change takes to reach a thousand
+//! clients. All daemons have default settings.
 
 use std::time::Duration;
 
@@ -11,13 +12,14 @@ use lab::{
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(crate) enum QuorumTrial {
-    /// Pause one daemon after the other (SIGSTOP) until the others have excluded it, then resume it (SIGCONT).
+    /// Pause one daemon after the other (SIGSTOP) until the others have excluded it, then resume it
+    /// (SIGCONT).
     Pause {
         /// Number of pauses.
         #[arg(long, default_value_t = 200)]
         trials: usize,
-        /// Let the daemon reach the others at once. It may be in their ring again, and quorate, before it answers. So
-        /// the answers are not checked.
+        /// Let the daemon reach the others at once. It may be in their ring again, and quorate,
+        /// before it answers. So the answers are not checked.
         #[arg(long)]
         in_reach: bool,
     },

@@ -1,8 +1,9 @@
 //! The replicated map and the lock, beside a three-node etcd with its data on tmpfs.
 //!
-//! Both run in the same namespaces, one after the other. The clients are tasks of one thread, spread evenly over the nodes, with
-//! one call at a time each. Those of a node share one handle, or one gRPC connection to their own member. A write is a value of
-//! 256 bytes for one of the client's 1,000 keys. A handover is a lock and an unlock, with etcd's lock service and a lease for each
+//! Both run in the same namespaces, one after the other. The clients are tasks of one thread,
+//! spread evenly over the nodes, with one call at a time each. Those of a node share one handle, or
+//! one gRPC connection to their own member. A write is a value of 256 bytes for one of the client's
+//! 1,000 keys. A handover is a lock and an unlock, with etcd's lock service and a lease for each
 //! client. etcd's traffic is not encrypted; the ring's is.
 
 use std::{

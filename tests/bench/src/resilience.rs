@@ -1,7 +1,9 @@
-//! `bench resilience`: one table of link failures, idle cost, node failures and bandwidth, for several cluster sizes.
+//! `bench resilience`: one table of link failures, idle cost, node failures and bandwidth, for
+//! several cluster sizes.
 //!
-//! Each part starts its own clusters with default settings and prints its rows as soon as they are measured. "CPU load" is
-//! that of the whole machine during the measurement: near 100 %, the machine is the limit and not the daemon.
+//! Each part starts its own clusters with default settings and prints its rows as soon as they are
+//! measured. "CPU load" is that of the whole machine during the measurement: near 100 %, the
+//! machine is the limit and not the daemon.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
@@ -31,7 +33,8 @@ pub(crate) struct Resilience {
     /// Number of trials of each kind and size.
     #[arg(long, default_value_t = 100)]
     trials: usize,
-    /// Start no further trial of a kind and size after this time. The part `quiet` takes twice as long.
+    /// Start no further trial of a kind and size after this time. The part `quiet` takes twice as
+    /// long.
     #[arg(long, default_value_t = 5.0)]
     minutes: f64,
     /// Measure Debian's corosync as well, with up to eight nodes.
@@ -50,7 +53,8 @@ impl Resilience {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum Part {
-    /// The longest delivery gap, and membership changes, while one of two links is down or drops 100 % or 30 % of its packets.
+    /// The longest delivery gap, and membership changes, while one of two links is down or drops
+    /// 100 % or 30 % of its packets.
     Links,
     /// CPU usage and packet rate of an idle node.
     Idle,
@@ -58,11 +62,13 @@ enum Part {
     Kill,
     /// The same from the moment at which all packets of a node are dropped.
     Cut,
-    /// The time to form a cluster, to remove a failed quarter of its nodes (a rack), and to take them back.
+    /// The time to form a cluster, to remove a failed quarter of its nodes (a rack), and to take
+    /// them back.
     Rack,
     /// The bytes that each node transmits while one of eight sends large messages.
     Bytes,
-    /// Membership changes with 10 % packet loss, and while one daemon after the other is paused for 600 ms.
+    /// Membership changes with 10 % packet loss, and while one daemon after the other is paused for
+    /// 600 ms.
     Quiet,
 }
 
@@ -118,7 +124,8 @@ pub(crate) fn run(options: &Resilience) -> bool {
 }
 
 impl Part {
-    /// Measures this part. If that fails, there is one row that says so, and the other parts can still be measured.
+    /// Measures this part. If that fails, there is one row that says so, and the other parts can
+    /// still be measured.
     fn try_rows(self, options: &Resilience, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
         let load = CpuLoad::now();
         // The message of the panic goes to the standard error.
@@ -502,8 +509,8 @@ const HEADING: &str = "| figure | daemon | nodes | trials | median | p99 | max |
 const DEBIAN_NODES_MAX: NodeNumber = 8;
 /// How long a fault of a link lasts.
 const FAULT: Duration = Duration::from_millis(1_500);
-/// The time from the first ring to the measurement of the idle daemons, and the time of the measurement. After packets that
-/// were lost while others started, links are watched for some time.
+/// The time from the first ring to the measurement of the idle daemons, and the time of the
+/// measurement. After packets that were lost while others started, links are watched for some time.
 const IDLE_START: Duration = Duration::from_secs(60);
 const IDLE: Duration = Duration::from_secs(20);
 /// For [`Part::Rack`], the nodes are in so many racks.

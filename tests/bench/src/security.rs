@@ -1,7 +1,7 @@
 //! `bench security`: measures the effect of attacks on real daemons.
 //!
-//! The tests run more kinds of attacks, each once, with limits that hold on a busy machine. Here a few are repeated and
-//! measured. All daemons have their default settings. Some parts need root.
+//! The tests run more kinds of attacks, each once, with limits that hold on a busy machine. Here a
+//! few are repeated and measured. All daemons have their default settings. Some parts need root.
 
 mod key_rotation;
 mod snapshots;
@@ -34,9 +34,11 @@ enum SecurityPart {
     Stalls,
     /// Nonce reuse when a sending node is restored from a memory snapshot.
     Snapshots,
-    /// Membership changes, lost messages and key mismatches during key rotations under load, while nodes are killed.
+    /// Membership changes, lost messages and key mismatches during key rotations under load, while
+    /// nodes are killed.
     Keys,
-    /// The time that a node needs to join during a flood of forged handshake packets from its address.
+    /// The time that a node needs to join during a flood of forged handshake packets from its
+    /// address.
     Joins,
 }
 
@@ -113,7 +115,8 @@ struct Table {
 }
 
 impl Table {
-    /// Adds a figure. `bound`: the highest good value. It is infinite for a figure that only explains others.
+    /// Adds a figure. `bound`: the highest good value. It is infinite for a figure that only
+    /// explains others.
     fn add(&mut self, figure: &str, value: f64, unit: &str, bound: f64) {
         let ok = value <= bound;
         self.is_within &= ok;

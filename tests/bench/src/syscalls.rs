@@ -1,4 +1,5 @@
-//! `bench syscalls`: the system calls of the last node's main loop per token visit, while clients send as fast as they can.
+//! `bench syscalls`: the system calls of the last node's main loop per token visit, while clients
+//! send as fast as they can.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! An arbiter's port, against strangers and against a cluster that has a key of its own. A second cluster must get the same
-//! answers as from an arbiter that it has to itself.
+//! An arbiter's port, against strangers and against a cluster that has a key of its own. A second
+//! cluster must get the same answers as from an arbiter that it has to itself.
 
 use std::time::Duration;
 

@@ -37,9 +37,9 @@ const SENDERS: [(Class, u64); 5] = [
     (Class::Client, 2),
 ];
 
-/// An honest sender packs messages, and a receiver reassembles them. For each of [`SENDERS`], the same messages must
-/// arrive in the same order, for all sizes. The frames pass the same checks as those from the network. A message's first
-/// byte is the index of its sender.
+/// An honest sender packs messages, and a receiver reassembles them. For each of [`SENDERS`], the
+/// same messages must arrive in the same order, for all sizes. The frames pass the same checks as
+/// those from the network. A message's first byte is the index of its sender.
 fn messages_come_back(input: &mut Input<'_>) {
     let room = 272 + usize::from(input.u16() % 1200);
     let mut packer = Packer::new(QUEUE_BYTES_MAX, MESSAGE_BYTES_MAX);
@@ -74,7 +74,8 @@ fn messages_come_back(input: &mut Input<'_>) {
                 }
             }
             1 if fill == 0 => {
-                // A configuration ends: all partly sent messages start again, at the sender and at the receiver.
+                // A configuration ends: all partly sent messages start again, at the sender and at
+                // the receiver.
                 packer.hold();
                 assembler.clear();
             }

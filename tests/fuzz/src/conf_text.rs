@@ -1,5 +1,5 @@
-//! The configuration file in corosync's own syntax. The result is either settings or a message with the place of
-//! the error. A conversion to TOML must keep all settings.
+//! The configuration file in corosync's own syntax. The result is either settings or a message with
+//! the place of the error. A conversion to TOML must keep all settings.
 
 use config::{Config, convert};
 

@@ -45,8 +45,8 @@ fn link_frames(bytes: &[u8]) {
     }
 }
 
-/// A sender seals datagrams. They arrive unchanged, modified, truncated, repeated, late, or at a node that they are
-/// not addressed to.
+/// A sender seals datagrams. They arrive unchanged, modified, truncated, repeated, late, or at a
+/// node that they are not addressed to.
 fn openings(input: &mut Input<'_>) {
     let secret = &SECRETS[usize::from(input.u8() % 3)];
     let keys = || SenderKeys::new(secret.suite(), 2, [1, 2].map(|byte| Key::new([byte; 32])));

@@ -1,5 +1,5 @@
-//! The handshakes of the links. Two nodes connect and change keys, while an attacker with the cluster key loses, repeats and
-//! rewrites their link frames.
+//! The handshakes of the links. Two nodes connect and change keys, while an attacker with the
+//! cluster key loses, repeats and rewrites their link frames.
 //!
 //! No input may cause a panic, or the delivery of a frame that no node has sent.
 
@@ -65,7 +65,8 @@ pub fn run(bytes: &[u8]) {
     }
 }
 
-/// Overwrites or cuts a link frame, and seals it again under its packet number. Leaves other datagrams as they are.
+/// Overwrites or cuts a link frame, and seals it again under its packet number. Leaves other
+/// datagrams as they are.
 fn rewrite(datagram: &mut Vec<u8>, to: NodeId, input: &mut Input<'_>) {
     let mut copy = datagram.clone();
     let sealed = Sealed::parse(&mut copy).expect("a node has sealed it");

@@ -1,10 +1,11 @@
 //! A whole node with hostile members that hold the cluster key.
 //!
-//! Three nodes form a ring in virtual time. Node 1 is under test. The fuzzer controls all frames from nodes 2 and 3
-//! to node 1. It can drop, duplicate, delay and replay them, change bytes or fields, and create new frames. All
-//! three nodes may also restart, become silent, or have clients.
+//! Three nodes form a ring in virtual time. Node 1 is under test. The fuzzer controls all frames
+//! from nodes 2 and 3 to node 1. It can drop, duplicate, delay and replay them, change bytes or
+//! fields, and create new frames. All three nodes may also restart, become silent, or have clients.
 //!
-//! None of the three nodes may panic. The effects, datagrams and memory that result from one input must be bounded.
+//! None of the three nodes may panic. The effects, datagrams and memory that result from one input
+//! must be bounded.
 
 mod cluster;
 mod lies;
@@ -110,8 +111,8 @@ fn multicast(cluster: &mut Cluster, node: usize, input: &mut Input<'_>) {
     cluster.request(node, Request::Cpg(request));
 }
 
-/// The settings of node `node` in a cluster of `nodes`. There is no encryption, because the hostile nodes hold the
-/// key anyway.
+/// The settings of node `node` in a cluster of `nodes`. There is no encryption, because the hostile
+/// nodes hold the key anyway.
 fn parsed(node: u32, nodes: u32) -> ExecutiveSettings {
     let mut text = format!(
         "[totem]\ncrypto_cipher = \"none\"\ncrypto_hash = \"none\"\ninsecure_cleartext = true\n\

@@ -7,8 +7,8 @@ use ipc::message::{
 
 use crate::input::Input;
 
-/// The first two bytes select the kind of message, the service and the request of a reply. The rest is the
-/// message.
+/// The first two bytes select the kind of message, the service and the request of a reply. The rest
+/// is the message.
 pub fn run(bytes: &[u8]) {
     let mut input = Input(bytes);
     let (what, to) = (input.u8(), input.u8());
@@ -144,7 +144,8 @@ fn request(service: Service, message: Bytes) {
             assert!(Incoming::decode(service, encoded(&request)).is_ok());
             return;
         }
-        // If a path fills its field, the encoder has no room for the terminating NUL and truncates the path.
+        // If a path fills its field, the encoder has no room for the terminating NUL and truncates
+        // the path.
         Ok(Incoming::ZeroCopy(cpg::ZeroCopy::Allocate { path, .. })) if path.len() == 128 => return,
         Ok(Incoming::ZeroCopy(zero_copy)) => {
             let again = encoded(&zero_copy);

@@ -1,4 +1,5 @@
-//! Both sides of `corosync join`: against a stranger who changes its bytes, and against a peer that has the invitation.
+//! Both sides of `corosync join`: against a stranger who changes its bytes, and against a peer that
+//! has the invitation.
 
 // The daemon is a program, not a library, so its source file is included here.
 #[expect(

@@ -9,7 +9,8 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::input::Input;
 
-/// The first two bytes are the permissions. The third one is the number of times that the rest is repeated.
+/// The first two bytes are the permissions. The third one is the number of times that the rest is
+/// repeated.
 pub fn run(data: &[u8]) {
     let mut input = Input(data);
     let (mode, times) = (u32::from(input.u16()) & 0o777, usize::from(input.u8()));

@@ -1,4 +1,5 @@
-//! Fuzz targets. Each module is one target: `run` takes the fuzzer's bytes and panics if a check fails.
+//! Fuzz targets. Each module is one target: `run` takes the fuzzer's bytes and panics if a check
+//! fails.
 //!
 //! | target | what it tests |
 //! |---|---|
@@ -19,8 +20,8 @@
 //! | [`session`] | clients' requests to a whole node, in sequence |
 //! | [`hostile_member`] | a whole node with hostile members that hold the cluster key |
 //!
-//! The last two targets also check the use of memory, see [`memory`]. The two targets for text also check the time,
-//! see [`text`].
+//! The last two targets also check the use of memory, see [`memory`]. The two targets for text also
+//! check the time, see [`text`].
 
 pub mod arbiter;
 pub mod assembly;

@@ -1,7 +1,7 @@
 //! Counts the allocated bytes.
 //!
-//! This needs a `static`, because an allocator is global. Fuzzing uses one thread, so the counter needs no locked
-//! instructions, which would take longer than most allocations.
+//! This needs a `static`, because an allocator is global. Fuzzing uses one thread, so the counter
+//! needs no locked instructions, which would take longer than most allocations.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
@@ -38,20 +38,23 @@ unsafe impl GlobalAlloc for Counting {
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         add(layout.size());
-        // SAFETY: the caller fulfils the requirements of `GlobalAlloc::alloc_zeroed`, which are the same.
+        // SAFETY: the caller fulfils the requirements of `GlobalAlloc::alloc_zeroed`, which are the
+        // same.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, place: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         add(bytes);
         remove(layout.size());
-        // SAFETY: the caller fulfils the requirements of `GlobalAlloc::realloc`, which are the same.
+        // SAFETY: the caller fulfils the requirements of `GlobalAlloc::realloc`, which are the
+        // same.
         unsafe { System.realloc(place, layout, bytes) }
     }
 
     unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
         remove(layout.size());
-        // SAFETY: the caller fulfils the requirements of `GlobalAlloc::dealloc`, which are the same.
+        // SAFETY: the caller fulfils the requirements of `GlobalAlloc::dealloc`, which are the
+        // same.
         unsafe { System.dealloc(place, layout) }
     }
 }

@@ -86,7 +86,8 @@ impl Random {
         mixed ^ mixed >> 31
     }
 
-    /// A number below `end`, which is not zero. Small deviations from equal chances do not matter here.
+    /// A number below `end`, which is not zero. Small deviations from equal chances do not matter
+    /// here.
     fn below(&mut self, end: usize) -> usize {
         ((u128::from(self.next()) * end as u128) >> 64) as usize
     }

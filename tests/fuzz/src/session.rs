@@ -14,10 +14,12 @@ use crate::{input::Input, ipc_message::sized, memory};
 /// Number of clients at the same time.
 const CLIENTS: u64 = 4;
 
-/// Memory limit for a node and its clients: several times the ring's send queue and the messages that wait for it.
+/// Memory limit for a node and its clients: several times the ring's send queue and the messages
+/// that wait for it.
 const MEMORY_MAX: usize = 64 << 20;
 
-/// The services that clients connect to. The first and the fifth place are those of the first inputs.
+/// The services that clients connect to. The first and the fifth place are those of the first
+/// inputs.
 const SERVICES: [Service; 8] = [
     Service::Cpg,
     Service::Cmap,
@@ -29,7 +31,8 @@ const SERVICES: [Service; 8] = [
     Service::Cmap,
 ];
 
-/// Limit on the effects of one step. When a client ends, the few members of its group receive an event.
+/// Limit on the effects of one step. When a client ends, the few members of its group receive an
+/// event.
 const EFFECTS_MAX: usize = 1000;
 
 struct Node {
@@ -37,8 +40,9 @@ struct Node {
     now: Instant,
     /// The service and the number of each connected client.
     clients: [Option<(Service, ClientId)>; CLIENTS as usize],
-    /// The number of pending replies of each client. The client libraries wait for a reply before they send the
-    /// next request. Other clients may have several pending replies, because some requests take time.
+    /// The number of pending replies of each client. The client libraries wait for a reply before
+    /// they send the next request. Other clients may have several pending replies, because some
+    /// requests take time.
     owed: BTreeMap<ClientId, usize>,
     next: u64,
     memory: usize,

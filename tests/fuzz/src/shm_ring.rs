@@ -1,5 +1,5 @@
-//! A ring in shared memory. One end must read what the other end has written. A hostile peer can only break the
-//! ring.
+//! A ring in shared memory. One end must read what the other end has written. A hostile peer can
+//! only break the ring.
 
 use std::{cell::RefCell, collections::VecDeque};
 
@@ -8,7 +8,8 @@ use ipc::fuzzing::Ring;
 use crate::input::Input;
 
 thread_local! {
-    /// One ring for each common page size. They are reused, because mapping files takes more time than everything else.
+    /// One ring for each common page size. They are reused, because mapping files takes more time
+    /// than everything else.
     static RINGS: RefCell<[Ring; 3]> = RefCell::new([4096, 16_384, 65_536].map(Ring::new));
 }
 

@@ -1,7 +1,8 @@
-//! The files with the ring sequence and with the votes. What is read survives its encoding, and a wrong byte is detected.
+//! The files with the ring sequence and with the votes. What is read survives its encoding, and a
+//! wrong byte is detected.
 
-// The daemon is a program, not a library, so its source files are included here. The records need no other part of
-// it.
+// The daemon is a program, not a library, so its source files are included here. The records need
+// no other part of it.
 #[expect(
     dead_code,
     reason = "the limit on the size is for the code that reads the file"
@@ -51,7 +52,8 @@ fn read(bytes: &[u8]) {
     }
 }
 
-/// Decodes the input with and without a correct checksum. If it is a valid file with votes, one byte is changed.
+/// Decodes the input with and without a correct checksum. If it is a valid file with votes, one
+/// byte is changed.
 fn damage(bytes: &[u8]) {
     let Some((at, text)) = bytes.split_first_chunk::<2>() else {
         return;

@@ -5,8 +5,8 @@ use std::{path::Path, time::Duration};
 use config::{Config, Diagnostics, edit::ConfigText};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Limit on the CPU time for one input. Valid code needs much less. Time used by other processes does not
-/// count.
+/// Limit on the CPU time for one input. Valid code needs much less. Time used by other processes
+/// does not count.
 const TIME_MAX: Duration = Duration::from_secs(1);
 
 /// One syntax of the file.
@@ -20,7 +20,8 @@ pub struct Syntax {
     pub parse: fn(&str) -> Result<Config, Diagnostics>,
 }
 
-/// Passes on the text alone, and again after a valid list of nodes. Both also arrive from another node.
+/// Passes on the text alone, and again after a valid list of nodes. Both also arrive from another
+/// node.
 pub fn run(bytes: &[u8], syntax: Syntax, survives: impl Fn(&str)) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -33,7 +34,8 @@ pub fn run(bytes: &[u8], syntax: Syntax, survives: impl Fn(&str)) {
     assert!(cpu_time() - start < TIME_MAX, "too slow");
 }
 
-/// What the daemon does with a text from another node. No setting that only root may change comes from that text.
+/// What the daemon does with a text from another node. No setting that only root may change comes
+/// from that text.
 fn receive(text: &str, Syntax { file, nodes, parse }: Syntax) {
     let Ok(mut text) = ConfigText::new(text, Path::new(file)) else {
         return;

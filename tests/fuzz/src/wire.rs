@@ -1,4 +1,5 @@
-//! Frames: arbitrary bytes result in a value or an error. An encoded value must decode to the same value.
+//! Frames: arbitrary bytes result in a value or an error. An encoded value must decode to the same
+//! value.
 
 use bytes::BytesMut;
 use protocol::wire::{Entries, Frame};

@@ -7,7 +7,8 @@ use config::keys::{ChangedBy, Fallback, Key, Kind, ROOT, Section, Shape, Support
 /// Line width of comments, in columns.
 const WIDTH: usize = 100;
 
-/// The example file: a cluster of three nodes. All other keys are commented out and show their defaults.
+/// The example file: a cluster of three nodes. All other keys are commented out and show their
+/// defaults.
 pub(crate) fn example() -> String {
     let mut out = String::new();
     comment(
@@ -48,7 +49,8 @@ fn write_section(out: &mut String, section: &Section) {
     {
         out.push('\n');
         comment(out, &format!("{} {}", key.doc, facts(key)));
-        // Must be active in the example: without a provider, a network partition would cause split brain.
+        // Must be active in the example: without a provider, a network partition would cause split
+        // brain.
         let protects = section.path == "quorum" && key.name == "provider";
         let identifies = nodes && matches!(key.name, "nodeid" | "ring0_addr");
         let off = if protects || identifies { "" } else { "#" };
@@ -69,8 +71,8 @@ fn is_required(key: &Key) -> bool {
     matches!(key.fallback, Fallback::Required(_))
 }
 
-/// Whether the section or one that contains it has required keys. Then an empty section causes a warning, and the
-/// example must comment out its header too.
+/// Whether the section or one that contains it has required keys. Then an empty section causes a
+/// warning, and the example must comment out its header too.
 fn is_optional(section: &Section) -> bool {
     let around = |outer: &&Section| {
         let inside = section.path.strip_prefix(outer.path);

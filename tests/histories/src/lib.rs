@@ -56,7 +56,8 @@ pub struct Tenure {
 /// Checks that the calls on each key are linearizable.
 ///
 /// # Errors
-/// The calls on the first key that fails. The checker keeps no cache, so a key should have a few dozen at most.
+/// The calls on the first key that fails. The checker keeps no cache, so a key should have a few
+/// dozen at most.
 pub fn check_map(operations: &[Operation]) -> Result<(), String> {
     let mut keys: BTreeMap<u64, Vec<Timed<Register>>> = BTreeMap::new();
     for Operation {
@@ -104,7 +105,8 @@ pub fn check_map(operations: &[Operation]) -> Result<(), String> {
 pub fn check_lock(tenures: &[Tenure]) -> Result<(), String> {
     let mut tenures = tenures.to_vec();
     tenures.sort_by_key(|tenure| (tenure.start, tenure.token));
-    // The calls count as instants, which is stricter than their true durations. So it is enough to check each pair.
+    // The calls count as instants, which is stricter than their true durations. So it is enough to
+    // check each pair.
     tenures.windows(2).try_for_each(|pair| {
         let calls = pair.iter().flat_map(|tenure| {
             // In the simulator, a holder can come and go within one instant.
@@ -140,7 +142,8 @@ where
         moments.extend(end.map(|(end, _)| (end, true, index)));
     }
     moments.sort_unstable();
-    // The checker wants threads with one call at a time, and is faster with few. It tries calls of unknown outcome last.
+    // The checker wants threads with one call at a time, and is faster with few. It tries calls of
+    // unknown outcome last.
     let (mut tester, mut threads) = (LinearizabilityTester::new(spec), Vec::new());
     for (_, is_return, index) in moments {
         let (_, call, end) = calls[index];

@@ -69,8 +69,8 @@ impl Cluster {
         }
     }
 
-    /// Creates a cluster and waits until all its daemons are ready. Those of this workspace are one ring then, which
-    /// has quorum.
+    /// Creates a cluster and waits until all its daemons are ready. Those of this workspace are one
+    /// ring then, which has quorum.
     #[must_use]
     pub fn start(spec: Spec) -> Self {
         let mut cluster = Self::new(spec);
@@ -88,8 +88,9 @@ impl Cluster {
         cluster
     }
 
-    /// Waits until our daemons on these nodes are one ring, without others, and [have decided](Self::has_decided) on
-    /// quorum. If a daemon starts much later than the others, these are ready before that.
+    /// Waits until our daemons on these nodes are one ring, without others, and [have
+    /// decided](Self::has_decided) on quorum. If a daemon starts much later than the others, these
+    /// are ready before that.
     ///
     /// # Panics
     /// If that takes longer than [`HANG`].
@@ -109,7 +110,8 @@ impl Cluster {
         );
     }
 
-    /// Waits until none of our daemons on these nodes lacks quorum. Without a quorum provider, none does.
+    /// Waits until none of our daemons on these nodes lacks quorum. Without a quorum provider, none
+    /// does.
     ///
     /// # Panics
     /// If that takes longer than [`HANG`].
@@ -126,8 +128,9 @@ impl Cluster {
         }
     }
 
-    /// Whether neither a verdict on quorum nor a change of votes is on its way to our daemon on this node. A ring exists before
-    /// that: the leases of lost nodes have to expire, and the votes of new members have to be stored.
+    /// Whether neither a verdict on quorum nor a change of votes is on its way to our daemon on
+    /// this node. A ring exists before that: the leases of lost nodes have to expire, and the votes
+    /// of new members have to be stored.
     #[must_use]
     pub fn has_decided(&self, number: NodeNumber) -> bool {
         if !self.metrics(number).contains("\ncorosync_quorate ") {
@@ -146,8 +149,8 @@ impl Cluster {
             .all(|wanted| keys.lines().any(|line| line.trim_end() == *wanted))
     }
 
-    /// The longest time for which a daemon did not run although it had to. The daemons log only what is longer than
-    /// half of their token timeout.
+    /// The longest time for which a daemon did not run although it had to. The daemons log only
+    /// what is longer than half of their token timeout.
     #[must_use]
     pub fn longest_pause(&self) -> Duration {
         self.nodes
@@ -230,7 +233,8 @@ impl Cluster {
             .expect("nodes have files of their own")
     }
 
-    /// The metrics of a node, as a program there gets them. Empty without a daemon of this workspace.
+    /// The metrics of a node, as a program there gets them. Empty without a daemon of this
+    /// workspace.
     ///
     /// # Panics
     /// If a thread cannot enter the node's network.
@@ -354,12 +358,14 @@ impl Node {
         fs::write(&self.config, edit(text)).expect("write a configuration");
     }
 
-    /// From its next start on, the node runs this build of our daemon. `None`: the one of this workspace.
+    /// From its next start on, the node runs this build of our daemon. `None`: the one of this
+    /// workspace.
     pub fn install(&mut self, build: Option<PathBuf>) {
         self.build = build;
     }
 
-    /// Starts the daemon through this command from now on, such as `env` or `setpriv` with their options.
+    /// Starts the daemon through this command from now on, such as `env` or `setpriv` with their
+    /// options.
     pub fn start_through<'a>(&mut self, launcher: impl IntoIterator<Item = &'a str>) {
         self.launcher = launcher.into_iter().map(str::to_owned).collect();
     }
@@ -472,7 +478,8 @@ impl Node {
         self.state_is_mounted = true;
     }
 
-    /// Makes writes to the state directory fail from now on; see [`put_state_on_tmpfs`](Self::put_state_on_tmpfs).
+    /// Makes writes to the state directory fail from now on; see
+    /// [`put_state_on_tmpfs`](Self::put_state_on_tmpfs).
     pub fn break_state(&mut self, fault: StateFault) {
         match fault {
             StateFault::ReadOnly => self.remount_state("remount,ro"),
@@ -554,7 +561,8 @@ impl Node {
         };
         drop(server.kill());
         drop(server.wait());
-        // Processes with a pending access may not have returned from it yet, so the mount may still be busy.
+        // Processes with a pending access may not have returned from it yet, so the mount may still
+        // be busy.
         run(Command::new("umount").arg("--lazy").arg(self.state()));
     }
 
@@ -587,7 +595,8 @@ impl Drop for Node {
 const HANG_STATE: &str = "exec 3<>/dev/fuse && \
     mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 none \"$1\" && echo mounted && exec sleep infinity";
 
-/// Called after a failed test: copies the daemons' logs out of the sandbox and prints their last lines.
+/// Called after a failed test: copies the daemons' logs out of the sandbox and prints their last
+/// lines.
 fn keep_logs(nodes: &[Node]) {
     let place = sandbox::target_dir().join("system-logs");
     drop(fs::create_dir_all(&place));

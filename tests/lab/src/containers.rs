@@ -1,8 +1,8 @@
 //! Test machines with a real systemd, for tests that install packages or manage services.
 //!
-//! Each node is a `systemd-nspawn` container with a minimal Debian system (see `image.rs`) that has Debian's corosync and
-//! pacemaker. Its files survive a power failure. `/opt/ours.deb` is this project's package, and `/shared` is one
-//! directory for all machines.
+//! Each node is a `systemd-nspawn` container with a minimal Debian system (see `image.rs`) that has
+//! Debian's corosync and pacemaker. Its files survive a power failure. `/opt/ours.deb` is this
+//! project's package, and `/shared` is one directory for all machines.
 
 pub(crate) mod image;
 
@@ -53,8 +53,9 @@ struct Machine {
 }
 
 impl Containers {
-    /// Boots nodes 1 to `count` with `links` networks between them. No cluster is configured. They have `packages` in
-    /// addition to the base system; the test declares the same list with [`Need::Machines`](sandbox::Need::Machines).
+    /// Boots nodes 1 to `count` with `links` networks between them. No cluster is configured. They
+    /// have `packages` in addition to the base system; the test declares the same list with
+    /// [`Need::Machines`](sandbox::Need::Machines).
     #[must_use]
     pub fn boot(count: NodeNumber, links: LinkNumber, packages: &[&str]) -> Self {
         let mut containers = Self::create(count, links, packages);
@@ -62,8 +63,9 @@ impl Containers {
         containers
     }
 
-    /// Boots nodes 1 to `count` as one cluster of Debian's corosync and pacemaker, with this CIB. Root can log in from each
-    /// node to the others, and the service `work` is a resource for pacemaker. It needs [`CLUSTER_PACKAGES`].
+    /// Boots nodes 1 to `count` as one cluster of Debian's corosync and pacemaker, with this CIB.
+    /// Root can log in from each node to the others, and the service `work` is a resource for
+    /// pacemaker. It needs [`CLUSTER_PACKAGES`].
     #[must_use]
     pub fn boot_cluster(count: NodeNumber, cib: &str) -> Self {
         let mut containers = Self::create_cluster(count, 0, cib, CLUSTER_PACKAGES);
@@ -71,8 +73,9 @@ impl Containers {
         containers
     }
 
-    /// Like [`boot_cluster`](Self::boot_cluster), but all machines are still off, and `others` more have the cluster's files
-    /// without being in its node list. `packages` must include [`CLUSTER_PACKAGES`].
+    /// Like [`boot_cluster`](Self::boot_cluster), but all machines are still off, and `others` more
+    /// have the cluster's files without being in its node list. `packages` must include
+    /// [`CLUSTER_PACKAGES`].
     #[must_use]
     pub fn create_cluster(
         count: NodeNumber,
@@ -100,7 +103,8 @@ impl Containers {
         containers
     }
 
-    /// Gives all machines this `corosync.conf` and this CIB, one cluster key, and root's login to each other.
+    /// Gives all machines this `corosync.conf` and this CIB, one cluster key, and root's login to
+    /// each other.
     pub(crate) fn configure_cluster(&self, configuration: &str, cib: &str) {
         run(shell(CONFIGURE_CLUSTER, &self.directory).args([configuration, cib]));
     }
@@ -213,8 +217,8 @@ impl Containers {
         }
     }
 
-    /// Installs this project's package on all nodes and selects it for the next start, unless Debian's corosync is
-    /// [under test](Flavour::under_test).
+    /// Installs this project's package on all nodes and selects it for the next start, unless
+    /// Debian's corosync is [under test](Flavour::under_test).
     pub fn install_daemon(&self) {
         if Flavour::under_test() == Flavour::Ours {
             self.run_on(
@@ -242,8 +246,8 @@ impl Containers {
         self.machines[usize::from(number) - 1] = None;
     }
 
-    /// A command that runs a shell script on a node, without the host's environment. Its errors are part of its output.
-    /// A script that hangs is killed.
+    /// A command that runs a shell script on a node, without the host's environment. Its errors are
+    /// part of its output. A script that hangs is killed.
     #[must_use]
     pub fn command(&self, number: NodeNumber, script: &str) -> Command {
         self.command_within(2 * PATIENCE, number, script)
@@ -507,7 +511,8 @@ pub(crate) fn missing(packages: &[&'static str]) -> Vec<&'static str> {
     missing
 }
 
-/// This project's Debian package: the file that `COROSYNC_DEB` names, or else one with the binaries under test.
+/// This project's Debian package: the file that `COROSYNC_DEB` names, or else one with the binaries
+/// under test.
 ///
 /// # Panics
 /// If it does not exist or cannot be built.

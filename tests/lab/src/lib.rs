@@ -1,13 +1,15 @@
-//! Real daemons in network namespaces: the harness of the system and interop tests, and of the benchmarks.
+//! Real daemons in network namespaces: the harness of the system and interop tests, and of the
+//! benchmarks.
 //!
-//! Each test runs in namespaces of its own ([`sandbox`]). So all processes that it starts, its mounts and
-//! its files in `/dev/shm` end with it, however it ends. Inside, a [`Cluster`] is a bridge with one network namespace
-//! for each node. Each node has a directory with its files and one real daemon: ours, or Debian's corosync for
-//! comparison. Clients are started inside their node's namespace, because abstract sockets belong to a network
-//! namespace.
+//! Each test runs in namespaces of its own ([`sandbox`]). So all processes that it starts, its
+//! mounts and its files in `/dev/shm` end with it, however it ends. Inside, a [`Cluster`] is a
+//! bridge with one network namespace for each node. Each node has a directory with its files and
+//! one real daemon: ours, or Debian's corosync for comparison. Clients are started inside their
+//! node's namespace, because abstract sockets belong to a network namespace.
 //!
-//! No test sleeps to let something happen. It waits for an event: readiness, a membership, a delivery, the end of a
-//! process. The limits of those waits only prevent a test from hanging; they are not measurements.
+//! No test sleeps to let something happen. It waits for an event: readiness, a membership, a
+//! delivery, the end of a process. The limits of those waits only prevent a test from hanging; they
+//! are not measurements.
 
 mod checks;
 mod clients;
@@ -46,7 +48,8 @@ pub use network::attack::{Datagram, Injector, PORT, Sniffer, record};
 pub use network::{LinkNumber, Namespace, Network, SentPackets};
 pub use stack::{arbiter, dlm, pacemaker, qdevice};
 
-/// The limit of a wait for an event that must happen. It is long enough for a machine that is busy with other work.
+/// The limit of a wait for an event that must happen. It is long enough for a machine that is busy
+/// with other work.
 pub const HANG: Duration = Duration::from_secs(60);
 
 /// `CLOCK_MONOTONIC` in nanoseconds: the one clock that all processes of a test share.
@@ -68,8 +71,8 @@ pub fn become_user(number: u32) {
     set_thread_res_uid(uid, uid, uid).expect("the tests run as root");
 }
 
-/// Polls until `look` returns a value; `None` after `limit`. For sources without events: external programs that can
-/// only be queried, and files of `/proc`.
+/// Polls until `look` returns a value; `None` after `limit`. For sources without events: external
+/// programs that can only be queried, and files of `/proc`.
 pub fn eventually<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let deadline = Instant::now() + limit;
     loop {
@@ -81,11 +84,13 @@ pub fn eventually<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Op
     }
 }
 
-/// Asserts that nothing happens in a trial. The trial returns what has happened, and [`Cluster::longest_pause`].
+/// Asserts that nothing happens in a trial. The trial returns what has happened, and
+/// [`Cluster::longest_pause`].
 ///
-/// If a daemon did not run for longer than `pause`, which the trial itself may cause, the machine was paused or was
-/// too busy. Then what has happened proves nothing, and the trial is repeated. So a trial returns only what a pause may
-/// rightly cause, such as a new ring. It asserts safety itself.
+/// If a daemon did not run for longer than `pause`, which the trial itself may cause, the machine
+/// was paused or was too busy. Then what has happened proves nothing, and the trial is repeated. So
+/// a trial returns only what a pause may rightly cause, such as a new ring. It asserts safety
+/// itself.
 ///
 /// # Panics
 /// If something happens although all daemons run, or in each of [`ATTEMPTS`] trials.
@@ -105,7 +110,8 @@ pub fn assert_stable<T: Debug>(pause: Duration, mut trial: impl FnMut() -> (Vec<
     }
 }
 
-/// The median of some times; of an even number, the upper one. A busy machine can delay any single trial, but not most.
+/// The median of some times; of an even number, the upper one. A busy machine can delay any single
+/// trial, but not most.
 ///
 /// # Panics
 /// If there are none.

@@ -1,9 +1,10 @@
-//! The nodes' networks: bridges in a namespace of their own, one namespace for each node, and faults between them. Each
-//! bridge is one link of the cluster.
+//! The nodes' networks: bridges in a namespace of their own, one namespace for each node, and
+//! faults between them. Each bridge is one link of the cluster.
 //!
-//! Faults are nftables rules on the bridges, where every frame between two nodes passes once for each receiver. For
-//! delays, a [`Relay`] is inserted between a node and the bridge, or replaces the bridge. Rates are limited with `tc tbf`.
-//! In tests, the nodes' interfaces have receive offload.
+//! Faults are nftables rules on the bridges, where every frame between two nodes passes once for
+//! each receiver. For delays, a [`Relay`] is inserted between a node and the bridge, or replaces
+//! the bridge. Rates are limited with `tc tbf`. In tests, the nodes' interfaces have receive
+//! offload.
 
 pub(crate) mod attack;
 mod relay;
@@ -34,8 +35,8 @@ impl Namespace {
     #[must_use]
     pub fn new() -> Self {
         let namespace = thread::spawn(|| {
-            // SAFETY: a network namespace does not touch the file descriptor table, the one thing that threads of a
-            // process rely on sharing; and this thread ends here.
+            // SAFETY: a network namespace does not touch the file descriptor table, the one thing
+            // that threads of a process rely on sharing; and this thread ends here.
             unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.expect("make a network namespace");
             Self(
                 File::open("/proc/thread-self/ns/net")
@@ -50,7 +51,8 @@ impl Namespace {
         namespace
     }
 
-    /// Runs `inside` on a new thread in the namespace. Its processes and sockets belong to the namespace.
+    /// Runs `inside` on a new thread in the namespace. Its processes and sockets belong to the
+    /// namespace.
     ///
     /// # Panics
     /// If `inside` panics.
@@ -174,7 +176,8 @@ impl Network {
         &self.nodes[usize::from(number) - 1]
     }
 
-    /// A namespace at the same bridge that belongs to no node; [`Network::outsider`] is its address.
+    /// A namespace at the same bridge that belongs to no node; [`Network::outsider`] is its
+    /// address.
     #[must_use]
     pub fn outside(&self) -> &Namespace {
         &self.switch
@@ -265,8 +268,8 @@ impl Network {
             .enter(|| ip(&format!("link set {} {state}\n", port(0, number))));
     }
 
-    /// Makes a node's own firewall reject the cluster's packets in both directions, or ends that. [`heal`](Self::heal)
-    /// does not end it.
+    /// Makes a node's own firewall reject the cluster's packets in both directions, or ends that.
+    /// [`heal`](Self::heal) does not end it.
     pub fn set_rejecting(&self, number: NodeNumber, is_rejecting: bool) {
         let mut rules = String::from("table inet firewall {}\nflush table inet firewall\n");
         for hook in ["input", "output"].into_iter().filter(|_| is_rejecting) {
@@ -279,8 +282,8 @@ impl Network {
             .enter(|| feed(Command::new("nft").args(["-f", "-"]), &rules));
     }
 
-    /// Delays each frame from and to a node on link 0 from now on. Only one node can be delayed at a time; further calls change
-    /// nothing.
+    /// Delays each frame from and to a node on link 0 from now on. Only one node can be delayed at
+    /// a time; further calls change nothing.
     pub fn delay(&self, number: NodeNumber, delay: Duration) {
         let mut slow = self.slow.lock().expect("no thread panics with this lock");
         slow.get_or_insert_with(|| {
@@ -295,8 +298,8 @@ impl Network {
         });
     }
 
-    /// Delays each frame between any two nodes for good, by replacing the bridges. Of the faults, only the present rate of
-    /// [`lose`](Self::lose) still applies. Further calls change nothing.
+    /// Delays each frame between any two nodes for good, by replacing the bridges. Of the faults,
+    /// only the present rate of [`lose`](Self::lose) still applies. Further calls change nothing.
     pub fn delay_all(&self, delay: Duration) {
         let loss_percent = self
             .faults
@@ -321,7 +324,8 @@ impl Network {
         });
     }
 
-    /// Limits the rate at which each link's switch sends to this node, for good. Frames wait in a queue of this size.
+    /// Limits the rate at which each link's switch sends to this node, for good. Frames wait in a
+    /// queue of this size.
     pub fn limit_port(&self, number: NodeNumber, mbit_per_s: f64, queue_bytes: u32) {
         for link in 0..self.links {
             self.switch
@@ -349,8 +353,8 @@ impl Network {
         self.set_port_mtu(number, bytes);
     }
 
-    /// Sets the MTU of a node's port on link 0 only. Larger packets from and to the node are dropped without an ICMP
-    /// message.
+    /// Sets the MTU of a node's port on link 0 only. Larger packets from and to the node are
+    /// dropped without an ICMP message.
     pub fn set_port_mtu(&self, number: NodeNumber, bytes: u32) {
         self.switch
             .enter(|| ip(&format!("link set n{number} mtu {bytes}\n")));
@@ -371,8 +375,8 @@ impl Network {
         }
     }
 
-    /// Makes every interface send single packets, as a wire carries them. Otherwise one dropped frame could be a batch
-    /// of up to 64 kB.
+    /// Makes every interface send single packets, as a wire carries them. Otherwise one dropped
+    /// frame could be a batch of up to 64 kB.
     pub fn split_batches(&self) {
         for (number, node) in (1..).zip(&self.nodes) {
             for link in 0..self.links {
@@ -393,7 +397,8 @@ impl Network {
     }
 }
 
-/// The condition that this share of the packets meets. nft accepts no comparison that is always true.
+/// The condition that this share of the packets meets. nft accepts no comparison that is always
+/// true.
 fn share(percent: u8) -> String {
     if percent >= 100 {
         String::new()
@@ -475,7 +480,8 @@ fn plug(switch: &Namespace, number: NodeNumber, links: LinkNumber) -> Namespace 
     node
 }
 
-/// Lets a node's interface merge the datagrams of one sender (GRO), as network cards do and a plain veth does not.
+/// Lets a node's interface merge the datagrams of one sender (GRO), as network cards do and a plain
+/// veth does not.
 fn enable_receive_offload(switch: &Namespace, port: &str, node: &Namespace, interface: &str) {
     // A veth bypasses GRO as long as its peer offloads TCP segmentation.
     switch.enter(|| run(Command::new("ethtool").args(["--features", port, "tso", "off"])));
@@ -503,7 +509,8 @@ fn port_prefix(link: LinkNumber) -> String {
 }
 
 fn limit(interface: &str, mbit_per_s: f64, queue_bytes: u32) {
-    // The bucket holds two packets, and what the interface sends in 200 µs, so that a late timer does not lower the rate.
+    // The bucket holds two packets, and what the interface sends in 200 µs, so that a late timer
+    // does not lower the rate.
     let (bits, bucket) = (mbit_per_s * 1e6, 3100.0 + mbit_per_s * 25.0);
     let qdisc = format!(
         "qdisc replace dev {interface} root tbf rate {bits:.0}bit burst {bucket:.0} limit {queue_bytes}\n"
@@ -533,7 +540,8 @@ fn feed(command: &mut Command, input: &str) {
     assert!(output.status.success(), "{command:?}: {errors}\n{input}");
 }
 
-/// How long an interface waits for a datagram to merge. It stands for a network card's interrupt moderation.
+/// How long an interface waits for a datagram to merge. It stands for a network card's interrupt
+/// moderation.
 const GRO_FLUSH_NS: u32 = 100_000;
 /// The column of `/proc/net/dev` with the sent bytes, after the name of the interface.
 const SENT_BYTES_COLUMN: usize = 8;

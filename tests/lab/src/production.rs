@@ -1,5 +1,5 @@
-//! The cluster that people run: the package with its unmodified units under systemd, pacemaker with fencing, and a resource
-//! that writes to shared storage.
+//! The cluster that people run: the package with its unmodified units under systemd, pacemaker with
+//! fencing, and a resource that writes to shared storage.
 //!
 //! Every wait of a [`Testbed`] checks three invariants, and returns the first [`Violation`]:
 //!
@@ -7,8 +7,8 @@
 //! 2. No healthy node is fenced or reset.
 //! 3. The resource runs again in the end.
 //!
-//! The machines are containers, which have no watchdog device. sbd resets them itself, up to a second later than hardware
-//! would. `tests/guests` has a kernel watchdog.
+//! The machines are containers, which have no watchdog device. sbd resets them itself, up to a
+//! second later than hardware would. `tests/guests` has a kernel watchdog.
 
 mod disk;
 mod fault;
@@ -30,7 +30,8 @@ pub use self::{
 };
 use crate::{NodeNumber, containers::Containers};
 
-/// What the machines need. A test declares it with [`Need::Machines`](crate::sandbox::Need::Machines).
+/// What the machines need. A test declares it with
+/// [`Need::Machines`](crate::sandbox::Need::Machines).
 pub const PACKAGES: &[&str] = &[
     "booth",
     "corosync-qdevice",
@@ -82,7 +83,8 @@ pub struct Failover {
 }
 
 impl Testbed {
-    /// Boots the machines, installs and configures the cluster, and waits until the resource writes.
+    /// Boots the machines, installs and configures the cluster, and waits until the resource
+    /// writes.
     ///
     /// # Panics
     /// If that fails.
@@ -120,8 +122,8 @@ impl Testbed {
             .expect("the resource has written")
     }
 
-    /// Hits the node with the resource, waits for the recovery, and brings the fenced node back. Returns `None` if the resource
-    /// has stayed, because the other node of a pair has lost.
+    /// Hits the node with the resource, waits for the recovery, and brings the fenced node back.
+    /// Returns `None` if the resource has stayed, because the other node of a pair has lost.
     ///
     /// # Errors
     /// The first violation.
@@ -159,7 +161,8 @@ impl Testbed {
         self.wait("a survivor writes", |testbed| {
             !testbed.down.contains(&testbed.writer().node)
         })?;
-        // A machine takes longer to boot than to be fenced. If it does not, sbd needs SBD_DELAY_START.
+        // A machine takes longer to boot than to be fenced. If it does not, sbd needs
+        // SBD_DELAY_START.
         self.await_health()?;
         fault.repair(&self.machines, victim);
         self.recover()?;
@@ -175,7 +178,8 @@ impl Testbed {
         })
     }
 
-    /// Ends all faults of the network, boots the nodes that are down, and waits until the cluster is healthy.
+    /// Ends all faults of the network, boots the nodes that are down, and waits until the cluster
+    /// is healthy.
     ///
     /// # Errors
     /// The first violation.
@@ -187,7 +191,8 @@ impl Testbed {
         self.await_health()
     }
 
-    /// Runs a command of an administrator, which must succeed and leave the resource running. Returns its output.
+    /// Runs a command of an administrator, which must succeed and leave the resource running.
+    /// Returns its output.
     ///
     /// # Errors
     /// The first violation.
@@ -201,7 +206,8 @@ impl Testbed {
         Ok(output)
     }
 
-    /// Watches the cluster for as long as a countdown of sbd takes. Nothing else shows that none is running.
+    /// Watches the cluster for as long as a countdown of sbd takes. Nothing else shows that none is
+    /// running.
     ///
     /// # Errors
     /// The first violation.
@@ -213,7 +219,8 @@ impl Testbed {
         self.wait("the watchdog's time has passed", |_| Instant::now() >= end)
     }
 
-    /// Waits until pacemaker manages the resource on all nodes that have power, has nothing to do, and the resource writes.
+    /// Waits until pacemaker manages the resource on all nodes that have power, has nothing to do,
+    /// and the resource writes.
     ///
     /// # Errors
     /// The first violation.
@@ -283,7 +290,8 @@ impl Testbed {
             let requester = fs::read_to_string(&request)
                 .ok()
                 .and_then(|name| disk::node_number(name.trim()));
-            // If two nodes fence each other, a power switch serves one first, and the other request dies with its sender.
+            // If two nodes fence each other, a power switch serves one first, and the other request
+            // dies with its sender.
             let is_fenced = requester.is_some_and(|requester| !self.down.contains(&requester));
             if (is_fenced || !self.machines.is_running(node)) && self.down.insert(node) {
                 self.machines.cut_power(node);

@@ -14,8 +14,8 @@ use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
 use crate::sandbox::{self, Outcome, Sandbox, Test};
 
-/// Which tests belong to the short run, and which need the machine to themselves. Each entry is the start of a test's
-/// name.
+/// Which tests belong to the short run, and which need the machine to themselves. Each entry is the
+/// start of a test's name.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     /// Selected by `SUITE=smoke`. `SUITE=rest` selects all others.

@@ -1,9 +1,10 @@
 //! Namespaces for one test or benchmark.
 //!
-//! The binary starts itself again as process 1 of new pid, mount and network namespaces. Without root, it is in a new
-//! user namespace, too. When process 1 exits, for whatever reason, the kernel kills all its descendants and removes all
-//! its mounts. Only one directory under the system's temporary directory remains. Its name contains the pid of its
-//! owner, which removes it; if the owner was killed, the next run does.
+//! The binary starts itself again as process 1 of new pid, mount and network namespaces. Without
+//! root, it is in a new user namespace, too. When process 1 exits, for whatever reason, the kernel
+//! kills all its descendants and removes all its mounts. Only one directory under the system's
+//! temporary directory remains. Its name contains the pid of its owner, which removes it; if the
+//! owner was killed, the next run does.
 
 use std::{
     env, fs,
@@ -140,14 +141,16 @@ pub enum Need {
     PythonPackage,
     /// The client [`rust_corosync`], which is built from a downloaded crate.
     RustCorosync,
-    /// [`Containers`](containers::Containers) whose machines have these Debian packages in addition to the base system.
+    /// [`Containers`](containers::Containers) whose machines have these Debian packages in addition
+    /// to the base system.
     Machines(&'static [&'static str]),
     /// These Debian packages.
     Packages(&'static [&'static str]),
 }
 
 impl Need {
-    /// Does what cannot be done inside the sandbox, which has no network. An error is the reason to skip the test.
+    /// Does what cannot be done inside the sandbox, which has no network. An error is the reason to
+    /// skip the test.
     pub(crate) fn prepare(self) -> Result<(), String> {
         if self == Self::RustCorosync {
             build_rust_corosync()
@@ -228,7 +231,8 @@ impl Test {
     }
 }
 
-/// Lists the functions as tests under their own names: `tests![[Need::Libcpg] three_nodes_form_a_ring, ..]`.
+/// Lists the functions as tests under their own names:
+/// `tests![[Need::Libcpg] three_nodes_form_a_ring, ..]`.
 #[macro_export]
 macro_rules! system_tests {
     ($([$($need:expr),*] $test:ident),* $(,)?) => {
@@ -236,8 +240,8 @@ macro_rules! system_tests {
     };
 }
 
-/// Enters the sandbox; see [`Place`]. Call it first in `main`, with the program's own arguments unchanged. It builds the
-/// workspace, unless `COROSYNC_BIN` names the daemon.
+/// Enters the sandbox; see [`Place`]. Call it first in `main`, with the program's own arguments
+/// unchanged. It builds the workspace, unless `COROSYNC_BIN` names the daemon.
 #[must_use]
 pub fn enter() -> Place {
     if is_inside() {
@@ -266,7 +270,8 @@ pub(crate) fn is_inside() -> bool {
     env::var_os(ROOT_VARIABLE).is_some() && rustix::process::getpid().is_init()
 }
 
-/// The directory for files of this run. It is on a real file system, because `fsync` does nothing on a tmpfs.
+/// The directory for files of this run. It is on a real file system, because `fsync` does nothing
+/// on a tmpfs.
 ///
 /// # Panics
 /// Outside the sandbox.
@@ -298,7 +303,8 @@ pub fn example(name: &str) -> PathBuf {
     target_dir().join("examples").join(name)
 }
 
-/// The Python interpreter that has the package of `clients/python`. The environment variable `COROSYNC_PYTHON` names it.
+/// The Python interpreter that has the package of `clients/python`. The environment variable
+/// `COROSYNC_PYTHON` names it.
 #[must_use]
 pub fn python() -> Option<PathBuf> {
     env::var_os("COROSYNC_PYTHON").map(PathBuf::from)
@@ -348,12 +354,13 @@ pub fn target_dir() -> PathBuf {
     .to_path_buf()
 }
 
-/// Cargo does not build the binaries of other packages for a test. Without this call, the tests would run an old
-/// daemon.
+/// Cargo does not build the binaries of other packages for a test. Without this call, the tests
+/// would run an old daemon.
 pub(crate) fn build_workspace() {
     let target_dir = target_dir();
     let mut cargo = cargo();
-    // All packages, as `tests/run` builds them. Another selection could enable other features and cause a second build.
+    // All packages, as `tests/run` builds them. Another selection could enable other features and
+    // cause a second build.
     cargo.args([
         "build",
         "--quiet",
@@ -389,8 +396,8 @@ fn cargo() -> Command {
     cargo
 }
 
-/// Removes what cargo tells this test about its package. The build script of `ring` depends on these variables: with them, most of
-/// the workspace would be compiled again.
+/// Removes what cargo tells this test about its package. The build script of `ring` depends on
+/// these variables: with them, most of the workspace would be compiled again.
 fn forget_package(command: &mut Command) {
     let names = env::vars_os().map(|(name, _)| name);
     let is_of_package = |name: &std::ffi::OsString| {
@@ -406,8 +413,8 @@ fn forget_package(command: &mut Command) {
 
 /// An `unshare` command for a program that must end with this one.
 fn isolated(flags: &[&str]) -> Command {
-    // The first process of a pid namespace ignores Ctrl-C. But if Ctrl-C kills this process, `--pdeathsig` kills
-    // `unshare`, and `--kill-child` kills the first process.
+    // The first process of a pid namespace ignores Ctrl-C. But if Ctrl-C kills this process,
+    // `--pdeathsig` kills `unshare`, and `--kill-child` kills the first process.
     let mut command = Command::new("setpriv");
     command
         .args(["--pdeathsig", "KILL", "unshare"])
@@ -460,12 +467,13 @@ pub(crate) fn furnish() {
             run(Command::new("mount").args(["-t", "tmpfs", "-o", "mode=755", "tmpfs", directory]));
         }
     }
-    // A daemon does not wait until its notifications find room. systemd sets the same limit. A user namespace does not
-    // have it.
+    // A daemon does not wait until its notifications find room. systemd sets the same limit. A user
+    // namespace does not have it.
     drop(fs::write("/proc/sys/net/unix/max_dgram_qlen", "512"));
     run(Command::new("ip").args(["link", "set", "lo", "up"]));
-    // Daemons run at the highest real-time priority, and some kernels reserve no CPU time for other processes. With this
-    // limit, the kernel kills one that runs for 20 s without ever sleeping. It fails only if the limit is lower already.
+    // Daemons run at the highest real-time priority, and some kernels reserve no CPU time for other
+    // processes. With this limit, the kernel kills one that runs for 20 s without ever sleeping. It
+    // fails only if the limit is lower already.
     let limit = Some(20_000_000);
     let _ = rustix::process::setrlimit(
         rustix::process::Resource::Rttime,

@@ -1,7 +1,8 @@
-//! Faults and administration on the [production test bed](lab::production): fencing on, and the units as they ship.
+//! Faults and administration on the [production test bed](lab::production): fencing on, and the
+//! units as they ship.
 //!
-//! Without `FENCING_ROUNDS`, this is a short sample. With it, every set-up meets every fault that often, and Debian's corosync
-//! meets them once.
+//! Without `FENCING_ROUNDS`, this is a short sample. With it, every set-up meets every fault that
+//! often, and Debian's corosync meets them once.
 
 use std::env;
 

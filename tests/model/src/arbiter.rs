@@ -1,10 +1,13 @@
 //! A model of the arbiters' leases. It runs the real [`Grants`] and [`Claimant`].
 //!
-//! In a step, a node claims a side, a claim or an answer arrives, an arbiter restarts, or time passes. Datagrams stay in the
-//! network for ever, so any of them can be lost, late or repeated. Clocks drift against safety: those of the arbiters are 1 %
-//! fast, and those of the nodes 1 % slow. Claims carry the arbiter's current cookie, which lets more of them succeed than in reality.
+//! In a step, a node claims a side, a claim or an answer arrives, an arbiter restarts, or time
+//! passes. Datagrams stay in the network for ever, so any of them can be lost, late or repeated.
+//! Clocks drift against safety: those of the arbiters are 1 % fast, and those of the nodes 1 %
+//! slow. Claims carry the arbiter's current cookie, which lets more of them succeed than in
+//! reality.
 //!
-//! A node that restarts is one more claimant. What a node does with a grant is left to the simulator.
+//! A node that restarts is one more claimant. What a node does with a grant is left to the
+//! simulator.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -28,7 +31,8 @@ pub struct Leases {
     pub claims: u8,
     /// The most restarts of arbiters.
     pub restarts: u8,
-    /// The most steps of time. Each is just under half a lease, so that two of them end between the clocks.
+    /// The most steps of time. Each is just under half a lease, so that two of them end between the
+    /// clocks.
     pub ticks: u32,
 }
 
@@ -72,7 +76,8 @@ impl Leases {
         }
     }
 
-    /// Explores all states, or stops at the first violation. A rule that is broken in this thread is broken in the search, too.
+    /// Explores all states, or stops at the first violation. A rule that is broken in this thread
+    /// is broken in the search, too.
     pub fn check(self) -> Outcome {
         let mutant = Mutant::ALL
             .iter()
@@ -102,7 +107,8 @@ impl State {
         Instant::ZERO + LEASE + (LEASE / 2 - Duration::from_millis(10)) * self.ticks * percent / 100
     }
 
-    /// Whether two claimants have grants of most arbiters, and no arbiter has given both one with a common node.
+    /// Whether two claimants have grants of most arbiters, and no arbiter has given both one with a
+    /// common node.
     fn has_two_sides(&self) -> bool {
         let now = self.clock(99);
         let has_majority = |own: &&Vec<Claimant>| {

@@ -70,7 +70,8 @@ pub struct Step(Cause, State);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Cause {
-    /// `stored` have written what the ring knew before its last decision, and `told` also the decision.
+    /// `stored` have written what the ring knew before its last decision, and `told` also the
+    /// decision.
     Ring {
         run: Run,
         stored: Set,
@@ -181,7 +182,8 @@ impl Cluster {
         }
     }
 
-    /// The administrator has only these files besides the first one. That leaves time for more changes.
+    /// The administrator has only these files besides the first one. That leaves time for more
+    /// changes.
     #[must_use]
     pub fn with_files(self, files: &[usize]) -> Self {
         Self {
@@ -220,8 +222,8 @@ impl Cluster {
         }
     }
 
-    /// The file that a machine has if the ring has `file`. A blank one has the oldest, as from a backup. With one in which it has
-    /// quorum alone, it would rightly found another cluster.
+    /// The file that a machine has if the ring has `file`. A blank one has the oldest, as from a
+    /// backup. With one in which it has quorum alone, it would rightly found another cluster.
     fn settings(&self, machine: usize, record: &StoredVotes, file: usize) -> Settings {
         let set = &self.file_of(machine, file).voter_set;
         let votes = set.seat(node(machine)).map_or(0, |seat| seat.votes);
@@ -402,7 +404,8 @@ impl Cluster {
                 members(stored)
                     .for_each(|machine| next.records[machine].known = ring_state.known().clone());
                 members(told).for_each(|machine| next.records[machine].known = decided.clone());
-                // Of the steps with one result, that with the fewest witnesses leaves most room for a full disk.
+                // Of the steps with one result, that with the fewest witnesses leaves most room for
+                // a full disk.
                 steps
                     .entry(next)
                     .or_insert(Cause::Ring { run, stored, told });
@@ -415,7 +418,8 @@ impl Cluster {
         for ring in subsets(self.all()).filter(|ring| ring.count_ones() == 2) {
             let known =
                 KnownSets::union(members(ring).map(|machine| &state.records[machine].known));
-            // After the last change, a further proposal only makes quorum harder, unless it fills the seat of a founder.
+            // After the last change, a further proposal only makes quorum harder, unless it fills
+            // the seat of a founder.
             let is_news = |old: &KnownSets| {
                 if state.changes_left == 0 && self.is_founded {
                     old.decided != known.decided
@@ -457,7 +461,8 @@ impl Cluster {
         if !self.has_fault || state.fault.is_some() {
             return;
         }
-        // A full disk shows when its machine learns something. It only matters while a change can follow.
+        // A full disk shows when its machine learns something. It only matters while a change can
+        // follow.
         let mut filled = Vec::new();
         for (next, cause) in steps.iter().filter(|(next, _)| next.changes_left > 0) {
             let Cause::Ring { run, stored, told } = *cause else {
@@ -503,7 +508,8 @@ impl Cluster {
         let machines: Vec<_> = state.records.iter().enumerate().chain(former).collect();
         let twins = former.map_or(Set::MAX, |(machine, _)| 1 << machine | 1 << self.machines);
         let all: Set = (1 << machines.len()) - 1;
-        // Files count only for blank nodes, which have the first one. With a broken rule they may count for all.
+        // Files count only for blank nodes, which have the first one. With a broken rule they may
+        // count for all.
         let files = if self.mutant.is_some() {
             self.files.len()
         } else {
@@ -534,7 +540,8 @@ impl Cluster {
                     && reports[usize::from(has_device)].iter().any(wins)
             })
         };
-        // Of two disjoint rings, one has at most half of the machines, and at most one has the device.
+        // Of two disjoint rings, one has at most half of the machines, and at most one has the
+        // device.
         let is_small = |ring: &Set| 2 * ring.count_ones() <= all.count_ones();
         product(subsets(all).filter(is_small), [false, true], [()])
             .into_iter()
@@ -544,7 +551,8 @@ impl Cluster {
             })
     }
 
-    /// Or else the lost disk has quorum by itself, if need be with the device. Only an administrator can know that it is gone.
+    /// Or else the lost disk has quorum by itself, if need be with the device. Only an
+    /// administrator can know that it is gone.
     fn has_quorum_together(&self, state: &State) -> bool {
         let report = |machine, record: &StoredVotes| {
             let report = self.report(machine, record, 0, true);

@@ -1,15 +1,19 @@
-//! A model of a cluster whose voter set changes, checked exhaustively with stateright. It runs the real [`votes`] code.
+//! A model of a cluster whose voter set changes, checked exhaustively with stateright. It runs the
+//! real [`votes`] code.
 //!
-//! A state is what the nodes remember. In a step, any nodes form a ring, with or without the quorum device, and with any
-//! files: that covers edits, restarts and partitions. The ring may then reload another file, or shrink as with last man
-//! standing. It is cut at any moment, when any of its members have stored a proposal, and any know the decision. Once in a
-//! run, a disk is lost or fills up.
+//! A state is what the nodes remember. In a step, any nodes form a ring, with or without the quorum
+//! device, and with any files: that covers edits, restarts and partitions. The ring may then reload
+//! another file, or shrink as with last man standing. It is cut at any moment, when any of its
+//! members have stored a proposal, and any know the decision. Once in a run, a disk is lost or
+//! fills up.
 //!
-//! Rings and files are not part of the state. Instead, each state is checked for all pairs of disjoint rings.
+//! Rings and files are not part of the state. Instead, each state is checked for all pairs of
+//! disjoint rings.
 //!
 //! [`Leases`] is a second model, of the arbiters' grants.
 //!
-//! Not covered: quorum leases (see the simulator), and what is outside the promise (`docs/reference/guarantees.md`).
+//! Not covered: quorum leases (see the simulator), and what is outside the promise
+//! (`docs/reference/guarantees.md`).
 
 mod arbiter;
 mod cluster;
@@ -27,11 +31,13 @@ pub use self::{arbiter::Leases, cluster::Cluster};
 pub struct Outcome {
     /// The number of distinct states that were checked.
     pub states: usize,
-    /// A property that does not hold, and the steps that break it. With `SHORTEST=1` they are as few as possible.
+    /// A property that does not hold, and the steps that break it. With `SHORTEST=1` they are as
+    /// few as possible.
     pub violation: Option<String>,
 }
 
-/// Explores all states, or stops at the first violation. A rule that is broken in this thread is broken in the search, too.
+/// Explores all states, or stops at the first violation. A rule that is broken in this thread is
+/// broken in the search, too.
 pub fn check(mut cluster: Cluster) -> Outcome {
     let mutant = Mutant::ALL
         .iter()

@@ -35,7 +35,8 @@ fn with_tie_breaker(votes: &[u32], node: u32) -> Options {
 }
 
 impl Cluster {
-    /// Three machines. The files have weights, quorum devices, a tie-breaker and a node that does not exist.
+    /// Three machines. The files have weights, quorum devices, a tie-breaker and a node that does
+    /// not exist.
     pub fn of_three(changes: u8) -> Self {
         let files = [
             plain(&[1, 1, 1]),

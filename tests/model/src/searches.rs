@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Checks the cluster with as many changes as the run allows: in the short run, the full one and the deep one.
+/// Checks the cluster with as many changes as the run allows: in the short run, the full one and
+/// the deep one.
 fn holds(cluster: impl Fn(u8) -> Cluster, changes: [u8; 3]) {
     let size = ["FULL", "DEEP"]
         .iter()

@@ -1,8 +1,9 @@
 //! What earlier releases have written, and the checks that this build still reads it: the tests of
 //! `docs/reference/stability.md`.
 //!
-//! Each release has a directory in `releases`, which `tests/samples/record` fills once. A format's test is beside its decoder. It
-//! passes examples in the present encoding to one of the functions here, which compares them with the samples of all releases.
+//! Each release has a directory in `releases`, which `tests/samples/record` fills once. A format's
+//! test is beside its decoder. It passes examples in the present encoding to one of the functions
+//! here, which compares them with the samples of all releases.
 
 use std::{
     collections::BTreeSet,
@@ -16,9 +17,10 @@ use data_encoding::HEXLOWER;
 
 /// Checks a binary format. `recode` decodes a message and encodes it again.
 ///
-/// Each sample must still decode to the example at its position, whose bytes may have grown only at their end. So both releases
-/// read what the other one sends. New examples go last. `kinds_at` has the positions of bytes that select a kind of message: each
-/// value that decodes there needs an example.
+/// Each sample must still decode to the example at its position, whose bytes may have grown only at
+/// their end. So both releases read what the other one sends. New examples go last. `kinds_at` has
+/// the positions of bytes that select a kind of message: each value that decodes there needs an
+/// example.
 ///
 /// # Panics
 /// If one of these rules is broken.
@@ -107,8 +109,8 @@ pub fn check_words(name: &str, words: impl IntoIterator<Item = impl ToString>) {
     }
 }
 
-/// The path and the content of the sample with this relative path, for each release that has it. While a release is recorded,
-/// `example` becomes its sample first.
+/// The path and the content of the sample with this relative path, for each release that has it.
+/// While a release is recorded, `example` becomes its sample first.
 ///
 /// # Panics
 /// If this version was not recorded, or if recording would overwrite a sample.

@@ -1,8 +1,9 @@
-//! Tests the tests: each rule of [`Mutant`] is broken, one at a time, and a test or a property must fail.
+//! Tests the tests: each rule of [`Mutant`] is broken, one at a time, and a test or a property must
+//! fail.
 //!
-//! For each rule, the run that is known to detect the breach is tried first, then random seeds. The run that
-//! detected it is repeated with no rule broken, and then must pass: a check that always fails proves nothing. At the
-//! end, a table shows which property detected which breach.
+//! For each rule, the run that is known to detect the breach is tried first, then random seeds. The
+//! run that detected it is repeated with no rule broken, and then must pass: a check that always
+//! fails proves nothing. At the end, a table shows which property detected which breach.
 //!
 //! ```text
 //! cargo test --workspace --features sim/mutants --test mutants [-- NAME ...]

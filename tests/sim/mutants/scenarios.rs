@@ -1,5 +1,5 @@
-//! Schedules made for one rule each, so that a breach of the rule is detected. Each of them is a normal test: it fails
-//! if it detects a violation.
+//! Schedules made for one rule each, so that a breach of the rule is detected. Each of them is a
+//! normal test: it fails if it detects a violation.
 
 #[path = "../scenarios/operations/administration/plans.rs"]
 #[expect(dead_code, reason = "some plans detect no mutation")]

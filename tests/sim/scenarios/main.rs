@@ -1,5 +1,5 @@
-//! Whole clusters in the simulator, in virtual time. All tests are in one target, because each target would compile the
-//! simulator again.
+//! Whole clusters in the simulator, in virtual time. All tests are in one target, because each
+//! target would compile the simulator again.
 
 mod clients;
 mod delivery;

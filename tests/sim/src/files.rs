@@ -1,6 +1,8 @@
-//! The files in `/etc/corosync`, on which a simulated daemon runs the jobs of the real [`FileStore`].
+//! The files in `/etc/corosync`, on which a simulated daemon runs the jobs of the real
+//! [`FileStore`].
 //!
-//! A configuration file is a small value, because parsing real ones would take most of a run's time. Keys are real.
+//! A configuration file is a small value, because parsing real ones would take most of a run's
+//! time. Keys are real.
 
 mod directory;
 
@@ -82,7 +84,8 @@ impl ConfigFile {
             .is_some_and(|machine| self.quorum(machine).check().is_ok())
     }
 
-    /// The text that nodes exchange. It fills more than one frame, and every part of it depends on all of the content.
+    /// The text that nodes exchange. It fills more than one frame, and every part of it depends on
+    /// all of the content.
     pub fn text(&self) -> Bytes {
         let head = [
             self.serial,

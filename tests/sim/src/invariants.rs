@@ -1,6 +1,7 @@
 //! The properties that must hold in every run. Each file contains one published property.
 //!
-//! Each property takes a [`History`] and returns a description of the first violation that it finds.
+//! Each property takes a [`History`] and returns a description of the first violation that it
+//! finds.
 
 use std::fmt;
 
@@ -74,7 +75,8 @@ const PROPERTIES: [(&str, Property); 18] = [
     ("ring causality", ring_causality::check),
 ];
 
-/// All violated properties, each with its first violation. Violations that were detected during the run come first.
+/// All violated properties, each with its first violation. Violations that were detected during the
+/// run come first.
 pub fn check(history: &History) -> Vec<Violation> {
     let at_once = history.rings.broken.iter().take(BROKEN_MAX);
     let at_once = at_once.map(|(property, story)| Violation {

@@ -1,7 +1,8 @@
 //! The deterministic simulator and its invariants.
 //!
-//! [`world::World`] runs a whole cluster in one process: nodes as values, a network, disks, clients and virtual time,
-//! all from one seed. A [`history::History`] records what nodes and clients observe, and the [`invariants`] check it.
+//! [`world::World`] runs a whole cluster in one process: nodes as values, a network, disks, clients
+//! and virtual time, all from one seed. A [`history::History`] records what nodes and clients
+//! observe, and the [`invariants`] check it.
 
 pub mod files;
 pub mod invariants;

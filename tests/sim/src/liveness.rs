@@ -1,6 +1,6 @@
-//! Liveness: after all faults have ended, connected nodes form one ring within a bounded virtual time, complete its
-//! synchronisation, and deliver every accepted message (Amir et al. 1995, section 5, on termination of the membership
-//! algorithm; without faults it must make progress).
+//! Liveness: after all faults have ended, connected nodes form one ring within a bounded virtual
+//! time, complete its synchronisation, and deliver every accepted message (Amir et al. 1995,
+//! section 5, on termination of the membership algorithm; without faults it must make progress).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,8 +30,8 @@ struct Progress {
 }
 
 impl World {
-    /// Runs until every node is in a ring of exactly those nodes that it can exchange datagrams with, and its clients
-    /// are in their groups. Returns how long that took.
+    /// Runs until every node is in a ring of exactly those nodes that it can exchange datagrams
+    /// with, and its clients are in their groups. Returns how long that took.
     pub fn try_until_operational(&mut self) -> Result<Duration, Failed> {
         let start = self.now();
         let bound = self.settle_max() + self.held_off_max() + self.probation_max();
@@ -47,8 +47,8 @@ impl World {
         Ok(self.now().since(start))
     }
 
-    /// Runs until all clients have sent their messages, and every message is delivered to all clients that must have
-    /// it.
+    /// Runs until all clients have sent their messages, and every message is delivered to all
+    /// clients that must have it.
     pub fn try_until_delivered(&mut self) -> Result<(), Failed> {
         let rings = self.rings();
         let bound = self.settle_max();
@@ -60,9 +60,9 @@ impl World {
         )
     }
 
-    /// Runs until all nodes have quorum and have notified their subscribed clients of it. All nodes must be present.
-    /// Skipped if rotations are too long for the quorum lease: an idle ring would then be quorate only part of the
-    /// time.
+    /// Runs until all nodes have quorum and have notified their subscribed clients of it. All nodes
+    /// must be present. Skipped if rotations are too long for the quorum lease: an idle ring would
+    /// then be quorate only part of the time.
     pub fn try_until_quorate(&mut self) -> Result<(), Failed> {
         if !self.leases_last() {
             return Ok(());
@@ -79,9 +79,10 @@ impl World {
         (self.rotation() + timing.token_hold) * 2 <= timing.token_timeout
     }
 
-    /// Within this time, connected nodes are in one ring. The limit is longer if the commit token's two rotations
-    /// barely fit the token timeout, against the rule in `docs/internals/protocol.md`. Attempts to form a ring may then fail, and
-    /// each failure costs a consensus timeout.
+    /// Within this time, connected nodes are in one ring. The limit is longer if the commit token's
+    /// two rotations barely fit the token timeout, against the rule in
+    /// `docs/internals/protocol.md`. Attempts to form a ring may then fail, and each failure costs
+    /// a consensus timeout.
     pub(crate) fn settle_max(&self) -> Duration {
         self.options.timing.settle_max() * if self.two_rotations_fit() { 1 } else { 3 }
     }
@@ -96,8 +97,8 @@ impl World {
         (self.options.quality.delay + self.options.quality.jitter) * nodes
     }
 
-    /// Runs until `problem` returns `None`. The time limit starts again with each progress, because large backlogs need
-    /// time.
+    /// Runs until `problem` returns `None`. The time limit starts again with each progress, because
+    /// large backlogs need time.
     fn wait_until(
         &mut self,
         what: &str,
@@ -121,8 +122,8 @@ impl World {
     }
 
     /// The longest time for which a ring keeps out a member that it has lost repeatedly
-    /// (`protocol/src/ring/membership/damping.rs`): 600 ms after the third loss, twice as long after each further one, up to 30 s.
-    /// After stalls it is up to five minutes.
+    /// (`protocol/src/ring/membership/damping.rs`): 600 ms after the third loss, twice as long
+    /// after each further one, up to 30 s. After stalls it is up to five minutes.
     pub(crate) fn held_off_max(&self) -> Duration {
         if self
             .repairs
@@ -147,8 +148,8 @@ impl World {
     }
 
     /// The longest probation of a link that was poor, before a ring relies on it again
-    /// (`protocol/src/links/quality.rs`). It doubles after each relapse, and a relapse takes at least as long as
-    /// the probation before it.
+    /// (`protocol/src/links/quality.rs`). It doubles after each relapse, and a relapse takes at
+    /// least as long as the probation before it.
     pub(crate) fn probation_max(&self) -> Duration {
         let mut probation = PROBATION_FIRST;
         while probation * 2 - PROBATION_FIRST <= self.now().since(protocol::Instant::ZERO) {
@@ -157,9 +158,10 @@ impl World {
         probation.min(PROBATION_MOST)
     }
 
-    /// Measures how much the cluster has delivered. If many nodes send one fragment of a large message in each
-    /// rotation, no whole message is delivered for a long time, so fragments count. They count only while the rings are
-    /// those at the start of the wait, because a message that restarts in every new ring makes no progress.
+    /// Measures how much the cluster has delivered. If many nodes send one fragment of a large
+    /// message in each rotation, no whole message is delivered for a long time, so fragments count.
+    /// They count only while the rings are those at the start of the wait, because a message that
+    /// restarts in every new ring makes no progress.
     fn progress(&self, rings: &Rings) -> Progress {
         let events = self
             .history
@@ -177,11 +179,12 @@ impl World {
         }
     }
 
-    /// Lets the cluster converge: clients stop sending, all nodes are in one ring, and everything is delivered. The
-    /// history then counts as settled.
+    /// Lets the cluster converge: clients stop sending, all nodes are in one ring, and everything
+    /// is delivered. The history then counts as settled.
     pub fn try_finish(&mut self) -> Result<(), Failed> {
         self.quiet();
-        // Clients are notified only after a new ring is formed. A token that was lost just now shows later.
+        // Clients are notified only after a new ring is formed. A token that was lost just now
+        // shows later.
         self.run_for(self.options.timing.token_timeout * 2);
         // The ring may change once more because of the last faults.
         for _ in 0..RINGS_TO_REST {
@@ -191,8 +194,8 @@ impl World {
                 break;
             }
         }
-        // Wait for late datagrams, and for rings that do not last. One more change is allowed: a link that was faulty may
-        // be left out, or become good again, after the faults have ended.
+        // Wait for late datagrams, and for rings that do not last. One more change is allowed: a
+        // link that was faulty may be left out, or become good again, after the faults have ended.
         let mut rings = self.rings();
         for is_last in [false, true] {
             self.run_for(self.options.timing.settle_max() / 2);
@@ -346,7 +349,8 @@ impl World {
                 _ => None,
             });
             let Some(last) = last else { continue };
-            // Deliveries are in order. A client that has delivered the last message has delivered all.
+            // Deliveries are in order. A client that has delivered the last message has delivered
+            // all.
             let got = |process: Process| {
                 self.history.client_of(process).is_some_and(|receiver| {
                     let mut seen = receiver.seen.iter().rev();

@@ -1,11 +1,12 @@
-//! Rings without sessions, encryption and services, on a network whose faults a test defines for each frame: "the
-//! second token from 3 to 4", "the first copy of every frame that 2 numbers".
+//! Rings without sessions, encryption and services, on a network whose faults a test defines for
+//! each frame: "the second token from 3 to 4", "the first copy of every frame that 2 numbers".
 //!
-//! Links are reduced to their reports to the ring. A peer that is cut off or dead is reported after one second, and a
-//! peer that can be reached again is reported soon.
+//! Links are reduced to their reports to the ring. A peer that is cut off or dead is reported after
+//! one second, and a peer that can be reached again is reported soon.
 //!
-//! The [`world`](crate::world) runs whole nodes with random faults. This module tests what the ordering protocol itself
-//! guarantees, in virtual time and in numbers of frames. A [`Monitor`] checks every step.
+//! The [`world`](crate::world) runs whole nodes with random faults. This module tests what the
+//! ordering protocol itself guarantees, in virtual time and in numbers of frames. A [`Monitor`]
+//! checks every step.
 
 use std::{
     cell::Cell,
@@ -131,8 +132,8 @@ impl Case {
         }
     }
 
-    /// Like [`of`](Self::of), but every frame takes exactly [`HOP`] and is handled alone and in no time. Links report no
-    /// lost peers unless the test does it.
+    /// Like [`of`](Self::of), but every frame takes exactly [`HOP`] and is handled alone and in no
+    /// time. Links report no lost peers unless the test does it.
     pub fn exact(nodes: u32) -> Self {
         Self {
             is_exact: true,
@@ -167,8 +168,8 @@ impl Case {
     }
 }
 
-/// Cases for these numbers of nodes without loss, each with the plain and with the accelerated ring. Without `FULL=1`,
-/// only two of the sizes are used.
+/// Cases for these numbers of nodes without loss, each with the plain and with the accelerated
+/// ring. Without `FULL=1`, only two of the sizes are used.
 pub fn cases(nodes: impl IntoIterator<Item = u32>) -> impl Iterator<Item = Case> {
     effort::sizes(&Vec::from_iter(nodes))
         .into_iter()
@@ -180,8 +181,9 @@ pub fn cases(nodes: impl IntoIterator<Item = u32>) -> impl Iterator<Item = Case>
         })
 }
 
-/// Runs a scenario on rings of 2, 3, 5, 8 and 17 nodes with 0, 1, 10 and 30 % of loss, with one or two seeds each, with
-/// the plain and with the accelerated ring. Without `FULL=1`: two sizes, two loss rates and one seed.
+/// Runs a scenario on rings of 2, 3, 5, 8 and 17 nodes with 0, 1, 10 and 30 % of loss, with one or
+/// two seeds each, with the plain and with the accelerated ring. Without `FULL=1`: two sizes, two
+/// loss rates and one seed.
 pub fn matrix(run: impl Fn(Case)) {
     matrix_from(2, run);
 }
@@ -366,7 +368,8 @@ impl Rings {
         self.fault = Box::new(|_| Fate::Pass);
     }
 
-    /// From now on, a node spends `each` on every frame, and its inbox holds at most `inbox_bytes` bytes.
+    /// From now on, a node spends `each` on every frame, and its inbox holds at most `inbox_bytes`
+    /// bytes.
     pub fn pace(&mut self, node: u32, each: Duration, inbox_bytes: usize) {
         self.paces.insert(node, (each, inbox_bytes));
     }
@@ -449,8 +452,8 @@ impl Rings {
         self.dying.insert(node, frames);
     }
 
-    /// Passes a frame to a node in the middle of its work: after it has sent this many more frames, and before its
-    /// remaining outputs are carried out.
+    /// Passes a frame to a node in the middle of its work: after it has sent this many more frames,
+    /// and before its remaining outputs are carried out.
     pub fn interrupt_after_frames(&mut self, node: u32, frames: usize, from: Member, frame: Bytes) {
         self.interrupt = Some(Interrupt {
             node,
@@ -652,7 +655,8 @@ impl Rings {
         })
     }
 
-    /// Ends all faults, waits until there is one ring and everything is delivered, and checks the whole run.
+    /// Ends all faults, waits until there is one ring and everything is delivered, and checks the
+    /// whole run.
     #[track_caller]
     pub fn finish(&mut self) {
         self.end_fault();
@@ -749,7 +753,8 @@ impl Rings {
         }
     }
 
-    /// Reports peers that were out of reach for [`DOWN_AFTER`], and peers that can be reached again.
+    /// Reports peers that were out of reach for [`DOWN_AFTER`], and peers that can be reached
+    /// again.
     fn look(&mut self) {
         let running = self.running();
         for (&one, &other) in running
@@ -789,7 +794,8 @@ impl Rings {
         });
     }
 
-    /// Passes a batch of pending frames to a node, as the daemon's driver does. The ring handles the token last.
+    /// Passes a batch of pending frames to a node, as the daemon's driver does. The ring handles
+    /// the token last.
     fn work(&mut self, id: u32) {
         let (cost, batch_max) = if self.case.is_exact {
             (Duration::ZERO, 1)
@@ -915,7 +921,8 @@ impl Rings {
 
     fn transmit(&mut self, from: Member, to: Destination, bytes: &Bytes, len: usize) {
         let frame = Frame::decode(bytes).expect("what a node encodes is well formed");
-        // Faults and checks concern whole data frames, so one that is retransmitted in fragments travels in one piece.
+        // Faults and checks concern whole data frames, so one that is retransmitted in fragments
+        // travels in one piece.
         if let Frame::Part(part) = frame {
             if part.index == 0 {
                 self.fragments.clear();

@@ -1,7 +1,7 @@
 //! The simulator's random generator. Everything random in a run comes from its seed.
 //!
-//! xoshiro256** (Blackman and Vigna, "Scrambled linear pseudorandom number generators", 2021), seeded through
-//! splitmix64. Not for secrets.
+//! xoshiro256** (Blackman and Vigna, "Scrambled linear pseudorandom number generators", 2021),
+//! seeded through splitmix64. Not for secrets.
 
 use std::{ops::Range, time::Duration};
 
@@ -20,7 +20,8 @@ impl Rng {
         }
     }
 
-    /// Creates an independent stream, so that an additional draw in one place does not change the others.
+    /// Creates an independent stream, so that an additional draw in one place does not change the
+    /// others.
     pub fn fork(&mut self) -> Self {
         Self::new(self.next())
     }

@@ -65,11 +65,12 @@ pub struct Seed {
 }
 
 impl Seed {
-    /// The seed of the test at this path, `target::module::test`: the environment variable `SEED`, or a hash of the
-    /// path. A hash of the line number would change with every edit above the test.
+    /// The seed of the test at this path, `target::module::test`: the environment variable `SEED`,
+    /// or a hash of the path. A hash of the line number would change with every edit above the
+    /// test.
     ///
-    /// The scenarios are in one folder for each subject. The hash leaves that out, so that a file keeps its seeds when it
-    /// moves to another.
+    /// The scenarios are in one folder for each subject. The hash leaves that out, so that a file
+    /// keeps its seeds when it moves to another.
     pub fn of_test(path: &str) -> Self {
         let mut names: Vec<&str> = path.split("::").collect();
         if let ["simulator", _subject, ..] = names[..] {
@@ -118,8 +119,8 @@ pub struct Options {
     pub netmtu: u16,
     /// The largest message, and the capacity of a node's send queue.
     pub queue: QueueLimits,
-    /// After back-pressure starts, a node still processes the rest of its batch of requests, as the daemon's server
-    /// does.
+    /// After back-pressure starts, a node still processes the rest of its batch of requests, as the
+    /// daemon's server does.
     pub reads_on: bool,
     /// The most frames that the whole ring may send in one rotation.
     pub window_size: u32,
@@ -135,7 +136,8 @@ pub struct Options {
     pub groups: Vec<&'static str>,
     /// The quorum options; `None` runs without votequorum. The list of nodes is filled in later.
     pub quorum: Option<votes::Options>,
-    /// The numbers of the arbiters that the device in `quorum` consists of; see [`ArbiterMachines`].
+    /// The numbers of the arbiters that the device in `quorum` consists of; see
+    /// [`ArbiterMachines`].
     pub arbiters: Vec<usize>,
     /// The node whose half the arbiters should prefer.
     pub preferred: Option<NodeId>,
@@ -145,7 +147,8 @@ pub struct Options {
     pub workload: Option<Workload>,
     /// The nodes that have another release; see [`World::install`].
     pub releases: BTreeMap<NodeId, Release>,
-    /// A machine without a running node answers datagrams with "port unreachable", unless the path back is cut.
+    /// A machine without a running node answers datagrams with "port unreachable", unless the path
+    /// back is cut.
     pub closed_ports: bool,
     /// Each node has a crash notifier process, which tells the others when the node crashes.
     pub crash_notifiers: bool,
@@ -260,13 +263,14 @@ enum Event {
     FaultEnds { node: usize, fault: Fault },
 }
 
-/// An event with its time. The heap returns the greatest, so the earliest is the greatest; events of the same time are
-/// ordered by `number`.
+/// An event with its time. The heap returns the greatest, so the earliest is the greatest; events
+/// of the same time are ordered by `number`.
 #[derive(Debug)]
 struct Scheduled {
     at: Instant,
     number: u64,
-    /// Index into `pending`. Events are large and a heap moves its items often, so it holds only the index.
+    /// Index into `pending`. Events are large and a heap moves its items often, so it holds only
+    /// the index.
     slot: usize,
 }
 
@@ -308,7 +312,8 @@ pub struct World {
     free: Vec<usize>,
     scheduled: u64,
     events: u64,
-    /// The current second of virtual time, and its number of events so far. See [`EVENTS_PER_SECOND_MAX`].
+    /// The current second of virtual time, and its number of events so far. See
+    /// [`EVENTS_PER_SECOND_MAX`].
     second: u64,
     second_events: u64,
     nodes: Vec<Node>,
@@ -326,7 +331,8 @@ pub struct World {
     pub(crate) frames_delivered: u64,
     /// What each node has reported about frames that did not arrive, with its index.
     pub repairs: Vec<(usize, NodeEvent)>,
-    /// If this is set, all events of the nodes are added, each with the node's index and the true time.
+    /// If this is set, all events of the nodes are added, each with the node's index and the true
+    /// time.
     pub node_events: Option<Vec<(usize, Instant, EventPosition, NodeEvent)>>,
     /// By the index of the node.
     progress: BTreeMap<usize, progress::NodeProgress>,
@@ -595,7 +601,8 @@ impl World {
         }
     }
 
-    /// Switches a machine on or off. One that is off sends no crash notice, and no "port unreachable".
+    /// Switches a machine on or off. One that is off sends no crash notice, and no "port
+    /// unreachable".
     pub fn set_powered(&mut self, index: usize, is_powered: bool) {
         self.nodes[index].is_powered = is_powered;
         if !is_powered {
@@ -664,8 +671,9 @@ impl World {
         }
     }
 
-    /// Delivers a copy of an earlier datagram again. If datagrams are sealed, the copy sometimes goes to another node.
-    /// A cleartext datagram does not prove its receiver, so its copy goes only to the original one.
+    /// Delivers a copy of an earlier datagram again. If datagrams are sealed, the copy sometimes
+    /// goes to another node. A cleartext datagram does not prove its receiver, so its copy goes
+    /// only to the original one.
     pub fn replay(&mut self) {
         let used = self.options.links;
         let link = if used > 1 { self.rng.index(used) } else { 0 };
@@ -783,8 +791,8 @@ impl World {
     fn woken(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         if node.wake_at != Some(self.now) {
-            // An earlier wake-up replaced this one. If both scheduled a successor, the number of wake-ups would grow
-            // without end.
+            // An earlier wake-up replaced this one. If both scheduled a successor, the number of
+            // wake-ups would grow without end.
             return;
         }
         node.wake_at = None;
@@ -798,7 +806,8 @@ impl World {
         }
     }
 
-    /// Ends a pause. If a longer pause has started meanwhile, the end of the earlier one is ignored.
+    /// Ends a pause. If a longer pause has started meanwhile, the end of the earlier one is
+    /// ignored.
     fn resume(&mut self, index: usize) {
         if self.nodes[index]
             .paused_until
@@ -879,7 +888,8 @@ impl Drop for World {
     }
 }
 
-/// Prints the nodes' log. The simulated nodes have no wall clock, so the spans carry the virtual time.
+/// Prints the nodes' log. The simulated nodes have no wall clock, so the spans carry the virtual
+/// time.
 fn show_logs() {
     let debug = tracing_subscriber::filter::LevelFilter::DEBUG;
     let lines = tracing_subscriber::fmt()

@@ -1,6 +1,7 @@
 //! The files by which a restart or takeover continues after a crash of the agent or a reboot.
 //!
-//! They are in `/var/lib/corosync-agent`, of which the daemon sees only the directory `status`, and cannot write that.
+//! They are in `/var/lib/corosync-agent`, of which the daemon sees only the directory `status`, and
+//! cannot write that.
 
 use std::{
     fs::{self, File},

@@ -1,7 +1,9 @@
-//! One node's part of `corosyncctl restart`. It runs as `corosync-restart.service`, so it does not depend on that command.
+//! One node's part of `corosyncctl restart`. It runs as `corosync-restart.service`, so it does not
+//! depend on that command.
 //!
-//! The daemon asks for it by creating a file. `corosync-restart.path` starts the service as long as that file or the journal
-//! exists, so a maintenance also ends after a crash of the agent or a reboot.
+//! The daemon asks for it by creating a file. `corosync-restart.path` starts the service as long as
+//! that file or the journal exists, so a maintenance also ends after a crash of the agent or a
+//! reboot.
 
 use std::{fs, thread, time::Duration};
 
@@ -48,7 +50,8 @@ pub(super) fn run() -> Result<(), Failure> {
         set_step("checking whether it can restart");
         journal::remove(REQUEST)?;
         if let Err(failure) = restart() {
-            // This fails if the daemon is down, and then the other members are right to wait for it.
+            // This fails if the daemon is down, and then the other members are right to wait for
+            // it.
             drop(Daemon::default().admin().run(&Command::CancelRestart));
             report_failure(&failure.message);
         }
@@ -72,7 +75,8 @@ fn restart() -> Result<(), Failure> {
     }
     let state = daemon.admin().node()?;
     if !PACEMAKER.is_active()? {
-        // A pacemaker that has failed may have left resources running, for which sbd must reset this node.
+        // A pacemaker that has failed may have left resources running, for which sbd must reset
+        // this node.
         if !PACEMAKER.is_inactive()? {
             return Err(Failure::new(
                 "pacemaker is starting, stopping or has failed: see systemctl status pacemaker",
@@ -110,7 +114,8 @@ fn restart() -> Result<(), Failure> {
     journal::store(JOURNAL, &restart)?;
     set_step("restarting corosync and pacemaker");
     restart.maintenance.confirm()?;
-    // Unlike an exit of the daemon, this stops pacemaker and sbd first, so the node is neither fenced nor reset.
+    // Unlike an exit of the daemon, this stops pacemaker and sbd first, so the node is neither
+    // fenced nor reset.
     COROSYNC.job("restart").map_err(|_| {
         Failure::new(
             "corosync has not started again: see journalctl -u corosync there. Pacemaker stays in \
@@ -126,7 +131,8 @@ fn finish(mut restart: Restart) -> Result<(), Failure> {
         while !COROSYNC.is_active()? {
             thread::sleep(POLL_INTERVAL);
         }
-        // This waits for a restart that is under way. It also starts pacemaker if the daemon's first start has failed.
+        // This waits for a restart that is under way. It also starts pacemaker if the daemon's
+        // first start has failed.
         COROSYNC.job("start")?;
         PACEMAKER.job("start")?;
         restart.owes_pacemaker = false;
@@ -158,8 +164,8 @@ fn finish(mut restart: Restart) -> Result<(), Failure> {
     journal::remove(JOURNAL)
 }
 
-/// corosync rejoins after a memory snapshot, whereas this daemon has to become a new incarnation. Under pacemaker, fencing does
-/// that.
+/// corosync rejoins after a memory snapshot, whereas this daemon has to become a new incarnation.
+/// Under pacemaker, fencing does that.
 fn start_after_snapshot() -> Result<(), Failure> {
     let was_restored =
         COROSYNC.has_failed()? && COROSYNC.property("ExecMainStatus")? == EXIT_RESTORED;

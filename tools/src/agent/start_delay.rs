@@ -1,8 +1,10 @@
-//! `corosync-start-delay.service`: keeps a daemon that has ended under pacemaker from coming back before its node is fenced.
+//! `corosync-start-delay.service`: keeps a daemon that has ended under pacemaker from coming back
+//! before its node is fenced.
 //!
-//! `corosync.service` does not restart by itself. But the units of corosync-qdevice, corosync-notifyd and pacemaker do, and they
-//! start it within a second. sbd would reconnect and end its countdown, while the other nodes already count on the reset. With
-//! power fencing, the node would be in the ring again when it is switched off, and the ring would wait for it.
+//! `corosync.service` does not restart by itself. But the units of corosync-qdevice,
+//! corosync-notifyd and pacemaker do, and they start it within a second. sbd would reconnect and
+//! end its countdown, while the other nodes already count on the reset. With power fencing, the
+//! node would be in the ring again when it is switched off, and the ring would wait for it.
 
 use std::{thread, time::Duration};
 
@@ -14,7 +16,8 @@ use super::{
 };
 use crate::{Failure, say};
 
-/// Enough for a fence agent and the usual delay in a pair. Safety does not rest on it, because pacemaker waits for the agent.
+/// Enough for a fence agent and the usual delay in a pair. Safety does not rest on it, because
+/// pacemaker waits for the agent.
 const FENCE_AGENT_MAX: Duration = Duration::from_secs(30);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -1,4 +1,5 @@
-//! One node's part of `corosyncctl takeover`. That command, the *leader*, runs an agent on each node and sends it requests.
+//! One node's part of `corosyncctl takeover`. That command, the *leader*, runs an agent on each
+//! node and sends it requests.
 //!
 //! ```text
 //! Check -> Begin -> Maintain* -> Save -> Suspend -> Switch -> Resume -> Supervise* -> Finish     (* on one node)
@@ -6,8 +7,9 @@
 //!                                                   +----+ roll back
 //! ```
 //!
-//! Each step ends on all nodes before the next one begins. So no pacemaker sees a loss of quorum, for which sbd or
-//! `no-quorum-policy` would reset its node. If the leader is gone, [`finish_alone`] continues.
+//! Each step ends on all nodes before the next one begins. So no pacemaker sees a loss of quorum,
+//! for which sbd or `no-quorum-policy` would reset its node. If the leader is gone,
+//! [`finish_alone`] continues.
 
 mod check;
 mod follower;
@@ -28,9 +30,11 @@ pub(crate) use self::message::{Finding, Host, Implementation, Reply, Request, St
 use self::plan::Plan;
 use crate::Failure;
 
-/// Answers each line of the standard input with one line, until the input ends. An empty line only shows that the leader lives.
+/// Answers each line of the standard input with one line, until the input ends. An empty line only
+/// shows that the leader lives.
 pub(super) fn serve() -> Result<(), Failure> {
-    // Ctrl-C and a lost connection end the input, but no step that has begun. This fails under SSH, which has done it already.
+    // Ctrl-C and a lost connection end the input, but no step that has begun. This fails under SSH,
+    // which has done it already.
     let _ = rustix::process::setsid();
     let _only_leader = leader_lease::acquire()?;
     let (sender, requests) = mpsc::channel();

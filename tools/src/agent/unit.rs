@@ -48,7 +48,8 @@ impl Unit<'_> {
 
     /// Starts it without waiting: a daemon may wait for its address, and sbd for `SBD_DELAY_START`.
     pub(super) fn begin_start(self) -> Result<(), Failure> {
-        // Otherwise its limit of starts may apply. This fails for a unit that is not loaded, which has no such count.
+        // Otherwise its limit of starts may apply. This fails for a unit that is not loaded, which
+        // has no such count.
         drop(self.job("reset-failed"));
         run(&["systemctl", "start", "--no-block", self.0]).map(drop)
     }

@@ -23,7 +23,8 @@ use self::show::Style;
 use super::with_reason;
 use crate::{Failure, local_daemon::Daemon};
 
-/// Reads, changes and tracks the keys of cmap: configuration, state and statistics of the daemon on this node.
+/// Reads, changes and tracks the keys of cmap: configuration, state and statistics of the daemon on
+/// this node.
 ///
 /// Without an action, shows all keys, or all keys that start with one of the given prefixes.
 #[derive(Debug, Parser)]
@@ -53,8 +54,8 @@ struct Options {
     #[arg(short, overrides_with_all = ACTIONS)]
     get: bool,
 
-    /// Set a key: KEY TYPE VALUE. Types: i8 u8 i16 u16 i32 u32 i64 u64 flt dbl str bin. For bin, VALUE is a file
-    /// name, or - for standard input.
+    /// Set a key: KEY TYPE VALUE. Types: i8 u8 i16 u16 i32 u32 i64 u64 flt dbl str bin. For bin,
+    /// VALUE is a file name, or - for standard input.
     ///
     /// Integers are decimal, or hexadecimal with the prefix `0x`.
     #[arg(short, overrides_with_all = ACTIONS)]
@@ -82,8 +83,8 @@ struct Options {
     #[arg(short = 'C', value_name = "WHICH", overrides_with_all = ACTIONS)]
     clear: Option<String>,
 
-    /// Set and delete keys as listed in a file. Lines: KEY TYPE VALUE sets a key, ^KEY deletes it, ^^PREFIX deletes
-    /// all keys with this prefix.
+    /// Set and delete keys as listed in a file. Lines: KEY TYPE VALUE sets a key, ^KEY deletes it,
+    /// ^^PREFIX deletes all keys with this prefix.
     ///
     /// The value is a single word and the rest of the line is ignored, so strings with spaces
     /// cannot be set in this way. Empty lines and lines that start with `#` are ignored. An invalid
@@ -186,8 +187,8 @@ fn connect(daemon: &Daemon, map: MapId) -> Result<Client, Failure> {
     Ok(cmap)
 }
 
-/// Prints all keys that start with one of the prefixes. If there are none, fails without a message, as corosync's
-/// tool does.
+/// Prints all keys that start with one of the prefixes. If there are none, fails without a message,
+/// as corosync's tool does.
 fn list(cmap: &Client, prefixes: &[String], style: Style) -> Result<u8, Failure> {
     let all = [String::new()];
     let mut out = io::BufWriter::new(io::stdout().lock());
@@ -269,7 +270,8 @@ fn clear(daemon: &Daemon, cmap: &Client, which: &str) -> Result<u8, Failure> {
     put(daemon, cmap, &format!("stats.clear.{which}"), Value::U32(1)).map(|()| 0)
 }
 
-/// Processes a file line by line. After a failed request it continues with the next line. An invalid line stops processing.
+/// Processes a file line by line. After a failed request it continues with the next line. An
+/// invalid line stops processing.
 fn load(daemon: &Daemon, cmap: &Client, file: impl BufRead) -> Result<u8, Failure> {
     let mut code = 0;
     for line in file.lines() {

@@ -1,7 +1,7 @@
 //! `corosync-cpgtool`: lists process groups and their members.
 //!
-//! Options and output are those of corosync's tool. The table shows the node's address in parentheses after the
-//! nodeid. If the daemon has no cfg service, the addresses are omitted.
+//! Options and output are those of corosync's tool. The table shows the node's address in
+//! parentheses after the nodeid. If the daemon has no cfg service, the addresses are omitted.
 
 mod listing;
 

@@ -1,7 +1,7 @@
 //! `corosync-keygen`: creates the shared key of a cluster.
 //!
-//! Creates either a complete key file on stable storage, or none. An existing file is never changed: a node with
-//! another key cannot communicate with the other nodes.
+//! Creates either a complete key file on stable storage, or none. An existing file is never
+//! changed: a node with another key cannot communicate with the other nodes.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -61,8 +61,8 @@ enum KeygenError {
 }
 
 impl KeygenError {
-    /// 1 if no file was created, 2 if creating or writing the file failed. corosync's tool overwrites a key; that would exclude
-    /// this node from its cluster.
+    /// 1 if no file was created, 2 if creating or writing the file failed. corosync's tool
+    /// overwrites a key; that would exclude this node from its cluster.
     fn exit_code(&self) -> u8 {
         match self {
             Self::Random(_) => 1,

@@ -1,4 +1,5 @@
-//! The result of the last reload for `corosync-cfgtool`: libcfg returns only a code, and cmap has the rest.
+//! The result of the last reload for `corosync-cfgtool`: libcfg returns only a code, and cmap has
+//! the rest.
 
 use std::{
     collections::BTreeMap,
@@ -30,7 +31,8 @@ pub(crate) fn refusals(map: &Client) -> Result<BTreeMap<u32, Vec<String>>, Error
         .collect())
 }
 
-/// Waits for the end of a change of the votes, and returns what the votes of the file still wait for, if anything.
+/// Waits for the end of a change of the votes, and returns what the votes of the file still wait
+/// for, if anything.
 ///
 /// # Errors
 /// The errors of [`Client::get`].

@@ -53,7 +53,8 @@ struct Options {
     #[arg(short, value_name = "VOTES", allow_hyphen_values = true, overrides_with_all = ACTIONS)]
     expected: Option<String>,
 
-    /// Unregister the quorum device on this node. Dangerous while the device still votes for other nodes.
+    /// Unregister the quorum device on this node. Dangerous while the device still votes for other
+    /// nodes.
     ///
     /// Two partitions could then count its vote.
     #[arg(short, overrides_with_all = ACTIONS)]
@@ -197,8 +198,8 @@ impl Printer<'_> {
         out.flush()
     }
 
-    /// Names nodes that have no configured name by reverse lookup of their addresses, as corosync's tool does. JSON
-    /// output uses only configured names.
+    /// Names nodes that have no configured name by reverse lookup of their addresses, as corosync's
+    /// tool does. JSON output uses only configured names.
     fn name(&mut self, report: &mut Report) {
         if self.style.addresses {
             report

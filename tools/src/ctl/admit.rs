@@ -13,7 +13,8 @@ use crate::{Failure, local_daemon::Daemon};
 
 /// How long the node may take to join.
 const JOIN_MAX: Duration = Duration::from_secs(15);
-/// The request is repeated at this interval while the node is damped, because a membership change drops it.
+/// The request is repeated at this interval while the node is damped, because a membership change
+/// drops it.
 const REPEAT: Duration = Duration::from_secs(2);
 
 pub(super) fn run(name: &str, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {

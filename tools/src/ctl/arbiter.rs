@@ -24,8 +24,9 @@ pub(crate) enum Arbiter {
     List,
     /// Add an arbiter: print the invitation for `corosync-arbiter join` on the third machine.
     ///
-    /// The invitation is a secret, and is for one machine only. It cannot be printed again: use --replace to get a new one. Over
-    /// SSH: `corosyncctl arbiter add HOST | ssh root@HOST corosync-arbiter join`.
+    /// The invitation is a secret, and is for one machine only. It cannot be printed again: use
+    /// --replace to get a new one. Over SSH: `corosyncctl arbiter add HOST | ssh root@HOST
+    /// corosync-arbiter join`.
     Add(Add),
     /// Remove an arbiter. Removing the last one removes the quorum device.
     Remove {
@@ -38,7 +39,8 @@ pub(crate) enum Arbiter {
 
 #[derive(Args, Debug)]
 pub(crate) struct Add {
-    /// The addresses or host names of one machine, each with an optional port (default 5404). Names are resolved now.
+    /// The addresses or host names of one machine, each with an optional port (default 5404). Names
+    /// are resolved now.
     #[arg(value_name = "ADDRESS", required = true)]
     addresses: Vec<String>,
     /// The half with this node wins an even split. Default: the lowest nodeid.
@@ -293,7 +295,8 @@ fn listed(file: &File) -> Result<Vec<ListedArbiter>, Failure> {
 fn store(file: &mut File, all: &[ListedArbiter]) -> Result<(), Failure> {
     if all.is_empty() {
         file.text.unset(PREFERRED).map_err(refused)?;
-        // pcs and crmsh write it for any pair. It would now take effect, and let both sides of a partition have quorum.
+        // pcs and crmsh write it for any pair. It would now take effect, and let both sides of a
+        // partition have quorum.
         file.text.unset("quorum.two_node").map_err(refused)?;
         return file.text.unset(ARBITERS).map_err(refused);
     }
@@ -318,7 +321,8 @@ fn find(all: &[ListedArbiter], text: &str) -> Result<usize, Failure> {
     })
 }
 
-/// At least one address. Of a name, the first of each family: the others may belong to other machines.
+/// At least one address. Of a name, the first of each family: the others may belong to other
+/// machines.
 fn resolve(text: &str) -> Result<Vec<SocketAddr>, Failure> {
     if let Some(address) = arbiters::parse_address(text) {
         return Ok(vec![address]);

@@ -1,7 +1,8 @@
-//! `corosyncctl bench`: measures latency and throughput of the ring between the nodes of a live cluster.
+//! `corosyncctl bench`: measures latency and throughput of the ring between the nodes of a live
+//! cluster.
 //!
-//! It runs for a few seconds and uses a share of the ring's window. It stops at once if other clients send, or if membership or
-//! quorum change ([`guard`]). [`limit`] finds the bottleneck.
+//! It runs for a few seconds and uses a share of the ring's window. It stops at once if other
+//! clients send, or if membership or quorum change ([`guard`]). [`limit`] finds the bottleneck.
 
 mod guard;
 mod limit;
@@ -101,7 +102,8 @@ fn measure(
     })
 }
 
-/// Maximum bytes in flight: a share of what all nodes together may send in one rotation of the token.
+/// Maximum bytes in flight: a share of what all nodes together may send in one rotation of the
+/// token.
 fn in_flight_max(bench: &Bench, state: &NodeState) -> usize {
     state
         .ring

@@ -64,7 +64,8 @@ impl Report {
     }
 }
 
-/// Runs a command that either succeeds or is refused. `context` comes before the reason of a refusal.
+/// Runs a command that either succeeds or is refused. `context` comes before the reason of a
+/// refusal.
 pub(super) fn run(daemon: &Daemon, command: &Command, context: &str) -> Result<(), Failure> {
     daemon
         .admin()
@@ -98,8 +99,8 @@ pub(super) fn failure(daemon: &Daemon, error: ClientError, context: &str) -> Fai
     }
 }
 
-/// Prints why a cluster-wide change has not succeeded. `rejected` says what the nodes have rejected, and `unknown` what to do if
-/// the outcome is unknown.
+/// Prints why a cluster-wide change has not succeeded. `rejected` says what the nodes have
+/// rejected, and `unknown` what to do if the outcome is unknown.
 pub(super) fn tell_failure(
     daemon: &Daemon,
     error: ClientError,
@@ -127,7 +128,8 @@ pub(super) fn tell_failure(
     .print(as_json)
 }
 
-/// Prints that a configuration was applied, and what of it is not in effect yet. `who` needs the restart.
+/// Prints that a configuration was applied, and what of it is not in effect yet. `who` needs the
+/// restart.
 pub(super) fn tell_applied(
     daemon: &Daemon,
     done: &str,

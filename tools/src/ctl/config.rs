@@ -60,8 +60,8 @@ pub(crate) enum Config {
 /// The `--force` option of commands that need quorum.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Force {
-    /// Declare that the absent nodes are powered off. The change then needs no quorum, and the present nodes get it. If an
-    /// absent node still runs, this can cause split brain.
+    /// Declare that the absent nodes are powered off. The change then needs no quorum, and the
+    /// present nodes get it. If an absent node still runs, this can cause split brain.
     #[arg(id = "force", long = "force")]
     pub(crate) is_set: bool,
 }
@@ -148,7 +148,8 @@ impl File {
     /// Reads the file in order to change it.
     pub(super) fn read(daemon: &Daemon) -> Result<Self, Failure> {
         let file = Self::read_only(daemon)?;
-        // The daemon would refuse, too. But the checks before that fail on the key file, and would blame the configuration.
+        // The daemon would refuse, too. But the checks before that fail on the key file, and would
+        // blame the configuration.
         if rustix::fs::access(&file.path, rustix::fs::Access::WRITE_OK)
             == Err(rustix::io::Errno::ACCESS)
         {
@@ -166,7 +167,8 @@ impl File {
         })?;
         let text = ConfigText::new(&text, &path).map_err(refused)?;
         if text.version() < version {
-            // Editing this text would revert later changes on all nodes, and remove the nodes that it lacks.
+            // Editing this text would revert later changes on all nodes, and remove the nodes that
+            // it lacks.
             return Err(refused(format_args!(
                 "{} has config_version {}, but the cluster uses version {version}: the file is \
                  outdated, and nothing has changed. Retry if another change is in progress, or \
@@ -206,8 +208,8 @@ impl File {
         Ok(NodeEntry { index, nodeid })
     }
 
-    /// The index of a node whose name or address is being changed. If the file omits its id, the id is added; otherwise
-    /// the node would not recognise itself in the new list.
+    /// The index of a node whose name or address is being changed. If the file omits its id, the id
+    /// is added; otherwise the node would not recognise itself in the new list.
     pub(super) fn numbered(&mut self, name: &str) -> Result<usize, Failure> {
         let NodeEntry { index, nodeid } = self.find(name)?;
         if let Some(nodeid) = nodeid
@@ -241,8 +243,8 @@ impl File {
         listed.nodeid.or_else(computed)
     }
 
-    /// Why the text would remove a member that the administrator has not named. A node that was removed just now may still be
-    /// leaving.
+    /// Why the text would remove a member that the administrator has not named. A node that was
+    /// removed just now may still be leaving.
     fn lacking_member(&self, daemon: &Daemon) -> Result<Option<String>, Failure> {
         let listed: Vec<Option<u32>> = self
             .text
@@ -301,8 +303,8 @@ impl File {
         }
     }
 
-    /// Checks the changed text here and distributes it to all nodes. `None`: all members have installed it. Otherwise
-    /// the outcome is printed.
+    /// Checks the changed text here and distributes it to all nodes. `None`: all members have
+    /// installed it. Otherwise the outcome is printed.
     pub(super) fn distribute(
         &mut self,
         daemon: &Daemon,
@@ -365,8 +367,8 @@ impl File {
         }
     }
 
-    /// Whether the changes put `two_node` into effect under diskless sbd. The daemons accept that, because crmsh
-    /// sets it for a moment while it builds a cluster.
+    /// Whether the changes put `two_node` into effect under diskless sbd. The daemons accept that,
+    /// because crmsh sets it for a moment while it builds a cluster.
     fn objection_of_sbd(&self, daemon: &Daemon) -> Option<String> {
         let sbd = watchdog::diskless_sbd(daemon)?;
         let has_two_node = |text: &ConfigText| {
@@ -392,8 +394,8 @@ impl File {
         text.clone().check_as(self.state.node, directory)
     }
 
-    /// Checks a text as the daemon on this node would. Prints what is wrong, and warnings that the text in use does not
-    /// cause.
+    /// Checks a text as the daemon on this node would. Prints what is wrong, and warnings that the
+    /// text in use does not cause.
     pub(super) fn check(&self, text: &ConfigText, as_json: bool) -> Result<Option<Exit>, Failure> {
         match self.parse(text) {
             Err(problems) => {
@@ -427,8 +429,8 @@ pub(super) fn report(daemon: &Daemon, as_json: bool, text: &str) -> Result<Exit,
     command::tell_applied(daemon, text, "each node", as_json)
 }
 
-/// Lets the administrator edit a copy of the file, and distributes it to all nodes. The copy is kept if the nodes reject
-/// it.
+/// Lets the administrator edit a copy of the file, and distributes it to all nodes. The copy is
+/// kept if the nodes reject it.
 fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
     // The daemon would refuse only after the administrator has made the edits.
@@ -445,7 +447,8 @@ fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let draft = file.path.with_file_name(format!("edit.{name}"));
     let shown = draft.display();
     let failed = |error: io::Error| Failure::new(format_args!("{shown}: {error}"));
-    // An edit that was interrupted before any change leaves a draft that is worth nothing. A running edit has it locked.
+    // An edit that was interrupted before any change leaves a draft that is worth nothing. A
+    // running edit has it locked.
     if fs::File::open(&draft).is_ok_and(|left| left.try_lock().is_ok())
         && config::text_of(&draft).is_ok_and(|left| left == file.before.as_str())
     {

@@ -23,12 +23,14 @@ pub(crate) struct Convert {
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
 
-    /// Replace the old file with a comment that points to the new one, and keep a backup as FILE.old.
+    /// Replace the old file with a comment that points to the new one, and keep a backup as
+    /// FILE.old.
     #[arg(long, requires = "output")]
     pointer: bool,
 }
 
-/// Converts a file. The list of differences is printed to standard error, or as JSON together with the new text.
+/// Converts a file. The list of differences is printed to standard error, or as JSON together with
+/// the new text.
 pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
     let name = options.file.display().to_string();
     let bytes = fs::read(&options.file)
@@ -52,7 +54,8 @@ pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
         })?;
         if options.pointer {
             let left = leave_pointer(&options.file, output).map_err(|error| {
-                // A partial change would be worse than none: the next start would read the new file.
+                // A partial change would be worse than none: the next start would read the new
+                // file.
                 let _ = fs::remove_file(output);
                 Failure::new(format_args!("cannot replace {name}: {error}"))
             })?;
@@ -92,7 +95,8 @@ pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// Writes a new, complete file, or none. Never overwrites an existing file, which an administrator may have edited.
+/// Writes a new, complete file, or none. Never overwrites an existing file, which an administrator
+/// may have edited.
 fn write_new(path: &Path, text: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
     let written = file
@@ -104,8 +108,8 @@ fn write_new(path: &Path, text: &str) -> io::Result<()> {
     })
 }
 
-/// Replaces the old file with comments that name the new one. Returns the name under which the old text is kept; that
-/// name must be unused. The old name refers to a complete file at all times.
+/// Replaces the old file with comments that name the new one. Returns the name under which the old
+/// text is kept; that name must be unused. The old name refers to a complete file at all times.
 fn leave_pointer(old: &Path, new: &Path) -> io::Result<PathBuf> {
     let with = |ending: &str| {
         let mut name = old.as_os_str().to_owned();

@@ -1,5 +1,5 @@
-//! Collects the facts for a diagnosis. All commands that say what is wrong get them here, and leave the judgement to the crate
-//! `diagnosis`.
+//! Collects the facts for a diagnosis. All commands that say what is wrong get them here, and leave
+//! the judgement to the crate `diagnosis`.
 
 mod no_daemon;
 mod pacemaker;
@@ -22,16 +22,19 @@ use crate::{Failure, local_daemon::Daemon, watchdog};
 pub(super) enum Scope<'a> {
     /// What this node's daemon has in memory. It answers at once, whatever its ring does.
     Node,
-    /// The states and the event logs of all members. Without a daemon, this node's event log in `state_dir`.
+    /// The states and the event logs of all members. Without a daemon, this node's event log in
+    /// `state_dir`.
     History {
         since: Timestamp,
         state_dir: &'a Path,
     },
-    /// Those, with the disks and files of all members, and pacemaker. Without a daemon, the reasons for that.
+    /// Those, with the disks and files of all members, and pacemaker. Without a daemon, the reasons
+    /// for that.
     Everything,
 }
 
-/// The age of the oldest events for [`Scope::Everything`], in milliseconds. Advice on timeouts rests on them.
+/// The age of the oldest events for [`Scope::Everything`], in milliseconds. Advice on timeouts
+/// rests on them.
 const EVENTS_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 /// How long to wait for pacemaker.
@@ -104,7 +107,8 @@ fn local(local: NodeState) -> Facts {
     }
 }
 
-/// This node's event log, from its files. Anything but an event is skipped, such as a last line that a crash has truncated.
+/// This node's event log, from its files. Anything but an event is skipped, such as a last line
+/// that a crash has truncated.
 fn stored(directory: &Path, since_ms: u64) -> io::Result<NodeState> {
     let mut paths: Vec<_> = fs::read_dir(directory)?
         .flatten()

@@ -108,7 +108,8 @@ pub(super) fn age(milliseconds: u64) -> String {
     }
 }
 
-/// Why a reload has not taken effect yet. `nodes`: the removed nodes that are still running, at least one.
+/// Why a reload has not taken effect yet. `nodes`: the removed nodes that are still running, at
+/// least one.
 pub(super) fn waits_for(nodes: &[u32]) -> String {
     let nodes: Vec<String> = nodes.iter().map(u32::to_string).collect();
     format!(

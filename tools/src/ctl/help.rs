@@ -1,4 +1,5 @@
-//! The first page of `corosyncctl --help`. clap has no groups of commands, so they are part of the template.
+//! The first page of `corosyncctl --help`. clap has no groups of commands, so they are part of the
+//! template.
 
 use anstyle::Style;
 use clap::Command;

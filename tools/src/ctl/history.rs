@@ -1,6 +1,7 @@
 //! `corosyncctl history`: incidents and events, merged from the event logs of all nodes.
 //!
-//! The local daemon collects the logs. If it is not running, only this node's log is read, from the state directory.
+//! The local daemon collects the logs. If it is not running, only this node's log is read, from the
+//! state directory.
 
 use std::{collections::BTreeSet, io::Write as _, path::PathBuf, thread, time::Duration};
 
@@ -28,7 +29,8 @@ pub(super) struct History {
     #[arg(long, value_name = "TIME", value_parser = time)]
     until: Option<Timestamp>,
 
-    /// Then print new events as they happen, until interrupted. With --json, print only these, one object on each line.
+    /// Then print new events as they happen, until interrupted. With --json, print only these, one
+    /// object on each line.
     #[arg(long, short, conflicts_with = "until")]
     follow: bool,
 }
@@ -36,8 +38,8 @@ pub(super) struct History {
 /// Which part of the history is shown, and from where.
 #[derive(Args, Debug)]
 pub(super) struct Period {
-    /// Show events since this time: `today`, `yesterday`, `30m`, `7d`, `1 hour ago`, or a local time such as `05:40`
-    /// or `2026-11-20 02:00`.
+    /// Show events since this time: `today`, `yesterday`, `30m`, `7d`, `1 hour ago`, or a local
+    /// time such as `05:40` or `2026-11-20 02:00`.
     #[arg(long, value_name = "TIME", default_value = "yesterday", value_parser = time)]
     pub(super) since: Timestamp,
 
@@ -227,7 +229,8 @@ impl Timeline {
     }
 }
 
-/// Prints each event once that is not `known`, with the time of its own node. Ends only if it cannot write.
+/// Prints each event once that is not `known`, with the time of its own node. Ends only if it
+/// cannot write.
 fn follow(
     known: &[Event],
     recent: impl Fn() -> Result<Vec<Event>, Failure>,

@@ -40,7 +40,8 @@ struct Page<'a> {
     facts: &'a Facts,
     diagnosis: &'a Diagnosis,
     since_ms: i64,
-    /// The present offset from UTC. All times have it, because the script knows no rules for daylight saving time.
+    /// The present offset from UTC. All times have it, because the script knows no rules for
+    /// daylight saving time.
     offset: jiff::tz::Offset,
 }
 
@@ -175,7 +176,8 @@ impl Page<'_> {
         html
     }
 
-    /// The chart spans the events, with a margin on both sides. The script positions the bars and labels the ticks.
+    /// The chart spans the events, with a margin on both sides. The script positions the bars and
+    /// labels the ticks.
     fn chart(&self) -> String {
         let Diagnosis {
             events,

@@ -205,7 +205,8 @@ fn own_address(host: &str) -> Result<IpAddr, Failure> {
         .into_iter()
         .flatten()
         .map(|address| address.ip());
-    // Connecting sends nothing, but makes the kernel choose a source address. The destination is one for documentation.
+    // Connecting sends nothing, but makes the kernel choose a source address. The destination is
+    // one for documentation.
     let routed = UdpSocket::bind("0.0.0.0:0")
         .and_then(|socket| socket.connect("203.0.113.1:9").and(socket.local_addr()));
     choose(own, named.chain(routed.map(|address| address.ip())))

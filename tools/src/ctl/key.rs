@@ -24,19 +24,22 @@ use crate::{Failure, local_daemon::Daemon, say};
 pub(crate) enum Key {
     /// Rotate the cluster key on all nodes, atomically and without downtime.
     ///
-    /// The new key is generated on this node and sent through the cluster. Each node writes it to its key file, and rejects
-    /// the former key from then on.
+    /// The new key is generated on this node and sent through the cluster. Each node writes it to
+    /// its key file, and rejects the former key from then on.
     ///
-    /// A machine that only records the traffic does not learn the new key, even if it has the current one. But a listed node
-    /// may, even if it is absent, and a member can refuse any change. So disconnect a hostile machine and remove it first. If
-    /// totem.crypto_cipher is none, copy a new key file to all nodes over ssh instead, and run `corosyncctl reload`.
+    /// A machine that only records the traffic does not learn the new key, even if it has the
+    /// current one. But a listed node may, even if it is absent, and a member can refuse any
+    /// change. So disconnect a hostile machine and remove it first. If totem.crypto_cipher is none,
+    /// copy a new key file to all nodes over ssh instead, and run `corosyncctl reload`.
     Rotate {
-        /// Rotate even if some nodes are down. They cannot rejoin until you copy the key file to them. Without quorum, this
-        /// also declares them powered off, and gives quorum to the present nodes.
+        /// Rotate even if some nodes are down. They cannot rejoin until you copy the key file to
+        /// them. Without quorum, this also declares them powered off, and gives quorum to the
+        /// present nodes.
         #[arg(long)]
         force: bool,
     },
-    /// Show the fingerprint of the key that each node uses, the nodes that still use a former key, and the age of this node's key file.
+    /// Show the fingerprint of the key that each node uses, the nodes that still use a former key,
+    /// and the age of this node's key file.
     Status,
 }
 
@@ -112,7 +115,8 @@ struct NodeKey {
     label: String,
     member: bool,
     fingerprint: Option<String>,
-    /// The key of packets from its address that this node has rejected recently: `former` or `unknown`.
+    /// The key of packets from its address that this node has rejected recently: `former` or
+    /// `unknown`.
     rejected_key: Option<&'static str>,
 }
 

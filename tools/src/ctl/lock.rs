@@ -4,8 +4,8 @@
 //!   front (the shell's job) -> holder (has the lock) -> command -> its descendants
 //! ```
 //!
-//! Ctrl-Z must not stop the process that watches the lease, so the holder is a second process in a group of its own. If one of the
-//! two dies, the other kills all descendants.
+//! Ctrl-Z must not stop the process that watches the lease, so the holder is a second process in a
+//! group of its own. If one of the two dies, the other kills all descendants.
 
 mod supervisor;
 

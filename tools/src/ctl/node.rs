@@ -28,15 +28,18 @@ pub(crate) enum Node {
     List,
     /// Add a node: print a single-use invitation for `corosync-rs join` on the new machine.
     ///
-    /// The new machine fetches the configuration and the cluster key from this node over TCP, on the same port number as the
-    /// cluster's UDP port. The cluster does not change until then. If NAME is a configured node that is absent, the new
-    /// machine replaces it. Repeat the command to renew an invitation.
+    /// The new machine fetches the configuration and the cluster key from this node over TCP, on
+    /// the same port number as the cluster's UDP port. The cluster does not change until then. If
+    /// NAME is a configured node that is absent, the new machine replaces it. Repeat the command to
+    /// renew an invitation.
     ///
-    /// The invitation is a secret. Over SSH: `corosyncctl node add NAME | ssh root@NAME corosync-rs join`.
+    /// The invitation is a secret. Over SSH:
+    /// `corosyncctl node add NAME | ssh root@NAME corosync-rs join`.
     Add {
         /// The name of the new node, usually its host name.
         name: String,
-        /// Its addresses, one for each link. Default: those from which the machine reaches this node.
+        /// Its addresses, one for each link. Default: those from which the machine reaches this
+        /// node.
         #[arg(value_name = "ADDRESS")]
         addresses: Vec<String>,
         /// How long the invitation is valid, for example 90s, 10m or 2h.
@@ -76,7 +79,8 @@ pub(crate) enum Node {
     },
     /// Let a node that was lost repeatedly join now: end its flap damping.
     ///
-    /// Run this on a member of the ring that keeps the node out. The ring also forgets how often it has lost the node.
+    /// Run this on a member of the ring that keeps the node out. The ring also forgets how often it
+    /// has lost the node.
     Admit {
         /// The name of the node, or its nodeid.
         name: String,
@@ -255,7 +259,8 @@ fn add(
     Ok(Exit::Done)
 }
 
-/// Checks whether the nodes would accept these addresses, before the administrator switches to the new machine.
+/// Checks whether the nodes would accept these addresses, before the administrator switches to the
+/// new machine.
 fn dry_run(
     file: &File,
     known: Option<NodeEntry>,

@@ -1,4 +1,5 @@
-//! `corosyncctl pause-expected`: announces that a node will be paused, so that the others wait for it.
+//! `corosyncctl pause-expected`: announces that a node will be paused, so that the others wait for
+//! it.
 
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
 //! `corosyncctl restart`: a rolling restart, one node at a time, so that the cluster keeps running.
 //!
-//! Before each step, all nodes must be in one ring. After it, they must be in one ring again, synchronised, with quorum and
-//! with the votes that they had. Otherwise the command stops and says what to do. The nodes themselves make sure that no two of
-//! them restart at once, and that the others keep quorum. Each also handles pacemaker's maintenance mode for its own restart,
-//! so this command can be killed at any time.
+//! Before each step, all nodes must be in one ring. After it, they must be in one ring again,
+//! synchronised, with quorum and with the votes that they had. Otherwise the command stops and says
+//! what to do. The nodes themselves make sure that no two of them restart at once, and that the
+//! others keep quorum. Each also handles pacemaker's maintenance mode for its own restart, so this
+//! command can be killed at any time.
 
 use std::{
     io::{self, Write as _},

@@ -1,4 +1,5 @@
-//! `corosyncctl status`: what this node knows now. It asks no other node, so it also answers while there is no ring.
+//! `corosyncctl status`: what this node knows now. It asks no other node, so it also answers while
+//! there is no ring.
 
 use corosync_client::admin::{Device, EventKind, Link, Node, NodeState, Quality, Socket};
 use diagnosis::{Finding, diagnose};

@@ -1,6 +1,7 @@
 //! Text for people: colours, aligned tables and wrapped lines.
 //!
-//! [`Text`] prints with escape sequences. [`super::print`] removes them unless the output is a terminal that wants colour.
+//! [`Text`] prints with escape sequences. [`super::print`] removes them unless the output is a
+//! terminal that wants colour.
 
 use std::{
     fmt::{self, Display},
@@ -33,7 +34,8 @@ pub(super) struct Span {
 pub(super) struct Text(pub(super) Vec<Vec<Span>>);
 
 impl Tone {
-    /// Control characters become spaces: text from other nodes and from clients must not inject terminal escapes.
+    /// Control characters become spaces: text from other nodes and from clients must not inject
+    /// terminal escapes.
     pub(super) fn of(self, text: impl Display) -> Span {
         Span {
             text: text.to_string().replace(char::is_control, " "),

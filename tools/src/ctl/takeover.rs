@@ -1,7 +1,9 @@
-//! `corosyncctl takeover`: migrates all nodes from corosync to this daemon, or rolls back, without stopping resources.
+//! `corosyncctl takeover`: migrates all nodes from corosync to this daemon, or rolls back, without
+//! stopping resources.
 //!
-//! An agent does the work on each node. This command sends it one step at a time over SSH, and evaluates the replies.
-//! [`crate::agent::takeover`] has the steps, and how the nodes converge on one daemon if the command is interrupted.
+//! An agent does the work on each node. This command sends it one step at a time over SSH, and
+//! evaluates the replies. [`crate::agent::takeover`] has the steps, and how the nodes converge on
+//! one daemon if the command is interrupted.
 
 mod progress;
 mod remote;
@@ -33,14 +35,17 @@ pub(crate) struct Takeover {
     back: bool,
 }
 
-/// How long all nodes may take to confirm that the cluster is complete, before the first daemon stops.
+/// How long all nodes may take to confirm that the cluster is complete, before the first daemon
+/// stops.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
-/// How long the nodes may take to form a ring with the other daemon, before all roll back. corosync's links count as up after a
-/// few round trips, whose duration grows with the token timeout.
+/// How long the nodes may take to form a ring with the other daemon, before all roll back.
+/// corosync's links count as up after a few round trips, whose duration grows with the token
+/// timeout.
 const FORMATION_MAX: Duration = Duration::from_secs(30);
 /// The same for a rollback. After that, the nodes have to converge on their own.
 const RETURN_MAX: Duration = Duration::from_secs(60);
-/// How long pacemaker may take to start, and then to become idle. After that, the nodes wait for it on their own.
+/// How long pacemaker may take to start, and then to become idle. After that, the nodes wait for it
+/// on their own.
 const PACEMAKER_MAX: Duration = Duration::from_secs(120);
 /// How often the nodes are asked for their state.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -212,7 +217,8 @@ impl Cluster {
         is_possible
     }
 
-    /// Begins the maintenance, and stops pacemaker. Returns whether all nodes are alive and ready to switch.
+    /// Begins the maintenance, and stops pacemaker. Returns whether all nodes are alive and ready
+    /// to switch.
     fn suspend(&mut self, daemon: Implementation) -> bool {
         match self.ask_one(Request::Maintain) {
             Reply::Done(_) => {}

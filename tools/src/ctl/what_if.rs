@@ -1,8 +1,8 @@
-//! Calculates quorum for the present or a hypothetical set of nodes, with the same code as the daemon
-//! ([`votes::evaluate`]).
+//! Calculates quorum for the present or a hypothetical set of nodes, with the same code as the
+//! daemon ([`votes::evaluate`]).
 //!
-//! Each node's vote report is built from the data of this node. Unknown data is assumed, and each [`Assumption`] is
-//! printed.
+//! Each node's vote report is built from the data of this node. Unknown data is assumed, and each
+//! [`Assumption`] is printed.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -62,7 +62,8 @@ pub(crate) struct Change {
 pub(crate) struct Outcome {
     /// Quorum of the remaining nodes.
     pub(crate) rest: Part,
-    /// Quorum of the lost nodes, if they still run and are only disconnected. `None` if no node is lost.
+    /// Quorum of the lost nodes, if they still run and are only disconnected. `None` if no node is
+    /// lost.
     pub(crate) lost: Option<Part>,
     /// The setting that will change the result after some time, if there is one.
     pub(crate) later: Option<&'static str>,
@@ -78,7 +79,8 @@ pub(crate) enum Assumption {
     AtOnce,
     /// All remaining nodes can reach each other, and so can all lost nodes.
     Connected,
-    /// Nodes that are not members have the same configuration as this one, and have kept their state directories.
+    /// Nodes that are not members have the same configuration as this one, and have kept their
+    /// state directories.
     SameConfiguration,
     /// The voter sets in force stay the same.
     Settled,
@@ -244,8 +246,8 @@ pub(crate) fn what_if(state: &NodeState, change: &Change) -> Result<Outcome, Fai
         let verdict = evaluate(&polling.vote_reports(&members, device));
         Part { members, verdict }
     };
-    // The device votes for only one partition: if it votes for the remaining nodes, it does not vote for the lost
-    // ones.
+    // The device votes for only one partition: if it votes for the remaining nodes, it does not
+    // vote for the lost ones.
     let device = change.device;
     let casts = device.unwrap_or(polling.device.casts_vote);
     let rest = part(rest, device);
@@ -326,7 +328,8 @@ impl<'a> Polling<'a> {
         })
     }
 
-    /// The vote reports of these nodes. `device` is whether the device votes for them; `None` for its present state.
+    /// The vote reports of these nodes. `device` is whether the device votes for them; `None` for
+    /// its present state.
     fn vote_reports(&self, members: &[u32], device: Option<bool>) -> Vec<VoteReport> {
         members
             .iter()
@@ -388,7 +391,8 @@ mod tests {
 
     use super::*;
 
-    /// A cluster of `nodes` nodes with one vote each; `members` are present. `rules`: as in a voter set.
+    /// A cluster of `nodes` nodes with one vote each; `members` are present. `rules`: as in a voter
+    /// set.
     fn cluster(nodes: u32, members: &[u32], rules: &str, options: &[QuorumOption]) -> NodeState {
         let seats: Vec<String> = (1..=nodes).map(|node| format!("{node}:1:{node}")).collect();
         let voter_sets = vec![format!("version=0.1{rules} {}", seats.join(" "))];

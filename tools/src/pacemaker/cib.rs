@@ -33,7 +33,8 @@ pub(crate) struct Cib {
     pub(super) tickets: BTreeMap<String, Attributes>,
     /// The id of the maintenance that a restart or takeover has begun.
     pub(crate) maintenance: Option<String>,
-    /// `cib-bootstrap-options` turns the maintenance mode off. That set comes before all others, whatever their score.
+    /// `cib-bootstrap-options` turns the maintenance mode off. That set comes before all others,
+    /// whatever their score.
     pub(super) overrides_maintenance: bool,
     /// How long pacemaker waits for a node to reset itself, as it is written.
     pub(crate) watchdog_timeout: Option<String>,
@@ -49,7 +50,8 @@ impl Cib {
         Self::parse(&run(&["cibadmin", "--query"])?)
     }
 
-    /// Pacemaker reconnects to such nodes only after the maintenance, so the scheduler could not tell what its end would do.
+    /// Pacemaker reconnects to such nodes only after the maintenance, so the scheduler could not
+    /// tell what its end would do.
     pub(crate) fn objection_to_maintenance(&self) -> Option<String> {
         let node = self.remote.first()?;
         Some(format!(

@@ -30,7 +30,8 @@ pub(super) fn placement() -> Result<Placement, Failure> {
     Ok(placement)
 }
 
-/// What would interrupt a service or run it twice after the maintenance, such as `stop db on alpha`.
+/// What would interrupt a service or run it twice after the maintenance, such as
+/// `stop db on alpha`.
 pub(super) fn harmful_actions(cib: &Cib, before: &Placement) -> Result<Vec<String>, Failure> {
     let failed = |error| {
         Failure::new(format_args!(
@@ -93,7 +94,8 @@ fn harm_of(action: Node<'_, '_>, before: &Placement, probed: &Placement) -> Opti
     };
     // Groups and clones have no such element, and their members have actions of their own.
     let resource = child("primitive")?;
-    // A fence device works wherever it "runs". Those of a restarted node count as stopped, and all may be placed anew.
+    // A fence device works wherever it "runs". Those of a restarted node count as stopped, and all
+    // may be placed anew.
     if value(resource, "class") == "stonith" {
         return None;
     }
@@ -105,10 +107,12 @@ fn harm_of(action: Node<'_, '_>, before: &Placement, probed: &Placement) -> Opti
     Some(format!("{verb} {name} on {node}"))
 }
 
-/// A start or promotion is harmless only if the resource was running, and pacemaker has looked for it there since.
+/// A start or promotion is harmless only if the resource was running, and pacemaker has looked for
+/// it there since.
 fn objection_to_start(resource: &str, before: &Placement, probed: &Placement) -> Option<String> {
     let Some(nodes) = before.get(resource) else {
-        // With on-fail=stop, only a failed action kept it down, and pacemaker forgets those when it stops.
+        // With on-fail=stop, only a failed action kept it down, and pacemaker forgets those when it
+        // stops.
         return Some("it was stopped or had failed".to_owned());
     };
     let unprobed = nodes.iter().find(|node| {

@@ -1,4 +1,5 @@
-//! The part of the CIB's status that pacemaker forgets when it stops, and that no probe finds again.
+//! The part of the CIB's status that pacemaker forgets when it stops, and that no probe finds
+//! again.
 
 use std::{fs, time::Duration};
 
@@ -28,7 +29,8 @@ pub(super) struct Snapshot {
 struct Ticket {
     name: String,
     state: Attributes,
-    /// The site that booth has named as its holder. `None` if booth does not manage it, or has not answered.
+    /// The site that booth has named as its holder. `None` if booth does not manage it, or has not
+    /// answered.
     holder: Option<String>,
 }
 
@@ -47,7 +49,8 @@ impl Snapshot {
         }
     }
 
-    /// Sets the attributes that the CIB lacks. One that an agent has set since is newer. Fails until none is missing.
+    /// Sets the attributes that the CIB lacks. One that an agent has set since is newer. Fails
+    /// until none is missing.
     pub(super) fn restore_attributes(&self, cib: &Cib) -> Result<(), Failure> {
         // Pacemaker erases a node's attributes when it joins.
         if !cib.online.contains(&self.node) {
@@ -74,7 +77,8 @@ impl Snapshot {
         result
     }
 
-    /// Adds what the CIB lacks of each ticket. What booth or an administrator has written since is newer.
+    /// Adds what the CIB lacks of each ticket. What booth or an administrator has written since is
+    /// newer.
     pub(super) fn restore_tickets(&self, cib: &Cib) -> Result<(), Failure> {
         if self.boot_id != boot_id() {
             return Ok(());
@@ -119,8 +123,8 @@ impl Snapshot {
 }
 
 impl Ticket {
-    /// While pacemaker was stopped, booth could not tell it that the ticket has gone to another site. Granting it again would
-    /// let both sites run the resources.
+    /// While pacemaker was stopped, booth could not tell it that the ticket has gone to another
+    /// site. Granting it again would let both sites run the resources.
     fn is_still_held(&self, now: Timestamp, holder: Option<&str>) -> bool {
         if self.holder.is_some() {
             return self.holder.as_deref() == holder;

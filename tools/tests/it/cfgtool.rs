@@ -1,5 +1,5 @@
-//! Runs `corosync-cfgtool` against the real IPC server and a simulated cluster. The expected output was recorded with
-//! corosync 3.1.7.
+//! Runs `corosync-cfgtool` against the real IPC server and a simulated cluster. The expected output
+//! was recorded with corosync 3.1.7.
 
 use crate::{
     daemon::{Daemon, outcome},

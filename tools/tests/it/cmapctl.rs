@@ -1,5 +1,5 @@
-//! Runs `corosync-cmapctl` against the real IPC server and a small map. The expected output was recorded with
-//! corosync 3.1.7, except for the differences that the manual page lists.
+//! Runs `corosync-cmapctl` against the real IPC server and a small map. The expected output was
+//! recorded with corosync 3.1.7, except for the differences that the manual page lists.
 
 use crate::{
     daemon::{Daemon, outcome},

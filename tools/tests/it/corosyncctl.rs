@@ -1,4 +1,5 @@
-//! Runs `corosyncctl` against the real IPC server and a simulated cluster of three nodes; the third one is lost.
+//! Runs `corosyncctl` against the real IPC server and a simulated cluster of three nodes; the third
+//! one is lost.
 
 use std::{fs, process::Output};
 

@@ -12,7 +12,8 @@ use ipc::{
 
 use crate::running::{Running, start};
 
-/// An IPC server whose cpg service has two groups, and whose cfg service has the address of one of their nodes.
+/// An IPC server whose cpg service has two groups, and whose cfg service has the address of one of
+/// their nodes.
 struct Daemon {
     server: Server,
     instance: String,

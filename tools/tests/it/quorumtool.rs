@@ -1,5 +1,5 @@
-//! Runs `corosync-quorumtool` against the real IPC server and a simulated cluster. The expected output was recorded
-//! with corosync 3.1.7, except for the date.
+//! Runs `corosync-quorumtool` against the real IPC server and a simulated cluster. The expected
+//! output was recorded with corosync 3.1.7, except for the date.
 
 use std::process::Output;
 

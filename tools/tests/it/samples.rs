@@ -1,4 +1,5 @@
-//! The admin API's types, the tools' JSON and the invitations, against the samples of earlier releases.
+//! The admin API's types, the tools' JSON and the invitations, against the samples of earlier
+//! releases.
 
 use std::{
     collections::BTreeSet,
@@ -24,8 +25,8 @@ use crate::{
 
 const TOOL: &str = env!("CARGO_BIN_EXE_corosyncctl");
 
-/// Checks a JSON document: `example` must have each field of each sample, with the same type. A `null` in a sample says nothing
-/// about the type. Returns the samples.
+/// Checks a JSON document: `example` must have each field of each sample, with the same type. A
+/// `null` in a sample says nothing about the type. Returns the samples.
 fn check_json(name: &str, example: &Value) -> Vec<Value> {
     let check = |(path, text): (PathBuf, Vec<u8>)| {
         let sample = serde_json::from_slice(&text).expect("a sample is JSON");
@@ -44,7 +45,8 @@ fn check_json(name: &str, example: &Value) -> Vec<Value> {
         .collect()
 }
 
-/// Each path in a document, once alone and once with its type. The elements of an array share a path.
+/// Each path in a document, once alone and once with its type. The elements of an array share a
+/// path.
 fn fields(document: &Value) -> BTreeSet<String> {
     let (mut found, mut open) = (BTreeSet::new(), vec![(String::new(), document)]);
     while let Some((path, value)) = open.pop() {
@@ -91,8 +93,8 @@ fn a_field_may_be_added_but_not_removed_renamed_or_retyped() {
     }
 }
 
-/// Checks a type by an example that leaves no field empty. A new field with a plain type is in it by default, and another one has to
-/// be added.
+/// Checks a type by an example that leaves no field empty. A new field with a plain type is in it
+/// by default, and another one has to be added.
 fn check_type<T: Debug + DeserializeOwned + Serialize>(name: &str, example: Value) {
     let example: T = from_value(example).expect("the example has this type");
     let shown = format!("{example:#?}");

@@ -1,7 +1,8 @@
 //! The lease holders: lost members that may still have a valid quorum lease.
 //!
-//! When a member drops out of the ring, its clients may rely on the old view until its lease has expired. No new view
-//! is announced before that. Nodes learn of such leases from each other in the sync.
+//! When a member drops out of the ring, its clients may rely on the old view until its lease has
+//! expired. No new view is announced before that. Nodes learn of such leases from each other in the
+//! sync.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,8 +47,8 @@ pub struct ReceivedReport {
 }
 
 impl MemberReport {
-    /// Whether the sender's own lease is valid. Then it knows all lease holders, and a node that it does
-    /// not list cannot hold a lease.
+    /// Whether the sender's own lease is valid. Then it knows all lease holders, and a node that it
+    /// does not list cannot hold a lease.
     pub fn has_lease(&self) -> bool {
         self.lists(self.votes.node)
     }
@@ -81,23 +82,24 @@ const ASSUMED: BootId = BootId(0);
 /// What one node knows of the leases of the others.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct LeaseHolders {
-    /// The members of the installed configuration, with the lengths of their leases. They are recorded even if the
-    /// configuration has no quorum here, or if its sync is not complete here: other members may be further along.
+    /// The members of the installed configuration, with the lengths of their leases. They are
+    /// recorded even if the configuration has no quorum here, or if its sync is not complete here:
+    /// other members may be further along.
     members: BTreeMap<Member, Duration>,
     /// A reload that this node has agreed to may give the members leases of this length.
     expected: Duration,
     /// Members of former configurations, and when their leases expire.
     former: BTreeMap<Member, Instant>,
-    /// Members that were lost since the last view, without proof of their end. A node that has restarted meanwhile may have
-    /// promised them a longer lease than this one knows of.
+    /// Members that were lost since the last view, without proof of their end. A node that has
+    /// restarted meanwhile may have promised them a longer lease than this one knows of.
     lost: BTreeSet<Member>,
     /// The last incarnation of each node that is known to have left or ended. It holds no lease.
     ended: BTreeMap<NodeId, BootId>,
 }
 
 impl LeaseHolders {
-    /// After a restart this node does not know the members of its previous incarnation's last ring. So any of these nodes
-    /// may still hold a lease until then.
+    /// After a restart this node does not know the members of its previous incarnation's last ring.
+    /// So any of these nodes may still hold a lease until then.
     pub fn assume(&mut self, nodes: impl Iterator<Item = NodeId>, until: Instant) {
         for node in nodes {
             let boot = ASSUMED;
@@ -134,7 +136,8 @@ impl LeaseHolders {
                 self.hold_until(member, now + remaining);
             }
         }
-        // Only the list of a node with a lease is taken to be complete, so only it needs the lost nodes.
+        // Only the list of a node with a lease is taken to be complete, so only it needs the lost
+        // nodes.
         if own.is_some() {
             self.lost
                 .extend(self.former.keys().filter(|member| member.boot != ASSUMED));
@@ -176,7 +179,8 @@ impl LeaseHolders {
         }
     }
 
-    /// The longest lease that another node may hold from now on, without the margin for clock drift.
+    /// The longest lease that another node may hold from now on, without the margin for clock
+    /// drift.
     pub fn longest(&self, now: Instant) -> Duration {
         let members = self.members.values().copied();
         let former = self
@@ -219,7 +223,8 @@ impl LeaseHolders {
         self.lost.retain(|member| !is_released(member.node));
     }
 
-    /// The sync is complete: merges what its `members` know of lease holders outside the configuration.
+    /// The sync is complete: merges what its `members` know of lease holders outside the
+    /// configuration.
     pub fn unite(&mut self, now: Instant, members: &[Member], reports: &[ReceivedReport]) {
         for ReceivedReport { report, at } in reports {
             for holder in &report.holders {
@@ -265,9 +270,9 @@ impl LeaseHolders {
     }
 }
 
-/// Whether the members whose last configuration had quorum have more than half of all votes. Then they know all lease
-/// holders together: any other configuration with quorum contained one of them. This does not hold if a quorum device
-/// decides alone.
+/// Whether the members whose last configuration had quorum have more than half of all votes. Then
+/// they know all lease holders together: any other configuration with quorum contained one of them.
+/// This does not hold if a quorum device decides alone.
 fn is_known_by_majority(reports: &[ReceivedReport]) -> bool {
     let vote_reports: Vec<_> = reports
         .iter()

@@ -42,8 +42,9 @@ fn quorate() -> QuorumLease {
 
 #[test]
 fn a_lease_runs_out_although_the_ring_seems_to_be_up_and_comes_back_with_the_token() {
-    // The node was paused for less than the token timeout, and the others continued without it. Then its links were
-    // cut before it could learn of that, so its ring counts as installed until the links time out.
+    // The node was paused for less than the token timeout, and the others continued without it.
+    // Then its links were cut before it could learn of that, so its ring counts as installed until
+    // the links time out.
     let mut lease = quorate();
     assert_eq!(lease.watch(at(1_100), up(200, 1_100), None), None);
     assert_eq!(lease.poll_timeout(), Some(at(2_200)));
@@ -221,9 +222,9 @@ fn a_verdict_that_stays_open_lets_the_lease_expire() {
 
 #[test]
 fn quorum_that_is_delivered_after_the_end_of_its_configuration_is_void() {
-    // Found by the randomised simulation, seed 401201. A node that had been isolated got the last messages of its old
-    // ring from another member. One of them was the vote that made the old ring quorate. The node counted as quorate
-    // in the new ring until its sync.
+    // Found by the randomised simulation, seed 401201. A node that had been isolated got the last
+    // messages of its old ring from another member. One of them was the vote that made the old ring
+    // quorate. The node counted as quorate in the new ring until its sync.
     let mut lease = begun();
     assert_eq!(lease.watch(at(200), up(100, 200), None), None);
     assert_eq!(lease.watch(at(300), down(100, 200), None), None);

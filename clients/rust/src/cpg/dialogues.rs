@@ -134,7 +134,8 @@ impl Dialogue<Cpg> for Fragments {
                 self.go_to(next);
                 Ok(Step::Again)
             }
-            // The membership has changed, so receivers drop the fragments. Start again with the first.
+            // The membership has changed, so receivers drop the fragments. Start again with the
+            // first.
             CsError::Interrupt => {
                 self.go_to(0);
                 Ok(Step::Again)

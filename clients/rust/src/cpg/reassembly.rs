@@ -80,8 +80,8 @@ impl Reassembly {
         }
     }
 
-    /// Adds a fragment. Returns the message if it is complete. A sender that was interrupted starts again with a first
-    /// fragment.
+    /// Adds a fragment. Returns the message if it is complete. A sender that was interrupted starts
+    /// again with a first fragment.
     fn add(
         &mut self,
         sender: SendingProcess,

@@ -121,7 +121,8 @@ async fn futures_poll_once<F: Future>(mut future: std::pin::Pin<&mut F>) -> Opti
 
 #[test]
 fn a_task_that_sends_before_it_reads_loses_nothing() {
-    // The daemon delays the messages of a client that does not read. So the waiting multicasts must store the events.
+    // The daemon delays the messages of a client that does not read. So the waiting multicasts must
+    // store the events.
     run(async {
         let instance = instance("task eager");
         let limits = Limits {
@@ -149,7 +150,8 @@ fn a_task_that_sends_before_it_reads_loses_nothing() {
 
 #[test]
 fn calls_of_one_task_do_not_take_events_from_another() {
-    // Waiting calls take events from the connection. The reader sleeps at that time and must be woken.
+    // Waiting calls take events from the connection. The reader sleeps at that time and must be
+    // woken.
     run(async {
         let instance = instance("task parked");
         let daemon = Daemon::start(settings(&instance, Transport::SharedMemory));

@@ -26,7 +26,8 @@ fn threads_share_a_client_and_every_event_is_read_once() {
                 for number in 0..each {
                     let message = (sender * each + number).to_le_bytes();
                     client.multicast(Guarantee::Agreed, &message).expect("sent");
-                    // Calls with replies in between. Each reply must reach the thread that sent the request.
+                    // Calls with replies in between. Each reply must reach the thread that sent the
+                    // request.
                     if number % 50 == 0 {
                         assert_eq!(client.local_get().expect("an answer"), 1);
                     }

@@ -99,8 +99,8 @@ impl fmt::Debug for Key {
     }
 }
 
-/// A name that a client sends as a key: up to 256 arbitrary bytes. It can be a key, the prefix of keys, or
-/// invalid.
+/// A name that a client sends as a key: up to 256 arbitrary bytes. It can be a key, the prefix of
+/// keys, or invalid.
 #[derive(Clone, Default, Eq, PartialEq)]
 pub struct Name(Vec<u8>);
 
@@ -108,7 +108,8 @@ impl Name {
     /// Length of the longest name in bytes.
     pub const BYTES_MAX: usize = 256;
 
-    /// The name, truncated to [`Self::BYTES_MAX`] bytes. A name of that length is never a valid key.
+    /// The name, truncated to [`Self::BYTES_MAX`] bytes. A name of that length is never a valid
+    /// key.
     pub fn new(name: &[u8]) -> Self {
         Self(name.get(..Self::BYTES_MAX).unwrap_or(name).to_vec())
     }

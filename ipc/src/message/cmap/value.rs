@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::message::Sink;
 
-/// A value. Two values are equal if their types and bytes are equal. A floating-point NaN is therefore equal to
-/// itself.
+/// A value. Two values are equal if their types and bytes are equal. A floating-point NaN is
+/// therefore equal to itself.
 #[derive(Clone, Debug)]
 pub enum Value {
     /// An 8-bit signed integer.
@@ -95,7 +95,8 @@ impl Value {
     /// Size of the largest value in bytes. For a string, the terminating zero does not count.
     pub const BYTES_MAX: usize = 16_384;
 
-    /// Decodes these bytes as a value of the type with this number. For a string, the terminating zero is optional.
+    /// Decodes these bytes as a value of the type with this number. For a string, the terminating
+    /// zero is optional.
     ///
     /// # Errors
     /// The bytes are not a valid value of this type.
@@ -108,8 +109,8 @@ impl Value {
         Self::of(kind, data).ok_or(ValueError::Length { kind, bytes })
     }
 
-    /// Decodes bytes that [`Self::put`] has written. A string has a terminating zero, which does not count against the
-    /// limit.
+    /// Decodes bytes that [`Self::put`] has written. A string has a terminating zero, which does
+    /// not count against the limit.
     pub(super) fn decode_put(kind: u8, bytes: &[u8]) -> Result<Self, ValueError> {
         match bytes.split_last() {
             Some((0, text)) if kind == Kind::String as u8 => Self::decode(kind, text),
@@ -185,10 +186,12 @@ impl Value {
         }
     }
 
-    /// The value plus `step`. Integers wrap around on overflow. `None` if the value is not an integer.
+    /// The value plus `step`. Integers wrap around on overflow. `None` if the value is not an
+    /// integer.
     #[must_use]
     pub fn adjusted(&self, step: i32) -> Option<Self> {
-        /// Truncates the sum to the type. In two's complement the lower bytes are correct without the upper ones.
+        /// Truncates the sum to the type. In two's complement the lower bytes are correct without
+        /// the upper ones.
         macro_rules! wrap {
             ($value:expr, $number:ty) => {{
                 let sum = i64::from(*$value)
@@ -241,7 +244,8 @@ impl PartialEq for Value {
 
 impl Eq for Value {}
 
-/// The same format as in `corosync-cmapctl`. Binary values, and control characters in strings, are escaped.
+/// The same format as in `corosync-cmapctl`. Binary values, and control characters in strings, are
+/// escaped.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

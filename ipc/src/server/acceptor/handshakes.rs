@@ -134,7 +134,8 @@ impl Handshakes {
         due.map(|one| one.peer.number).collect()
     }
 
-    /// Advances a connection as far as possible without blocking. `flags`: the events on its socket.
+    /// Advances a connection as far as possible without blocking. `flags`: the events on its
+    /// socket.
     #[must_use]
     pub(super) fn advance(
         &mut self,
@@ -217,7 +218,8 @@ impl Handshakes {
         }
     }
 
-    /// Reads the hello once it is the connection's turn. Before and after, there is nothing to read.
+    /// Reads the hello once it is the connection's turn. Before and after, there is nothing to
+    /// read.
     fn receive_hello(&self, now: Instant, pending: &mut PendingConnection) -> HelloProgress {
         if matches!(pending.stage, Stage::Queued) && pending.due <= now {
             let key = EventData::new_u64(pending.peer.number);
@@ -235,7 +237,8 @@ impl Handshakes {
 
     /// Keeps a connection for its next step, unless the client is gone or the time is up.
     fn wait(&mut self, now: Instant, pending: PendingConnection, resources: &mut Resources) {
-        // A client that has mapped its files may have sent requests before it hung up. The loop reads them.
+        // A client that has mapped its files may have sent requests before it hung up. The loop
+        // reads them.
         if pending.has_hung_up && !matches!(pending.stage, Stage::Sealing(_)) {
             return self.dismiss(pending, resources);
         }

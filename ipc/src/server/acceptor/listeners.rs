@@ -98,7 +98,8 @@ impl Listeners {
                 Err(error) => return Err(socket(error)),
             }
         }
-        // Another daemon would hold all the names. If one was free, the unknown process is not a daemon.
+        // Another daemon would hold all the names. If one was free, the unknown process is not a
+        // daemon.
         match unknown {
             Some(in_use) if listeners.bound.is_empty() => Err(in_use),
             _ => Ok(listeners),
@@ -130,8 +131,8 @@ impl Listeners {
         }
     }
 
-    /// Accepts waiting connections until none is left or the CPU budget is spent. Sockets are served round-robin, so that
-    /// a flood on one does not delay clients of the other services.
+    /// Accepts waiting connections until none is left or the CPU budget is spent. Sockets are
+    /// served round-robin, so that a flood on one does not delay clients of the other services.
     pub(super) fn accept_waiting(
         &mut self,
         now: Instant,
@@ -235,8 +236,8 @@ impl Listeners {
     }
 }
 
-/// Which descriptors clients can pass. If another user has taken all names, there is no socket on which the kernel's support
-/// was probed.
+/// Which descriptors clients can pass. If another user has taken all names, there is no socket on
+/// which the kernel's support was probed.
 fn descriptors_of(listeners: &[Listener]) -> Descriptors {
     let refuse = |listener: &Listener| listener.descriptors == Descriptors::Refused;
     if !listeners.is_empty() && listeners.iter().all(refuse) {
@@ -268,10 +269,12 @@ const ACCEPTS_MAX: usize = 64;
 const SLICE: Duration = Duration::from_millis(5);
 /// How long accepting pauses after running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// After this number of refused connections, the thread pauses, even if its CPU budget is not spent.
+/// After this number of refused connections, the thread pauses, even if its CPU budget is not
+/// spent.
 const FLOOD: usize = 32;
-/// How long connections then wait in the listen backlogs. Accepting many at once takes less time than a wake-up for each.
-/// The backlogs should not fill up during the pause, because libqb's clients then fail.
+/// How long connections then wait in the listen backlogs. Accepting many at once takes less time
+/// than a wake-up for each. The backlogs should not fill up during the pause, because libqb's
+/// clients then fail.
 const FLOOD_PAUSE: Duration = Duration::from_millis(10);
 /// Time between two attempts to bind a name that another process has taken.
 const BIND_RETRY: Duration = Duration::from_millis(500);

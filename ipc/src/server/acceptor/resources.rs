@@ -104,7 +104,8 @@ impl Resources {
         self.files.follow_up(peer.owner, job(peer, FileJob::Seal));
     }
 
-    /// The next job that a user's thread has finished. If it freed files, their connection is closed.
+    /// The next job that a user's thread has finished. If it freed files, their connection is
+    /// closed.
     pub(super) fn poll_files(&mut self) -> Option<ForConnection<FileOutcome>> {
         let done = self.files.next_outcome()?;
         if matches!(done.step, FileOutcome::Freed) {

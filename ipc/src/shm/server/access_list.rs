@@ -1,7 +1,8 @@
 //! Access control lists: a client of another user may use a file without being its owner.
 //!
-//! A server needs no privilege to set an ACL on its own files, but needs several to change their owner, and to remove
-//! them afterwards. Also, a client that owns a file could grant access to others.
+//! A server needs no privilege to set an ACL on its own files, but needs several to change their
+//! owner, and to remove them afterwards. Also, a client that owns a file could grant access to
+//! others.
 
 #![allow(
     clippy::disallowed_methods,
@@ -34,7 +35,8 @@ pub(super) fn admit(file: BorrowedFd<'_>, uid: u32, permissions: [u16; 2]) -> Re
     )
 }
 
-/// The list in the form of `linux/posix_acl_xattr.h`: a version, and entries of a tag, permissions and an id.
+/// The list in the form of `linux/posix_acl_xattr.h`: a version, and entries of a tag, permissions
+/// and an id.
 fn encode(uid: u32, [own, granted]: [u16; 2]) -> Vec<u8> {
     const VERSION: u32 = 2;
     const NO_ID: u32 = u32::MAX;

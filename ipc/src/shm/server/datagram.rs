@@ -26,7 +26,8 @@ pub(crate) enum Datagram {
 
 /// Receives one datagram without waiting.
 ///
-/// `looks_first` is for sockets that descriptors can be sent to: a datagram with descriptors stays in the queue.
+/// `looks_first` is for sockets that descriptors can be sent to: a datagram with descriptors stays
+/// in the queue.
 pub(crate) fn receive_from_user(
     socket: BorrowedFd<'_>,
     into: &mut [u8],
@@ -90,8 +91,8 @@ fn receive(socket: BorrowedFd<'_>, into: &mut [u8], flags: libc::c_int) -> io::R
     Ok(received(Some(credentials.uid)))
 }
 
-/// Room for one control message with credentials, with the alignment of its header. File descriptors that an
-/// unknown sender attaches do not fit, and the kernel closes them.
+/// Room for one control message with credentials, with the alignment of its header. File
+/// descriptors that an unknown sender attaches do not fit, and the kernel closes them.
 #[repr(C, align(8))]
 struct Control {
     bytes: [u8; CONTROL_BYTES],

@@ -1,7 +1,8 @@
 //! File descriptors that clients pass over their sockets.
 //!
-//! If a receiver leaves such a descriptor unread, the kernel closes it in the receiver's thread. That can take as long
-//! as the sender wants: a TCP connection with `SO_LINGER`, for example, is closed only after its timeout.
+//! If a receiver leaves such a descriptor unread, the kernel closes it in the receiver's thread.
+//! That can take as long as the sender wants: a TCP connection with `SO_LINGER`, for example, is
+//! closed only after its timeout.
 
 use std::{
     mem::{MaybeUninit, size_of},
@@ -13,8 +14,8 @@ use std::{
 
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
-/// Forbids sending descriptors to this socket and to all sockets that it accepts. Returns whether the kernel supports
-/// this (Linux 6.16 and later).
+/// Forbids sending descriptors to this socket and to all sockets that it accepts. Returns whether
+/// the kernel supports this (Linux 6.16 and later).
 pub(crate) fn refuse_descriptors(socket: BorrowedFd<'_>) -> bool {
     let passes: libc::c_int = 0;
     // SAFETY: `passes` has the given size and lives until the call returns. The call only reads it.
@@ -32,15 +33,16 @@ pub(crate) fn refuse_descriptors(socket: BorrowedFd<'_>) -> bool {
 
 /// Closes sockets whose queues hold descriptors, without waiting for those descriptors to close.
 ///
-/// The kernel does not wait if the thread that closes the last copy is exiting. So a new thread copies the descriptor
-/// table, the sockets are closed here, and that thread exits.
+/// The kernel does not wait if the thread that closes the last copy is exiting. So a new thread
+/// copies the descriptor table, the sockets are closed here, and that thread exits.
 pub(crate) fn close_without_waiting(sockets: Vec<OwnedFd>) {
     let (has_copied, copied) = mpsc::channel();
     let (is_closed, closed) = mpsc::channel::<()>();
     let closer = thread::Builder::new()
         .name("closer".to_owned())
         .spawn(move || {
-            // SAFETY: the new table has the same entries, so all descriptors stay valid. This thread uses none of them.
+            // SAFETY: the new table has the same entries, so all descriptors stay valid. This
+            // thread uses none of them.
             let result = unsafe { unshare_unsafe(UnshareFlags::FILES) };
             let _ = has_copied.send(result);
             // An error means that the other end was dropped, which is the signal.
@@ -53,14 +55,15 @@ pub(crate) fn close_without_waiting(sockets: Vec<OwnedFd>) {
     drop(is_closed);
 }
 
-/// Gives the calling thread a descriptor table of its own, with nothing but standard input, output and error, and these
-/// descriptors. If the thread waits in the kernel forever, it keeps no socket open that the next daemon needs.
+/// Gives the calling thread a descriptor table of its own, with nothing but standard input, output
+/// and error, and these descriptors. If the thread waits in the kernel forever, it keeps no socket
+/// open that the next daemon needs.
 ///
-/// The thread may use only these descriptors, and those that it opens afterwards. Linux before 5.9 cannot do this, and
-/// nothing changes.
+/// The thread may use only these descriptors, and those that it opens afterwards. Linux before 5.9
+/// cannot do this, and nothing changes.
 ///
-/// The thread no longer handles the process's control signals. Handlers write to a descriptor, and without it the request
-/// would be lost.
+/// The thread no longer handles the process's control signals. Handlers write to a descriptor, and
+/// without it the request would be lost.
 pub fn leave_descriptors(kept: &[BorrowedFd<'_>]) {
     leave_signals();
     let number = |kept: &BorrowedFd<'_>| libc::c_uint::try_from(kept.as_raw_fd()).ok();
@@ -69,8 +72,9 @@ pub fn leave_descriptors(kept: &[BorrowedFd<'_>]) {
     let mut first: libc::c_uint = 3;
     for end in kept.into_iter().chain([libc::c_uint::MAX]) {
         let last = end.saturating_sub(1);
-        // SAFETY: the call takes no pointers. It closes descriptors only in the new table of this thread, which uses none of
-        // them according to the documentation above. An empty range is an error, and nothing happens.
+        // SAFETY: the call takes no pointers. It closes descriptors only in the new table of this
+        // thread, which uses none of them according to the documentation above. An empty range is
+        // an error, and nothing happens.
         unsafe {
             libc::syscall(
                 libc::SYS_close_range,
@@ -99,7 +103,8 @@ fn leave_signals() {
         // SAFETY: the set was filled in above, and these are valid signals.
         unsafe { libc::sigaddset(requests.as_mut_ptr(), signal) };
     }
-    // SAFETY: the call reads the set, which was filled in, and changes only what this thread handles.
+    // SAFETY: the call reads the set, which was filled in, and changes only what this thread
+    // handles.
     unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, requests.as_ptr(), ptr::null_mut()) };
 }
 

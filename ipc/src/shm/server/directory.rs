@@ -1,15 +1,17 @@
 //! The directories that hold the files of connections.
 //!
-//! The name of a connection's directory follows libqb: `qb-<server>-<client>-<descriptor>-<six random characters>`. The
-//! directory belongs to the server. Its client can look up the files, but cannot list, create or delete any. As soon as
-//! the client has mapped the files, their names are removed.
+//! The name of a connection's directory follows libqb:
+//! `qb-<server>-<client>-<descriptor>-<six random characters>`. The directory belongs to the
+//! server. Its client can look up the files, but cannot list, create or delete any. As soon as the
+//! client has mapped the files, their names are removed.
 //!
 //! ```text
 //! base directory / user id / qb-... / files
 //! ```
 //!
-//! A user who can look up names in a directory can hold its lock, with a `rename` to a directory whose lock is already held. So
-//! each user has a directory that no other user can enter, and once it exists, the base directory's lock is not needed.
+//! A user who can look up names in a directory can hold its lock, with a `rename` to a directory
+//! whose lock is already held. So each user has a directory that no other user can enter, and once
+//! it exists, the base directory's lock is not needed.
 //!
 //! All of this can block: it runs on the thread of the client's user.
 
@@ -45,15 +47,16 @@ pub(crate) struct Location {
 /// Finds the [`Location`] of each user. Holds no descriptor, so that all threads can use it.
 #[derive(Debug)]
 pub(crate) struct SharedMemory {
-    /// Whether [`PRIVATE`] was usable at the start. If it is missing, looking for it needs a lock that all users can hold.
+    /// Whether [`PRIVATE`] was usable at the start. If it is missing, looking for it needs a lock
+    /// that all users can hold.
     has_private: bool,
     /// The base directory in [`PUBLIC`].
     public: Mutex<String>,
 }
 
 impl SharedMemory {
-    /// Uses [`PRIVATE`] if it is a dedicated tmpfs that other users can neither list nor fill, and otherwise a base directory
-    /// in [`PUBLIC`].
+    /// Uses [`PRIVATE`] if it is a dedicated tmpfs that other users can neither list nor fill, and
+    /// otherwise a base directory in [`PUBLIC`].
     pub(crate) fn open() -> io::Result<Self> {
         let has_private = private().is_some();
         if !has_private {
@@ -70,8 +73,8 @@ impl SharedMemory {
         !self.has_private
     }
 
-    /// Returns the directory of this user, and creates it if necessary. It is looked up for each connection, because an
-    /// administrator may have emptied or replaced the file system.
+    /// Returns the directory of this user, and creates it if necessary. It is looked up for each
+    /// connection, because an administrator may have emptied or replaced the file system.
     pub(crate) fn location_of(&self, uid: u32) -> io::Result<Location> {
         let base = match self.has_private.then(private).flatten() {
             Some(directory) => Location {
@@ -106,8 +109,9 @@ impl SharedMemory {
         Ok(Location { directory, path })
     }
 
-    /// Starts a thread that creates the directory of the server's own user, and removes the files that dead daemons have left
-    /// behind for these services. Another user can make that thread wait forever.
+    /// Starts a thread that creates the directory of the server's own user, and removes the files
+    /// that dead daemons have left behind for these services. Another user can make that thread
+    /// wait forever.
     ///
     /// # Errors
     /// The thread cannot be started.
@@ -144,8 +148,8 @@ fn private() -> Option<OwnedFd> {
         .filter(|base| is_private(base).unwrap_or(false))
 }
 
-/// The directory in [`PUBLIC`] that all servers of this user share. It is kept when they exit, so that the next server
-/// finds it even if another user holds the lock of [`PUBLIC`].
+/// The directory in [`PUBLIC`] that all servers of this user share. It is kept when they exit, so
+/// that the next server finds it even if another user holds the lock of [`PUBLIC`].
 fn usual_location() -> String {
     format!("{PUBLIC}/corosync-{}", geteuid().as_raw())
 }
@@ -180,7 +184,8 @@ fn claim(parent: BorrowedFd<'_>, path: &str) -> Result<OwnedFd, Errno> {
     }
 }
 
-/// Whether this directory belongs to this process's user, and no other user can list it or write to it.
+/// Whether this directory belongs to this process's user, and no other user can list it or write to
+/// it.
 fn is_closed(directory: &fs::Stat) -> bool {
     directory.st_mode & 0o066 == 0 && directory.st_uid == geteuid().as_raw()
 }
@@ -190,8 +195,8 @@ fn directory_at(parent: BorrowedFd<'_>, path: &str) -> Result<OwnedFd, Errno> {
     fs::openat(parent, path, flags, Mode::empty())
 }
 
-/// Whether this is the root of a tmpfs, and only this process's user can list it and write to it. A plain directory in
-/// `/run` does not count, because clients could fill `/run`.
+/// Whether this is the root of a tmpfs, and only this process's user can list it and write to it. A
+/// plain directory in `/run` does not count, because clients could fill `/run`.
 fn is_private(location: &OwnedFd) -> Result<bool, Errno> {
     let own = fs::fstat(location)?;
     let parent = fs::statat(location, "..", AtFlags::empty())?;
@@ -212,8 +217,8 @@ fn names_in(directory: &OwnedFd) -> Vec<String> {
     names.filter(|name| name != "." && name != "..").collect()
 }
 
-/// A directory is removed only if it holds nothing but files of these services. An error in one directory does not stop
-/// the removal of the others.
+/// A directory is removed only if it holds nothing but files of these services. An error in one
+/// directory does not stop the removal of the others.
 fn remove_leftovers_in(location: &OwnedFd, services: &[Service]) {
     for name in names_in(location)
         .iter()
@@ -225,8 +230,8 @@ fn remove_leftovers_in(location: &OwnedFd, services: &[Service]) {
 
 fn remove_leftover(location: &OwnedFd, name: &str, services: &[Service]) -> Result<(), Errno> {
     let directory = directory_at(location.as_fd(), name)?;
-    // The lock fails if the server is alive. A process id alone does not prove this: the server may be in another PID
-    // namespace.
+    // The lock fails if the server is alive. A process id alone does not prove this: the server may
+    // be in another PID namespace.
     fs::flock(&directory, FlockOperation::NonBlockingLockExclusive)?;
     let known: Vec<String> = services
         .iter()
@@ -295,8 +300,9 @@ impl Directory {
         format!("{}/{}", self.parent.path, self.name)
     }
 
-    /// Creates a file of this size for the client and allocates all its memory. If the file system is full, the
-    /// connection is refused. Without the allocation, a later access to the file would kill the process with SIGBUS.
+    /// Creates a file of this size for the client and allocates all its memory. If the file system
+    /// is full, the connection is refused. Without the allocation, a later access to the file would
+    /// kill the process with SIGBUS.
     pub(crate) fn create(
         &mut self,
         name: String,
@@ -319,12 +325,13 @@ impl Directory {
         self.files.iter().map(|file| file.file.as_fd())
     }
 
-    /// Removes the directory and the names of its files, and seals the files. The client must have mapped them before:
-    /// afterwards, no process can.
+    /// Removes the directory and the names of its files, and seals the files. The client must have
+    /// mapped them before: afterwards, no process can.
     ///
-    /// Real seals exist only for files without a name, which libqb's clients cannot open. So the files become immutable
-    /// and append-only instead. The kernel then refuses to truncate them and to punch holes. Only writes past the end are
-    /// still possible, and these do not affect the mapped part.
+    /// Real seals exist only for files without a name, which libqb's clients cannot open. So the
+    /// files become immutable and append-only instead. The kernel then refuses to truncate them and
+    /// to punch holes. Only writes past the end are still possible, and these do not affect the
+    /// mapped part.
     ///
     /// # Errors
     /// The client has already truncated a file or punched a hole in it.
@@ -353,8 +360,8 @@ impl Directory {
         if std::mem::replace(&mut self.is_removed, true) {
             return;
         }
-        // An unlink holds this directory's lock while it waits for the file's. The client must not queue up behind it with a
-        // `rename` that holds the base directory's lock.
+        // An unlink holds this directory's lock while it waits for the file's. The client must not
+        // queue up behind it with a `rename` that holds the base directory's lock.
         let _ = fs::fchmod(&self.own, Mode::RWXU);
         for File { name, .. } in &self.files {
             let _ = fs::unlinkat(&self.own, name, AtFlags::empty());
@@ -406,7 +413,8 @@ fn give(file: BorrowedFd<'_>, client: Credentials) -> io::Result<()> {
         return Ok(());
     }
     match access_list::admit(file, client.uid, access_list::READ_WRITE) {
-        // The kernel has no access control lists for this file system. libqb always changes the owner.
+        // The kernel has no access control lists for this file system. libqb always changes the
+        // owner.
         Err(Errno::NOTSUP) => Ok(fs::fchown(file, Some(uid), Some(gid))?),
         result => Ok(result?),
     }

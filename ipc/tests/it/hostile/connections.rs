@@ -77,8 +77,8 @@ fn leftovers_of_dead_daemons_are_removed_and_nothing_else() {
         directory(std::process::id(), "cccccc"),
     );
     fs::create_dir(&alive).expect("made");
-    // The servers of other tests remove leftovers, too, and a directory without files at once. So it gets its name
-    // last.
+    // The servers of other tests remove leftovers, too, and a directory without files at once. So
+    // it gets its name last.
     let unnamed = PathBuf::from(format!("/dev/shm/{}", instance("unnamed")));
     for (made, file) in [
         (&stale, "qb-request-cpg-header"),
@@ -262,7 +262,8 @@ fn acceptor_time() -> Duration {
     };
     let task = tasks.into_iter().find(is_acceptor).expect("it runs");
     let stat = fs::read_to_string(task.join("stat")).expect("it runs");
-    // Time in user mode and in the kernel: fields 14 and 15. The name before them ends with the last parenthesis.
+    // Time in user mode and in the kernel: fields 14 and 15. The name before them ends with the
+    // last parenthesis.
     let fields = stat
         .rsplit(')')
         .next()

@@ -135,7 +135,8 @@ fn a_message_too_large_for_its_event_ends_the_connection() {
 fn files_that_are_cut_end_the_connection_and_not_the_daemon() {
     without_seals();
     let (daemon, instance, good) = world("cut", Limits::default());
-    // Only whole pages disappear. The rest of a page becomes zeros, which the client could also have written.
+    // Only whole pages disappear. The rest of a page becomes zeros, which the client could also
+    // have written.
     let page = rustix::param::page_size() as u64;
     let before_semaphore = SEMAPHORE / page * page;
     for (ring, file, bytes) in [
@@ -156,7 +157,8 @@ fn files_that_are_cut_end_the_connection_and_not_the_daemon() {
             pid: 7,
             flags: 0,
         });
-        // When the correct client has received the event, the same event for this client was sent too.
+        // When the correct client has received the event, the same event for this client was sent
+        // too.
         good.dispatch(SOON).expect("alive").expect("the join");
         bad.open(ring, file).set_len(bytes).expect("cut");
         match ring {
@@ -416,8 +418,8 @@ fn a_client_that_cuts_a_file_before_it_is_served_is_not_served() {
 
 #[test]
 fn the_size_and_the_memory_of_files_are_fixed_while_a_client_is_served() {
-    // While a client returns a part of a file to the system, every access to that part waits. The larger the part, the
-    // longer it takes.
+    // While a client returns a part of a file to the system, every access to that part waits. The
+    // larger the part, the longer it takes.
     let (_daemon, instance, good) = world("fixed", Limits::default());
     if !seals_work() {
         return println!("skipped: needs Linux 6.0 and CAP_LINUX_IMMUTABLE");

@@ -149,8 +149,8 @@ fn a_client_that_never_reads_its_replies_is_cut_off() {
 
 #[test]
 fn one_busy_client_does_not_keep_others_waiting() {
-    // The busy client has more requests in its ring than one turn allows. The same poll must also return the other
-    // client's request.
+    // The busy client has more requests in its ring than one turn allows. The same poll must also
+    // return the other client's request.
     let instance = instance("fair");
     let mut server = Server::bind(settings(&instance, Transport::SharedMemory)).expect("free");
     server.set_accepting(true);

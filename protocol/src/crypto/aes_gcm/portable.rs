@@ -1,4 +1,5 @@
-//! AES-256-GCM in Rust. It needs no C compiler, and exists in every build: cluster keys are wrapped with it.
+//! AES-256-GCM in Rust. It needs no C compiler, and exists in every build: cluster keys are wrapped
+//! with it.
 
 use aes_gcm::{
     KeyInit,

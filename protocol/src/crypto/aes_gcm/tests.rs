@@ -3,8 +3,8 @@
 use super::{Aead, portable};
 use crate::crypto::tests::hex;
 
-/// Key, nonce, associated data, text, encrypted text and tag: cases 13, 14 and 16 of "The Galois/Counter Mode of
-/// Operation" (McGrew and Viega 2005), appendix B.
+/// Key, nonce, associated data, text, encrypted text and tag: cases 13, 14 and 16 of "The
+/// Galois/Counter Mode of Operation" (McGrew and Viega 2005), appendix B.
 const VECTORS: [[&str; 6]; 3] = [
     [
         "0000000000000000000000000000000000000000000000000000000000000000",
@@ -78,8 +78,8 @@ mod native {
         assert_eq!(tag(&cipher), of_zeros);
     }
 
-    /// Seals with one implementation and opens with the other one, which refuses the same with one bit changed. Returns
-    /// the encrypted text and its tag.
+    /// Seals with one implementation and opens with the other one, which refuses the same with one
+    /// bit changed. Returns the encrypted text and its tag.
     fn cross<S: Aead, O: Aead>(
         key: &[u8; 32],
         nonce: [u8; 12],
@@ -112,7 +112,8 @@ mod native {
             key: [u8; 32],
             nonce: [u8; 12],
             associated in proptest::collection::vec(any::<u8>(), 0..80),
-            // The assembler has code of its own for single blocks, for groups of them, and for the rest.
+            // The assembler has code of its own for single blocks, for groups of them, and for the
+            // rest.
             length in prop_oneof![0..300_usize, 1_300..1_500_usize, 0..9_000_usize],
             first: u8,
             bit: usize,

@@ -4,8 +4,9 @@
 //! cargo test --release -p protocol --lib -- --ignored --nocapture sealing_speed
 //! ```
 //!
-//! The first lines are the ciphers alone. The others are whole datagrams as the links seal and open them: copy, header,
-//! replay window, and the cipher of this build. The difference is the work around the cipher.
+//! The first lines are the ciphers alone. The others are whole datagrams as the links seal and open
+//! them: copy, header, replay window, and the cipher of this build. The difference is the work
+//! around the cipher.
 
 #![expect(clippy::disallowed_types, reason = "a benchmark reads the clock")]
 
@@ -58,7 +59,8 @@ fn sealing_speed() {
     }
 }
 
-/// Prints the nanoseconds for each frame in the best round, because other clients can only add to them.
+/// Prints the nanoseconds for each frame in the best round, because other clients can only add to
+/// them.
 fn measure(name: &str, work: &mut impl Work) {
     let mut least = [Duration::MAX; 2];
     for _ in 0..ROUNDS {

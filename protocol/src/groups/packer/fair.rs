@@ -1,11 +1,12 @@
 //! Clients' messages that wait for the token, in one queue for each client.
 //!
-//! Clients take turns, as in fair queueing (Nagle 1985, RFC 970). A turn is at most the room of one datagram. So a
-//! message that fits a datagram waits for one datagram of each other client, however much they have queued.
+//! Clients take turns, as in fair queueing (Nagle 1985, RFC 970). A turn is at most the room of one
+//! datagram. So a message that fits a datagram waits for one datagram of each other client, however
+//! much they have queued.
 //!
-//! Receivers reassemble one client message per sender at a time ([`Lane`](crate::wire::Lane)). So only one client can be
-//! sending fragments. Others with a large message wait until that one is complete, and whole messages go between its
-//! fragments.
+//! Receivers reassemble one client message per sender at a time ([`Lane`](crate::wire::Lane)). So
+//! only one client can be sending fragments. Others with a large message wait until that one is
+//! complete, and whole messages go between its fragments.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,7 +22,8 @@ pub(super) struct FairQueue {
     turns: VecDeque<u64>,
     /// Bytes that the first client has sent in its turn.
     turn_bytes: usize,
-    /// Clients whose first message is larger than a datagram. The first of them sends it. The others wait for that.
+    /// Clients whose first message is larger than a datagram. The first of them sends it. The
+    /// others wait for that.
     large: VecDeque<u64>,
     /// Bytes of all messages.
     bytes: usize,
@@ -60,7 +62,8 @@ impl FairQueue {
         queue.push(message);
     }
 
-    /// The queue whose first message is sent next. `room`: bytes in an empty frame. There must be a message.
+    /// The queue whose first message is sent next. `room`: bytes in an empty frame. There must be a
+    /// message.
     pub(super) fn choose(&mut self, room: usize) -> &mut Queue {
         let client = loop {
             let client = *self

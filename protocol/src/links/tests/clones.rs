@@ -1,5 +1,5 @@
-//! The memory of a node is rolled back to a snapshot. In these tests the snapshot comes from a twin: a world that has
-//! gone through exactly the same, and has stopped earlier.
+//! The memory of a node is rolled back to a snapshot. In these tests the snapshot comes from a
+//! twin: a world that has gone through exactly the same, and has stopped earlier.
 
 use std::collections::BTreeMap;
 
@@ -35,8 +35,8 @@ fn set_back(world: &mut World, snapshot: World) {
 
 #[test]
 fn a_memory_that_is_set_back_twenty_times_repeats_numbers_but_no_nonce_and_shows_nothing() {
-    // All datagrams of node 1 after the snapshot, by packet number: what it sends first, and what it sends after it was
-    // rolled back.
+    // All datagrams of node 1 after the snapshot, by packet number: what it sends first, and what
+    // it sends after it was rolled back.
     let (mut repeated, mut shown) = (0, 0);
     for turn in 0..20 {
         let mut lives = [busy(ms(20 * turn)), busy(ms(20 * turn))];
@@ -58,7 +58,8 @@ fn a_memory_that_is_set_back_twenty_times_repeats_numbers_but_no_nonce_and_shows
             repeated += 1;
             let salts = [bytes, other].map(|bytes| bytes[28..36].to_vec());
             assert_ne!(salts[0], salts[1], "packet {number}");
-            // With one nonce, the difference of the datagrams would be that of the frames: most bytes would have the same.
+            // With one nonce, the difference of the datagrams would be that of the frames: most
+            // bytes would have the same.
             let mut differences = [0; 256];
             for (one, other) in bytes[Header::BYTES..].iter().zip(&other[Header::BYTES..]) {
                 differences[usize::from(one ^ other)] += 1;

@@ -77,7 +77,8 @@ fn a_notice_says_nothing_about_the_next_incarnation() {
 
 #[test]
 fn a_notice_stays_good_however_much_is_sent_after_it() {
-    // It is sealed before the peers know the node, and its number is far behind their replay windows.
+    // It is sealed before the peers know the node, and its number is far behind their replay
+    // windows.
     let mut world = World::new();
     world.start(1, 2, 1);
     world.start(2, 2, 2);

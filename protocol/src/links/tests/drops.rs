@@ -57,8 +57,8 @@ pub(super) fn hello() -> [u8; LinkFrame::BYTES] {
     .encode()
 }
 
-/// Passes a datagram to node 1 of two that are up. Returns the reason of the drop and the number of datagrams in
-/// answer.
+/// Passes a datagram to node 1 of two that are up. Returns the reason of the drop and the number of
+/// datagrams in answer.
 fn drop_at(world: &mut World, source: SocketAddr, datagram: &[u8]) -> (DatagramError, usize) {
     let now = world.now;
     let host = world.host(1);
@@ -425,7 +425,8 @@ proptest! {
     fn whatever_a_member_says_is_survived(
         frames in proptest::collection::vec((any_link_frame(), 1..4u32, 0..3u64, 1..4u32, 0..40u64), 1..60),
     ) {
-        // A malicious node with the key uses the numbers of all nodes, from any address, in several incarnations.
+        // A malicious node with the key uses the numbers of all nodes, from any address, in several
+        // incarnations.
         let mut world = World::together(2);
         let settings = settings(2, 2);
         let cluster = ClusterSecret::new(&settings.protection, &settings.cluster_name);
@@ -447,7 +448,8 @@ proptest! {
     }
 }
 
-/// Nodes 2 and 3 are behind one router, which forwards a port to each and changes the source port of their datagrams.
+/// Nodes 2 and 3 are behind one router, which forwards a port to each and changes the source port
+/// of their datagrams.
 #[test]
 fn nodes_that_share_an_address_are_accepted_from_any_port_and_answered_at_their_own() {
     let address = |id: u32| {

@@ -59,7 +59,8 @@ fn a_refused_node_keeps_silent() {
     world.run(ms(10_000));
     assert_eq!(world.host(33).links.stats().sent, sent);
 
-    // This also holds for a node that has peers, for example after a partition in which each side had one of the two.
+    // This also holds for a node that has peers, for example after a partition in which each side
+    // had one of the two.
     world.host(1).links.local.is_stopped = true;
     world.send(1, Destination::All, b"business as usual");
     assert!(world.host(1).links.transmits().is_empty());
@@ -86,8 +87,8 @@ fn a_clone_with_the_same_address_is_refused() {
 
 #[test]
 fn a_clone_with_the_same_address_is_refused_in_bad_weather() {
-    // Because of losses the incumbent can seem dead once in a while; then the other node stays. But one of them is
-    // refused, and after that the links are stable.
+    // Because of losses the incumbent can seem dead once in a while; then the other node stays. But
+    // one of them is refused, and after that the links are stable.
     let mut incumbents = 0;
     for seed in 0..30 {
         let mut world = World::together(3);
@@ -176,7 +177,8 @@ fn a_duplicate_that_keeps_starting_is_reported_less_and_less_often() {
 
 #[test]
 fn a_node_refuses_its_own_number() {
-    // The other machine has a copy of node 1's number, but its configuration has node 3 at node 1's address.
+    // The other machine has a copy of node 1's number, but its configuration has node 3 at node 1's
+    // address.
     let mut world = World::together(2);
     let mut wrong = settings(1, 3);
     wrong.peers = vec![PeerSettings {

@@ -6,8 +6,8 @@ use super::{
 };
 use crate::crypto::Class;
 
-/// Starts node 2 again while each millisecond brings these datagrams from its address to node 1. Returns the time until
-/// node 1 has the new session.
+/// Starts node 2 again while each millisecond brings these datagrams from its address to node 1.
+/// Returns the time until node 1 has the new session.
 fn time_to_connect(mut flood: impl FnMut(&World, u64) -> Vec<Vec<u8>>) -> Duration {
     let mut world = World::together(2);
     world.kill(2);

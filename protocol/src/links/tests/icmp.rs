@@ -118,7 +118,8 @@ fn a_hint_about_a_peer_that_is_down_means_nothing() {
 
 #[test]
 fn a_node_that_was_paused_reports_no_live_peer_as_down() {
-    // Nodes 1 and 2 are up. Node 1 is paused for three seconds; datagrams sent to it in that time are lost.
+    // Nodes 1 and 2 are up. Node 1 is paused for three seconds; datagrams sent to it in that time
+    // are lost.
     for is_hinted in [false, true] {
         let mut world = World::together(2);
         let quoted = quoted(&mut world);

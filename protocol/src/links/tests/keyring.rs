@@ -48,8 +48,8 @@ impl World {
         }
     }
 
-    /// Fails the test if a node has lost a session, has had a reason to warn of another key, or has not received this many
-    /// frames. Then it forgets them.
+    /// Fails the test if a node has lost a session, has had a reason to warn of another key, or has
+    /// not received this many frames. Then it forgets them.
     #[track_caller]
     fn assert_undisturbed(&mut self, frames: usize) {
         for host in &mut self.hosts {
@@ -236,7 +236,8 @@ impl World {
         self.host(boot).links.propose_key(now, &settings);
     }
 
-    /// The keys with which the nodes seal, each with the number of nodes that have changed to it without a reload.
+    /// The keys with which the nodes seal, each with the number of nodes that have changed to it
+    /// without a reload.
     fn sealing_with(&self, key: u8) -> usize {
         let fingerprint = with_key(1, 3, key).cluster_key();
         self.hosts

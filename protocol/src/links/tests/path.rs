@@ -209,7 +209,8 @@ fn peers_of_both_address_families_have_their_own_sizes() {
     };
     world.start_with(three, 3, v6);
     world.run(ms(1_000));
-    // An IPv4 packet of 1,500 bytes carries a datagram of 1,472; with IPv6 the same datagram makes a packet of 1,520.
+    // An IPv4 packet of 1,500 bytes carries a datagram of 1,472; with IPv6 the same datagram makes
+    // a packet of 1,520.
     assert!(
         world
             .host(1)

@@ -49,7 +49,8 @@ impl World {
         self.run(ms(180));
     }
 
-    /// Node 1 sends a frame to node 2, and repeats it as the ring does. Returns the time until it arrives.
+    /// Node 1 sends a frame to node 2, and repeats it as the ring does. Returns the time until it
+    /// arrives.
     fn ask_until_heard(&mut self) -> Duration {
         let start = self.now;
         self.host(2).frames.clear();
@@ -316,8 +317,8 @@ fn nodes_with_many_links_send_few_pings_also_while_frames_of_all_others_are_lost
 
 #[test]
 fn pings_that_cross_after_a_suppression_end_no_session() {
-    // All nodes ping all others at the same moment. Each ping echoes a challenge from before heartbeats were
-    // suppressed.
+    // All nodes ping all others at the same moment. Each ping echoes a challenge from before
+    // heartbeats were suppressed.
     let mut world = World::together(8);
     world.run(ms(5_000));
     for visit in 0..300 {

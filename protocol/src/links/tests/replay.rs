@@ -20,7 +20,8 @@ fn busy_world() -> World {
     world
 }
 
-/// Passes all packets captured so far to one host, whatever their destination was. Returns the answers.
+/// Passes all packets captured so far to one host, whatever their destination was. Returns the
+/// answers.
 fn replay(world: &mut World, boot: u64) -> Vec<Packet> {
     let (now, captured) = (world.now, world.captured.clone());
     let host = world.host(boot);
@@ -72,7 +73,8 @@ fn a_recorded_session_gives_nothing_while_it_lasts() {
 
 #[test]
 fn the_former_life_cannot_be_brought_back() {
-    // All of this happens within the five seconds in which the old incarnation's last echoes are valid.
+    // All of this happens within the five seconds in which the old incarnation's last echoes are
+    // valid.
     let mut world = busy_world();
     world.kill(3);
     let recorded = world.captured.clone();
@@ -123,8 +125,9 @@ fn a_dead_peer_is_not_kept_alive_by_its_recordings() {
 
 #[test]
 fn an_attacker_cannot_have_a_restarted_node_refused() {
-    // The attacker makes a restarted node look like a duplicate. The node's datagrams arrive from two addresses at
-    // once, together with recordings of its old incarnation, and the attacker receives every answer.
+    // The attacker makes a restarted node look like a duplicate. The node's datagrams arrive from
+    // two addresses at once, together with recordings of its old incarnation, and the attacker
+    // receives every answer.
     let mut world = busy_world();
     world.kill(3);
     let recorded = world.captured.clone();
@@ -138,7 +141,8 @@ fn an_attacker_cannot_have_a_restarted_node_refused() {
     }
     for boot in [1, 2] {
         let events = world.host(boot).take_events();
-        // The old incarnation is silent, and the new one asks to replace it: whatever is noticed first.
+        // The old incarnation is silent, and the new one asks to replace it: whatever is noticed
+        // first.
         let [LinkEvent::PeerDown { member: old, .. }, up] = events[..] else {
             panic!("{events:?}")
         };
@@ -219,7 +223,8 @@ fn an_old_echo_proves_nothing() {
 
 #[test]
 fn what_was_accepted_before_a_silence_is_not_accepted_after_it() {
-    // The peer's incarnation is the same, but its replay window was discarded when the session ended.
+    // The peer's incarnation is the same, but its replay window was discarded when the session
+    // ended.
     let mut world = busy_world();
     world.host(3).mute = true;
     world.run(ms(2_500));

@@ -424,7 +424,8 @@ fn claims_and_answers_of_earlier_releases_are_read() {
     check_bytes("arbiter/claims", &[], claims, |bytes| {
         Some(Claim::open(&key, bytes)?.seal(&key))
     });
-    // The tag covers the kind, so the check cannot try other kinds. A new ruling does not compile here instead.
+    // The tag covers the kind, so the check cannot try other kinds. A new ruling does not compile
+    // here instead.
     let number = |ruling| match ruling {
         Granted => 1,
         Renewed => 2,

@@ -1,4 +1,5 @@
-//! Sender keys: how they are handed over and replaced, and what a listener with the cluster key can do.
+//! Sender keys: how they are handed over and replaced, and what a listener with the cluster key can
+//! do.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,8 @@ use crate::{
 
 const SECRET: &[u8] = b"what the cluster says";
 
-/// What a holder of the cluster key sees of the link frames in a recording: header, frame and the rest.
+/// What a holder of the cluster key sees of the link frames in a recording: header, frame and the
+/// rest.
 fn link_frames(world: &World, cluster: &ClusterSecret) -> Vec<(Header, LinkFrame, Vec<u8>)> {
     let open = |packet: &Packet| {
         let mut bytes = packet.bytes.clone();
@@ -69,7 +71,8 @@ fn keys_at(world: &mut World, boot: u64, sender: u32) -> Vec<u8> {
 
 #[test]
 fn a_handshake_is_these_bytes() {
-    // The tags were computed from docs/internals/cryptography.md, with another implementation of Noise and its primitives.
+    // The tags were computed from docs/internals/cryptography.md, with another implementation of
+    // Noise and its primitives.
     let (cluster, members) = (
         settings(1, 2).cluster_secret(),
         [member(1, 10), member(2, 20)],
@@ -119,7 +122,8 @@ fn a_recording_and_the_cluster_key_reveal_no_frame_and_no_key() {
             .all(|(header, ..)| header.class == Class::Link)
     );
 
-    // The listener plays each side of each handshake with all that it knows. Only the private keys are lacking.
+    // The listener plays each side of each handshake with all that it knows. Only the private keys
+    // are lacking.
     for (asker, _, request) in of_kind(Kind::KeyRequest) {
         for (giver, _, grant) in of_kind(Kind::KeyGrant) {
             let members = [asker, giver].map(|header| Member {

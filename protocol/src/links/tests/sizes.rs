@@ -73,7 +73,8 @@ fn the_base_size_lost_in_one_direction_is_noticed_at_both_ends() {
     let mut world = World::together(2);
     world.run(ms(1_000));
     world.narrow_from = Some((home(1), NARROW.size_max));
-    // Both ends detect it at the same time: a small answer to a large datagram proves the size to neither end.
+    // Both ends detect it at the same time: a small answer to a large datagram proves the size to
+    // neither end.
     world.run(ms(6_500));
     assert_eq!(
         world.host(1).take_events(),

@@ -1,25 +1,28 @@
 //! Congestion control: how many bytes a member may send in one visit of the token.
 //!
-//! The token passes through the same queues as the frames. So the time of a rotation is the time without load plus the queueing
-//! delay that the ring has caused, wherever the slowest port is. Each sender keeps that delay near [`QUEUE_DELAY`]:
+//! The token passes through the same queues as the frames. So the time of a rotation is the time
+//! without load plus the queueing delay that the ring has caused, wherever the slowest port is.
+//! Each sender keeps that delay near [`QUEUE_DELAY`]:
 //!
-//! - After each rotation, the window is increased by an amount that is equal for all senders, so that their shares converge, and
-//!   scaled by the ratio of the target time to the measured time. It at most doubles. The rule follows FAST TCP (Wei, Jin, Low and
-//!   Hegde 2006). The token carries the time without load: senders with different targets would starve each other.
-//! - A queue that is too short to cause that delay drops frames instead. A member that misses many marks the token, and the
-//!   senders shrink their windows, and then let them grow by one frame in a rotation (RFC 9002, section 7.3).
+//! - After each rotation, the window is increased by an amount that is equal for all senders, so
+//!   that their shares converge, and scaled by the ratio of the target time to the measured time.
+//!   It at most doubles. The rule follows FAST TCP (Wei, Jin, Low and Hegde 2006). The token
+//!   carries the time without load: senders with different targets would starve each other.
+//! - A queue that is too short to cause that delay drops frames instead. A member that misses many
+//!   marks the token, and the senders shrink their windows, and then let them grow by one frame in
+//!   a rotation (RFC 9002, section 7.3).
 //! - A window that is not used shrinks, because the path may have changed (RFC 7661).
 
 use std::time::Duration;
 
 use crate::{ring::common::FRAME_BYTES_USUAL, time::Instant, wire::Token};
 
-/// The queueing delay that the ring may always cause. A message of another client waits that long behind a stream. The value is
-/// the target of `CoDel` (RFC 8289).
+/// The queueing delay that the ring may always cause. A message of another client waits that long
+/// behind a stream. The value is the target of `CoDel` (RFC 8289).
 const QUEUE_DELAY: Duration = Duration::from_millis(5);
 
-/// Among distant members it may be this many of the shortest rotations, because a slow port may be idle for one of them. If the path
-/// has become longer since, it is at least half a rotation.
+/// Among distant members it may be this many of the shortest rotations, because a slow port may be
+/// idle for one of them. If the path has become longer since, it is at least half a rotation.
 const QUEUE_ROTATIONS: u32 = 4;
 
 /// The delay is at most the token timeout divided by this.
@@ -28,17 +31,20 @@ const TIMEOUT_DIVISOR: u32 = 8;
 /// The increase of all windows together is the frames of a rotation divided by this.
 const INCREASE_DIVISOR: usize = 8;
 
-/// The initial windows of all members together, in bytes. They take a third of a second at 1 Mbit/s.
+/// The initial windows of all members together, in bytes. They take a third of a second at 1
+/// Mbit/s.
 const INITIAL_BYTES: usize = 40_000;
 
 /// The smallest window: one full frame, or several short ones.
 const WINDOW_MIN: usize = 1_200;
 
-/// Loss means congestion if a member misses more than one in this many frames of a rotation, and at least [`MISSED_MIN`].
+/// Loss means congestion if a member misses more than one in this many frames of a rotation, and at
+/// least [`MISSED_MIN`].
 const MISSED_ONE_IN: u64 = 8;
 const MISSED_MIN: u64 = 3;
 
-/// A loss is noticed up to two rotations after the frame was sent. So marks say nothing about a smaller window for this many visits.
+/// A loss is noticed up to two rotations after the frame was sent. So marks say nothing about a
+/// smaller window for this many visits.
 const RECOVERY_VISITS: u32 = 3;
 
 /// The properties of the ring that may change while it is installed.
@@ -106,8 +112,8 @@ impl Congestion {
         self.window.saturating_sub(self.sent)
     }
 
-    /// Bytes that may follow the token in an accelerated ring: as many as the path has carried before. The token stays behind any
-    /// increase, so that its delay shows at once.
+    /// Bytes that may follow the token in an accelerated ring: as many as the path has carried
+    /// before. The token stays behind any increase, so that its delay shows at once.
     pub(crate) fn proven(&self) -> usize {
         self.sent_before
     }
@@ -120,14 +126,16 @@ impl Congestion {
         self.forwarded_at = now;
     }
 
-    /// This node has missed so many of the `frames` of a rotation. If that means congestion, it marks the token for one rotation.
+    /// This node has missed so many of the `frames` of a rotation. If that means congestion, it
+    /// marks the token for one rotation.
     pub(crate) fn report_loss(&self, token: &mut Token, missed: u64, frames: u64) {
         if missed >= MISSED_MIN && missed.saturating_mul(MISSED_ONE_IN) > frames {
             token.congestion = self.members;
         }
     }
 
-    /// The token has arrived: adapts the window, and counts the token's mark down. An unused window is halved after each token hold.
+    /// The token has arrived: adapts the window, and counts the token's mark down. An unused window
+    /// is halved after each token hold.
     pub(crate) fn on_visit(&mut self, now: Instant, token: &mut Token, conditions: Conditions) {
         if token.shortest.is_zero() {
             token.shortest = self.base;
@@ -141,7 +149,8 @@ impl Congestion {
             self.validated_at = now;
         }
         self.recovery = self.recovery.saturating_sub(1);
-        // No member holds the token after another one has sent, so only then is the time that of a rotation.
+        // No member holds the token after another one has sent, so only then is the time that of a
+        // rotation.
         if self.sent > 0 {
             self.latest = now.since(self.forwarded_at);
             let target = self.update_target(token, conditions);
@@ -238,7 +247,8 @@ mod tests {
             }
         }
 
-        /// Sends so many frames, and gets the token back after `took`, with this mark. Returns the mark that it leaves with.
+        /// Sends so many frames, and gets the token back after `took`, with this mark. Returns the
+        /// mark that it leaves with.
         fn visit(&mut self, frames: usize, took: Duration, mark: u8) -> u8 {
             self.congestion.on_sent(frames * self.frame_bytes);
             self.congestion.on_forwarded(self.now);

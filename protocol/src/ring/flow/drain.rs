@@ -1,9 +1,10 @@
 //! The wait for a queue of the ring's own frames.
 //!
-//! Congestion control cannot take back what is queued. If a path suddenly becomes much slower, a whole window is ahead of the
-//! token, and ahead of the links' probes. The members behind the queue then keep receiving new frames although the token is
-//! overdue. Neither a crash nor a long path has that effect, because there the frames of a visit arrive together. These members say
-//! so in the roll call. Meanwhile, no member gives up the token or a link to another member.
+//! Congestion control cannot take back what is queued. If a path suddenly becomes much slower, a
+//! whole window is ahead of the token, and ahead of the links' probes. The members behind the queue
+//! then keep receiving new frames although the token is overdue. Neither a crash nor a long path
+//! has that effect, because there the frames of a visit arrive together. These members say so in
+//! the roll call. Meanwhile, no member gives up the token or a link to another member.
 //!
 //! The wait only postpones the end of a ring, so quorum leases are as safe as without it.
 
@@ -29,7 +30,8 @@ pub(crate) struct Drain {
     /// When the token is overdue, and the first new frame since then.
     overdue: Instant,
     first: Option<Instant>,
-    /// Until then, this node reports the queue. It never repeats the reports of others, which would then not end.
+    /// Until then, this node reports the queue. It never repeats the reports of others, which would
+    /// then not end.
     reports_until: Instant,
     /// The last visit of the token before the wait, and the end of the wait.
     began: Instant,
@@ -53,8 +55,9 @@ impl Drain {
         }
     }
 
-    /// The call that was sent at this time is answered. Calls and probes pile up behind the frames, and delay the next token. A late
-    /// answer begins no wait, because it may as well come from a path that is too long.
+    /// The call that was sent at this time is answered. Calls and probes pile up behind the frames,
+    /// and delay the next token. A late answer begins no wait, because it may as well come from a
+    /// path that is too long.
     pub(crate) fn on_answer(&mut self, common: &mut Common, called_at: Instant) {
         if self.is_awaited(common.now)
             && common.now.since(called_at) >= common.token_timeout() / SIGN_DIVISOR

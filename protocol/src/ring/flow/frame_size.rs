@@ -7,8 +7,8 @@ use crate::{
     links::Destination,
 };
 
-/// Path sizes in bytes of a frame. A newly sequenced frame fits the paths to all members of the ring. If a path shrinks
-/// later, larger frames are retransmitted in fragments.
+/// Path sizes in bytes of a frame. A newly sequenced frame fits the paths to all members of the
+/// ring. If a path shrinks later, larger frames are retransmitted in fragments.
 #[derive(Debug)]
 pub(crate) struct Paths {
     /// The peers that are up. A peer without an entry gets frames of any size.

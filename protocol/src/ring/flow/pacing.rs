@@ -1,33 +1,40 @@
 //! Pacing: when queued messages are sent, and when the token moves.
 //!
-//! 1. **Messages are sent as soon as the token is here.** If clients stream, they are read once in [`BATCH_INTERVAL`], so that
-//!    their messages share frames and visits.
-//! 2. **The token is held by the only member that sends**, because the next message probably comes from there. It circulates once
-//!    after [`HOLD_ROTATIONS`] rotation times, which shows whether all frames have arrived, and once in `token_hold` if they have.
-//! 3. **The token moves when another member needs it**: one that sends, lacks a frame, waits for a safe message, or has requested it.
-//!    Distant members that take turns need it all the time, because a request would take longer than the circulating token.
+//! 1. **Messages are sent as soon as the token is here.** If clients stream, they are read once in
+//!    [`BATCH_INTERVAL`], so that their messages share frames and visits.
+//! 2. **The token is held by the only member that sends**, because the next message probably comes
+//!    from there. It circulates once after [`HOLD_ROTATIONS`] rotation times, which shows whether
+//!    all frames have arrived, and once in `token_hold` if they have.
+//! 3. **The token moves when another member needs it**: one that sends, lacks a frame, waits for a
+//!    safe message, or has requested it. Distant members that take turns need it all the time,
+//!    because a request would take longer than the circulating token.
 
 use std::time::Duration;
 
 use crate::{identity::NodeId, time::Instant, wire::Seq};
 
-/// The time between two reads of clients that stream. A wake-up and a datagram cost far more CPU time than a small message.
+/// The time between two reads of clients that stream. A wake-up and a datagram cost far more CPU
+/// time than a small message.
 pub const BATCH_INTERVAL: Duration = Duration::from_micros(250);
 
-/// A stream has ended if its messages have come one by one for this long. In a shorter gap, its client may only wait for a CPU.
+/// A stream has ended if its messages have come one by one for this long. In a shorter gap, its
+/// client may only wait for a CPU.
 const STREAM_GAP: Duration = Duration::from_millis(3);
 
 /// A sender holds the token for this many rotation times, so four of five messages find it there.
 const HOLD_ROTATIONS: u32 = 4;
 
-/// It may hold it this long in any case. More rotations would cost more packets than the messages do.
+/// It may hold it this long in any case. More rotations would cost more packets than the messages
+/// do.
 const HOLD_MIN: Duration = Duration::from_millis(5);
 
-/// Members are distant if a hop takes at least this long. Then a circulating token costs little CPU time.
+/// Members are distant if a hop takes at least this long. Then a circulating token costs little CPU
+/// time.
 const HOP_DISTANT: Duration = Duration::from_millis(1);
 
-/// Members take turns for this many rotations after the sender has changed. The number is corosync's default of
-/// `seqno_unchanged_const`. Each further visit in which the same member sends halves the rest.
+/// Members take turns for this many rotations after the sender has changed. The number is
+/// corosync's default of `seqno_unchanged_const`. Each further visit in which the same member sends
+/// halves the rest.
 const TURN_ROTATIONS: u32 = 30;
 
 /// What a member knows about who sends, and how.
@@ -65,9 +72,11 @@ pub(crate) struct LastFrame {
 pub(crate) struct Situation {
     /// The token's sequence number.
     pub(crate) seq: Seq,
-    /// A member lacks a frame, waits for a safe message, has more than it could send, or has requested the token.
+    /// A member lacks a frame, waits for a safe message, has more than it could send, or has
+    /// requested the token.
     pub(crate) is_wanted: bool,
-    /// All members are known to have all frames, and no frame was sequenced for `seqno_unchanged_const` rotations.
+    /// All members are known to have all frames, and no frame was sequenced for
+    /// `seqno_unchanged_const` rotations.
     pub(crate) is_idle: bool,
     /// The time of a rotation without load.
     pub(crate) rotation: Duration,
@@ -78,7 +87,8 @@ pub(crate) struct Situation {
 }
 
 impl Pacer {
-    /// `last`: the last frame of the ring and its sender; before the first frame, the representative.
+    /// `last`: the last frame of the ring and its sender; before the first frame, the
+    /// representative.
     pub(crate) fn new(now: Instant, me: NodeId, last: LastFrame) -> Self {
         Self {
             me,
@@ -128,8 +138,8 @@ impl Pacer {
 
     /// The member that may be holding the token, which is not here. `None`: it is on its way.
     ///
-    /// A member holds it only if no other one has sent since its previous visit. So after this node has sent, none does, and
-    /// otherwise only the last sender or the next one.
+    /// A member holds it only if no other one has sent since its previous visit. So after this node
+    /// has sent, none does, and otherwise only the last sender or the next one.
     pub(crate) fn holder(&self) -> Option<NodeId> {
         Some(self.last.sender).filter(|&node| node != self.me && !self.has_sent && self.senders < 2)
     }
@@ -225,7 +235,8 @@ mod tests {
         hold: Duration::from_millis(180),
     };
 
-    /// Node 1 has the token. The frame before was that of `before`, and node 1 has just sent this many messages in frame 8.
+    /// Node 1 has the token. The frame before was that of `before`, and node 1 has just sent this
+    /// many messages in frame 8.
     fn sender(before: u32, messages: u32) -> Pacer {
         let mut pacer = Pacer::new(
             NOW,

@@ -1,12 +1,14 @@
 //! The ring watches its own progress.
 //!
-//! **Invariant.** While the token rotates, a member gets the first frame that it lacks within the token timeout, or the
-//! ring ends, and the next ring does not contain both that member and one that holds the frame.
+//! **Invariant.** While the token rotates, a member gets the first frame that it lacks within the
+//! token timeout, or the ring ends, and the next ring does not contain both that member and one
+//! that holds the frame.
 //!
-//! Link probes cannot ensure this: a loss may depend on a datagram's size, its content or the way it is sent. So the
-//! member that lacks a frame counts its requests, and names a further [`Way`] in the token for each retransmission. It is
-//! never judged by speed: each frame that arrives starts the count again, and a token that is slow or absent adds nothing
-//! to it. This file decides; `retransmit/request_list.rs` reads and writes the token.
+//! Link probes cannot ensure this: a loss may depend on a datagram's size, its content or the way
+//! it is sent. So the member that lacks a frame counts its requests, and names a further [`Way`] in
+//! the token for each retransmission. It is never judged by speed: each frame that arrives starts
+//! the count again, and a token that is slow or absent adds nothing to it. This file decides;
+//! `retransmit/request_list.rs` reads and writes the token.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -65,13 +67,14 @@ struct Kept {
 }
 
 impl Progress {
-    /// `first` is the first frame that this node lacks now. Returns the wait that has ended by that.
+    /// `first` is the first frame that this node lacks now. Returns the wait that has ended by
+    /// that.
     pub(crate) fn on_lacking(&mut self, first: Option<Seq>) -> Option<Wait> {
         self.wait.take_if(|wait| Some(wait.seq) != first)
     }
 
-    /// Decides what to do about `seq`, the first frame that `me` lacks. `is_pending`: the token still carries a request
-    /// for it. `is_lossy`: a link in the ring loses many packets at random.
+    /// Decides what to do about `seq`, the first frame that `me` lacks. `is_pending`: the token
+    /// still carries a request for it. `is_lossy`: a link in the ring loses many packets at random.
     pub(crate) fn decide(
         &mut self,
         now: Instant,
@@ -115,7 +118,8 @@ impl Progress {
             wait.tried_at = now;
             wait.way = wait.way.max(match wait.tries {
                 2 => Way::Alone,
-                // The token may overtake a frame that takes another link, and repeat the request too early.
+                // The token may overtake a frame that takes another link, and repeat the request
+                // too early.
                 3 | 4 => Way::AllLinks,
                 5..8 => Way::Small,
                 _ => Way::AllHolders,
@@ -124,7 +128,8 @@ impl Progress {
         (Action::Request, *wait)
     }
 
-    /// A frame of `sender` has arrived after `wait`. Returns whether its frames keep needing that way.
+    /// A frame of `sender` has arrived after `wait`. Returns whether its frames keep needing that
+    /// way.
     pub(crate) fn on_repaired(
         &mut self,
         now: Instant,
@@ -176,8 +181,8 @@ impl Progress {
         is_new
     }
 
-    /// The way in which `me` sends the frames that it sequences, and the token. A frame is sealed once for all members,
-    /// so the furthest way that one of them needs applies to all.
+    /// The way in which `me` sends the frames that it sequences, and the token. A frame is sealed
+    /// once for all members, so the furthest way that one of them needs applies to all.
     pub(crate) fn way(&self, now: Instant, me: NodeId, is_member: impl Fn(NodeId) -> bool) -> Way {
         let applies = |kept: &Remedy| {
             kept.sender == me && kept.way < Way::AllHolders && is_member(kept.receiver)
@@ -209,17 +214,20 @@ impl Progress {
     }
 }
 
-/// A node gives up only after this many requests. If three of ten packets are lost, one frame in 200 million needs more.
+/// A node gives up only after this many requests. If three of ten packets are lost, one frame in
+/// 200 million needs more.
 const TRIES: u8 = 16;
-/// The same if a link in the ring is not good. If eight of ten packets are lost, one frame in a million needs more.
+/// The same if a link in the ring is not good. If eight of ten packets are lost, one frame in a
+/// million needs more.
 const TRIES_LOSSY: u8 = 64;
-/// The pause between two requests is the time since the first one divided by this. So the first eight come in consecutive
-/// rotations.
+/// The pause between two requests is the time since the first one divided by this. So the first
+/// eight come in consecutive rotations.
 const BACKOFF_DIVISOR: u32 = 8;
 /// The longest pause is the token timeout divided by this.
 const PAUSE_MAX_DIVISOR: u32 = 32;
-/// A way is kept when it was needed for more repairs in a row than this, spread over a token timeout. Random loss rarely
-/// needs the same way so often, and the links find a failed link or a smaller path MTU sooner.
+/// A way is kept when it was needed for more repairs in a row than this, spread over a token
+/// timeout. Random loss rarely needs the same way so often, and the links find a failed link or a
+/// smaller path MTU sooner.
 const STREAK: u32 = 8;
 
 #[cfg(test)]
@@ -236,7 +244,8 @@ mod tests {
         Instant::from_nanos(micros * 1_000)
     }
 
-    /// The ways of all requests for a frame that never arrives, and the time of giving up in milliseconds.
+    /// The ways of all requests for a frame that never arrives, and the time of giving up in
+    /// milliseconds.
     fn requests(rotation_micros: u64, is_lossy: bool) -> (Vec<Way>, u64) {
         let (mut progress, mut ways, mut micros) = (Progress::default(), Vec::new(), 0);
         loop {

@@ -1,8 +1,9 @@
 //! Decides whether the frames of a visit are relayed from member to member.
 //!
-//! A sender that sends each frame to every member uploads it once for each of them. In a larger ring, it sends the frames of
-//! a large batch to the next member only, and each member forwards them (`Links::open_relayed`). Frames and token take the same
-//! route, so the token does not overtake them. A frame that is lost on the way is missing at all members downstream. If that
+//! A sender that sends each frame to every member uploads it once for each of them. In a larger
+//! ring, it sends the frames of a large batch to the next member only, and each member forwards
+//! them (`Links::open_relayed`). Frames and token take the same route, so the token does not
+//! overtake them. A frame that is lost on the way is missing at all members downstream. If that
 //! happens often, the sender sends directly for a while.
 
 use std::{collections::VecDeque, ops::Range};
@@ -33,11 +34,13 @@ pub(crate) struct Relaying {
 const MEMBERS_MIN: usize = 5;
 /// Smaller batches are sent directly, because they arrive sooner that way.
 const BATCH_MIN: usize = 4;
-/// Batches that are remembered. Frames are requested up to two visits later; requests for older frames have other causes.
+/// Batches that are remembered. Frames are requested up to two visits later; requests for older
+/// frames have other causes.
 const BATCHES: usize = 4;
 /// Relayed frames in one sample.
 const SAMPLE_FRAMES: u32 = 256;
-/// If more requests come for 1,000 relayed frames, they are sent directly for a while. One lost frame causes one request.
+/// If more requests come for 1,000 relayed frames, they are sent directly for a while. One lost
+/// frame causes one request.
 const REQUESTED_PERMILLE_MAX: u64 = 30;
 /// The first period without relaying, in visits, and the longest one.
 const PAUSE_FIRST: u32 = 1_000;
@@ -72,7 +75,8 @@ impl Relaying {
         }
     }
 
-    /// How the frames of a batch are sent. The batch has `count` frames, and `last` is its highest sequence number.
+    /// How the frames of a batch are sent. The batch has `count` frames, and `last` is its highest
+    /// sequence number.
     pub(crate) fn choose(&mut self, last: Seq, count: usize) -> Routing {
         if !self.is_possible || count < BATCH_MIN {
             return Routing::Usual;
@@ -112,8 +116,8 @@ mod tests {
         }
     }
 
-    /// Runs this many visits with 40 frames each, of which `requested` are requested again. Returns how many batches
-    /// were relayed.
+    /// Runs this many visits with 40 frames each, of which `requested` are requested again. Returns
+    /// how many batches were relayed.
     fn visits(relaying: &mut Relaying, visits: u64, requested: u16) -> usize {
         let mut relayed = 0;
         for visit in 1..=visits {

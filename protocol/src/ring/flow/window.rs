@@ -22,10 +22,10 @@ pub(crate) struct FlowLimits {
 impl FlowLimits {
     /// The window that the ring's members have agreed on, kept within two bounds:
     ///
-    /// - At least two frames for each member. Otherwise the other members could fill the window, and a member would
-    ///   wait for a whole rotation.
-    /// - At most an eighth of the sort queues. They must hold the frames of several rotations, because an accelerated
-    ///   ring needs one rotation more to find out which frames are stable.
+    /// - At least two frames for each member. Otherwise the other members could fill the window,
+    ///   and a member would wait for a whole rotation.
+    /// - At most an eighth of the sort queues. They must hold the frames of several rotations,
+    ///   because an accelerated ring needs one rotation more to find out which frames are stable.
     pub(crate) fn new(window: u32, members: usize, max_messages: u32) -> Self {
         let least = u32::try_from(members).unwrap_or(u32::MAX).saturating_mul(2);
         let most = u32::try_from(SPAN_MAX / 8).unwrap_or(u32::MAX);
@@ -36,17 +36,19 @@ impl FlowLimits {
     }
 }
 
-/// A visit may send up to this many frames if they begin with a control message or a sync message, even if the allowance is
-/// smaller. The allowance keeps half of the sort queues free, and 128 members need 32 rotations to fill that half.
+/// A visit may send up to this many frames if they begin with a control message or a sync message,
+/// even if the allowance is smaller. The allowance keeps half of the sort queues free, and 128
+/// members need 32 rotations to fill that half.
 pub(crate) const URGENT_MAX: u32 = 2;
 
 impl Flow {
-    /// How many frames this visit may send, retransmitted ones included. `backlog`: the frames that wait here.
+    /// How many frames this visit may send, retransmitted ones included. `backlog`: the frames that
+    /// wait here.
     ///
-    /// The allowance is the window less what the other members have sent in this rotation. If more frames wait than fit
-    /// into the window, each member gets a share in proportion to its backlog. The allowance is at most `max_messages`
-    /// and at least one frame, so that two busy senders cannot starve a third. It is zero if the sort queues of slow
-    /// members would overflow.
+    /// The allowance is the window less what the other members have sent in this rotation. If more
+    /// frames wait than fit into the window, each member gets a share in proportion to its backlog.
+    /// The allowance is at most `max_messages` and at least one frame, so that two busy senders
+    /// cannot starve a third. It is zero if the sort queues of slow members would overflow.
     pub(crate) fn allowance(
         &self,
         token: &Token,
@@ -75,11 +77,12 @@ impl Flow {
         max_messages.min(free).min(fair).max(1)
     }
 
-    /// How many requested frames may be retransmitted: as many as one visit may send. If new frames wait here, one
-    /// frame of the allowance is left for them.
+    /// How many requested frames may be retransmitted: as many as one visit may send. If new frames
+    /// wait here, one frame of the allowance is left for them.
     ///
-    /// Without this limit, a slow member could starve its successor. A member that is always one rotation late requests
-    /// every frame again, and its successor is the first to serve these requests.
+    /// Without this limit, a slow member could starve its successor. A member that is always one
+    /// rotation late requests every frame again, and its successor is the first to serve these
+    /// requests.
     pub(crate) fn again_max(allowance: u32, backlog: u32, limits: FlowLimits) -> u32 {
         if allowance == 0 || backlog == 0 {
             limits.max_messages
@@ -88,7 +91,8 @@ impl Flow {
         }
     }
 
-    /// How many new frames may be sent after `again` retransmitted ones: at least one, unless the allowance is zero.
+    /// How many new frames may be sent after `again` retransmitted ones: at least one, unless the
+    /// allowance is zero.
     pub(crate) fn fresh_max(allowance: u32, again: u32) -> u32 {
         allowance.saturating_sub(again).max(allowance.min(1))
     }
@@ -143,7 +147,8 @@ mod tests {
 
     #[test]
     fn a_node_that_resends_all_it_may_still_sends_something_new() {
-        // Found by the simulator, random seed 994: the successor of a slow node sent no new frame for seconds.
+        // Found by the simulator, random seed 994: the successor of a slow node sent no new frame
+        // for seconds.
         assert_eq!(Flow::again_max(17, 10, LIMITS), 16);
         assert_eq!(
             Flow::again_max(1, 10, LIMITS),

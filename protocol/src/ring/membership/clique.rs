@@ -1,19 +1,20 @@
 //! Which nodes should form a ring if some links between them are missing or bad.
 //!
-//! Totem assumes that a node reaches either all members of a ring or none. Where that does not hold, a ring would break
-//! and form again endlessly. So a ring is a clique: all its members reach each other. The best clique is found by these
-//! in this order:
+//! Totem assumes that a node reaches either all members of a ring or none. Where that does not
+//! hold, a ring would break and form again endlessly. So a ring is a clique: all its members reach
+//! each other. The best clique is found by these in this order:
 //!
 //! 1. It has quorum, and no link in it is poor.
 //! 2. It has quorum.
-//! 3. It keeps the most incumbents: members of the ring that has quorum now. So no node outside displaces a member.
+//! 3. It keeps the most incumbents: members of the ring that has quorum now. So no node outside
+//!    displaces a member.
 //! 4. It has the most members; then the fewest doubtful links, the most votes, the lowest nodes.
 //!
 //! Damped nodes are considered only if the others have no quorum without them.
 //!
-//! Nodes that hold the same links and stakes choose the same cliques. The search is exact for up to 16 nodes, whatever
-//! their links, and for any number of nodes if few links are missing. After [`STEPS_MAX`] steps it takes the best
-//! clique found so far.
+//! Nodes that hold the same links and stakes choose the same cliques. The search is exact for up to
+//! 16 nodes, whatever their links, and for any number of nodes if few links are missing. After
+//! [`STEPS_MAX`] steps it takes the best clique found so far.
 
 use crate::wire::{Marks, Stake};
 
@@ -45,13 +46,14 @@ pub(crate) struct Rank {
 enum QuorumRank {
     NoQuorum,
     Quorum,
-    /// No link is poor, and the members have quorum without the quorum device: its vote may go to another partition.
+    /// No link is poor, and the members have quorum without the quorum device: its vote may go to
+    /// another partition.
     QuorumOnGoodLinks,
 }
 
 impl Graph {
-    /// One doubtful link says little, and not which of its ends is at fault. But if all links of a node are doubtful, the
-    /// node is at fault, and its links count as poor. It takes at least two.
+    /// One doubtful link says little, and not which of its ends is at fault. But if all links of a
+    /// node are doubtful, the node is at fault, and its links count as poor. It takes at least two.
     pub(crate) fn distrust_common_ends(&mut self) {
         let all = (0..self.links.len()).fold(0, |all, index| all | bit(index));
         let is_at_fault = |index: &usize| {
@@ -69,8 +71,8 @@ impl Graph {
         }
     }
 
-    /// The clique that contains `me`, as bits. The best clique of all nodes comes first, then the best clique of the
-    /// remaining nodes, and so on.
+    /// The clique that contains `me`, as bits. The best clique of all nodes comes first, then the
+    /// best clique of the remaining nodes, and so on.
     pub(crate) fn group_of(&self, me: usize) -> u128 {
         let mut left = (0..self.links.len()).fold(0, |all, index| all | bit(index));
         loop {
@@ -195,8 +197,8 @@ impl<'a> Search<'a> {
         self.best.map_or(0, |best| best.reversed.reverse_bits())
     }
 
-    /// `group` is a clique. The nodes in `open` and in `done` are linked to all of it. The cliques that contain a node
-    /// of `done` have been considered before.
+    /// `group` is a clique. The nodes in `open` and in `done` are linked to all of it. The cliques
+    /// that contain a node of `done` have been considered before.
     fn extend(&mut self, group: u128, mut open: u128, mut done: u128) {
         if open == 0 {
             if done == 0 {
@@ -244,8 +246,9 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Removes the node with the fewest links until all remaining nodes are linked to each other. Of equal nodes, the
-    /// last one goes first. This finds a good clique at once, in case the search runs out of steps.
+    /// Removes the node with the fewest links until all remaining nodes are linked to each other.
+    /// Of equal nodes, the last one goes first. This finds a good clique at once, in case the
+    /// search runs out of steps.
     fn without_the_weakest(&self, among: u128) -> u128 {
         let mut group = among;
         let links_in = |index: usize, group: u128| (row(self.links, index) & group).count_ones();
@@ -278,7 +281,8 @@ fn bit(index: usize) -> u128 {
 mod tests {
     use super::*;
 
-    /// A graph of nodes with these votes. All links exist except those in `missing`, and those in `poor` are poor.
+    /// A graph of nodes with these votes. All links exist except those in `missing`, and those in
+    /// `poor` are poor.
     fn graph(votes: &[u16], missing: &[(usize, usize)], poor: &[(usize, usize)]) -> Graph {
         let nodes = votes.len();
         let listed =
@@ -331,7 +335,8 @@ mod tests {
 
     #[test]
     fn the_group_with_quorum_is_found_although_its_nodes_reach_few_others() {
-        // Five nodes without the links 1-2, 1-5, 3-4 and 4-5: the only clique with a majority is 2, 3 and 5.
+        // Five nodes without the links 1-2, 1-5, 3-4 and 4-5: the only clique with a majority is 2,
+        // 3 and 5.
         let graph = graph(&[1; 5], &[(0, 1), (0, 4), (2, 3), (3, 4)], &[]);
         assert_eq!(
             groups(&graph),

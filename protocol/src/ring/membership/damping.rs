@@ -1,17 +1,20 @@
 //! Flap damping for nodes that repeatedly join and fail, modelled on route flap damping (RFC 2439).
 //!
-//! A node whose link goes up and down, or that crashes repeatedly, would cost its ring two membership changes each time.
-//! Each loss soon after the node has joined, or while it is about to join, makes it wait longer for its next admission.
-//! The wait counts from when the node's link came up, or from the loss if the link stayed up: a link that does not stay up
-//! that long causes no further membership changes. A node that has announced its departure was not lost.
+//! A node whose link goes up and down, or that crashes repeatedly, would cost its ring two
+//! membership changes each time. Each loss soon after the node has joined, or while it is about to
+//! join, makes it wait longer for its next admission. The wait counts from when the node's link
+//! came up, or from the loss if the link stayed up: a link that does not stay up that long causes
+//! no further membership changes. A node that has announced its departure was not lost.
 //!
-//! A node that is lost because frames did not pass soon waits much longer. Its links stay up, so only the next stall of the
-//! whole ring can show that the fault is still there. The two sides of a stall also stay apart for a short time if neither has
-//! quorum: together they would only have it until the next stall.
+//! A node that is lost because frames did not pass soon waits much longer. Its links stay up, so
+//! only the next stall of the whole ring can show that the fault is still there. The two sides of a
+//! stall also stay apart for a short time if neither has quorum: together they would only have it
+//! until the next stall.
 //!
-//! The counts belong to the ring. One member of the last ring with quorum writes them into the commit token, and all
-//! members of the new ring adopt them. So a member that has just restarted knows them, and the node that flapped brings no
-//! counts of its own, although for that node it was the others that came and went.
+//! The counts belong to the ring. One member of the last ring with quorum writes them into the
+//! commit token, and all members of the new ring adopt them. So a member that has just restarted
+//! knows them, and the node that flapped brings no counts of its own, although for that node it was
+//! the others that came and went.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,8 +26,8 @@ use crate::{
     wire::{FlapRecord, FlapWait, MEMBERS_MAX},
 };
 
-/// For each period of this length that a peer stayed in the ring before it was lost, half of its earlier losses are
-/// forgiven. Each loss costs the others about a second without messages.
+/// For each period of this length that a peer stayed in the ring before it was lost, half of its
+/// earlier losses are forgiven. Each loss costs the others about a second without messages.
 const STAYED: Duration = Duration::from_secs(60);
 /// The same for crashes, which cost them less.
 const STAYED_CRASHES: Duration = Duration::from_secs(10);
@@ -67,11 +70,13 @@ pub(crate) struct Damping {
     /// The ring has ended because a frame or a token did not reach a member.
     pub(crate) has_stalled: bool,
     apart: Option<Separation>,
-    /// The waits in the last merge-detect of each peer, if it had any. They are only reported, and decide nothing.
+    /// The waits in the last merge-detect of each peer, if it had any. They are only reported, and
+    /// decide nothing.
     announced: BTreeMap<NodeId, Vec<DampedNode>>,
 }
 
-/// The members on the other side of the last stall, and until when this node does not merge with them.
+/// The members on the other side of the last stall, and until when this node does not merge with
+/// them.
 #[derive(Debug)]
 struct Separation {
     others: Vec<Member>,
@@ -79,8 +84,8 @@ struct Separation {
 }
 
 impl Damping {
-    /// The records for a ring of `new` that replaces the ring of `old`. `missed`: nodes for which the old ring was given up,
-    /// and that are not in the new one.
+    /// The records for a ring of `new` that replaces the ring of `old`. `missed`: nodes for which
+    /// the old ring was given up, and that are not in the new one.
     pub(crate) fn next_records(
         &self,
         now: Instant,
@@ -143,7 +148,8 @@ impl Damping {
             .has_left = true;
     }
 
-    /// Records that the ring ends because a frame did not pass between `others` and this node's side.
+    /// Records that the ring ends because a frame did not pass between `others` and this node's
+    /// side.
     pub(crate) fn on_stalled(&mut self, now: Instant, others: Vec<Member>) {
         let until = match &self.apart {
             // More members may turn out to be on the other side of the same stall.
@@ -162,8 +168,8 @@ impl Damping {
             .is_some_and(|apart| now < apart.until && apart.others.contains(&peer))
     }
 
-    /// One side of the last stall has quorum. Its records decide when the other one returns, and an administrator can end
-    /// that wait.
+    /// One side of the last stall has quorum. Its records decide when the other one returns, and an
+    /// administrator can end that wait.
     pub(crate) fn on_quorate_side(&mut self) {
         // Until the next ring is installed, the quorum is that of both sides together.
         if !self.has_stalled {
@@ -178,8 +184,8 @@ impl Damping {
 
     /// When the wait of `peer` ends. `None` if it has none, or is not up.
     ///
-    /// The incarnation that was lost waits for its losses. A new one waits only for the crashes: a machine that was fenced
-    /// or repaired returns at once.
+    /// The incarnation that was lost waits for its losses. A new one waits only for the crashes: a
+    /// machine that was fenced or repaired returns at once.
     pub(crate) fn until(&self, peer: Member, reach: &Reach) -> Option<Instant> {
         let record = self
             .records
@@ -264,7 +270,8 @@ const fn first_record(member: Member) -> FlapRecord {
     }
 }
 
-/// The record with the losses and crashes that are left at this age. They decay while the node is a member.
+/// The record with the losses and crashes that are left at this age. They decay while the node is a
+/// member.
 fn decayed(record: &FlapRecord, age: Duration) -> FlapRecord {
     let stayed = if record.is_lost { Duration::ZERO } else { age };
     let halved = |count: u8, period: Duration| {
@@ -369,7 +376,8 @@ mod tests {
             self.ring = new;
         }
 
-        /// Node 2 joins and is lost `times` times, staying for `stays` ms. Returns a time soon after that.
+        /// Node 2 joins and is lost `times` times, staying for `stays` ms. Returns a time soon
+        /// after that.
         fn flap(&mut self, times: u64, stays: u64) -> u64 {
             for start in (0..times).map(|round| round * (stays + 1_000)) {
                 self.install(start, Some(member(2)));

@@ -1,4 +1,5 @@
-//! What this node has seen of one other node. Its own row of the reach table follows from these states.
+//! What this node has seen of one other node. Its own row of the reach table follows from these
+//! states.
 
 use crate::{identity::Member, links::Quality, mutant, time::Instant};
 
@@ -7,8 +8,8 @@ use crate::{identity::Member, links::Quality, mutant, time::Instant};
 pub(super) struct PeerState {
     /// The incarnation that was up last.
     last: Option<Member>,
-    /// The one before it, which has ended. Of any other incarnation this node cannot tell whether it has ended or has
-    /// just begun.
+    /// The one before it, which has ended. Of any other incarnation this node cannot tell whether
+    /// it has ended or has just begun.
     replaced: Option<Member>,
     /// The contact with `last`.
     contact: Contact,
@@ -23,7 +24,8 @@ enum Contact {
     Down,
     /// Frames have flowed both ways since then.
     Up(Instant),
-    /// The same, but the peer did not participate when this node gathered. It is left out until a ring is installed.
+    /// The same, but the peer did not participate when this node gathered. It is left out until a
+    /// ring is installed.
     Unresponsive(Instant),
 }
 
@@ -34,7 +36,8 @@ enum Role {
     #[default]
     Outside,
     Member,
-    /// It was a member, and its link was doubtful when this node began to gather: that may be why the ring broke.
+    /// It was a member, and its link was doubtful when this node began to gather: that may be why
+    /// the ring broke.
     Doubted,
 }
 
@@ -112,8 +115,8 @@ impl PeerState {
         matches!(self.contact, Contact::Up(_))
     }
 
-    /// Whether a ring should not rely on the link. No ring is formed with a suspect link, but an installed ring is not
-    /// given up for one.
+    /// Whether a ring should not rely on the link. No ring is formed with a suspect link, but an
+    /// installed ring is not given up for one.
     pub(super) fn is_poor(&self) -> bool {
         match self.quality {
             Quality::Poor => true,

@@ -23,13 +23,14 @@ use crate::{
     wire::{MEMBERS_MAX, ReachTable, Stake},
 };
 
-/// The one writer of the peers' states and of the rows. After each call, this node's row agrees with those states.
+/// The one writer of the peers' states and of the rows. After each call, this node's row agrees
+/// with those states.
 #[derive(Debug)]
 pub(crate) struct Reach {
     me: Member,
     peers: BTreeMap<NodeId, PeerState>,
-    /// Members of other rings that do not take part while this node gathers. Its row denies them. They need not be up, and
-    /// two may be incarnations of one node.
+    /// Members of other rings that do not take part while this node gathers. Its row denies them.
+    /// They need not be up, and two may be incarnations of one node.
     declined: BTreeSet<Member>,
     /// Members of the last installed ring.
     ring: Vec<Member>,
@@ -118,8 +119,8 @@ impl Reach {
         self.write_own_row();
     }
 
-    /// A ring of `members` is installed. Rows of nodes that are neither members nor up are dropped, and unresponsive
-    /// peers get another chance.
+    /// A ring of `members` is installed. Rows of nodes that are neither members nor up are dropped,
+    /// and unresponsive peers get another chance.
     pub(crate) fn on_installed(&mut self, members: &[Member]) {
         self.ring = members.to_vec();
         self.is_installed = true;
@@ -132,8 +133,9 @@ impl Reach {
         self.write_own_row();
     }
 
-    /// The installed ring has this sequence number, and damps these peers, which are ascending. Once the ring has ended,
-    /// whether it had quorum is not judged again: the rows of lost members may be gone.
+    /// The installed ring has this sequence number, and damps these peers, which are ascending.
+    /// Once the ring has ended, whether it had quorum is not judged again: the rows of lost members
+    /// may be gone.
     pub(crate) fn set_ring_report(&mut self, seq: RingSeq, damped: Vec<Member>) {
         let before = self.rows.ring_of(self.me);
         let is_quorate = if self.is_installed {
@@ -154,7 +156,8 @@ impl Reach {
         }
     }
 
-    /// Whether a frame with this serial is newer than all before it from the same sender. It is recorded as seen.
+    /// Whether a frame with this serial is newer than all before it from the same sender. It is
+    /// recorded as seen.
     pub(crate) fn is_news(&mut self, from: Member, serial: u32) -> bool {
         if !self.serials.contains_key(&from) && self.serials.len() >= ROWS_MAX {
             // Incarnations that came and went without ever being in a ring with this node.
@@ -216,13 +219,14 @@ impl Reach {
         self.rows.own().version
     }
 
-    /// The members that should form a ring with this node. `members`: the candidates, ascending, this node among them.
+    /// The members that should form a ring with this node. `members`: the candidates, ascending,
+    /// this node among them.
     pub(crate) fn group(&mut self, members: &[Member]) -> Vec<Member> {
         self.select(members).members()
     }
 
-    /// The result of [`group`](Self::group) if that is a better ring than `ring`; otherwise `ring`. `members` contains
-    /// `ring`.
+    /// The result of [`group`](Self::group) if that is a better ring than `ring`; otherwise `ring`.
+    /// `members` contains `ring`.
     pub(crate) fn group_if_better(&mut self, members: &[Member], ring: &[Member]) -> Vec<Member> {
         let selection = self.select(members);
         if selection.is_better_than(ring) {

@@ -1,16 +1,17 @@
 //! The ring sequence numbers on this node's disk, and how long a ring waits for them.
 //!
-//! A ring's sequence number is on stable storage before the ring forms, so that no later incarnation of this node forms
-//! another ring with the same id (Amir et al. 1995, section 5). But a disk may be full, fail, or never answer, and that must
-//! not stop the other nodes: this node forwards the commit token after [`ANSWER_MAX`] at the latest. `state/commit.rs`
-//! explains what keeps ids unique then.
+//! A ring's sequence number is on stable storage before the ring forms, so that no later
+//! incarnation of this node forms another ring with the same id (Amir et al. 1995, section 5). But
+//! a disk may be full, fail, or never answer, and that must not stop the other nodes: this node
+//! forwards the commit token after [`ANSWER_MAX`] at the latest. `state/commit.rs` explains what
+//! keeps ids unique then.
 
 use std::time::Duration;
 
 use crate::{mutant, ring_id::RingSeq, time::Instant};
 
-/// How long a ring waits for the disk, counted from the request; at most a quarter of the token timeout. A healthy disk
-/// needs a few milliseconds; an overdue write does not delay later rings.
+/// How long a ring waits for the disk, counted from the request; at most a quarter of the token
+/// timeout. A healthy disk needs a few milliseconds; an overdue write does not delay later rings.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -38,7 +39,8 @@ impl Storage {
         }
     }
 
-    /// `seq` is needed. Returns the sequence number that the disk must store now, if any; the answer is due by `due`.
+    /// `seq` is needed. Returns the sequence number that the disk must store now, if any; the
+    /// answer is due by `due`.
     #[must_use = "nothing else asks for it"]
     pub(crate) fn want(&mut self, seq: RingSeq, due: Instant) -> Option<RingSeq> {
         self.wanted = self.wanted.max(seq);
@@ -58,7 +60,8 @@ impl Storage {
         self.request.take_if(|write| write.seq <= seq);
     }
 
-    /// Until when a ring with this sequence number waits. `None` if it need not, because the number is stored.
+    /// Until when a ring with this sequence number waits. `None` if it need not, because the number
+    /// is stored.
     pub(crate) fn waits_until(&self, seq: RingSeq) -> Option<Instant> {
         if mutant!(RingSeqNotStored) {
             return None;

@@ -1,5 +1,5 @@
-//! What each node reports about its links and its ring. Joins and merge-detects spread these rows, so that all nodes choose
-//! the next ring from the same data.
+//! What each node reports about its links and its ring. Joins and merge-detects spread these rows,
+//! so that all nodes choose the next ring from the same data.
 
 use std::collections::BTreeMap;
 
@@ -93,7 +93,8 @@ impl Rows {
         self.others.retain(|&owner, _| keep(owner));
     }
 
-    /// Merges newer rows; those of peers that are up even beyond [`ROWS_MAX`]. Returns whether that changed any link.
+    /// Merges newer rows; those of peers that are up even beyond [`ROWS_MAX`]. Returns whether that
+    /// changed any link.
     pub(super) fn learn(
         &mut self,
         from: Member,
@@ -178,7 +179,8 @@ impl Rows {
         rows.map(|row| row.map_or_else(Stake::default, |row| row.stake))
     }
 
-    /// Whether `members` have quorum with their own votes, as far as is known. A quorum device may vote for other nodes.
+    /// Whether `members` have quorum with their own votes, as far as is known. A quorum device may
+    /// vote for other nodes.
     pub(crate) fn has_own_quorum(&self, members: &[Member]) -> bool {
         has_quorum(self.stakes(members), false)
     }

@@ -1,4 +1,5 @@
-//! Selects the members of the next ring: turns the [`Rows`] into a [`Graph`], and finds this node's clique in it.
+//! Selects the members of the next ring: turns the [`Rows`] into a [`Graph`], and finds this node's
+//! clique in it.
 
 use super::{
     clique::Graph,
@@ -21,7 +22,8 @@ impl MemberSelection {
     /// The cost is cubic in the number of candidates.
     pub(super) fn new(rows: &Rows, me: Member, candidates: &[Member]) -> Self {
         let incumbents = incumbents(rows, candidates);
-        // If one member damps a node, its ring does: that member's link to the node may have failed last.
+        // If one member damps a node, its ring does: that member's link to the node may have failed
+        // last.
         let damped = Marks(incumbents)
             .indices()
             .flat_map(|index| rows.damped_by(candidates[index]));
@@ -106,9 +108,10 @@ fn reported(rows: &Rows, members: &[Member], list: fn(&Row) -> &[Member]) -> Vec
 
 /// Those of `members` that are in the ring that has quorum now, as bits.
 ///
-/// A node that has installed a later ring has left, and has no precedence over those that stayed. If the later ring has
-/// quorum, the earlier one is over, so a node that was away does not bring back its old one. Of rings that exist side by
-/// side, each counting on the quorum device, the larger one counts.
+/// A node that has installed a later ring has left, and has no precedence over those that stayed.
+/// If the later ring has quorum, the earlier one is over, so a node that was away does not bring
+/// back its old one. Of rings that exist side by side, each counting on the quorum device, the
+/// larger one counts.
 pub(super) fn incumbents(rows: &Rows, members: &[Member]) -> u128 {
     let mut rings: Vec<_> = members
         .iter()

@@ -13,8 +13,8 @@ use crate::{
     wire::{CommitReport, RegularHead, Seq, Terms},
 };
 
-/// The installed configuration. It outlives the states: while a new ring is being formed, this is the *old* ring, whose
-/// frames recovery still has to bring to all its members.
+/// The installed configuration. It outlives the states: while a new ring is being formed, this is
+/// the *old* ring, whose frames recovery still has to bring to all its members.
 #[derive(Debug)]
 pub(crate) struct Installed {
     pub(crate) ring: RingId,
@@ -29,8 +29,9 @@ pub(crate) struct Installed {
     pub(crate) stable: Seq,
     /// Highest sequence number of a safe frame that this node holds.
     pub(crate) safe_max: Seq,
-    /// Nodes whose messages this node must deliver even beyond a hole, because another member may have delivered them
-    /// after this node had reported that it has everything (Moser et al. 1994, obligation sets).
+    /// Nodes whose messages this node must deliver even beyond a hole, because another member may
+    /// have delivered them after this node had reported that it has everything (Moser et al. 1994,
+    /// obligation sets).
     pub(crate) obligations: BTreeSet<NodeId>,
     /// Window size and other terms that its members have agreed on.
     pub(crate) terms: Terms,
@@ -74,7 +75,8 @@ impl Installed {
             .is_ok()
     }
 
-    /// Adds those of `nodes` that are members to the obligations; the others have sent nothing in this ring.
+    /// Adds those of `nodes` that are members to the obligations; the others have sent nothing in
+    /// this ring.
     pub(crate) fn oblige(&mut self, nodes: impl Iterator<Item = NodeId>) {
         if mutant!(ObligationsForgotten) {
             return;

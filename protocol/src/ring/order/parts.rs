@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 
 use crate::{identity::Member, wire::Part};
 
-/// Limits on the number of incomplete frames and on the total size of their fragments. Beyond either limit, the oldest frame
-/// is dropped.
+/// Limits on the number of incomplete frames and on the total size of their fragments. Beyond
+/// either limit, the oldest frame is dropped.
 const BEGUN_MAX: usize = 512;
 const BYTES_MAX: usize = 8 << 20;
 
@@ -27,8 +27,8 @@ struct Begun {
 }
 
 impl Parts {
-    /// Adds a fragment. Returns the frame if this was the last missing fragment. All fragments are dropped if they do not
-    /// belong to the same frame.
+    /// Adds a fragment. Returns the frame if this was the last missing fragment. All fragments are
+    /// dropped if they do not belong to the same frame.
     pub(crate) fn take(&mut self, from: Member, part: &Part<'_>) -> Option<Bytes> {
         let count = usize::from(part.count);
         // Most fragments belong to the newest frame.
@@ -67,20 +67,22 @@ impl Parts {
             .iter()
             .flatten()
             .for_each(|data| frame.extend_from_slice(data));
-        // If the path MTU has changed between two transmissions, their fragments do not fit together. Those of the next
-        // transmission will.
+        // If the path MTU has changed between two transmissions, their fragments do not fit
+        // together. Those of the next transmission will.
         (digest(&frame) == part.id).then(|| frame.freeze())
     }
 }
 
-/// Distinguishes the frames of one sender. Members are trusted, so the digest need not resist deliberate collisions.
+/// Distinguishes the frames of one sender. Members are trusted, so the digest need not resist
+/// deliberate collisions.
 pub(crate) fn digest(frame: &[u8]) -> u64 {
     let word = |bytes: &[u8]| {
         bytes
             .iter()
             .fold(0_u64, |word, byte| word << 8 | u64::from(*byte))
     };
-    // FNV-1a (Fowler, Noll and Vo) over words instead of bytes. The shift mixes the high bits into the low ones.
+    // FNV-1a (Fowler, Noll and Vo) over words instead of bytes. The shift mixes the high bits into
+    // the low ones.
     frame.chunks(8).fold(
         frame.len() as u64 ^ 0xcbf2_9ce4_8422_2325,
         |digest, bytes| {

@@ -1,5 +1,5 @@
-//! The recovery plan: which frames must be recovered, and in which configuration each is delivered. It depends only on the
-//! commit token.
+//! The recovery plan: which frames must be recovered, and in which configuration each is delivered.
+//! It depends only on the commit token.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,9 @@ use crate::{
     wire::{CommitReport, CommitToken, Seq},
 };
 
-/// All members that come from the same old ring read the same reports, so they compute the same plan. Delivery follows the
-/// plan and never what a single member happens to hold; so all of them deliver the same messages.
+/// All members that come from the same old ring read the same reports, so they compute the same
+/// plan. Delivery follows the plan and never what a single member happens to hold; so all of them
+/// deliver the same messages.
 #[derive(Debug)]
 pub(crate) struct Plan {
     /// Members of the new ring that come from this node's old ring, ascending: the members of the
@@ -63,8 +64,8 @@ impl Plan {
         }
     }
 
-    /// Whether any member holds the frame at `seq`. If not, the sequence number is a hole, and stays one even if the
-    /// frame turns up later.
+    /// Whether any member holds the frame at `seq`. If not, the sequence number is a hole, and
+    /// stays one even if the frame turns up later.
     pub(crate) fn has(&self, seq: Seq) -> bool {
         self.reports.iter().any(|report| report.holds(seq))
     }
@@ -92,8 +93,8 @@ impl Plan {
         rules::may_deliver_beyond_hole(survives, self.obligations.contains(&sender))
     }
 
-    /// The nodes whose messages another member may deliver beyond a hole once this node has reported that it has
-    /// everything: what [`Self::delivers_beyond_hole`] allows.
+    /// The nodes whose messages another member may deliver beyond a hole once this node has
+    /// reported that it has everything: what [`Self::delivers_beyond_hole`] allows.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.transitional
             .iter()

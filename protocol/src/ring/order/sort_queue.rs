@@ -1,4 +1,5 @@
-//! The frames of one ring by their sequence number, from the oldest that another member may still lack.
+//! The frames of one ring by their sequence number, from the oldest that another member may still
+//! lack.
 
 use std::collections::VecDeque;
 
@@ -9,8 +10,8 @@ use crate::{
     wire::{Held, RegularHead, Seq},
 };
 
-/// Maximum distance in sequence numbers between the oldest frame kept and the newest. Frames beyond it are dropped, and
-/// senders stop well before it.
+/// Maximum distance in sequence numbers between the oldest frame kept and the newest. Frames beyond
+/// it are dropped, and senders stop well before it.
 pub(crate) const SPAN_MAX: u64 = Held::SPAN_MAX;
 
 /// A stored frame.
@@ -67,7 +68,8 @@ impl SortQueue {
         self.index(seq).is_some() && !self.has(seq)
     }
 
-    /// Stores a frame under its sequence number; `false` if it is a duplicate, was freed or is too far ahead.
+    /// Stores a frame under its sequence number; `false` if it is a duplicate, was freed or is too
+    /// far ahead.
     pub(crate) fn insert(&mut self, head: RegularHead, frame: Bytes) -> bool {
         if !self.wants(head.seq) {
             return false;

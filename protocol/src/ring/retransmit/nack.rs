@@ -1,7 +1,9 @@
-//! Negative acknowledgements: a short gap between two frames of one sender is repaired directly, in one round trip.
+//! Negative acknowledgements: a short gap between two frames of one sender is repaired directly, in
+//! one round trip.
 //!
-//! The token's request list needs up to two rotations, and the sender may be holding the token. It still repairs all other
-//! losses: those of a saturated ring, which congestion control must see, and this one if the request or the answer is lost.
+//! The token's request list needs up to two rotations, and the sender may be holding the token. It
+//! still repairs all other losses: those of a saturated ring, which congestion control must see,
+//! and this one if the request or the answer is lost.
 
 use crate::{
     identity::{Member, NodeId},
@@ -13,7 +15,8 @@ use crate::{
 /// Longer gaps are probably caused by congestion, so their repair is left to flow control.
 const GAP_MAX: u16 = 3;
 
-/// The frames after `before` and before `after`, which are both from `sender`, are missing. Requests them if they are few.
+/// The frames after `before` and before `after`, which are both from `sender`, are missing.
+/// Requests them if they are few.
 pub(crate) fn request(common: &mut Common, sender: NodeId, before: Seq, after: Seq) {
     let first = before.next();
     let Ok(count @ 1..=GAP_MAX) = u16::try_from(after.since(first)) else {

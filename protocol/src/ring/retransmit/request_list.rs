@@ -12,7 +12,8 @@ use crate::{
     wire::{Marks, MissingFrame, RTR_MAX, Remedy, RetransmitRange, Seq, Token, Way},
 };
 
-/// Handles what a new token says about frames that do not arrive. If the ring ends, the visit does not take place.
+/// Handles what a new token says about frames that do not arrive. If the ring ends, the visit does
+/// not take place.
 pub(crate) fn watch(common: &mut Common, token: &mut Token) -> Step {
     let me = common.me.node;
     if let Some(remedy) = token
@@ -50,8 +51,9 @@ fn keep(common: &mut Common, remedy: Remedy) {
     }
 }
 
-/// The members that lack the frame and those that hold it deny their links to each other. So the choice of the next ring
-/// leaves out the end that is at fault: the sender if all others lack the frame, and the receiver if only it does.
+/// The members that lack the frame and those that hold it deny their links to each other. So the
+/// choice of the next ring leaves out the end that is at fault: the sender if all others lack the
+/// frame, and the receiver if only it does.
 fn give_up(common: &mut Common, missing: &MissingFrame) {
     let members = |marks: Marks| {
         marks
@@ -86,10 +88,12 @@ fn position(common: &Common) -> usize {
         .partition_point(|member| member.node < common.me.node)
 }
 
-/// Retransmits the requested frames of `ring` that are held here, until their weight reaches `most`, and removes them from
-/// the list. The other requests stay for the next member. Returns the weight of the frames.
+/// Retransmits the requested frames of `ring` that are held here, until their weight reaches
+/// `most`, and removes them from the list. The other requests stay for the next member. Returns the
+/// weight of the frames.
 ///
-/// With [`Way::AllHolders`], the requests stay until they are back at the member that has chosen that way.
+/// With [`Way::AllHolders`], the requests stay until they are back at the member that has chosen
+/// that way.
 pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: u32) -> u32 {
     if token.rtr.is_empty() {
         return 0;
@@ -102,7 +106,8 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
     // Each sequence number at most once. Only a faulty member sends ranges that overlap endlessly.
     let mut budget = SPAN_MAX;
     let mut asked = std::mem::take(&mut token.rtr);
-    // The oldest frames first: all others wait for them, and a small window must notice that the same one is requested again.
+    // The oldest frames first: all others wait for them, and a small window must notice that the
+    // same one is requested again.
     asked.sort_unstable();
     for range in asked {
         if range.ring != ring {

@@ -1,4 +1,5 @@
-//! Token retransmission: accepts each token once, forwards it, and retransmits it until it has arrived.
+//! Token retransmission: accepts each token once, forwards it, and retransmits it until it has
+//! arrived.
 
 use std::time::Duration;
 
@@ -18,13 +19,13 @@ use crate::{
     wire::Seq,
 };
 
-/// The tokens of one ring as they pass this node: the commit token's two rotations, then the regular token. One counter
-/// counts the hops of both, so a late commit token never counts as new.
+/// The tokens of one ring as they pass this node: the commit token's two rotations, then the
+/// regular token. One counter counts the hops of both, so a late commit token never counts as new.
 ///
-/// A token that was forwarded is retransmitted until there is a sign that it has arrived: a later token, a frame that a
-/// later holder has sequenced, or an acknowledgement. A member acknowledges only tokens that it gets twice. The first
-/// wait follows the measured rotation: so a busy ring repairs a lost token within milliseconds, without an
-/// acknowledgement for each token.
+/// A token that was forwarded is retransmitted until there is a sign that it has arrived: a later
+/// token, a frame that a later holder has sequenced, or an acknowledgement. A member acknowledges
+/// only tokens that it gets twice. The first wait follows the measured rotation: so a busy ring
+/// repairs a lost token within milliseconds, without an acknowledgement for each token.
 #[derive(Debug)]
 pub(crate) struct TokenRetransmitter {
     ring: RingId,
@@ -45,8 +46,8 @@ pub(crate) struct TokenRetransmitter {
     lost_at: Option<Instant>,
     /// The token as it was forwarded, until the successor is known to have it.
     retained: Option<Retained>,
-    /// The last token that was sent twice, and the time of the last loss before it. The acknowledgement may come after the
-    /// next token.
+    /// The last token that was sent twice, and the time of the last loss before it. The
+    /// acknowledgement may come after the next token.
     sent_twice: Option<SentTwice>,
 }
 
@@ -59,7 +60,8 @@ struct SentTwice {
 #[derive(Debug)]
 struct Retained {
     hop: u64,
-    /// A frame with a higher sequence number comes from a member that had this token or a later one.
+    /// A frame with a higher sequence number comes from a member that had this token or a later
+    /// one.
     seq: Seq,
     frame: Bytes,
     pace: Pace,
@@ -70,7 +72,8 @@ struct Retained {
     wait: Duration,
     /// How often it was sent.
     copies: u32,
-    /// The sum of the waits after these copies. Unlike the time since the first one, it leaves out a pause of this node.
+    /// The sum of the waits after these copies. Unlike the time since the first one, it leaves out
+    /// a pause of this node.
     unanswered: Duration,
     /// It is no longer sent to the successor.
     is_given_up: bool,
@@ -83,8 +86,9 @@ struct Retained {
 pub(crate) enum Pace {
     /// It comes back without being held, and members wait for it.
     Busy,
-    /// The same, and it may be queued behind many frames, none of which is known to be lost. Congestion control must see that delay, so its copies take other links
-    /// only if it is much later than the one before.
+    /// The same, and it may be queued behind many frames, none of which is known to be lost.
+    /// Congestion control must see that delay, so its copies take other links only if it is much
+    /// later than the one before.
     Saturated,
     /// It comes back without being held, and only shows whether frames have arrived.
     Proof,
@@ -98,8 +102,8 @@ impl Pace {
     }
 }
 
-/// How long a token may be queued behind frames, after a rotation that took this long. The least is the time of the initial
-/// windows at 3 Mbit/s; more would delay a failover.
+/// How long a token may be queued behind frames, after a rotation that took this long. The least is
+/// the time of the initial windows at 3 Mbit/s; more would delay a failover.
 fn queued_max(took: Duration) -> Duration {
     (took * 2).max(BACKOFF_MAX / 3)
 }
@@ -192,14 +196,16 @@ impl TokenRetransmitter {
         if let Some(retained) = &self.retained
             && retained.copies > 1
         {
-            // Unless the successor acknowledges that it received both copies, the first one was lost.
+            // Unless the successor acknowledges that it received both copies, the first one was
+            // lost.
             self.lost_at = Some(common.now);
         }
         self.on_arrived(common, hop);
         true
     }
 
-    /// Forwards a commit token to the next member, and retransmits it until there is a sign that it has arrived.
+    /// Forwards a commit token to the next member, and retransmits it until there is a sign that it
+    /// has arrived.
     pub(crate) fn pass(&mut self, common: &mut Common, hop: u64, frame: Bytes) {
         self.pass_over(
             Routing::Redundant,
@@ -211,8 +217,8 @@ impl TokenRetransmitter {
         );
     }
 
-    /// The same for a regular token. `seq` is the token's: frames with higher sequence numbers prove that it has
-    /// arrived.
+    /// The same for a regular token. `seq` is the token's: frames with higher sequence numbers
+    /// prove that it has arrived.
     pub(crate) fn pass_ordered(
         &mut self,
         common: &mut Common,
@@ -221,9 +227,9 @@ impl TokenRetransmitter {
         seq: Seq,
         frame: Bytes,
     ) {
-        // An idle token is retransmitted late. So it goes over all links, and one that fails does not stop the ring. If a
-        // network has failed for all members, each of them would lose the token. So one that arrives late is forwarded over
-        // all links, too.
+        // An idle token is retransmitted late. So it goes over all links, and one that fails does
+        // not stop the ring. If a network has failed for all members, each of them would lose the
+        // token. So one that arrives late is forwarded over all links, too.
         let is_queued = pace == Pace::Saturated && self.took[0] < queued_max(self.took[1]);
         let is_redundant = pace == Pace::Idle || self.is_late && !is_queued;
         let routing = if is_redundant {
@@ -251,8 +257,8 @@ impl TokenRetransmitter {
                 .rotation
                 .resend_wait()
                 .min(common.settings.token_retransmit);
-            // On a network that loses nothing, an idle token comes back in time, and needs no acknowledgement. That
-            // saves two packets in three.
+            // On a network that loses nothing, an idle token comes back in time, and needs no
+            // acknowledgement. That saves two packets in three.
             let loses = self
                 .lost_at
                 .is_some_and(|last| common.now.since(last) < LOSSES_REMEMBERED);
@@ -327,7 +333,8 @@ impl TokenRetransmitter {
         }
     }
 
-    /// The successor has received the token twice. If it was sent only twice, the first one was late, and none was lost.
+    /// The successor has received the token twice. If it was sent only twice, the first one was
+    /// late, and none was lost.
     pub(crate) fn on_acknowledged(&mut self, common: &mut Common, hop: u64) {
         if let Some(token) = self.sent_twice.take_if(|token| token.hop == hop) {
             self.lost_at = token.lost_before;
@@ -355,8 +362,8 @@ impl TokenRetransmitter {
         self.rotation.min.unwrap_or_default()
     }
 
-    /// Another member is waiting for the token. If this node would retransmit it late, and does not know that it has
-    /// arrived, it may be lost: then it is retransmitted now.
+    /// Another member is waiting for the token. If this node would retransmit it late, and does not
+    /// know that it has arrived, it may be lost: then it is retransmitted now.
     pub(crate) fn on_missed(&mut self, common: &mut Common) {
         // The token may still be in flight.
         if let Some(retained) = &mut self.retained
@@ -370,8 +377,8 @@ impl TokenRetransmitter {
 
     /// Retransmits the token.
     ///
-    /// If no member waits for it, the second copy only asks for an acknowledgement: the token may be held, or a member
-    /// may be paused. Without an answer, a copy was probably lost.
+    /// If no member waits for it, the second copy only asks for an acknowledgement: the token may
+    /// be held, or a member may be paused. Without an answer, a copy was probably lost.
     pub(crate) fn resend(&mut self, common: &mut Common) {
         let Some(retained) = &mut self.retained else {
             return;
@@ -449,8 +456,8 @@ pub(crate) fn successor(members: &[Member], me: Member) -> Member {
 }
 
 impl Rotation {
-    /// A rotation that took longer than the longest wait was probably held up by a loss. It counts only as much as the current
-    /// wait, so the wait grows if all rotations are that long.
+    /// A rotation that took longer than the longest wait was probably held up by a loss. It counts
+    /// only as much as the current wait, so the wait grows if all rotations are that long.
     fn measure(&mut self, took: Duration) {
         self.min = Some(self.min.map_or(took, |min| min.min(took)));
         let took = if took > RESEND_WAIT_MAX {
@@ -461,7 +468,8 @@ impl Rotation {
         self.measured = Some(Rtt::update(self.measured, took));
     }
 
-    /// Whether the token has probably been lost and retransmitted in a rotation that took this long.
+    /// Whether the token has probably been lost and retransmitted in a rotation that took this
+    /// long.
     fn is_late(self, took: Duration) -> bool {
         self.measured.is_some() && took >= self.resend_wait()
     }
@@ -483,11 +491,12 @@ const LOSSES_REMEMBERED: Duration = Duration::from_secs(10);
 const RESEND_WAIT_MIN: Duration = Duration::from_millis(1);
 /// A lost token must be repaired quickly, even if a rotation takes longer.
 const RESEND_WAIT_MAX: Duration = Duration::from_millis(20);
-/// The longest wait between two copies, so that the ring continues soon after an outage, however long its token timeout is.
+/// The longest wait between two copies, so that the ring continues soon after an outage, however
+/// long its token timeout is.
 const BACKOFF_MAX: Duration = Duration::from_millis(300);
-/// While members wait for the token, the waits between this many copies are at most twice as long. On a path that loses
-/// 40 % of its packets, one token in 10,000 needs more. If the successor is paused, many copies would only fill its
-/// socket.
+/// While members wait for the token, the waits between this many copies are at most twice as long.
+/// On a path that loses 40 % of its packets, one token in 10,000 needs more. If the successor is
+/// paused, many copies would only fill its socket.
 const COPIES_QUICK: u32 = 10;
 
 #[cfg(test)]

@@ -1,14 +1,18 @@
 //! Commit: a ring is proposed, and its members report what they hold of their old rings.
 //!
-//! **The ring id** must never name two lists of members. A node has the sequence number on stable storage before it forwards
-//! the commit token, so its next incarnation starts above this ring. If the disk does not answer in time, the node continues
-//! without it: a full disk must not cost the cluster a node. Ids stay unique nevertheless:
+//! **The ring id** must never name two lists of members. A node has the sequence number on stable
+//! storage before it forwards the commit token, so its next incarnation starts above this ring. If
+//! the disk does not answer in time, the node continues without it: a full disk must not cost the
+//! cluster a node. Ids stay unique nevertheless:
 //!
-//! - The id contains the node that proposes the ring. Within one incarnation a node never reuses a sequence number.
-//! - If the proposer's disk has not answered, the proposer raises the sequence number by a random step of up to 2^32 before
-//!   another node sees the id. Its next incarnation, which starts from what the disk holds, reaches the same number in about
-//!   one case in 10^9, and even then the two nonces are equal in only one case in 2^32.
-//! - What the other members have stored only lets their own next incarnations start above this ring.
+//! - The id contains the node that proposes the ring. Within one incarnation a node never reuses a
+//!   sequence number.
+//! - If the proposer's disk has not answered, the proposer raises the sequence number by a random
+//!   step of up to 2^32 before another node sees the id. Its next incarnation, which starts from
+//!   what the disk holds, reaches the same number in about one case in 10^9, and even then the two
+//!   nonces are equal in only one case in 2^32.
+//! - What the other members have stored only lets their own next incarnations start above this
+//!   ring.
 
 use tracing::debug;
 
@@ -86,8 +90,8 @@ impl Commit {
         pass(common, &mut self.retransmitter, &mut token);
     }
 
-    /// This node proposes the ring and cannot store its sequence number, so it picks one that its next incarnation will not
-    /// reach. No other node has seen the token yet.
+    /// This node proposes the ring and cannot store its sequence number, so it picks one that its
+    /// next incarnation will not reach. No other node has seen the token yet.
     fn rename(&mut self, common: &mut Common, token: &mut CommitToken) {
         token.ring.seq = RingSeq(token.ring.seq.0.saturating_add(u64::from(common.random())));
         common.ring_seq = token.ring.seq;

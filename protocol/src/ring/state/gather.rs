@@ -22,16 +22,17 @@ use crate::{
     },
 };
 
-/// Number of join intervals to wait for a node of another ring that would not admit this one: it may not know yet that it
-/// reaches this node.
+/// Number of join intervals to wait for a node of another ring that would not admit this one: it
+/// may not know yet that it reaches this node.
 const DECLINE_JOINS: u32 = 8;
-/// With this many considered members, two joins of one node are at least a join interval apart; with fewer, proportionally
-/// less.
+/// With this many considered members, two joins of one node are at least a join interval apart;
+/// with fewer, proportionally less.
 const CROWD_MAX: u32 = 128;
 /// The lower bound on the number of members in that calculation.
 const CROWD_MIN: u32 = 12;
-/// Above this value, no frame raises the ring sequence number by more than [`SEQ_STEP_MAX`]: a single frame must not use up
-/// all numbers. A node without a valid stored number starts from the time of day, which is far below.
+/// Above this value, no frame raises the ring sequence number by more than [`SEQ_STEP_MAX`]: a
+/// single frame must not use up all numbers. A node without a valid stored number starts from the
+/// time of day, which is far below.
 const SEQ_FREE: u64 = 1 << 62;
 const SEQ_STEP_MAX: u64 = 1 << 32;
 /// Maximum number of consensus timeouts to wait for missing links.
@@ -41,11 +42,11 @@ const SETTLED_JOINS: u32 = 2;
 /// The join interval divided by this is the wait for other nodes that leave at the same time.
 const LEAVE_DIVISOR: u32 = 5;
 
-/// The sets of Amir et al. 1995, section 4.2. They only grow. The choice among nodes that do not all reach each other
-/// is our own, see [`clique`](crate::ring::membership::clique).
+/// The sets of Amir et al. 1995, section 4.2. They only grow. The choice among nodes that do not
+/// all reach each other is our own, see [`clique`](crate::ring::membership::clique).
 ///
-/// This node proposes and accepts nothing before every considered peer that is up has sent a join. A silent peer is
-/// left out only after the consensus timeout, or when the links report it as down.
+/// This node proposes and accepts nothing before every considered peer that is up has sent a join.
+/// A silent peer is left out only after the consensus timeout, or when the links report it as down.
 #[derive(Debug)]
 pub(crate) struct Gather {
     began: Instant,
@@ -53,10 +54,12 @@ pub(crate) struct Gather {
     changed: Instant,
     /// Members that are considered.
     proc: BTreeSet<Member>,
-    /// Considered members whose incarnations have ended: they have left, or a newer incarnation has replaced them.
+    /// Considered members whose incarnations have ended: they have left, or a newer incarnation has
+    /// replaced them.
     fail: BTreeSet<Member>,
-    /// Members that have participated, here or elsewhere. A member that has not, and that is not up here, counts as dead:
-    /// stale reports of its links must not keep the others from forming a ring.
+    /// Members that have participated, here or elsewhere. A member that has not, and that is not up
+    /// here, counts as dead: stale reports of its links must not keep the others from forming a
+    /// ring.
     heard: BTreeSet<Member>,
     /// The members that each of them has chosen, from its latest join.
     proposals: BTreeMap<Member, Vec<Member>>,
@@ -75,8 +78,8 @@ pub(crate) struct Gather {
     join_pending: bool,
     /// No ring is proposed before this.
     not_before: Instant,
-    /// Before this, no ring is proposed without all members of the installed one: after a pause the links have to come
-    /// up again.
+    /// Before this, no ring is proposed without all members of the installed one: after a pause the
+    /// links have to come up again.
     listens_until: Instant,
 }
 
@@ -90,7 +93,8 @@ struct Announced {
 }
 
 impl Gather {
-    /// Starts with all members of the installed ring and all peers that are up. The incarnation `without` has ended.
+    /// Starts with all members of the installed ring and all peers that are up. The incarnation
+    /// `without` has ended.
     pub(crate) fn new(common: &mut Common, cause: GatherCause, without: Option<Member>) -> Self {
         common.timers.clear();
         common.reach.on_gather();
@@ -129,8 +133,8 @@ impl Gather {
         gather
     }
 
-    /// Considers more members, as far as there is room. A member that has ended is considered, too: a join can report a
-    /// member as failed only if it also lists it.
+    /// Considers more members, as far as there is room. A member that has ended is considered, too:
+    /// a join can report a member as failed only if it also lists it.
     fn consider(&mut self, common: &Common, members: impl Iterator<Item = Member>) {
         for member in members {
             if self.proc.len() < MEMBERS_MAX {
@@ -184,8 +188,8 @@ impl Gather {
         self.proc.difference(&self.fail).copied().filter(present)
     }
 
-    /// Sends a join, at once or soon: with many nodes, all learn of all at about the same time, and changes in quick
-    /// succession go out in one join.
+    /// Sends a join, at once or soon: with many nodes, all learn of all at about the same time, and
+    /// changes in quick succession go out in one join.
     fn announce(&mut self, common: &mut Common) {
         let crowd = u32::try_from(self.proc.len())
             .unwrap_or(u32::MAX)
@@ -268,8 +272,8 @@ impl Gather {
         self.update(common)
     }
 
-    /// The sender is up and in a ring. If this node is a member of that ring, even if it has not installed it, the sender
-    /// does not know yet that this node gathers, and its join is awaited.
+    /// The sender is up and in a ring. If this node is a member of that ring, even if it has not
+    /// installed it, the sender does not know yet that this node gathers, and its join is awaited.
     pub(crate) fn on_merge_detect(
         &mut self,
         common: &mut Common,
@@ -319,8 +323,8 @@ impl Gather {
         self.update(common)
     }
 
-    /// Peers that are up and have not answered are left out. If all have answered and do not agree, they get one more
-    /// timeout. Then those that disagree with this node are left out.
+    /// Peers that are up and have not answered are left out. If all have answered and do not agree,
+    /// they get one more timeout. Then those that disagree with this node are left out.
     fn on_consensus_timeout(&mut self, common: &mut Common) -> Step {
         common.stats.consensus_timeouts += 1;
         common.arm_after(Timer::Consensus, common.settings.consensus);
@@ -354,8 +358,8 @@ impl Gather {
             .filter(move |member| !heard(member) && !self.is_kept_out(common, *member))
     }
 
-    /// Whether a member is not chosen because it is damped or its links are poor. It is not waited for, because it may
-    /// take long to answer.
+    /// Whether a member is not chosen because it is damped or its links are poor. It is not waited
+    /// for, because it may take long to answer.
     fn is_kept_out(&self, common: &Common, member: Member) -> bool {
         let objects = |&chosen: &Member| {
             common.reach.is_poor(chosen, member)
@@ -418,15 +422,17 @@ impl Gather {
         })
     }
 
-    /// Whether the choice leaves out a node that gathers, too, and that this node or a chosen member reaches. Links come up
-    /// and break pair by pair, so the missing ones get a short grace period.
+    /// Whether the choice leaves out a node that gathers, too, and that this node or a chosen
+    /// member reaches. Links come up and break pair by pair, so the missing ones get a short grace
+    /// period.
     fn may_still_be_linked(&self, common: &Common) -> bool {
         let near = |member| {
             self.chosen
                 .iter()
                 .any(|&chosen| common.reach.rows.says(chosen, member))
         };
-        // For unreachable members there is only indirect evidence: another member has received a join from them.
+        // For unreachable members there is only indirect evidence: another member has received a
+        // join from them.
         let gathers = |member| match common.reach.reaches(member) {
             true => self.proposals.contains_key(&member),
             false => {
@@ -443,8 +449,8 @@ impl Gather {
             && left_out.any(|member| gathers(member) && !self.is_kept_out(common, member))
     }
 
-    /// Accepts a proposed ring if its members are the ones that this node has chosen. If this node still waits for a
-    /// link, the proposer does not know that, and gets a join.
+    /// Accepts a proposed ring if its members are the ones that this node has chosen. If this node
+    /// still waits for a link, the proposer does not know that, and gets a join.
     pub(crate) fn on_commit_token(&mut self, common: &mut Common, token: CommitToken) -> Step {
         if !self.accepts(common, &token) {
             return Step::Stay;

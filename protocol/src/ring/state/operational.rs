@@ -1,4 +1,5 @@
-//! Operational: the ring is installed. The token circulates, and messages are sequenced, repaired and delivered.
+//! Operational: the ring is installed. The token circulates, and messages are sequenced, repaired
+//! and delivered.
 
 mod hold_cancel;
 mod merge_detection;
@@ -34,7 +35,8 @@ use crate::{
     wire::{FrameKind, Join, MergeDetect, Regular, Seq, Token},
 };
 
-/// After a loss, a late token may mean a failed link and not a queue, until so many visits have shown no other loss.
+/// After a loss, a late token may mean a failed link and not a queue, until so many visits have
+/// shown no other loss.
 const LOSSLESS_VISITS: u32 = 16;
 
 /// An installed ring (Amir et al. 1995, section 3).
@@ -48,13 +50,15 @@ pub(crate) struct Operational {
     flow: Flow,
     congestion: Congestion,
     relaying: Relaying,
-    /// Frames that were sequenced and are not sent yet; they are sent once the token has been processed.
+    /// Frames that were sequenced and are not sent yet; they are sent once the token has been
+    /// processed.
     batch: Vec<Bytes>,
     /// `token.aru` as it was forwarded at the previous visit.
     aru_prev: Seq,
     /// `token.seq` as it was forwarded at the previous visit.
     seq_prev: Seq,
-    /// What was stable here when the token was forwarded. When it comes back, all members know that.
+    /// What was stable here when the token was forwarded. When it comes back, all members know
+    /// that.
     stable_prev: Seq,
     /// At the last visit, this node requested its missing frames up to this sequence number.
     missed_to: Seq,
@@ -62,15 +66,16 @@ pub(crate) struct Operational {
     lossless_visits: u32,
     /// Visits in a row in which the whole ring was idle.
     idle_visits: u32,
-    /// When this node forwarded the token. `None` before the first time: other members may still have to install the
-    /// ring.
+    /// When this node forwarded the token. `None` before the first time: other members may still
+    /// have to install the ring.
     passed_at: Option<Instant>,
     /// The token has been round the installed ring, so it passes every hop.
     pub(super) has_rotated: bool,
-    /// The token was forwarded, and this node had sent last. So it comes back without being held, unless another member
-    /// sends.
+    /// The token was forwarded, and this node had sent last. So it comes back without being held,
+    /// unless another member sends.
     comes_back: bool,
-    /// A member had more to send than it might when the token was forwarded. So the token is not held.
+    /// A member had more to send than it might when the token was forwarded. So the token is not
+    /// held.
     pub(crate) is_saturated: bool,
     /// The token, while it is held here.
     held: Option<Token>,
@@ -115,11 +120,13 @@ impl Operational {
         }
     }
 
-    /// Handles a visit of the token. The token is new, and every frame that arrived before it has been handled.
+    /// Handles a visit of the token. The token is new, and every frame that arrived before it has
+    /// been handled.
     pub(crate) fn visit(&mut self, common: &mut Common, mut token: Token) {
         common.arm_after(Timer::TokenLoss, common.absence_max());
         common.timers.disarm(Timer::TokenHold);
-        // Requests left over from recovery: all members have these frames, so no visit would remove the requests.
+        // Requests left over from recovery: all members have these frames, so no visit would remove
+        // the requests.
         token.rtr.retain(|range| range.ring == token.ring);
         let installed = &mut common.installed;
         installed.high_seen = installed.high_seen.max(token.seq);
@@ -229,7 +236,8 @@ impl Operational {
         common.installed.stable = common.installed.stable.max(stable);
     }
 
-    /// Retransmits requested frames and sequences new ones, within the allowance. Returns the weight of these frames.
+    /// Retransmits requested frames and sequences new ones, within the allowance. Returns the
+    /// weight of these frames.
     fn send(&mut self, common: &mut Common, token: &mut Token) -> u32 {
         let limits = limits(common);
         let backlog = backlog(common, limits);
@@ -239,7 +247,8 @@ impl Operational {
             .allowance(token, common.installed.stable, backlog, limits);
         let room =
             u32::try_from(self.congestion.room().div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX);
-        // With two frames, a retransmission is a batch like the original, so that a loss of batches can be found.
+        // With two frames, a retransmission is a batch like the original, so that a loss of batches
+        // can be found.
         let again_max = Flow::again_max(allowance, backlog, limits).min(room.max(2));
         let again = request_list::serve(common, token, common.installed.ring, again_max);
         self.congestion.on_sent(again as usize * FRAME_BYTES_USUAL);
@@ -250,7 +259,8 @@ impl Operational {
         again + fresh
     }
 
-    /// Sequences messages that were queued while the token was held. The allowance is that of one visit.
+    /// Sequences messages that were queued while the token was held. The allowance is that of one
+    /// visit.
     fn send_more(&mut self, common: &mut Common, token: &mut Token) {
         let limits = limits(common);
         let backlog = backlog(common, limits);
@@ -266,8 +276,8 @@ impl Operational {
         update_aru(common, token);
     }
 
-    /// Sequences waiting messages, up to this weight and within the congestion window. Urgent ones may use the
-    /// second limit. Returns the weight.
+    /// Sequences waiting messages, up to this weight and within the congestion window. Urgent ones
+    /// may use the second limit. Returns the weight.
     fn sequence(
         &mut self,
         common: &mut Common,
@@ -297,8 +307,8 @@ impl Operational {
         fresh
     }
 
-    /// Sends the frames of this visit and forwards the token. In an accelerated ring the last frames follow the token. All
-    /// of this is one list of outputs, and nothing is interleaved.
+    /// Sends the frames of this visit and forwards the token. In an accelerated ring the last
+    /// frames follow the token. All of this is one list of outputs, and nothing is interleaved.
     fn pass(&mut self, common: &mut Common, mut token: Token) {
         let pace = self.pace(common, &token);
         self.seq_prev = token.seq;
@@ -328,9 +338,11 @@ impl Operational {
         self.want_token(common);
     }
 
-    /// How many frames of the batch follow the token, so that the next member starts while they are in flight (Babay and Amir 2016).
+    /// How many frames of the batch follow the token, so that the next member starts while they are
+    /// in flight (Babay and Amir 2016).
     fn following(&self, common: &Common) -> usize {
-        // Without a backlog, throughput is not the bottleneck. A safe message would wait one rotation longer.
+        // Without a backlog, throughput is not the bottleneck. A safe message would wait one
+        // rotation longer.
         let is_busy = common.packer.has_sendable() && !common.installed.awaits_stability();
         if !is_busy
             || !rules::accelerates(
@@ -386,7 +398,8 @@ impl Operational {
         }
         self.pacer.on_queued(common.now);
         if self.held.is_some() {
-            // More messages may follow at once. They are sent together once all pending inputs are handled.
+            // More messages may follow at once. They are sent together once all pending inputs are
+            // handled.
             common.timers.arm(Timer::TokenHold, common.now);
         }
         self.want_token(common);
@@ -457,7 +470,8 @@ impl Operational {
         let installed = common.installed.ring;
         if common.installed.has_member(from) {
             if notice.ring.seq > installed.seq {
-                // The member has continued without this node, so this ring's token will never come again.
+                // The member has continued without this node, so this ring's token will never come
+                // again.
                 return Step::gather(GatherCause::MergeDetected(from.node));
             }
             if notice.ring != installed {
@@ -491,7 +505,8 @@ impl Operational {
 
     /// How long the token may have been held since its last visit, or may still be held.
     pub(crate) fn hold(&self, common: &Common) -> Duration {
-        // A member that has requested the token, or has sent since, may keep it while it sends steadily.
+        // A member that has requested the token, or has sent since, may keep it while it sends
+        // steadily.
         let is_taken = self.is_requested() || self.pacer.last().sender != common.me.node;
         match self.passed_at {
             Some(passed_at) if self.comes_back && !is_taken => passed_at.since(common.visits.last),
@@ -499,7 +514,8 @@ impl Operational {
         }
     }
 
-    /// Delivers what this visit has made deliverable, and frees frames that no member can request any more.
+    /// Delivers what this visit has made deliverable, and frees frames that no member can request
+    /// any more.
     fn deliver_and_free(&self, common: &mut Common) {
         common.deliver_ready();
         let installed = &mut common.installed;
@@ -509,8 +525,9 @@ impl Operational {
     }
 }
 
-/// Assigns the next sequence number to the next frame and keeps the frame; the caller sends it. `None` if nothing may
-/// be sent, or if the queue here is full. `before`: see [`Common::next_frame`].
+/// Assigns the next sequence number to the next frame and keeps the frame; the caller sends it.
+/// `None` if nothing may be sent, or if the queue here is full. `before`: see
+/// [`Common::next_frame`].
 fn sequence_next(common: &mut Common, token: &mut Token, before: usize) -> Option<Bytes> {
     let seq = token.seq.next();
     if seq.since(common.installed.queue.released()) > SPAN_MAX || !common.packer.has_sendable() {
@@ -555,8 +572,8 @@ fn limits(common: &Common) -> FlowLimits {
     )
 }
 
-/// The local backlog in frames, capped at what one visit can send. A longer queue must not give this node a larger share
-/// than a node with a shorter queue.
+/// The local backlog in frames, capped at what one visit can send. A longer queue must not give
+/// this node a larger share than a node with a shorter queue.
 fn backlog(common: &Common, limits: FlowLimits) -> u32 {
     let frames = common
         .packer

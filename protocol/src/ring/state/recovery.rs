@@ -1,4 +1,5 @@
-//! Recovery: members that come from the same old ring get the same messages; then the new ring is installed.
+//! Recovery: members that come from the same old ring get the same messages; then the new ring is
+//! installed.
 
 use tracing::debug;
 
@@ -21,8 +22,9 @@ use crate::{
 
 /// From the second visit of the commit token to the installation (Amir et al. 1995, section 4.4).
 ///
-/// Old frames are retransmitted unchanged, with the id and the sequence numbers of the ring that ordered them. The new
-/// ring's token carries the requests for them. So a later attempt can use what this one has recovered, if this one fails.
+/// Old frames are retransmitted unchanged, with the id and the sequence numbers of the ring that
+/// ordered them. The new ring's token carries the requests for them. So a later attempt can use
+/// what this one has recovered, if this one fails.
 #[derive(Debug)]
 pub(crate) struct Recovery {
     pub(crate) retransmitter: TokenRetransmitter,
@@ -71,8 +73,8 @@ impl Recovery {
         }
     }
 
-    /// The commit token has come back to the representative after its second rotation: all members are in Recovery, and
-    /// the regular token starts.
+    /// The commit token has come back to the representative after its second rotation: all members
+    /// are in Recovery, and the regular token starts.
     pub(crate) fn on_commit_token(&mut self, common: &mut Common, token: &CommitToken) -> Step {
         let ours = token.ring == self.retransmitter.ring() && token.ring.rep == common.me.node;
         let mut is_new = || self.retransmitter.accept(common, u64::from(token.hop));
@@ -95,7 +97,8 @@ impl Recovery {
         request_list::request(common, &mut token, &lacking);
         let members = u16::try_from(self.retransmitter.members()).unwrap_or(u16::MAX);
         if lacking.is_empty() {
-            // From here on another member may install the ring, and deliver, because this one has everything.
+            // From here on another member may install the ring, and deliver, because this one has
+            // everything.
             common.installed.oblige(self.plan.nodes());
             token.complete = token.complete.saturating_add(1).min(members);
         } else if token.complete < members {
@@ -143,8 +146,8 @@ impl Recovery {
         }
     }
 
-    /// Ends the old configuration and installs the new one. The plan alone decides what is delivered in the old regular
-    /// and what in the transitional configuration (Moser et al. 1994).
+    /// Ends the old configuration and installs the new one. The plan alone decides what is
+    /// delivered in the old regular and what in the transitional configuration (Moser et al. 1994).
     pub(crate) fn install(self, common: &mut Common) -> TokenRetransmitter {
         let plan = self.plan;
         let members = self.retransmitter.route().to_vec();

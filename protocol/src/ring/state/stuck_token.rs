@@ -1,11 +1,12 @@
 //! A token that never reaches the next member, although probes and joins do.
 //!
-//! The same members would agree on the same ring again and again, and keep their quorum through the roll call. So a member whose
-//! successor does not acknowledge the token in two rings in a row finds out which end is at fault:
+//! The same members would agree on the same ring again and again, and keep their quorum through the
+//! roll call. So a member whose successor does not acknowledge the token in two rings in a row
+//! finds out which end is at fault:
 //!
 //! 1. It denies its link to the successor, and sends the token to all other members instead.
-//! 2. A member that receives this copy, and has not seen the token move on, denies the successor, too. Its join ends the attempt,
-//!    and the next ring is formed without the successor.
+//! 2. A member that receives this copy, and has not seen the token move on, denies the successor,
+//!    too. Its join ends the attempt, and the next ring is formed without the successor.
 //! 3. If no member reacts, the sender denies all of them, and they form the next ring without it.
 //!
 //! A member that only waits for its disk acknowledges the token, so it is not at fault.
@@ -25,10 +26,11 @@ use crate::{
 
 /// A ring counts if its token was not acknowledged for the token timeout divided by this.
 const UNANSWERED_DIVISOR: u32 = 4;
-/// Rings that must have failed before, if the link to the successor loses many packets or is late. Otherwise one.
+/// Rings that must have failed before, if the link to the successor loses many packets or is late.
+/// Otherwise one.
 const FAILURES_DOUBTFUL: u8 = 4;
-/// The other members have the token timeout divided by this to react, and get so many copies meanwhile. Before that, the
-/// successor gets copies as often.
+/// The other members have the token timeout divided by this to react, and get so many copies
+/// meanwhile. Before that, the successor gets copies as often.
 const REACTION_DIVISOR: u32 = 8;
 const COPIES: u32 = 4;
 
@@ -116,8 +118,8 @@ fn retransmit(common: &mut Common, retransmitter: &mut TokenRetransmitter) {
     common.arm_after(Timer::TokenRetransmit, reaction / COPIES);
 }
 
-/// `from` has given up a token of the ring of `members` that is being formed, and no later one has arrived here. Returns
-/// whether this node has denied its successor.
+/// `from` has given up a token of the ring of `members` that is being formed, and no later one has
+/// arrived here. Returns whether this node has denied its successor.
 pub(super) fn on_given_up(common: &mut Common, from: Member, members: &[Member]) -> bool {
     let successor = token_retransmitter::successor(members, from);
     let is_witness = members.contains(&from) && from != common.me && successor != common.me;

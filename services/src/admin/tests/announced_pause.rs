@@ -21,7 +21,8 @@ impl Member2 {
         Self { admin }
     }
 
-    /// A client of this node announces a pause. Returns its reply, if there is one already, and the messages.
+    /// A client of this node announces a pause. Returns its reply, if there is one already, and the
+    /// messages.
     fn announce(
         &mut self,
         nodeid: u32,

@@ -7,7 +7,8 @@ use crate::dlm::DlmUse;
 
 type Outcomes = Vec<(u32, Result<(), ErrorKind>)>;
 
-/// Nodes 1 to 3 in a ring. Each has a client, and messages are delivered to all members in the order in which they are sent.
+/// Nodes 1 to 3 in a ring. Each has a client, and messages are delivered to all members in the
+/// order in which they are sent.
 struct Ring {
     members: Vec<Admin>,
     others: [Others; 3],
@@ -40,8 +41,8 @@ impl Ring {
         &mut self.members[number as usize - 1]
     }
 
-    /// Clients request restarts at the same time: each pair is a node and the node that it names. Returns the replies, and
-    /// the nodes that leave for a restart.
+    /// Clients request restarts at the same time: each pair is a node and the node that it names.
+    /// Returns the replies, and the nodes that leave for a restart.
     fn restart(&mut self, requests: &[(u32, u32)]) -> (Outcomes, Vec<u32>) {
         let commands = requests
             .iter()

@@ -100,8 +100,8 @@ pub struct WriteJob {
     pub if_in_place: Option<KeyInPlace>,
 }
 
-/// An administrator may have copied the key by hand. That file keeps its owner and mode, and needs no
-/// free space.
+/// An administrator may have copied the key by hand. That file keeps its owner and mode, and needs
+/// no free space.
 #[derive(Debug)]
 pub struct KeyInPlace {
     /// The new key.

@@ -147,7 +147,8 @@ impl FileWriter {
         let mut queued = started.queued;
         let write = queued.write.clone();
         let is_replaced = self.waiting.iter().any(|other| other.is_like(&write));
-        // A write may fail after its record. If the file is then copied by hand, it has that agreement.
+        // A write may fail after its record. If the file is then copied by hand, it has that
+        // agreement.
         self.side_files.agreements = started.side_files.agreements;
         match result {
             Ok(()) => self.side_files.new_key = started.side_files.new_key,

@@ -32,7 +32,8 @@ pub(crate) struct NodeStats<'a> {
 pub struct SocketStats {
     /// The links of this node, and whether each has a socket.
     pub links: BTreeMap<LinkId, bool>,
-    /// The number of datagrams to each address that the system has refused to send, since the start.
+    /// The number of datagrams to each address that the system has refused to send, since the
+    /// start.
     pub unsent: Vec<(LinkAddress, u64)>,
 }
 
@@ -187,7 +188,8 @@ impl StatsSnapshot {
         }
     }
 
-    /// Adds all keys that corosync has for a link. `unsent`: the number of datagrams that the system has refused to send.
+    /// Adds all keys that corosync has for a link. `unsent`: the number of datagrams that the
+    /// system has refused to send.
     fn link(
         &mut self,
         prefix: &str,
@@ -230,8 +232,8 @@ impl StatsSnapshot {
             self.count(prefix, &format!("{name}_packets"), count.datagrams);
             self.count(prefix, &format!("{name}_bytes"), count.bytes);
         }
-        // Refused datagrams are not counted by kind: all count as data. None is passed to the system twice; the ring
-        // retransmits what is needed.
+        // Refused datagrams are not counted by kind: all count as data. None is passed to the
+        // system twice; the ring retransmits what is needed.
         self.count(prefix, "tx_total_errors", unsent);
         self.count(prefix, "rx_total_retries", 0);
         for kind in ["data", "ping", "pong", "pmtu"] {
@@ -245,8 +247,8 @@ impl StatsSnapshot {
         }
     }
 
-    /// Adds what corosync has no keys for: the quality of the link to a peer, whether frames take it, and for how long it
-    /// has been connected or not.
+    /// Adds what corosync has no keys for: the quality of the link to a peer, whether frames take
+    /// it, and for how long it has been connected or not.
     fn quality(&mut self, prefix: &str, now: Instant, link: &LinkStatus) {
         let quality = match link.quality {
             Quality::Good => "good",
@@ -297,7 +299,8 @@ impl StatsSnapshot {
         self.count32(prefix, "sent", u32::try_from(sent).unwrap_or(u32::MAX));
     }
 
-    /// Adds a key to `stats.schedmiss`: the daemon was not scheduled for `delay`, until `unix_time` (since 1970).
+    /// Adds a key to `stats.schedmiss`: the daemon was not scheduled for `delay`, until `unix_time`
+    /// (since 1970).
     pub(super) fn miss(&mut self, index: usize, unix_time: Duration, delay: Duration) {
         let prefix = &format!("stats.schedmiss.{index}");
         let timestamp = u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX);

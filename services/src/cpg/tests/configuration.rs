@@ -109,8 +109,9 @@ fn a_partition_with_changes_on_both_sides_merges_into_what_is_true() {
 
 #[test]
 fn a_node_that_comes_straight_from_the_old_ring_sees_the_others_go_and_come() {
-    // Node 2 was alone for a while, and node 1 did not detect it: node 1 goes from one common ring to the next. Node 1
-    // cannot know what node 2 delivered in between, so the processes of node 2 leave and join again.
+    // Node 2 was alone for a while, and node 1 did not detect it: node 1 goes from one common ring
+    // to the next. Node 1 cannot know what node 2 delivered in between, so the processes of node 2
+    // leave and join again.
     let mut bus = Bus::ring_of(&[1, 2]);
     let (a, b) = (bus.member(1, "g", 10), bus.member(2, "g", 20));
     bus.member(2, "g", 21);
@@ -179,7 +180,8 @@ fn a_process_that_joins_and_ends_during_a_sync_leaves_no_ghost() {
 
 #[test]
 fn a_node_that_joins_and_goes_within_one_round_leaves_no_ghost() {
-    // Node 3 reports a process, and its report is delivered. Then node 3 is lost before the sync is complete.
+    // Node 3 reports a process, and its report is delivered. Then node 3 is lost before the sync is
+    // complete.
     let mut bus = Bus::ring_of(&[1, 2]);
     let a = bus.member(1, "g", 10);
     bus.start(3);
@@ -199,7 +201,8 @@ fn a_node_that_joins_and_goes_within_one_round_leaves_no_ghost() {
 
 #[test]
 fn an_aborted_round_loses_no_change() {
-    // Node 3 is lost. Node 2 is lost during the following sync. Clients are informed of both when a sync completes.
+    // Node 3 is lost. Node 2 is lost during the following sync. Clients are informed of both when a
+    // sync completes.
     let mut bus = Bus::ring_of(&[1, 2, 3]);
     let a = bus.member(1, "g", 10);
     bus.member(2, "g", 20);

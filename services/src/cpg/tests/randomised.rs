@@ -75,7 +75,8 @@ fn run(acts: Vec<Act>) {
             Act::Restart(node) => {
                 bus.start(node);
                 clients.retain(|client| client.node != node);
-                // The node returns to a ring with all nodes, so that the watchers' views can be compared.
+                // The node returns to a ring with all nodes, so that the watchers' views can be
+                // compared.
                 bus.form(&NODES);
                 let again = bus.connect(node);
                 assert_eq!(bus.join(again, "n0", 100 + node), CsError::Ok);

@@ -53,7 +53,8 @@ impl Single {
     }
 }
 
-/// The request with this id; zeros are valid in all its fields. `None`: the service has no such request.
+/// The request with this id; zeros are valid in all its fields. `None`: the service has no such
+/// request.
 fn request(service: Service, id: i32) -> Option<Request> {
     let mut bytes = vec![0; 1024];
     bytes[..4].copy_from_slice(&id.to_ne_bytes());
@@ -74,7 +75,8 @@ fn request(service: Service, id: i32) -> Option<Request> {
     }
 }
 
-/// Sends a request as this user and group to a new node. Returns whether it was refused; then nothing else may happen.
+/// Sends a request as this user and group to a new node. Returns whether it was refused; then
+/// nothing else may happen.
 fn is_refused(service: Service, request: &Request, uid: u32, gid: u32) -> bool {
     let mut single = node();
     single.connect_as(CLIENT, service, uid, gid);
@@ -260,8 +262,9 @@ fn only_root_writes_keys_that_run_commands_or_grant_access() {
 
 #[test]
 fn pacemakers_daemons_get_what_they_need_without_a_section_for_them() {
-    // All that pacemaker 2 and 3 call in the daemons that run as hacluster: pacemaker-based, -attrd and -controld.
-    // pacemakerd and pacemaker-fenced run as root; only pacemakerd uses cfg, and writes to cmap.
+    // All that pacemaker 2 and 3 call in the daemons that run as hacluster: pacemaker-based, -attrd
+    // and -controld. pacemakerd and pacemaker-fenced run as root; only pacemakerd uses cfg, and
+    // writes to cmap.
     let calls: [(Service, &[i32]); 3] = [
         // cpg_join, cpg_leave, cpg_mcast_joined, cpg_local_get, cpg_finalize
         (Service::Cpg, &[0, 1, 2, 4, 8]),

@@ -1,10 +1,10 @@
 //! The settings that must be equal on all nodes.
 //!
-//! A reload compares them in full, so that a refusal names each key with its values. When a ring forms, the nodes
-//! compare a hash of each section only.
+//! A reload compares them in full, so that a refusal names each key with its values. When a ring
+//! forms, the nodes compare a hash of each section only.
 //!
-//! The table of keys in the crate `config` says which keys these are. This module adds the node list
-//! and the cluster key, which changes without a new file.
+//! The table of keys in the crate `config` says which keys these are. This module adds the node
+//! list and the cluster key, which changes without a new file.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,9 +28,9 @@ pub(crate) struct CommonSettings {
     pub(crate) values: BTreeMap<String, SettingValue>,
 }
 
-/// One hash for each section of the configuration. Equal sections have equal hashes. Different sections may collide,
-/// but rarely. That is enough to detect mistakes; the digest does not protect against attacks, because members trust
-/// each other.
+/// One hash for each section of the configuration. Equal sections have equal hashes. Different
+/// sections may collide, but rarely. That is enough to detect mistakes; the digest does not protect
+/// against attacks, because members trust each other.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Digest([u64; SECTIONS.len()]);
 
@@ -109,7 +109,8 @@ impl Digest {
     }
 }
 
-/// FNV-1a with 64 bits. Unlike the standard library's hasher, it gives the same value in every release.
+/// FNV-1a with 64 bits. Unlike the standard library's hasher, it gives the same value in every
+/// release.
 pub(super) fn hash(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u64 {
     let mut hasher = FnvHasher::default();
     for part in parts {

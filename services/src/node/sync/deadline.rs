@@ -1,11 +1,12 @@
 //! The limit on how long a sync waits for a member.
 //!
-//! A member that has failed stops the token, and the ring drops it. This limit is for one that passes the token on but never
-//! sends what it owes, because of a bug.
+//! A member that has failed stops the token, and the ring drops it. This limit is for one that
+//! passes the token on but never sends what it owes, because of a bug.
 //!
-//! A timer alone cannot end the wait: all members must end it at the same position in the total order. So members that have
-//! waited send numbered reminders, and the delivery of the last one ends it. A member sends a number only after the one before
-//! was delivered. So however long the token is stalled, as in an announced pause, that counts as one interval.
+//! A timer alone cannot end the wait: all members must end it at the same position in the total
+//! order. So members that have waited send numbered reminders, and the delivery of the last one
+//! ends it. A member sends a number only after the one before was delivered. So however long the
+//! token is stalled, as in an announced pause, that counts as one interval.
 
 use protocol::Instant;
 
@@ -38,7 +39,8 @@ impl Deadline {
         self.due
     }
 
-    /// Returns the number of the reminder to send, if one is due. `is_owed`: whether the wait is for a member now.
+    /// Returns the number of the reminder to send, if one is due. `is_owed`: whether the wait is
+    /// for a member now.
     pub(super) fn handle_timeout(&mut self, now: Instant, is_owed: bool) -> Option<u32> {
         self.due.filter(|due| *due <= now)?;
         self.due = Some(now + ANSWER_MAX);

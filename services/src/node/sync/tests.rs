@@ -199,7 +199,8 @@ fn survivors_are_the_members_of_every_configuration_in_between() {
         let _ = barrier.handle_message(id(node), &done(4, 0));
     }
     complete(&mut barrier, id(3), &done(4, 0));
-    // C drops out of a round that never completes, and is back in the next one. B restarts as a new incarnation.
+    // C drops out of a round that never completes, and is back in the next one. B restarts as a new
+    // incarnation.
     barrier.interrupt(&[a, b]);
     begin(&mut barrier, 8, &[a, b], &[]);
     barrier.interrupt(&[a]);

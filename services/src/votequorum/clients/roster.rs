@@ -71,7 +71,8 @@ impl Roster {
         let verdict = node.count();
         let device = match state {
             NodeState::Dead => Device::default(),
-            // A client on this node sees the effect of its calls immediately, not only when the ring has delivered them.
+            // A client on this node sees the effect of its calls immediately, not only when the
+            // ring has delivered them.
             _ if nodeid == this => local_device.state(),
             _ => vote_report.device,
         };
@@ -97,8 +98,9 @@ impl Roster {
             .with(InfoFlags::QDEVICE_ALIVE, device.alive)
             .with(InfoFlags::QDEVICE_CAST_VOTE, device.casts)
             .with(InfoFlags::QDEVICE_MASTER_WINS, device.master_wins);
-        // With ffsplit, corosync-qdevice exits unless each listed node and the device have one vote. So a node or device whose
-        // votes do not count at the moment is reported with those of the file.
+        // With ffsplit, corosync-qdevice exits unless each listed node and the device have one
+        // vote. So a node or device whose votes do not count at the moment is reported with those
+        // of the file.
         let seat = voter_set.seat(nodeid).or(settings.voter_set.seat(nodeid));
         let votes = seat
             .or(vote_report.wish.file.seat(nodeid))

@@ -1,6 +1,8 @@
-//! The arbiters of this node's cluster: which side it claims from them and when, and what their grants are worth.
+//! The arbiters of this node's cluster: which side it claims from them and when, and what their
+//! grants are worth.
 //!
-//! Safety rests on [`protocol::arbiter`] and on [`Arbiters::backing`]. The rest decides which side wins, and how soon.
+//! Safety rests on [`protocol::arbiter`] and on [`Arbiters::backing`]. The rest decides which side
+//! wins, and how soon.
 
 use std::time::Duration;
 
@@ -57,7 +59,8 @@ const RENEW: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(50);
 /// An arbiter that has not answered for this long is reported.
 const SILENCE: Duration = Duration::from_secs(3);
-/// A side with too few grants gives them up after this time, and then waits for up to twice as long.
+/// A side with too few grants gives them up after this time, and then waits for up to twice as
+/// long.
 const SPLIT_VOTE: Duration = Duration::from_secs(1);
 
 impl Arbiters {
@@ -134,7 +137,8 @@ impl Arbiters {
         }
     }
 
-    /// Sends the claims that are due, and reports what has changed. Returns whether the claimed side has.
+    /// Sends the claims that are due, and reports what has changed. Returns whether the claimed
+    /// side has.
     pub(super) fn advance(&mut self, now: Instant, out: &mut Outbox) -> bool {
         let holding = self
             .contacts
@@ -229,8 +233,9 @@ impl Arbiters {
         }
     }
 
-    /// Until when no other partition can have quorum, if the claimed side wins with the arbiters. Such a partition would have to
-    /// share a node with one of the grants, and wait for that node's promise: `promised` has when each ends.
+    /// Until when no other partition can have quorum, if the claimed side wins with the arbiters.
+    /// Such a partition would have to share a node with one of the grants, and wait for that node's
+    /// promise: `promised` has when each ends.
     pub(super) fn backing(&self, now: Instant, promised: impl Fn(NodeId) -> Instant) -> Instant {
         let end = |grant: &Grant| {
             let others = grant.side.iter().filter(|node| **node != self.this.node);

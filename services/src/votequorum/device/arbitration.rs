@@ -1,4 +1,5 @@
-//! Connects the [`Arbiters`] to the ring: they act as its quorum device, and as one more member in the roll call.
+//! Connects the [`Arbiters`] to the ring: they act as its quorum device, and as one more member in
+//! the roll call.
 //!
 //! ```text
 //!   the peer falls silent    claim {this node}    the ring is given up      its lease is over: new view
@@ -7,7 +8,8 @@
 //!                            the grant renews this node's lease from here on
 //! ```
 //!
-//! The times are those of `corosync.toml`; the side that is not preferred claims at the time in brackets.
+//! The times are those of `corosync.toml`; the side that is not preferred claims at the time in
+//! brackets.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -29,7 +31,8 @@ pub(crate) struct Arbitration {
     preferred: Option<NodeId>,
     /// The latest promise of each other node.
     promises: BTreeMap<NodeId, Promise>,
-    /// The members that were present when the side was last chosen. `None`: the votes have changed since.
+    /// The members that were present when the side was last chosen. `None`: the votes have changed
+    /// since.
     present: Option<Side>,
     /// Whether the claimed side has quorum with the arbiters.
     is_winning: bool,
@@ -63,8 +66,8 @@ pub(crate) struct Situation<'a> {
 const TIE_DELAY: Duration = Duration::from_millis(250);
 
 impl Arbitration {
-    /// Chooses the arbiters of the oldest voter set in force that has a device, or else those of the
-    /// file. `None`: there are none, or this node does not know their addresses.
+    /// Chooses the arbiters of the oldest voter set in force that has a device, or else those of
+    /// the file. `None`: there are none, or this node does not know their addresses.
     pub(super) fn select(
         before: Option<Self>,
         this: Member,
@@ -82,7 +85,8 @@ impl Arbitration {
         }
         let (used, promises) = before.map(|it| (it.arbiters, it.promises)).unzip();
         let arbiters = match used {
-            // If the key file is new, the administrator should see the result now, not after a restart.
+            // If the key file is new, the administrator should see the result now, not after a
+            // restart.
             Some(used) if used.id() == of_file && used.are(&listed.arbiters) => used,
             // The file has others already, but the change still needs the vote of these.
             Some(used) if used.id() != of_file && used.id() == in_force => used,
@@ -158,7 +162,8 @@ impl Arbitration {
         })
     }
 
-    /// Asks for the vote without the members that have fallen silent, long before the ring gives them up.
+    /// Asks for the vote without the members that have fallen silent, long before the ring gives
+    /// them up.
     fn choose_side(&mut self, now: Instant, situation: &Situation<'_>, votes: &VoteState) {
         // By then, members that can be reached have answered the roll call with a promise.
         let silence_max = situation.absence_max * 11 / 20;
@@ -218,7 +223,8 @@ fn of_side<'a>(state: &'a VoteState, side: &Side) -> Tally<'a> {
         .only(|member| side.iter().any(|node| node.get() == member.node))
 }
 
-/// Whether the side has most votes of the last view, or half of them and the preferred node, by default the lowest.
+/// Whether the side has most votes of the last view, or half of them and the preferred node, by
+/// default the lowest.
 fn is_preferred(ring: &Situation<'_>, side: &Side, preferred: Option<NodeId>) -> bool {
     let votes = |node: u32| {
         ring.node

@@ -1,4 +1,5 @@
-//! The quorum device of this node: a local client that registers and must then poll regularly, or the arbiters.
+//! The quorum device of this node: a local client that registers and must then poll regularly, or
+//! the arbiters.
 
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ pub(super) struct LocalDevice {
     state: Device,
     /// `master_wins` in the settings. The device itself may have set another value since.
     master_wins: bool,
-    /// The state that was sent to the others and is not delivered yet. There is only one at a time, so a device cannot
-    /// flood the ring.
+    /// The state that was sent to the others and is not delivered yet. There is only one at a time,
+    /// so a device cannot flood the ring.
     announced: Option<Device>,
     /// When the device counts as dead, unless it polls first.
     deadline: Option<Instant>,
@@ -63,8 +64,8 @@ impl LocalDevice {
         self.deadline
     }
 
-    /// Starts a registration and returns the name to multicast. `Err` is the reply if there is nothing to send; it may
-    /// be [`CsError::Ok`].
+    /// Starts a registration and returns the name to multicast. `Err` is the reply if there is
+    /// nothing to send; it may be [`CsError::Ok`].
     pub(super) fn register(
         &mut self,
         name: DeviceName,
@@ -89,8 +90,8 @@ impl LocalDevice {
         self.registering.as_ref().map(|pending| &pending.name)
     }
 
-    /// The registration was delivered. `taken`: another node has registered another name. Returns the client that waits
-    /// for the reply.
+    /// The registration was delivered. `taken`: another node has registered another name. Returns
+    /// the client that waits for the reply.
     pub(super) fn registered(&mut self, name: &DeviceName, taken: bool) -> Option<ClientId> {
         if !taken {
             self.name = Some(name.clone());
@@ -127,7 +128,8 @@ impl LocalDevice {
         };
     }
 
-    /// The device consists of these arbiters from now on, or of none with 0. Returns whether that is new.
+    /// The device consists of these arbiters from now on, or of none with 0. Returns whether that
+    /// is new.
     pub(super) fn use_arbiters(&mut self, arbiters: u64) -> bool {
         if self.state.arbiters == arbiters {
             return false;
@@ -146,8 +148,8 @@ impl LocalDevice {
         true
     }
 
-    /// What the arbiters say in this configuration. `is_final`: the verdict need not wait for their vote. Returns whether the
-    /// state has changed.
+    /// What the arbiters say in this configuration. `is_final`: the verdict need not wait for their
+    /// vote. Returns whether the state has changed.
     pub(super) fn report_arbiters(&mut self, is_alive: bool, casts: bool, is_final: bool) -> bool {
         self.deadline = None;
         let polled = self.state.polled || casts || is_final;
@@ -192,22 +194,24 @@ impl LocalDevice {
             .is_some_and(|announced| announced != self.state)
     }
 
-    /// A new configuration starts. The device's last vote, and the state that was in transit, belong to the old one.
+    /// A new configuration starts. The device's last vote, and the state that was in transit,
+    /// belong to the old one.
     pub(super) fn ask_again(&mut self) {
         self.announced = None;
         self.state.polled = false;
         self.state.casts = false;
     }
 
-    /// The device must vote in the new configuration. `until`: when it counts as dead if it has not polled.
+    /// The device must vote in the new configuration. `until`: when it counts as dead if it has not
+    /// polled.
     pub(super) fn await_poll(&mut self, until: Instant) {
         if self.state.alive && !self.state.polled {
             self.deadline = Some(until);
         }
     }
 
-    /// Whether the device votes for this node, if that has changed since the last call. In a new configuration, it has not
-    /// changed before the device has polled or is dead.
+    /// Whether the device votes for this node, if that has changed since the last call. In a new
+    /// configuration, it has not changed before the device has polled or is dead.
     pub(super) fn news(&mut self) -> Option<NodeEvent> {
         let Device {
             registered,

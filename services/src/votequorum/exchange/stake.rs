@@ -3,10 +3,12 @@
 use protocol::wire::Stake;
 use votes::NodeVotes;
 
-/// The votes that this node contributes to a ring, in halves of a vote: the tie-breaker has one half more. While the node
-/// waits for all, only a ring of all nodes has quorum. With `two_node` a ring still prefers both nodes.
+/// The votes that this node contributes to a ring, in halves of a vote: the tie-breaker has one
+/// half more. While the node waits for all, only a ring of all nodes has quorum. With `two_node` a
+/// ring still prefers both nodes.
 pub(super) fn of(node: &NodeVotes) -> Stake {
-    // Nodes that know a proposal to be decided no longer reach the voters that it removes. The others must follow them.
+    // Nodes that know a proposal to be decided no longer reach the voters that it removes. The
+    // others must follow them.
     let own = node.own();
     let voter_set = own
         .known
@@ -14,8 +16,8 @@ pub(super) fn of(node: &NodeVotes) -> Stake {
         .last()
         .map_or(node.voter_set(), |latest| latest);
     let expected = u64::from(voter_set.expected());
-    // A stake has room for 32,767 votes. More of them are scaled down, and rounded so that no ring seems to have quorum
-    // that has none.
+    // A stake has room for 32,767 votes. More of them are scaled down, and rounded so that no ring
+    // seems to have quorum that has none.
     let scale = (2 * expected).div_ceil(u16::MAX.into()).max(1);
     let fit = |halves: u64| u16::try_from(halves).unwrap_or(u16::MAX);
     let halves = |votes: u32| fit(2 * u64::from(votes) / scale);

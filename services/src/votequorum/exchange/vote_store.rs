@@ -1,15 +1,17 @@
 //! Votes on stable storage, and the announcement that they are stored.
 //!
 //! A proposed voter set is pending until enough members have announced that they have stored it
-//! ([`Change::Stored`](votes::Change::Stored)). So quorum never depends on votes that nodes would forget if they crashed
-//! together. A node that cannot write to its disk announces nothing.
+//! ([`Change::Stored`](votes::Change::Stored)). So quorum never depends on votes that nodes would
+//! forget if they crashed together. A node that cannot write to its disk announces nothing.
 //!
-//! The record also holds how long other nodes may rely on quorum after this one has stopped. Its next incarnation waits for
-//! that time. Leases are longer than usual in a ring that needs a poor link.
+//! The record also holds how long other nodes may rely on quorum after this one has stopped. Its
+//! next incarnation waits for that time. Leases are longer than usual in a ring that needs a poor
+//! link.
 //!
-//! It has the addresses of the voters, too. A node whose file lacks a voter must still reach it: otherwise the two could never
-//! form the ring that takes its vote away. If none of its files has listed that voter, it gets the addresses from the members of
-//! its ring. A removed node stays among them while it may hold a lease.
+//! It has the addresses of the voters, too. A node whose file lacks a voter must still reach it:
+//! otherwise the two could never form the ring that takes its vote away. If none of its files has
+//! listed that voter, it gets the addresses from the members of its ring. A removed node stays
+//! among them while it may hold a lease.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -48,11 +50,11 @@ pub(super) struct VoteStore {
     decided_number: u64,
     /// The last proposal that this node has announced as stored in this configuration.
     announced: Option<Version>,
-    /// The record on disk was unreadable, or of another cluster. The cause may be a slow disk or a typing mistake, so the record
-    /// stays until this node knows a voter set.
+    /// The record on disk was unreadable, or of another cluster. The cause may be a slow disk or a
+    /// typing mistake, so the record stays until this node knows a voter set.
     spares_record: bool,
-    /// The longest lease that other nodes may hold if this node stops. An incarnation that finds no record expects the
-    /// length that follows from the configuration file.
+    /// The longest lease that other nodes may hold if this node stops. An incarnation that finds no
+    /// record expects the length that follows from the configuration file.
     lease: Duration,
     /// The last address of each node that was listed, here or on a member.
     addresses: VoterAddresses,
@@ -71,7 +73,8 @@ impl VoteStore {
         store
     }
 
-    /// Takes what earlier incarnations of this node have stored, and returns what of it counts in this cluster.
+    /// Takes what earlier incarnations of this node have stored, and returns what of it counts in
+    /// this cluster.
     pub(super) fn restore(&mut self, history: VoteHistory) -> VoteHistory {
         self.spares_record = history != VoteHistory::FirstStart;
         match &history {
@@ -146,8 +149,8 @@ impl VoteStore {
         self.addresses.extend(offered);
     }
 
-    /// A configuration starts, so this node must announce again what it has stored. `lease`: the longest lease of the
-    /// members and of lost nodes.
+    /// A configuration starts, so this node must announce again what it has stored. `lease`: the
+    /// longest lease of the members and of lost nodes.
     pub(super) fn begin(&mut self, lease: Duration) {
         self.announced = None;
         self.lease = lease;
@@ -166,7 +169,8 @@ impl VoteStore {
         self.lease
     }
 
-    /// Writes a new record if the votes have changed or `lease` is longer. `holds`: whether a node may hold a lease.
+    /// Writes a new record if the votes have changed or `lease` is longer. `holds`: whether a node
+    /// may hold a lease.
     pub(super) fn write(
         &mut self,
         node: &NodeVotes,
@@ -239,7 +243,8 @@ impl VoteStore {
         self.decided_number
     }
 
-    /// Whether the proposal with this version must be announced as stored now. `true` once in each configuration.
+    /// Whether the proposal with this version must be announced as stored now. `true` once in each
+    /// configuration.
     pub(super) fn take_announcement(&mut self, version: Version) -> bool {
         self.stored == self.number && self.announced.replace(version) != Some(version)
     }

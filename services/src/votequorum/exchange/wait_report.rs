@@ -15,7 +15,8 @@ pub(crate) struct WaitReport {
 }
 
 impl WaitReport {
-    /// Records the present obstacle. Returns the event for one that is new and will not pass by itself.
+    /// Records the present obstacle. Returns the event for one that is new and will not pass by
+    /// itself.
     pub(super) fn update(&mut self, now: Instant, obstacle: Option<Obstacle>) -> Option<NodeEvent> {
         if obstacle != self.obstacle {
             // Every change passes through differing files and unfinished writes.

@@ -1,7 +1,9 @@
-//! The lease inquiry: members that wait for the lease of a lost node ask that node whether it still has one.
+//! The lease inquiry: members that wait for the lease of a lost node ask that node whether it still
+//! has one.
 //!
-//! A node that was left out for a poor link knows at once that it has no quorum. Without the inquiry, the others would wait for
-//! as long as they wait for a silent node. It does not use a ring, but single frames between two nodes that have a session.
+//! A node that was left out for a poor link knows at once that it has no quorum. Without the
+//! inquiry, the others would wait for as long as they wait for a silent node. It does not use a
+//! ring, but single frames between two nodes that have a session.
 //!
 //! | bytes  | field   | note                                                                   |
 //! |--------|---------|------------------------------------------------------------------------|

@@ -1,4 +1,5 @@
-//! Two nodes with a quorum device: reply codes, its vote, and the loss of the vote if it does not poll.
+//! Two nodes with a quorum device: reply codes, its vote, and the loss of the vote if it does not
+//! poll.
 
 use ipc::message::cmap::{self, Found, Value};
 
@@ -221,7 +222,8 @@ fn a_new_configuration_waits_for_its_device_and_the_old_view_goes_on_meanwhile()
     assert_eq!(cluster.told(votes), ["3 1 1M 2D 0M 9"]);
     assert_eq!(cluster.told(quorum), ["7 1.8 [1] [] [2]", "6 1 1.8 [1]"]);
 
-    // The device does not poll: quorum ends with the lease, and the wait for the device ends with its timeout.
+    // The device does not poll: quorum ends with the lease, and the wait for the device ends with
+    // its timeout.
     cluster.form(&[1, 2]);
     cluster.settle();
     cluster.told(votes);

@@ -244,7 +244,8 @@ fn a_lost_node_is_believed_that_it_has_no_lease_only_from_a_ring_of_its_own() {
 
 #[test]
 fn a_client_that_begins_to_listen_while_the_token_is_late_is_told_what_the_others_were() {
-    // If the token does arrive, for example after a short pause of this node, no further event follows.
+    // If the token does arrive, for example after a short pause of this node, no further event
+    // follows.
     let mut cluster = Cluster::of(options(3));
     let (_, earlier) = cluster.listen(1);
     cluster.pass(milliseconds(1_300));
@@ -366,7 +367,8 @@ fn nodes_that_restart_together_wait_for_all_that_are_absent() {
 
 #[test]
 fn a_node_that_restarts_waits_for_the_leases_of_a_ring_that_needed_a_poor_link() {
-    // Node 3 is absent, so the others need the poor link between them. Their ring waits four times as long for its token.
+    // Node 3 is absent, so the others need the poor link between them. Their ring waits four times
+    // as long for its token.
     let mut cluster = Cluster::of(options(3));
     cluster.lose(&[3]);
     [1, 2]
@@ -512,8 +514,8 @@ fn quorum_that_members_may_have_heard_of_and_this_node_never_is_waited_for() {
 
 #[test]
 fn quorum_that_others_had_after_a_sync_that_ended_without_this_node_is_waited_for() {
-    // Found by the randomised simulation, seed 46389: node 1 was isolated before the last message of the sync that the
-    // others completed.
+    // Found by the randomised simulation, seed 46389: node 1 was isolated before the last message
+    // of the sync that the others completed.
     let mut cluster = Cluster::apart(Options {
         tie_breaker: Some(TieBreaker::Lowest),
         ..options(2)

@@ -1,7 +1,7 @@
 //! Bar charts that compare this daemon with corosync, as SVG.
 //!
-//! The values of one chart span orders of magnitude. So each pair of bars has its own linear scale from zero, and each bar is
-//! labelled with its value.
+//! The values of one chart span orders of magnitude. So each pair of bars has its own linear scale
+//! from zero, and each bar is labelled with its value.
 
 use std::error::Error;
 
@@ -93,8 +93,8 @@ const DAEMONS: [(&str, RGBColor); 2] = [
 ];
 const TEXT: RGBColor = RGBColor(0x1F, 0x23, 0x28);
 const MUTED: RGBColor = RGBColor(0x59, 0x63, 0x6E);
-/// Replaces the background, [`TEXT`] and [`MUTED`]. The background is opaque, so the chart is also readable if the page's theme
-/// differs from the system's.
+/// Replaces the background, [`TEXT`] and [`MUTED`]. The background is opaque, so the chart is also
+/// readable if the page's theme differs from the system's.
 const DARK_THEME: &str = r##"<style>@media (prefers-color-scheme: dark) {
 [fill="#FFFFFF"] { fill: #0D1117 } [fill="#1F2328"] { fill: #F0F6FC } [fill="#59636E"] { fill: #9198A1 }
 }</style>"##;

@@ -1,7 +1,8 @@
 //! The figures of a node failure: the time until the survivors have the new membership.
 //!
-//! Each trial has a new cluster. A trial mostly waits for timeouts, so a few run at the same time. Their faults are staggered,
-//! and none is injected before all clusters have started, so that they rarely compete for the CPUs.
+//! Each trial has a new cluster. A trial mostly waits for timeouts, so a few run at the same time.
+//! Their faults are staggered, and none is injected before all clusters have started, so that they
+//! rarely compete for the CPUs.
 
 use std::{panic::resume_unwind, thread, time::Duration};
 
@@ -148,8 +149,9 @@ fn with_the_same_file() -> [Contender; 2] {
     ]
 }
 
-/// Measures each outage with each contender. The README gets the first three: this daemon with fast failure detection, and
-/// those of [`with_the_same_file`]. Also returns the medians, by outage and contender.
+/// Measures each outage with each contender. The README gets the first three: this daemon with fast
+/// failure detection, and those of [`with_the_same_file`]. Also returns the medians, by outage and
+/// contender.
 fn compare(
     contenders: &[Contender],
     measure: impl Fn(&Contender, Outage) -> Vec<Duration>,
@@ -192,7 +194,8 @@ fn compare(
     (section, medians)
 }
 
-/// Runs the trials in batches. The clusters of a batch are prepared together. Then their trials start `stagger` apart.
+/// Runs the trials in batches. The clusters of a batch are prepared together. Then their trials
+/// start `stagger` apart.
 fn overlap<T: Send>(
     trials: usize,
     stagger: Duration,

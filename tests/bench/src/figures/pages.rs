@@ -1,4 +1,5 @@
-//! Writes the generated parts of `README.md` and `performance.md`. Text outside the markers is not changed.
+//! Writes the generated parts of `README.md` and `performance.md`. Text outside the markers is not
+//! changed.
 
 use std::{
     fs,

@@ -1,7 +1,8 @@
 //! The points of the matrix: a network, and what clients send over it.
 //!
-//! A point is written as words such as `nodes=8 rtt=20 rate=50`. A word with several values, `rtt=2,20`, stands for one point
-//! with each. Keys that are left out have the values of [`Point::default`].
+//! A point is written as words such as `nodes=8 rtt=20 rate=50`. A word with several values,
+//! `rtt=2,20`, stands for one point with each. Keys that are left out have the values of
+//! [`Point::default`].
 
 use std::{fmt, str::FromStr, time::Duration};
 

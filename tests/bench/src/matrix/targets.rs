@@ -1,4 +1,5 @@
-//! What this daemon must reach in the matrix. Each figure is a ratio within one run, so it depends little on the machine.
+//! What this daemon must reach in the matrix. Each figure is a ratio within one run, so it depends
+//! little on the machine.
 
 use std::fmt;
 

@@ -81,7 +81,8 @@ impl Testbed {
         median_by((0..21).map(trip).collect(), |time| *time)
     }
 
-    /// Measures for `duration` after a warm-up. Returns the testbed too, unless the cluster is not as it was before.
+    /// Measures for `duration` after a warm-up. Returns the testbed too, unless the cluster is not
+    /// as it was before.
     pub(super) fn measure(mut self, point: &Point, duration: Duration) -> (Outcome, Option<Self>) {
         let cluster = self.0.cluster();
         let mut groups = vec![Group::start(
@@ -148,7 +149,8 @@ fn shape(network: &Network, topology: &Topology) {
 }
 
 impl Outcome {
-    /// `groups`: the tallies of the point's clients, and of the stream's. `cores`: the CPU usage of all daemons.
+    /// `groups`: the tallies of the point's clients, and of the stream's. `cores`: the CPU usage of
+    /// all daemons.
     fn new(point: &Point, groups: &[Vec<Tally>], cores: f64) -> Self {
         let slowest = |group: &Vec<Tally>| {
             group

@@ -1,4 +1,5 @@
-//! The cluster key is rotated repeatedly while clients send. During every tenth rotation a node is killed.
+//! The cluster key is rotated repeatedly while clients send. During every tenth rotation a node is
+//! killed.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -87,8 +88,8 @@ impl Rotations {
         self.count_rings(0);
     }
 
-    /// The same, but node `victim` is killed after `moment`. Then it is started again. If the key has not changed, that is
-    /// repeated.
+    /// The same, but node `victim` is killed after `moment`. Then it is started again. If the key
+    /// has not changed, that is repeated.
     fn rotate_and_kill(&mut self, by: NodeNumber, victim: NodeNumber, moment: Duration) {
         self.count_lost();
         self.begin();
@@ -135,7 +136,8 @@ impl Rotations {
         }
     }
 
-    /// Counts the rings that clients were told of since the last call, except those that are expected.
+    /// Counts the rings that clients were told of since the last call, except those that are
+    /// expected.
     fn count_rings(&mut self, expected: usize) {
         let rings = self
             .clients
@@ -213,7 +215,8 @@ pub(super) fn measure(rotations: usize, table: &mut Table) {
             trial.rotate(by);
             continue;
         }
-        // Each node dies a little later in the change than the one before. Every other one is that which has drawn the key.
+        // Each node dies a little later in the change than the one before. Every other one is that
+        // which has drawn the key.
         let kill = number / 10;
         let victim = if kill % 2 == 0 { by } else { 1 + by % 3 };
         let moment = trial.usual * kill as u32 / kills as u32;
@@ -250,7 +253,8 @@ fn assert_alike(reports: &[Report]) {
     );
 }
 
-/// Finds copies of these keys in the memory of a process. Returns the indexes of those keys in the list.
+/// Finds copies of these keys in the memory of a process. Returns the indexes of those keys in the
+/// list.
 fn find(pid: u32, keys: &[Vec<u8>]) -> BTreeSet<usize> {
     // A copy can begin at any address. But one of its first eight words is at a multiple of eight.
     let mut words = HashMap::new();

@@ -1,4 +1,5 @@
-//! The memory of a sending node is rolled back, as when a virtual machine is restored from a snapshot.
+//! The memory of a sending node is rolled back, as when a virtual machine is restored from a
+//! snapshot.
 //!
 //! Packet numbers then repeat. If a nonce repeated too, an eavesdropper could decrypt some packets.
 
@@ -98,7 +99,8 @@ pub(super) fn measure(set_backs: usize, table: &mut Table) {
     table.add("reused nonces", nonces as f64, "", 0.0);
 }
 
-/// Sets the memory of node 1 back, and starts the node again. Returns what it has sent since the snapshot.
+/// Sets the memory of node 1 back, and starts the node again. Returns what it has sent since the
+/// snapshot.
 fn set_back(cluster: &mut Cluster, clients: &mut [Client]) -> Packets {
     let script = sandbox::root().join("set_back.py");
     fs::write(&script, include_str!("set_back.py")).expect("write a script");
@@ -141,7 +143,8 @@ fn set_back(cluster: &mut Cluster, clients: &mut [Client]) -> Packets {
 
 /// For how long the node works between the snapshot and its return, and after that.
 const LIFE: Duration = Duration::from_millis(400);
-/// Threads or mappings of the daemon may come or go after a snapshot. Then it cannot be used, and there is another attempt.
+/// Threads or mappings of the daemon may come or go after a snapshot. Then it cannot be used, and
+/// there is another attempt.
 const ATTEMPTS: usize = 3;
 /// The most packets that are taken at once.
 const RECORDED_MAX: usize = 1_000;

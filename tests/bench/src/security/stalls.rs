@@ -1,4 +1,5 @@
-//! Clients of another user try to overload the daemon's main loop. Meanwhile a client of root measures its response time.
+//! Clients of another user try to overload the daemon's main loop. Meanwhile a client of root
+//! measures its response time.
 
 use std::{
     os::{
@@ -25,7 +26,8 @@ struct Attack {
     /// The right of the user. `None`: it may not connect.
     right: Option<&'static str>,
     clients: usize,
-    /// What one client does until the end, or until its connection ends. Then it begins again. With its number.
+    /// What one client does until the end, or until its connection ends. Then it begins again. With
+    /// its number.
     act: fn(usize, &AtomicBool) -> Result<(), Error>,
 }
 
@@ -186,8 +188,8 @@ fn ask(map: &cmap::Client, time: Duration) -> Result<Duration, Error> {
     Ok(longest)
 }
 
-/// Lets this thread run before those of ordinary priority, as the daemon's loop does. Without root, the attackers' need for the
-/// CPU counts, too.
+/// Lets this thread run before those of ordinary priority, as the daemon's loop does. Without root,
+/// the attackers' need for the CPU counts, too.
 fn use_real_time_priority() {
     let parameters = libc::sched_param { sched_priority: 1 };
     // SAFETY: the call reads only `parameters`, which lives until it returns.

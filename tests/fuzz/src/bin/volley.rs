@@ -1,8 +1,8 @@
 //! Runs one target as often as possible: `volley TARGET SECONDS SEED ARTIFACTS DIRECTORY...`
 //!
-//! libFuzzer finds inputs that reach new code, but most of its time is the search itself. This program only changes the
-//! inputs that were found, and is many times faster. The same seed gives the same inputs in the same order. The input of
-//! a failure is saved in the directory ARTIFACTS.
+//! libFuzzer finds inputs that reach new code, but most of its time is the search itself. This
+//! program only changes the inputs that were found, and is many times faster. The same seed gives
+//! the same inputs in the same order. The input of a failure is saved in the directory ARTIFACTS.
 
 use std::{
     env, fs, io,

@@ -413,7 +413,8 @@ impl Node {
     }
 }
 
-/// What the daemon hands in after an effect that takes time. Every third file is bad, so that reloads fail, too.
+/// What the daemon hands in after an effect that takes time. Every third file is bad, so that
+/// reloads fail, too.
 fn result_of(effect: Effect, index: usize) -> Option<Done> {
     Some(match effect {
         Effect::File(FileRequest::Check(check, _)) => {

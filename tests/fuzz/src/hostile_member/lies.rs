@@ -137,7 +137,8 @@ pub(super) fn damage(frame: &[u8], input: &mut Input<'_>) -> Vec<u8> {
     damaged
 }
 
-/// Changes one or more fields of a frame. The result is well formed. `None` if the input is not a valid frame.
+/// Changes one or more fields of a frame. The result is well formed. `None` if the input is not a
+/// valid frame.
 pub(super) fn twist(frame: &[u8], known: &Known, input: &mut Input<'_>) -> Option<Vec<u8>> {
     let mut frame = Frame::decode(frame).ok()?;
     let times = input.u8() % 3;
@@ -540,8 +541,8 @@ fn made_up_regular(known: &Known, ring: RingId, input: &mut Input<'_>) -> Vec<u8
     encode(&regular).unwrap_or_default().to_vec()
 }
 
-/// A message between services. All of them begin with topic and kind. In many, the id of a ring follows, and then the
-/// numbers of nodes.
+/// A message between services. All of them begin with topic and kind. In many, the id of a ring
+/// follows, and then the numbers of nodes.
 fn service_message(known: &Known, ring: RingId, input: &mut Input<'_>) -> Vec<u8> {
     let (topic, kind, shape) = (1 + input.u8() % 8, input.u8() % 12, input.u8());
     if topic == 4 && kind >= 6 {

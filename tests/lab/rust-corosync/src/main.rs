@@ -1,5 +1,6 @@
-//! Calls what `rust-corosync` has, one call after the other, and prints what comes of each on a line. The test runs it
-//! with our daemon and with corosync, on node 2 of 3, and compares the lines.
+//! Calls what `rust-corosync` has, one call after the other, and prints what comes of each on a
+//! line. The test runs it with our daemon and with corosync, on node 2 of 3, and compares the
+//! lines.
 //!
 //! What differs between any two runs is not printed: process numbers and ring sequences.
 
@@ -228,7 +229,8 @@ fn use_cpg() {
                     .iter()
                     .for_each(|line| println!("cpg iteration: {line}"));
             }
-            // Of names only: this version of the crate gives a group, which libcpg does not want then.
+            // Of names only: this version of the crate gives a group, which libcpg does not want
+            // then.
             Err(error) => println!("cpg iteration: {error:?}"),
         }
     }

@@ -1,8 +1,9 @@
-//! `order-client LOG SEED`: a client in the group that the order checker examines. It sends messages of random size and
-//! guarantee, and logs its messages and notifications; see `lab::order`.
+//! `order-client LOG SEED`: a client in the group that the order checker examines. It sends
+//! messages of random size and guarantee, and logs its messages and notifications; see
+//! `lab::order`.
 //!
-//! Standard input: `stop` ends the sending, `quit` ends the client. Standard output: `members N` at each change of the
-//! group, `drained` when all its own messages have been delivered.
+//! Standard input: `stop` ends the sending, `quit` ends the client. Standard output: `members N` at
+//! each change of the group, `drained` when all its own messages have been delivered.
 
 use std::{
     fs::File,
@@ -186,7 +187,8 @@ fn list(addresses: &[Address]) -> String {
     members.join(",")
 }
 
-/// Creates a message. Its size and content follow from sender, counter and guarantee, so a receiver can verify them.
+/// Creates a message. Its size and content follow from sender, counter and guarantee, so a receiver
+/// can verify them.
 fn message(sender: Member, counter: u64, safe: bool) -> Vec<u8> {
     let mut random = Random((u64::from(sender.0) << 48 ^ u64::from(sender.1) << 24 ^ counter) | 1);
     let bytes = match random.below(1000) {

@@ -1,4 +1,5 @@
-//! Uses the replicated map or a lock without end, and prints its history for `system::applications::replicated`.
+//! Uses the replicated map or a lock without end, and prints its history for
+//! `system::applications::replicated`.
 //!
 //! ```text
 //! replicated-client map      call OPERATION | done OPERATION | refused
@@ -33,7 +34,8 @@ fn use_map() -> Result<(), Error> {
     let json = |operation: &Operation| serde_json::to_string(operation).expect("plain data");
     let mut seen = None;
     loop {
-        // The checker needs short histories, so keys change with the time. Calls on older keys span the faults.
+        // The checker needs short histories, so keys change with the time. Calls on older keys span
+        // the faults.
         let age = if fastrand::bool() {
             0
         } else {

@@ -1,11 +1,12 @@
-//! Runs a program with our daemon and with Debian's corosync, on three nodes with the same files, and compares the
-//! output line by line. Values that may differ are masked.
+//! Runs a program with our daemon and with Debian's corosync, on three nodes with the same files,
+//! and compares the output line by line. Values that may differ are masked.
 
 use std::{collections::BTreeSet, fmt::Write as _, path::Path};
 
 use crate::{Client, ClientOptions, Cluster, Flavour, HANG, Spec, eventually};
 
-/// The result of one command with each of the two daemons: its output, each line of its errors, and its exit status.
+/// The result of one command with each of the two daemons: its output, each line of its errors, and
+/// its exit status.
 #[derive(Clone, Debug)]
 pub struct Pair {
     /// The program and its arguments.
@@ -16,12 +17,14 @@ pub struct Pair {
     pub theirs: String,
 }
 
-/// Runs commands one after the other on node 2, first in a cluster of Debian's corosync, then in one of our daemon.
+/// Runs commands one after the other on node 2, first in a cluster of Debian's corosync, then in
+/// one of our daemon.
 #[must_use]
 pub fn run_both(program: impl AsRef<Path>, commands: &[&[&str]]) -> Vec<Pair> {
     let program = program.as_ref();
     let theirs = run_all(Flavour::Debian, program, commands);
-    // With `DEBIAN_COROSYNC=1`, corosync is compared with itself. Values that are not masked would then differ.
+    // With `DEBIAN_COROSYNC=1`, corosync is compared with itself. Values that are not masked would
+    // then differ.
     let ours = run_all(Flavour::under_test(), program, commands);
     let pairs = commands.iter().zip(ours.into_iter().zip(theirs));
     pairs
@@ -82,8 +85,8 @@ fn run_all(flavour: Flavour, program: &Path, commands: &[&[&str]]) -> Vec<String
     texts.collect()
 }
 
-/// Waits until the earlier commands have taken effect on node 2, where `client` runs. A change of votes, for example, is
-/// acknowledged before the ring has ordered it.
+/// Waits until the earlier commands have taken effect on node 2, where `client` runs. A change of
+/// votes, for example, is acknowledged before the ring has ordered it.
 fn wait_applied(cluster: &Cluster, client: &mut Client) {
     client.command("send 1");
     client.drain();
@@ -142,8 +145,8 @@ pub fn assert_same_lines(pairs: &[Pair], mask: impl Fn(&str) -> String, except: 
     assert!(report.is_empty(), "- corosync, + ours:{report}");
 }
 
-/// Compares the lines after `mask`, in any order. A line that contains one of `absent` may be missing with our daemon;
-/// one that contains one of `extra` may be additional.
+/// Compares the lines after `mask`, in any order. A line that contains one of `absent` may be
+/// missing with our daemon; one that contains one of `extra` may be additional.
 ///
 /// # Panics
 /// If they differ.

@@ -1,8 +1,9 @@
-//! Runs the same configuration and the same fault on Debian's corosync and on our daemon, side by side, and compares
-//! what their clients are told. Nothing is read from logs.
+//! Runs the same configuration and the same fault on Debian's corosync and on our daemon, side by
+//! side, and compares what their clients are told. Nothing is read from logs.
 //!
-//! A symptom that is about safety counts at first sight. Times and the other symptoms depend on the phase of each daemon's
-//! timers. If the first trial shows one of those, the case runs on new clusters again, and the majority of trials decides.
+//! A symptom that is about safety counts at first sight. Times and the other symptoms depend on the
+//! phase of each daemon's timers. If the first trial shows one of those, the case runs on new
+//! clusters again, and the majority of trials decides.
 
 mod case;
 mod record;
@@ -22,7 +23,8 @@ use crate::{ATTEMPTS, Flavour, sandbox};
 pub struct Comparison {
     /// The case.
     pub case: Case,
-    /// In what our daemon was worse than corosync in most trials, or in any trial if that is decisive.
+    /// In what our daemon was worse than corosync in most trials, or in any trial if that is
+    /// decisive.
     pub worse: BTreeSet<Symptom>,
     /// In what it was worse in some trials only.
     pub sporadic: BTreeSet<Symptom>,
@@ -33,7 +35,8 @@ pub struct Comparison {
 
 /// Runs the cases, `parallel` at a time. Returns the results in the order of the cases.
 ///
-/// `slack` is added to every limit of a time. A case is not repeated for a symptom that `is_accepted`.
+/// `slack` is added to every limit of a time. A case is not repeated for a symptom that
+/// `is_accepted`.
 ///
 /// # Panics
 /// If a cluster does not form.
@@ -91,7 +94,8 @@ impl Comparison {
                 .iter()
                 .filter(|trial| trial.worse.contains(symptom))
                 .count();
-            // One trial has shown that corosync can do without it, even if corosync has it in the others.
+            // One trial has shown that corosync can do without it, even if corosync has it in the
+            // others.
             let is_constant = trials
                 .iter()
                 .all(|trial| trial.ours.symptoms(slack).contains(symptom));
@@ -110,8 +114,8 @@ impl Comparison {
         }
     }
 
-    /// The times from the fault until all other nodes had a quorate view without the victim, in the last trial: ours,
-    /// and corosync's.
+    /// The times from the fault until all other nodes had a quorate view without the victim, in the
+    /// last trial: ours, and corosync's.
     #[must_use]
     pub fn failover(&self) -> Option<(Duration, Duration)> {
         self.last.ours.failover().zip(self.last.theirs.failover())
@@ -151,7 +155,8 @@ struct Trial {
 
 impl Trial {
     fn run(case: Case, slack: Duration, number: usize) -> Self {
-        // Starting daemons need the CPUs. So one trial starts at a time, and none while a short failover is measured.
+        // Starting daemons need the CPUs. So one trial starts at a time, and none while a short
+        // failover is measured.
         static CPUS: Mutex<()> = Mutex::new(());
         let [mut ours, mut theirs] = {
             let _cpus = CPUS.lock();

@@ -1,5 +1,6 @@
-//! Checks the logs of clients of real daemons against the guarantees that clients rely on. The checker reads only these
-//! logs and uses no code of the daemon, so it can check Debian's corosync, too.
+//! Checks the logs of clients of real daemons against the guarantees that clients rely on. The
+//! checker reads only these logs and uses no code of the daemon, so it can check Debian's corosync,
+//! too.
 //!
 //! A log is text. It has one line for each action or notification of its client, in order:
 //!

@@ -143,8 +143,8 @@ impl Default for ClientOptions {
 pub struct Client(Dialogue<Event>);
 
 impl Client {
-    /// Starts a client with the command that `on_node` builds from the program's path. The client itself retries until
-    /// the daemon accepts its connection.
+    /// Starts a client with the command that `on_node` builds from the program's path. The client
+    /// itself retries until the daemon accepts its connection.
     #[must_use]
     pub fn start(on_node: impl FnOnce(&Path) -> Command, options: &ClientOptions) -> Self {
         let mut command = on_node(client_program());
@@ -173,7 +173,8 @@ impl Client {
         self.0.pid()
     }
 
-    /// All events received from the client so far. [`mark`](Self::mark) and the waiting functions update this list.
+    /// All events received from the client so far. [`mark`](Self::mark) and the waiting functions
+    /// update this list.
     #[must_use]
     pub fn history(&self) -> &[Event] {
         self.0.history()
@@ -214,7 +215,8 @@ impl Client {
         }
     }
 
-    /// Waits for an event after the position `mark`. `None` if it does not arrive in time or the client has exited.
+    /// Waits for an event after the position `mark`. `None` if it does not arrive in time or the
+    /// client has exited.
     pub fn try_wait_after<T>(
         &mut self,
         mark: usize,
@@ -287,7 +289,8 @@ impl Client {
         })
     }
 
-    /// Like [`wait_after`](Self::wait_after), but continues to wait as long as messages are still delivered.
+    /// Like [`wait_after`](Self::wait_after), but continues to wait as long as messages are still
+    /// delivered.
     fn wait_progress<T>(
         &mut self,
         mark: usize,
@@ -373,13 +376,15 @@ impl Client {
     }
 }
 
-/// Waits until all messages that these clients had to send are delivered to all of them. Returns the counters of each
-/// client at that moment. All clients must be members that reach each other, and no other client may send.
+/// Waits until all messages that these clients had to send are delivered to all of them. Returns
+/// the counters of each client at that moment. All clients must be members that reach each other,
+/// and no other client may send.
 pub fn settle(clients: &mut [Client]) -> Vec<Report> {
     for client in &mut *clients {
         client.drain();
     }
-    // This message is ordered after all others. A client that has delivered it has delivered everything.
+    // This message is ordered after all others. A client that has delivered it has delivered
+    // everything.
     clients[0].command("send 1");
     let total = clients[0].drain().delivered;
     let reports = clients.iter_mut().map(|client| {

@@ -1,4 +1,5 @@
-//! The connection to a C program of ours: it reads commands as lines and reports events as lines of JSON.
+//! The connection to a C program of ours: it reads commands as lines and reports events as lines of
+//! JSON.
 
 use std::{
     fmt::Debug,
@@ -81,7 +82,8 @@ impl<E: Debug + DeserializeOwned + Send + 'static> Dialogue<E> {
         writeln!(commands, "{line}").expect("write to a program that runs");
     }
 
-    /// Waits for an event after the position `mark`. `None` if it does not arrive in time or the program has exited.
+    /// Waits for an event after the position `mark`. `None` if it does not arrive in time or the
+    /// program has exited.
     pub(crate) fn try_wait_after<T>(
         &mut self,
         mark: usize,

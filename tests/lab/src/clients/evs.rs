@@ -1,4 +1,5 @@
-//! libevs as a user gets it: installed, found by pkg-config and linked. `tests/lab/c/evs_order.c` is its client.
+//! libevs as a user gets it: installed, found by pkg-config and linked. `tests/lab/c/evs_order.c`
+//! is its client.
 
 use std::{
     fs,

@@ -1,4 +1,5 @@
-//! Processes that watch quorum and cmap keys through Debian's unmodified libraries: `tests/lab/c/quorum_watch.c`.
+//! Processes that watch quorum and cmap keys through Debian's unmodified libraries:
+//! `tests/lab/c/quorum_watch.c`.
 
 use std::{fs, path::Path, process::Command, sync::OnceLock, time::Duration};
 
@@ -37,7 +38,8 @@ pub enum Watched {
         joined: Vec<u32>,
         left: Vec<u32>,
     },
-    /// All clients of this process have received the same notification: the first at `first_ns`, the last at `t_ns`.
+    /// All clients of this process have received the same notification: the first at `first_ns`,
+    /// the last at `t_ns`.
     Told {
         t_ns: u64,
         first_ns: u64,
@@ -85,8 +87,9 @@ pub struct Info {
 pub struct Watch(Dialogue<Watched>);
 
 impl Watch {
-    /// Starts `clients` clients in one process, with the command that `on_node` builds from the program's path. The
-    /// process retries until the daemon accepts it; this function waits until it has connected.
+    /// Starts `clients` clients in one process, with the command that `on_node` builds from the
+    /// program's path. The process retries until the daemon accepts it; this function waits until
+    /// it has connected.
     #[must_use]
     pub fn start(on_node: impl FnOnce(&Path) -> Command, clients: u32, with_cmap: bool) -> Self {
         static PROGRAM: OnceLock<std::path::PathBuf> = OnceLock::new();
@@ -144,8 +147,8 @@ impl Watch {
         }
     }
 
-    /// Like [`wait_after`](Self::wait_after), but `None` if the event does not arrive in time or the watcher has
-    /// exited.
+    /// Like [`wait_after`](Self::wait_after), but `None` if the event does not arrive in time or
+    /// the watcher has exited.
     pub fn try_wait_after<T>(
         &mut self,
         mark: usize,
@@ -172,7 +175,8 @@ impl Watch {
         )
     }
 
-    /// Sends a query to a stopped daemon. Returns when the watcher's process is blocked in the call.
+    /// Sends a query to a stopped daemon. Returns when the watcher's process is blocked in the
+    /// call.
     pub fn ask_stopped(&mut self, command: &str) {
         let mark = self.mark();
         self.command(command);
@@ -206,8 +210,8 @@ impl Watch {
         })
     }
 
-    /// Changes a value through libvotequorum; see `quorum_watch.c`. Returns the error code, which is 1 for success, and
-    /// the time of the answer.
+    /// Changes a value through libvotequorum; see `quorum_watch.c`. Returns the error code, which
+    /// is 1 for success, and the time of the answer.
     pub fn change(&mut self, command: &str) -> (i32, u64) {
         let mark = self.mark();
         self.command(command);

@@ -1,4 +1,5 @@
-//! The files of a node's directory: configuration and key, for our daemon and for Debian's corosync.
+//! The files of a node's directory: configuration and key, for our daemon and for Debian's
+//! corosync.
 
 use std::{
     fmt, fs,
@@ -17,8 +18,9 @@ pub enum Flavour {
 }
 
 impl Flavour {
-    /// Our daemon, or Debian's corosync if `DEBIAN_COROSYNC=1` is set in the environment. That checks the tests themselves: a
-    /// general requirement must also hold for the daemon that has been in use for years.
+    /// Our daemon, or Debian's corosync if `DEBIAN_COROSYNC=1` is set in the environment. That
+    /// checks the tests themselves: a general requirement must also hold for the daemon that has
+    /// been in use for years.
     #[must_use]
     pub fn under_test() -> Self {
         if std::env::var_os("DEBIAN_COROSYNC").is_some() {
@@ -58,15 +60,15 @@ pub struct Spec {
     pub links: LinkNumber,
     /// The protection of packets.
     pub crypto: Crypto,
-    /// Token timeout in milliseconds for any number of nodes; consensus is 1.2 times that. `None` keeps the daemon's
-    /// defaults for both.
+    /// Token timeout in milliseconds for any number of nodes; consensus is 1.2 times that. `None`
+    /// keeps the daemon's defaults for both.
     pub token_ms: Option<u32>,
     /// The path of another build of our daemon; `None` runs the one of this workspace.
     pub build: Option<PathBuf>,
     /// Additional lines of the `[totem]` section of `corosync.toml`.
     pub totem: String,
-    /// Gives each node private files, as on a machine of its own, and a `corosync.conf` for either daemon. Debian's
-    /// corosync always gets both.
+    /// Gives each node private files, as on a machine of its own, and a `corosync.conf` for either
+    /// daemon. Debian's corosync always gets both.
     pub hosts: bool,
     /// Additional lines of the `quorum` section of `corosync.conf`.
     pub quorum: String,

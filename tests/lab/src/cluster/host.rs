@@ -1,9 +1,9 @@
-//! Makes a node look like a machine of its own to programs with fixed paths. Each node has a private `/run`,
-//! `/dev/shm`, `/etc/corosync` and `/var/lib`, and a host name, in mount and UTS namespaces beside its network
-//! namespace.
+//! Makes a node look like a machine of its own to programs with fixed paths. Each node has a
+//! private `/run`, `/dev/shm`, `/etc/corosync` and `/var/lib`, and a host name, in mount and UTS
+//! namespaces beside its network namespace.
 //!
-//! All processes of a sandbox share one pid namespace. A daemon identifies its clients by pid, and the test waits for
-//! and signals processes on every node.
+//! All processes of a sandbox share one pid namespace. A daemon identifies its clients by pid, and
+//! the test waits for and signals processes on every node.
 
 use std::{
     env,
@@ -93,7 +93,8 @@ impl Host {
         run(command.stdout(Stdio::piped()));
     }
 
-    /// The path of a file of this host as seen from outside. `None` while no process runs in the host.
+    /// The path of a file of this host as seen from outside. `None` while no process runs in the
+    /// host.
     #[must_use]
     pub fn file(&self, path: impl AsRef<Path>) -> Option<PathBuf> {
         let inside = path
@@ -142,10 +143,11 @@ impl Drop for Host {
     }
 }
 
-/// A command that enters a node with `nsenter`; append the program and its arguments. `nsenter` becomes the program, so
-/// the command's pid is the program's.
+/// A command that enters a node with `nsenter`; append the program and its arguments. `nsenter`
+/// becomes the program, so the command's pid is the program's.
 ///
-/// It inherits only [`INHERITED`]: variables such as `PCMK_*`, `COROSYNC_*`, the locale or a proxy would change results.
+/// It inherits only [`INHERITED`]: variables such as `PCMK_*`, `COROSYNC_*`, the locale or a proxy
+/// would change results.
 pub(crate) fn enter(network: &Namespace, host: Option<&Host>) -> Command {
     let mut command = quiet("nsenter");
     command.env_clear().env("LANG", "C.UTF-8");
@@ -165,7 +167,8 @@ fn is_in(pid: u32, identity: &Path) -> bool {
     fs::read_link(format!("/proc/{pid}/ns/mnt")).is_ok_and(|name| name == identity)
 }
 
-/// Kills a process and waits until it has exited, but does not reap it. The process that started it may still do that.
+/// Kills a process and waits until it has exited, but does not reap it. The process that started it
+/// may still do that.
 fn kill(pid: Pid) {
     let Ok(handle) = pidfd_open(pid, PidfdFlags::empty()) else {
         return;
@@ -190,7 +193,8 @@ const INHERITED: [&str; 5] = [
     "LLVM_PROFILE_FILE",
 ];
 
-/// Creates the private directories, then waits for the end of its input, so that the test can open the namespaces.
+/// Creates the private directories, then waits for the end of its input, so that the test can open
+/// the namespaces.
 ///
 /// `/proc/sysrq-trigger` is hidden: pacemaker restarts the machine through it when it panics.
 const SET_UP: &str = r#"

@@ -11,8 +11,8 @@ use rustix::{
     fs::inotify,
 };
 
-/// Waits until the file contains `text`. inotify(7) reports each write, so the wait ends at once. `false` if it takes
-/// longer than `limit`.
+/// Waits until the file contains `text`. inotify(7) reports each write, so the wait ends at once.
+/// `false` if it takes longer than `limit`.
 ///
 /// # Panics
 /// If the file cannot be watched.

@@ -11,8 +11,8 @@ use std::{
 
 /// A notification socket and the messages received from it.
 ///
-/// A thread reads the socket all the time. corosync reports readiness at every change of the membership, and would
-/// block once the socket's buffer is full.
+/// A thread reads the socket all the time. corosync reports readiness at every change of the
+/// membership, and would block once the socket's buffer is full.
 #[derive(Debug)]
 pub(crate) struct NotifySocket {
     socket: UnixDatagram,

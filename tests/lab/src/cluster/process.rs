@@ -104,7 +104,8 @@ impl Process {
     /// The CPU time that the process has used.
     #[must_use]
     pub fn cpu_time(&self) -> Duration {
-        // The fields are counted from the end of the program's name, because the name may contain spaces.
+        // The fields are counted from the end of the program's name, because the name may contain
+        // spaces.
         let stat =
             fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("read a child's stat");
         let fields: Vec<&str> = stat
@@ -120,8 +121,8 @@ impl Process {
         Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())
     }
 
-    /// The time for which the process's threads have run. It is more exact than [`cpu_time`](Self::cpu_time), but leaves
-    /// out threads that have ended.
+    /// The time for which the process's threads have run. It is more exact than
+    /// [`cpu_time`](Self::cpu_time), but leaves out threads that have ended.
     #[must_use]
     pub fn run_time(&self) -> Duration {
         let threads =

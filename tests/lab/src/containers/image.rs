@@ -1,9 +1,10 @@
-//! The root file system of a test machine: a minimal Debian system, made from packages that are installed on the host.
+//! The root file system of a test machine: a minimal Debian system, made from packages that are
+//! installed on the host.
 //!
-//! It has only the files, units and dpkg entries of the listed packages and their dependencies, so a test does not depend
-//! on what else the host has installed or configured. Nothing is downloaded, and little is copied: the image's `/usr` is
-//! an overlayfs layer that hides the other files of the host's `/usr`. `image.sh` creates `/etc` and `/var` as the
-//! packages' maintainer scripts would.
+//! It has only the files, units and dpkg entries of the listed packages and their dependencies, so
+//! a test does not depend on what else the host has installed or configured. Nothing is downloaded,
+//! and little is copied: the image's `/usr` is an overlayfs layer that hides the other files of the
+//! host's `/usr`. `image.sh` creates `/etc` and `/var` as the packages' maintainer scripts would.
 
 use std::{
     collections::BTreeSet,
@@ -18,7 +19,8 @@ use rustix::fs::{CWD, FileType, Mode, mknodat};
 
 use crate::sandbox::run;
 
-/// Creates an image in the directory `root`, which must be on a file system that overlayfs accepts for layers.
+/// Creates an image in the directory `root`, which must be on a file system that overlayfs accepts
+/// for layers.
 pub(super) fn create(root: &Path, names: &[&str]) {
     let installed = Installed::read();
     let packages = installed.closure(names);

@@ -1,6 +1,8 @@
-//! Measures how much quorum the healthy nodes have while another node is faulty, with our daemon or Debian's corosync.
+//! Measures how much quorum the healthy nodes have while another node is faulty, with our daemon or
+//! Debian's corosync.
 //!
-//! Clients on the healthy nodes use Debian's libquorum. They poll all the time and are also subscribed to changes.
+//! Clients on the healthy nodes use Debian's libquorum. They poll all the time and are also
+//! subscribed to changes.
 
 use std::{
     process::Output,
@@ -51,8 +53,8 @@ pub enum Degradation {
     Lossy,
     /// Packets from and to the node are delayed by 600 ms.
     Late,
-    /// The file system of the node's state directory is full. Meanwhile node 2 is killed and started again every ten
-    /// seconds.
+    /// The file system of the node's state directory is full. Meanwhile node 2 is killed and
+    /// started again every ten seconds.
     FullDisk,
 }
 
@@ -68,7 +70,8 @@ pub struct Told {
     pub asked: Uptime,
     /// How often subscribed clients were notified of the loss of quorum.
     pub denied: usize,
-    /// Changes of the ring that one node's clients were notified of; the highest number of any node.
+    /// Changes of the ring that one node's clients were notified of; the highest number of any
+    /// node.
     pub rings: usize,
     /// [`Cluster::longest_pause`] of the trial.
     pub pause: Duration,

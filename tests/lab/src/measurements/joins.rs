@@ -14,7 +14,8 @@ pub struct Joins {
     cluster: Cluster,
     /// A client on node 1.
     client: Client,
-    /// A packet of node 3 whose session can be replaced. So each copy could be the first packet of a new start.
+    /// A packet of node 3 whose session can be replaced. So each copy could be the first packet of
+    /// a new start.
     forged: Datagram,
 }
 
@@ -54,8 +55,8 @@ impl Joins {
         start.elapsed()
     }
 
-    /// The same while fifty thousand forged packets a second come from the node's address, or as many as this machine can send.
-    /// Returns their number in a second, too.
+    /// The same while fifty thousand forged packets a second come from the node's address, or as
+    /// many as this machine can send. Returns their number in a second, too.
     pub fn join_among_forgeries(&mut self) -> (Duration, f64) {
         let (injector, is_over) = (
             Injector::new(self.cluster.network()),

@@ -1,7 +1,8 @@
 //! Faults of one of two networks between real daemons, while clients on all nodes send.
 //!
-//! Nothing is read from logs: clients report the longest time without a delivery and all changes of the membership.
-//! The state of the links comes from the daemon's map, whose keys both daemons have.
+//! Nothing is read from logs: clients report the longest time without a delivery and all changes of
+//! the membership. The state of the links comes from the daemon's map, whose keys both daemons
+//! have.
 
 use std::{
     thread,
@@ -45,7 +46,8 @@ pub struct Noticed {
 }
 
 impl LinkTrials {
-    /// Starts `nodes` daemons with two links and their default settings, and waits until all links are connected.
+    /// Starts `nodes` daemons with two links and their default settings, and waits until all links
+    /// are connected.
     #[must_use]
     pub fn new(flavour: Flavour, nodes: NodeNumber) -> Self {
         Self::of(Cluster::start(Spec {
@@ -99,7 +101,8 @@ impl LinkTrials {
         }
     }
 
-    /// Begins a fault of the link in use. The clients must send from now on; see [`work`](Self::work).
+    /// Begins a fault of the link in use. The clients must send from now on; see
+    /// [`work`](Self::work).
     pub fn strike(&mut self, fault: LinkFault) {
         self.work(LEAD);
         let link = self.link_in_use();
@@ -115,8 +118,8 @@ impl LinkTrials {
         self.fault = Some((fault, link));
     }
 
-    /// Returns what the clients have noticed since [`strike`](Self::strike), then ends the fault and waits until all
-    /// links are connected.
+    /// Returns what the clients have noticed since [`strike`](Self::strike), then ends the fault
+    /// and waits until all links are connected.
     pub fn recover(&mut self) -> Noticed {
         let gaps = self
             .clients
@@ -148,7 +151,8 @@ impl LinkTrials {
         }
     }
 
-    /// The link over which node 1 sends to node 2. Debian's corosync does not report it, and prefers link 0.
+    /// The link over which node 1 sends to node 2. Debian's corosync does not report it, and
+    /// prefers link 0.
     #[must_use]
     pub fn link_in_use(&self) -> LinkNumber {
         let map = self.stats(1);

@@ -1,5 +1,5 @@
-//! Measures which quorum information clients of real daemons receive, and when: the trials of `bench quorum` and
-//! `system_quorum`.
+//! Measures which quorum information clients of real daemons receive, and when: the trials of
+//! `bench quorum` and `system_quorum`.
 //!
 //! The clients use Debian's libquorum, libvotequorum and libcmap. All times are on one clock.
 
@@ -33,7 +33,8 @@ pub struct Pause {
     pub stale: usize,
     /// From the daemon's continuation to the last of the three first answers.
     pub answered: Duration,
-    /// From the daemon's continuation until all nodes were notified that they are one quorate cluster again.
+    /// From the daemon's continuation until all nodes were notified that they are one quorate
+    /// cluster again.
     pub whole: Duration,
 }
 
@@ -56,15 +57,15 @@ impl Pauses {
         pauses
     }
 
-    /// Stops a node's daemon until the others are a quorate cluster without it. Queries are then sent to the stopped
-    /// daemon, and it continues. Until it has answered them it is cut off, so it has only its state from before the
-    /// pause.
+    /// Stops a node's daemon until the others are a quorate cluster without it. Queries are then
+    /// sent to the stopped daemon, and it continues. Until it has answered them it is cut off, so
+    /// it has only its state from before the pause.
     pub fn pause(&mut self, victim: NodeNumber) -> Pause {
         self.pause_and(victim, true)
     }
 
-    /// Like [`pause`](Self::pause), but the daemon reaches the others at once. "Quorate" is correct as soon as it is in
-    /// their ring again.
+    /// Like [`pause`](Self::pause), but the daemon reaches the others at once. "Quorate" is correct
+    /// as soon as it is in their ring again.
     pub fn pause_in_reach(&mut self, victim: NodeNumber) -> Pause {
         self.pause_and(victim, false)
     }
@@ -183,8 +184,9 @@ pub struct Spread {
 }
 
 impl Crowd {
-    /// Starts three daemons with their default settings, and `clients` clients on the first node, in several processes.
-    /// Each client has one connection to the quorum service and one to the cmap service.
+    /// Starts three daemons with their default settings, and `clients` clients on the first node,
+    /// in several processes. Each client has one connection to the quorum service and one to the
+    /// cmap service.
     #[must_use]
     pub fn new(clients: u32) -> Self {
         let cluster = Cluster::start(Spec {
@@ -242,7 +244,8 @@ impl Crowd {
         }
     }
 
-    /// Waits until every client was notified. Returns the times of the first and the last notification.
+    /// Waits until every client was notified. Returns the times of the first and the last
+    /// notification.
     fn told(&mut self, marks: &[usize], is_it: impl Fn(&str) -> bool) -> (u64, u64) {
         let times = self.watches.iter_mut().zip(marks).map(|(watch, &mark)| {
             watch.wait_after(mark, "news at all clients", |event| match event {

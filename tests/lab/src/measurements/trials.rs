@@ -1,8 +1,9 @@
-//! Measures how quickly real daemons detect failures, and whether they detect failures that do not exist. The trials
-//! are used by `bench` and the failover tests.
+//! Measures how quickly real daemons detect failures, and whether they detect failures that do not
+//! exist. The trials are used by `bench` and the failover tests.
 //!
-//! All times are measured on one clock, from an action of the harness (a signal, a packet filter) to a notification of
-//! a libcpg client. Nothing is read from logs. Only the time at which a daemon knows of a crash comes from its metrics.
+//! All times are measured on one clock, from an action of the harness (a signal, a packet filter)
+//! to a notification of a libcpg client. Nothing is read from logs. Only the time at which a daemon
+//! knows of a crash comes from its metrics.
 
 use std::{
     thread,
@@ -28,7 +29,8 @@ pub struct Trials {
 /// The result of one kill.
 #[derive(Clone, Copy, Debug)]
 pub struct Kill {
-    /// From the signal until all other daemons knew that this one had ended. `None` if they do not say: Debian's corosync.
+    /// From the signal until all other daemons knew that this one had ended. `None` if they do not
+    /// say: Debian's corosync.
     pub known: Option<Duration>,
     /// From the signal until the clients on all other nodes were notified of the new configuration.
     pub replaced: Duration,
@@ -39,7 +41,8 @@ pub struct Kill {
 pub struct Cut {
     /// From the cut until the clients on all other nodes were notified of the new configuration.
     pub replaced: Duration,
-    /// From the end of the cut, or the new start, until all clients were notified of the complete group.
+    /// From the end of the cut, or the new start, until all clients were notified of the complete
+    /// group.
     pub healed: Duration,
 }
 
@@ -96,15 +99,16 @@ impl Trials {
         Kill { known, replaced }
     }
 
-    /// Kills several daemons at once. There must be at least one, and one survivor. They are started again, and the method
-    /// returns when all nodes are in one ring.
+    /// Kills several daemons at once. There must be at least one, and one survivor. They are
+    /// started again, and the method returns when all nodes are in one ring.
     pub fn kill_all(&mut self, victims: &[NodeNumber]) -> Cut {
         self.kill_and_start(victims).1
     }
 
     fn kill_and_start(&mut self, victims: &[NodeNumber]) -> (Option<Duration>, Cut) {
         let marks = self.marks();
-        // Metrics have the time of day. The others may know of the end before this process runs again.
+        // Metrics have the time of day. The others may know of the end before this process runs
+        // again.
         let today = SystemTime::UNIX_EPOCH
             .elapsed()
             .expect("a clock that is set");
@@ -150,7 +154,8 @@ impl Trials {
         if self.cluster.spec().flavour == Flavour::Debian {
             return None;
         }
-        // Events have whole milliseconds, and the others may know within the millisecond of the kill.
+        // Events have whole milliseconds, and the others may know within the millisecond of the
+        // kill.
         let killed = killed.as_millis() as f64 / 1e3;
         let event =
             format!("corosync_last_event_timestamp_seconds{{kind=\"peer_down\",node=\"{victim}\",");
@@ -172,8 +177,8 @@ impl Trials {
             .map(Duration::from_secs_f64)
     }
 
-    /// Announces a pause of a member and stops its daemon for that long. Returns every change that a client was notified of
-    /// meanwhile.
+    /// Announces a pause of a member and stops its daemon for that long. Returns every change that
+    /// a client was notified of meanwhile.
     pub fn stand_still(&mut self, victim: NodeNumber, lasts: Duration) -> Vec<Event> {
         let marks = self.marks();
         self.announce(victim, lasts);
@@ -186,8 +191,8 @@ impl Trials {
         self.changes_since(&marks)
     }
 
-    /// The same, but another daemon is killed meanwhile. Returns the time until the clients on all other nodes were notified of
-    /// the configuration without both. That ends the cluster.
+    /// The same, but another daemon is killed meanwhile. Returns the time until the clients on all
+    /// other nodes were notified of the configuration without both. That ends the cluster.
     #[must_use]
     pub fn kill_during_pause(
         mut self,
@@ -222,8 +227,8 @@ impl Trials {
         assert!(output.status.success(), "{output:?}");
     }
 
-    /// Drops all packets from and to a node, without an error to any sender. They pass again when both sides have
-    /// installed their own configuration.
+    /// Drops all packets from and to a node, without an error to any sender. They pass again when
+    /// both sides have installed their own configuration.
     pub fn cut(&mut self, victim: NodeNumber) -> Cut {
         let marks = self.marks();
         let others = self.all_but(&[victim]);
@@ -247,8 +252,8 @@ impl Trials {
         }
     }
 
-    /// Applies an incident while clients send some messages. Returns every change that a client was notified of
-    /// meanwhile.
+    /// Applies an incident while clients send some messages. Returns every change that a client was
+    /// notified of meanwhile.
     pub fn endure(&mut self, nuisance: Nuisance, duration: Duration) -> Vec<Event> {
         let marks = self.marks();
         if nuisance == Nuisance::Loss {
@@ -276,7 +281,8 @@ impl Trials {
         self.changes_since(&marks)
     }
 
-    /// Waits until all messages are delivered. Returns every change that a client was notified of since the marks.
+    /// Waits until all messages are delivered. Returns every change that a client was notified of
+    /// since the marks.
     fn changes_since(&mut self, marks: &[usize]) -> Vec<Event> {
         for client in &mut self.clients {
             client.drain();
@@ -296,8 +302,9 @@ impl Trials {
         changes.collect()
     }
 
-    /// Lets only very small packets pass from one node to the others, and waits until each side has its own
-    /// configuration. Returns the changes that clients were notified of within `duration` after that.
+    /// Lets only very small packets pass from one node to the others, and waits until each side has
+    /// its own configuration. Returns the changes that clients were notified of within `duration`
+    /// after that.
     pub fn narrow(&mut self, victim: NodeNumber, duration: Duration) -> Vec<Event> {
         let marks = self.marks();
         let others = self.all_but(&[victim]);
@@ -339,8 +346,9 @@ impl Trials {
         self.clients[index].wait_ring(marks[index], members)
     }
 
-    /// Waits until all clients were notified of a ring and a group with all nodes. Returns the time of the last
-    /// notification. `fresh`: the nodes with new clients, for which the marks mean nothing.
+    /// Waits until all clients were notified of a ring and a group with all nodes. Returns the time
+    /// of the last notification. `fresh`: the nodes with new clients, for which the marks mean
+    /// nothing.
     fn wait_whole(&mut self, marks: &[usize], fresh: &[NodeNumber]) -> u64 {
         let all: Vec<u32> = (1..=u32::from(self.cluster.spec().nodes)).collect();
         let mut last = 0;
@@ -401,8 +409,8 @@ impl std::fmt::Display for Summary {
     }
 }
 
-/// The smallest of these ascending figures that is not below the given percentage of all ("nearest rank"). There must be
-/// at least one.
+/// The smallest of these ascending figures that is not below the given percentage of all ("nearest
+/// rank"). There must be at least one.
 #[must_use]
 pub fn percentile(sorted: &[f64], percent: usize) -> f64 {
     sorted[(sorted.len() * percent).div_ceil(100).max(1) - 1]

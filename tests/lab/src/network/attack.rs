@@ -1,4 +1,5 @@
-//! Attacks that need no key but access to the nodes' network: sniffing, replay and forged datagrams.
+//! Attacks that need no key but access to the nodes' network: sniffing, replay and forged
+//! datagrams.
 
 use std::{
     io::{ErrorKind, Read as _},
@@ -64,8 +65,8 @@ impl Sniffer {
     }
 }
 
-/// Records the datagrams between the nodes while all clients send a few messages. Returns when these are delivered
-/// everywhere.
+/// Records the datagrams between the nodes while all clients send a few messages. Returns when
+/// these are delivered everywhere.
 ///
 /// # Panics
 /// If there are hardly any.
@@ -109,7 +110,8 @@ impl Injector {
     pub fn send(&self, datagram: &Datagram) {
         let udp_len = u16::try_from(UDP_HEADER + datagram.payload.len()).expect("one packet");
         let mut packet = Vec::with_capacity(IP_HEADER + usize::from(udp_len));
-        // The kernel fills in length, identification and checksum. Version 4, 5 words; time to live 64; UDP.
+        // The kernel fills in length, identification and checksum. Version 4, 5 words; time to live
+        // 64; UDP.
         packet.extend_from_slice(&[0x45, 0, 0, 0, 0, 0, 0, 0, 64, 17, 0, 0]);
         packet.extend_from_slice(&datagram.source.ip().octets());
         packet.extend_from_slice(&datagram.target.ip().octets());

@@ -1,6 +1,8 @@
-//! A slow switch: carries frames between interfaces with a delay, because not every kernel has netem.
+//! A slow switch: carries frames between interfaces with a delay, because not every kernel has
+//! netem.
 //!
-//! The delay counts from the kernel's time stamp of a frame, so it does not include the time until the relay reads it.
+//! The delay counts from the kernel's time stamp of a frame, so it does not include the time until
+//! the relay reads it.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -91,7 +93,8 @@ struct Frame {
 
 impl Switch {
     fn run(&mut self, ends: &AtomicBool) {
-        // A relay that waits for a CPU adds to the delay, and daemons evict the node behind it. This needs a privilege.
+        // A relay that waits for a CPU adds to the delay, and daemons evict the node behind it.
+        // This needs a privilege.
         let priority = libc::sched_param { sched_priority: 99 };
         // SAFETY: the parameter outlives the call.
         unsafe { libc::sched_setscheduler(0, libc::SCHED_FIFO, &raw const priority) };
@@ -213,8 +216,8 @@ fn set_option(
     }
 }
 
-/// A packet socket for whole frames. Each has a header with the work that was left to the interface: checksums and
-/// segmentation.
+/// A packet socket for whole frames. Each has a header with the work that was left to the
+/// interface: checksums and segmentation.
 fn packet_socket(interface: &str) -> io::Result<OwnedFd> {
     let every_protocol = (libc::ETH_P_ALL as u16).to_be();
     // SAFETY: no pointers.
@@ -251,7 +254,8 @@ fn packet_socket(interface: &str) -> io::Result<OwnedFd> {
         sll_halen: 0,
         sll_addr: [0; 8],
     };
-    // SAFETY: the address is one of the socket's family and outlives the call, and the length is its own.
+    // SAFETY: the address is one of the socket's family and outlives the call, and the length is
+    // its own.
     let result = unsafe {
         libc::bind(
             socket.as_raw_fd(),

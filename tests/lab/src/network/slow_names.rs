@@ -20,7 +20,8 @@ pub(crate) struct SlowNames {
 }
 
 impl SlowNames {
-    /// Starts a server on the loopback address of a network namespace. Each answer comes `delay` after its query.
+    /// Starts a server on the loopback address of a network namespace. Each answer comes `delay`
+    /// after its query.
     pub(crate) fn start(network: &Namespace, delay: Duration) -> Self {
         let socket = network
             .enter(|| UdpSocket::bind("127.0.0.1:53").expect("bind the port of name servers"));
@@ -70,7 +71,8 @@ fn serve(socket: &UdpSocket, delay: Duration, ends: &AtomicBool) {
     });
 }
 
-/// The answer to a query for a name without dots (RFC 1035, section 4): one IPv4 address, or no record.
+/// The answer to a query for a name without dots (RFC 1035, section 4): one IPv4 address, or no
+/// record.
 fn answer(query: &[u8]) -> Option<Vec<u8>> {
     let len = usize::from(*query.get(HEADER)?);
     // The length, the name, an empty label, the type and the class.
@@ -86,7 +88,8 @@ fn answer(query: &[u8]) -> Option<Vec<u8>> {
     answer.extend([0x81, 0x80, 0, 1, 0, u8::from(address.is_some()), 0, 0, 0, 0]);
     answer.extend(question);
     if let Some(address) = address {
-        // The name as a reference to the question, type A, class IN, no time to live, and four bytes.
+        // The name as a reference to the question, type A, class IN, no time to live, and four
+        // bytes.
         answer.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]);
         answer.extend(address.octets());
     }

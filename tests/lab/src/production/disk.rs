@@ -1,6 +1,7 @@
 //! The shared storage: one file to which the resource appends a line twenty times a second.
 //!
-//! The order of the lines shows whether two processes have written at the same time. No clock is needed for that.
+//! The order of the lines shows whether two processes have written at the same time. No clock is
+//! needed for that.
 
 use std::{
     fs::File,

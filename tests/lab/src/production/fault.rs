@@ -12,7 +12,8 @@ pub enum Fault {
     CrashForGood,
     /// The same, and the node is cut off at that moment.
     CrashAndCut,
-    /// The daemon gets `SIGTERM` behind systemd's back. It leaves the ring, and exits with status 0.
+    /// The daemon gets `SIGTERM` behind systemd's back. It leaves the ring, and exits with
+    /// status 0.
     Exit,
     /// The daemon gets `SIGSTOP`.
     Hang,
@@ -55,7 +56,8 @@ impl Fault {
         nodes: &[NodeNumber],
     ) {
         let signal = |name: &str| {
-            // sbd or pacemaker may reset the machine before the command returns, so its status says nothing.
+            // sbd or pacemaker may reset the machine before the command returns, so its status says
+            // nothing.
             let script = format!("systemctl kill --kill-whom=main --signal={name} corosync");
             machines
                 .command(victim, &script)

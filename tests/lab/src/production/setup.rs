@@ -198,7 +198,8 @@ impl Setup {
             Fencing::SbdWithDisk => {
                 let mut options = pair("sbd_device", "/dev/sbd");
                 if self.topology == Topology::TwoNode {
-                    // Otherwise both nodes would write their message after a cut, and both would reset.
+                    // Otherwise both nodes would write their message after a cut, and both would
+                    // reset.
                     options += &pair("pcmk_delay_base", "node1:10s");
                 }
                 cib.replace("<!-- device -->", &device("external/sbd", &options))
@@ -221,8 +222,8 @@ impl fmt::Display for Setup {
     }
 }
 
-/// A loop device that all machines have as `/dev/sbd`. It exists as long as somebody has it open, so it also ends with a test
-/// that is killed.
+/// A loop device that all machines have as `/dev/sbd`. It exists as long as somebody has it open,
+/// so it also ends with a test that is killed.
 #[derive(Debug)]
 pub(super) struct SbdDisk {
     _device: fs::File,
@@ -242,7 +243,8 @@ impl SbdDisk {
     }
 }
 
-/// sbd needs 4 s to find a watcher outdated, then the watchdog's 5 s, and a second for each of two checks.
+/// sbd needs 4 s to find a watcher outdated, then the watchdog's 5 s, and a second for each of two
+/// checks.
 pub(super) const RESET_MAX: Duration = Duration::from_secs(11);
 
 const INSTALL: &str = "
@@ -250,8 +252,8 @@ const INSTALL: &str = "
     dpkg --install /opt/ours.deb
 ";
 
-/// A script that leaves sbd Debian's settings, with a watchdog timeout of 5 s, apart from what would reach the host: its watchdog, its control groups,
-/// a flush of its disks, and its sysrq.
+/// A script that leaves sbd Debian's settings, with a watchdog timeout of 5 s, apart from what
+/// would reach the host: its watchdog, its control groups, a flush of its disks, and its sysrq.
 pub const CONFINE_SBD: &str = r"
     [ ! -w /proc/sysrq-trigger ] &&
     printf '%s\n' SBD_WATCHDOG_DEV=/dev/null SBD_MOVE_TO_ROOT_CGROUP=no SBD_TIMEOUT_ACTION=noflush,reboot >>/etc/default/sbd

@@ -1,4 +1,5 @@
-//! `corosync-arbiter` beside a cluster, and failover trials on two nodes with any kind of quorum device.
+//! `corosync-arbiter` beside a cluster, and failover trials on two nodes with any kind of quorum
+//! device.
 
 use std::{
     fs,
@@ -56,7 +57,8 @@ impl Arbiter {
         self.address.to_string()
     }
 
-    /// Runs `corosyncctl arbiter add` on node 1 with these options, and gives the invitation to `corosync-arbiter join`.
+    /// Runs `corosyncctl arbiter add` on node 1 with these options, and gives the invitation to
+    /// `corosync-arbiter join`.
     ///
     /// # Panics
     /// If either fails.
@@ -250,7 +252,8 @@ impl Pair {
         pair
     }
 
-    /// Waits until both nodes are quorate with `total` of 3 votes, and with 3 until the device votes on both.
+    /// Waits until both nodes are quorate with `total` of 3 votes, and with 3 until the device
+    /// votes on both.
     ///
     /// # Panics
     /// If that takes longer than [`HANG`].
@@ -287,7 +290,8 @@ impl Pair {
             .any(|event| matches!(event, Watched::Quorum { quorate: false, .. }))
     }
 
-    /// Lets the other node fail, and waits until `survivor` is quorate alone. After a cut, the other one must lose quorum.
+    /// Lets the other node fail, and waits until `survivor` is quorate alone. After a cut, the
+    /// other one must lose quorum.
     pub fn fail_over(&mut self, fault: Fault, survivor: NodeNumber) -> Failover {
         let victim = 3 - survivor;
         let (mark, victims_mark) = (self.watch(survivor).mark(), self.watch(victim).mark());
@@ -317,7 +321,8 @@ impl Pair {
         }
     }
 
-    /// Ends all faults of the network, starts the daemons that do not run, and waits until all votes count.
+    /// Ends all faults of the network, starts the daemons that do not run, and waits until all
+    /// votes count.
     pub fn recover(&mut self) {
         self.cluster.network().heal();
         for number in [1, 2] {

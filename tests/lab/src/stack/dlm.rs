@@ -1,7 +1,8 @@
-//! Debian's unmodified `dlm_controld` on the nodes of a cluster, with a stand-in for the kernel (`c/dlm_kernel.c`).
+//! Debian's unmodified `dlm_controld` on the nodes of a cluster, with a stand-in for the kernel
+//! (`c/dlm_kernel.c`).
 //!
-//! A test sees what `dlm_controld` tells the kernel and the fence agent. The agent only records its victim, which keeps
-//! running, as with storage fencing.
+//! A test sees what `dlm_controld` tells the kernel and the fence agent. The agent only records its
+//! victim, which keeps running, as with storage fencing.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +18,8 @@ use rustix::{
 
 use crate::{Cluster, Ended, HANG, NodeNumber, Process, compile, eventually, sandbox};
 
-/// `dlm_controld` on some nodes of a cluster. Each node needs private files; see [`Spec::hosts`](crate::Spec::hosts).
+/// `dlm_controld` on some nodes of a cluster. Each node needs private files; see
+/// [`Spec::hosts`](crate::Spec::hosts).
 #[derive(Debug)]
 pub struct Dlm {
     stand_in: PathBuf,
@@ -84,7 +86,8 @@ impl Dlm {
         });
     }
 
-    /// Stops `dlm_controld`, as `systemctl stop dlm` does. It ignores the signal until it has left its last lockspace.
+    /// Stops `dlm_controld`, as `systemctl stop dlm` does. It ignores the signal until it has left
+    /// its last lockspace.
     pub fn stop(&mut self, node: NodeNumber) {
         let mut daemon = self
             .daemons
@@ -111,7 +114,8 @@ impl Dlm {
         self.daemons[&node].signal(Signal::CONT);
     }
 
-    /// Makes `dlm_controld` stall for a second before it next reads a process group. It reads the quorum service first.
+    /// Makes `dlm_controld` stall for a second before it next reads a process group. It reads the
+    /// quorum service first.
     pub fn stall_before_groups(&self, node: NodeNumber) {
         write(&self.root(node).join("stall"), "");
     }
@@ -188,17 +192,19 @@ impl Dlm {
         numbers(&self.directory.join("fenced"))
     }
 
-    /// Waits until the fence agent was called and the lockspace is stopped on these nodes, and lets the agent succeed.
+    /// Waits until the fence agent was called and the lockspace is stopped on these nodes, and lets
+    /// the agent succeed.
     ///
-    /// A real agent takes seconds. If it were done before `dlm_controld` has seen the failure in a lockspace, that
-    /// lockspace would wait for another call forever.
+    /// A real agent takes seconds. If it were done before `dlm_controld` has seen the failure in a
+    /// lockspace, that lockspace would wait for another call forever.
     pub fn confirm_fencing(&self, lockspace: &str, survivors: &[NodeNumber]) {
         let is_stopped = |&node: &NodeNumber| self.members(node, lockspace).is_none();
         self.wait("the fence agent", || {
             !self.fenced().is_empty() && survivors.iter().all(is_stopped)
         });
         write(&self.directory.join("confirmed"), "");
-        // Its SIGCHLD would interrupt a connection to the daemon, and `dlm_controld` would give up on a new lockspace.
+        // Its SIGCHLD would interrupt a connection to the daemon, and `dlm_controld` would give up
+        // on a new lockspace.
         self.wait("the end of the fence agent", || {
             survivors
                 .iter()

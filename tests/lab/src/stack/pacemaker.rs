@@ -1,7 +1,9 @@
-//! Debian's unmodified pacemaker on the nodes of a cluster, with one `ocf:pacemaker:Dummy` resource.
+//! Debian's unmodified pacemaker on the nodes of a cluster, with one `ocf:pacemaker:Dummy`
+//! resource.
 //!
-//! The test starts pacemaker itself, because a sandbox has no systemd. It reads the cluster's state from `crm_mon` on
-//! each node, because nodes may disagree, and from the state file of the resource agent.
+//! The test starts pacemaker itself, because a sandbox has no systemd. It reads the cluster's state
+//! from `crm_mon` on each node, because nodes may disagree, and from the state file of the resource
+//! agent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,7 +39,8 @@ pub struct View {
 }
 
 impl Pacemaker {
-    /// Starts pacemaker on all nodes. Each node needs private files; see [`Spec::hosts`](crate::Spec::hosts).
+    /// Starts pacemaker on all nodes. Each node needs private files; see
+    /// [`Spec::hosts`](crate::Spec::hosts).
     #[must_use]
     pub fn start(cluster: &Cluster) -> Self {
         let mut pacemaker = Self::default();
@@ -126,8 +129,8 @@ impl View {
         found.unwrap_or_else(|| panic!("pacemaker on node {number}: no {what}; state {last:#?}"))
     }
 
-    /// Waits until exactly these nodes agree that they are a quorate cluster in which the resource runs once. Returns
-    /// the node on which it runs.
+    /// Waits until exactly these nodes agree that they are a quorate cluster in which the resource
+    /// runs once. Returns the node on which it runs.
     pub fn wait_settled(cluster: &Cluster, nodes: &[NodeNumber]) -> NodeNumber {
         let mut last = Err(String::new());
         eventually(PATIENCE, || {
@@ -207,7 +210,8 @@ impl View {
     }
 }
 
-/// The time at which the resource was started on a node, from the agent's state file. `None` if it does not run there.
+/// The time at which the resource was started on a node, from the agent's state file. `None` if it
+/// does not run there.
 #[must_use]
 pub fn started_at(cluster: &Cluster, number: NodeNumber) -> Option<SystemTime> {
     let state = cluster.host(number).file(STATE_FILE)?;
@@ -224,7 +228,8 @@ pub fn running_on(cluster: &Cluster) -> BTreeSet<NodeNumber> {
         .collect()
 }
 
-/// Installs the initial configuration: no fencing; resources stop without quorum and do not move while there is quorum.
+/// Installs the initial configuration: no fencing; resources stop without quorum and do not move
+/// while there is quorum.
 fn install_cib(cluster: &Cluster, number: NodeNumber) {
     let path = cluster.node(number).directory().join("cib.xml");
     fs::write(&path, CIB).expect("write a file");

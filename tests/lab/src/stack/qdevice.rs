@@ -1,4 +1,5 @@
-//! Debian's unmodified corosync-qdevice on the nodes of a cluster, and its corosync-qnetd in a namespace beside them.
+//! Debian's unmodified corosync-qdevice on the nodes of a cluster, and its corosync-qnetd in a
+//! namespace beside them.
 
 use std::{fs, process::Stdio};
 
@@ -50,8 +51,8 @@ impl Qnetd {
         Self::start_on(cluster, Host::new(NUMBER), "off")
     }
 
-    /// Starts qnetd so that it requires TLS. Debian's unmodified scripts create the certificates for it and for the
-    /// cluster's nodes.
+    /// Starts qnetd so that it requires TLS. Debian's unmodified scripts create the certificates
+    /// for it and for the cluster's nodes.
     #[must_use]
     pub fn start_with_tls(cluster: &Cluster) -> Self {
         let host = Host::new(NUMBER);
@@ -152,8 +153,8 @@ impl Qdevice {
     #[must_use]
     pub fn start(cluster: &Cluster, number: NodeNumber) -> Self {
         let mut command = cluster.command(number, "corosync-qdevice");
-        // Without `-d`: with it, the handler of SIGTERM writes a debug message. If the signal arrives during another
-        // log call, the handler waits for its own lock forever.
+        // Without `-d`: with it, the handler of SIGTERM writes a debug message. If the signal
+        // arrives during another log call, the handler waits for its own lock forever.
         command.arg("-f");
         let directory = cluster.node(number).directory();
         if !cluster.spec().has_own_files() {

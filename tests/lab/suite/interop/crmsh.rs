@@ -1,5 +1,5 @@
-//! Debian's unmodified `crmsh`, with SSH and csync2 between the machines. It runs on our daemon, or with `DEBIAN_COROSYNC=1`
-//! in the environment on Debian's corosync, which checks the test itself.
+//! Debian's unmodified `crmsh`, with SSH and csync2 between the machines. It runs on our daemon, or
+//! with `DEBIAN_COROSYNC=1` in the environment on Debian's corosync, which checks the test itself.
 
 use lab::{containers::Containers, sandbox, system_tests};
 
@@ -15,8 +15,9 @@ fn crmsh_makes_a_cluster_changes_it_and_removes_it() {
     machines.run(1, "crm cluster init -y -n test -i eth0");
     machines.wait_ring(&[1]);
 
-    // In version 4, Debian's `crm cluster join` expects the new node in the list already. `expected_votes` is still 1; `join`
-    // corrects it when the node has started. Version 5 adds the node itself, and does not write that key.
+    // In version 4, Debian's `crm cluster join` expects the new node in the list already.
+    // `expected_votes` is still 1; `join` corrects it when the node has started. Version 5 adds the
+    // node itself, and does not write that key.
     let is_version_4 = machines
         .run(1, "dpkg-query --show --showformat '${Version}' crmsh")
         .starts_with("4.");

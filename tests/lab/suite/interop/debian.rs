@@ -1,4 +1,5 @@
-//! Debian's unmodified libcpg and tools with our daemon. For comparison, the same with Debian's corosync.
+//! Debian's unmodified libcpg and tools with our daemon. For comparison, the same with Debian's
+//! corosync.
 
 use std::{env, process::Output};
 
@@ -88,8 +89,8 @@ fn debians_cpgtool_lists_the_groups_of_all_nodes() {
     check_list(&output, &clients);
 }
 
-/// The table as corosync prints it: one line for the group, and one for each process with its pid, node id and the
-/// node's address.
+/// The table as corosync prints it: one line for the group, and one for each process with its pid,
+/// node id and the node's address.
 fn check_list(output: &Output, clients: &[Client]) {
     let mut expected = String::from("Group Name\t       PID\t   Node ID\nlisted\n");
     for (node, client) in (1..).zip(clients) {
@@ -143,8 +144,8 @@ fn the_checking_client_finds_no_fault_in_debians_corosync() {
     print_throughput("Debian's corosync", &reports);
 }
 
-/// A long token timeout, so that a busy machine does not break the ring. After a change of the ring, some clients would
-/// miss messages.
+/// A long token timeout, so that a busy machine does not break the ring. After a change of the
+/// ring, some clients would miss messages.
 fn patient() -> Spec {
     Spec {
         token_ms: Some(5000),
@@ -160,7 +161,8 @@ fn message_count() -> u64 {
     given.unwrap_or(50_000)
 }
 
-/// A client on each node sends its share of `total`. Returns each client's counters after the last delivery.
+/// A client on each node sends its share of `total`. Returns each client's counters after the last
+/// delivery.
 fn all_send(cluster: &Cluster, total: u64) -> Vec<Report> {
     let mut clients = cluster.clients(&ClientOptions::default());
     let count = clients.len() as u64;

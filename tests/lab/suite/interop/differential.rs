@@ -1,7 +1,8 @@
-//! The same file and the same fault for Debian's corosync and for our daemon. A case in which corosync does better is
-//! a failure, unless it is one of [`DECISIONS`].
+//! The same file and the same fault for Debian's corosync and for our daemon. A case in which
+//! corosync does better is a failure, unless it is one of [`DECISIONS`].
 //!
-//! `tests/run differential` runs all cases. `DIFFERENTIAL=TEXT` selects those whose names contain the text.
+//! `tests/run differential` runs all cases. `DIFFERENTIAL=TEXT` selects those whose names contain
+//! the text.
 
 use std::{env, fs, time::Duration};
 
@@ -21,7 +22,8 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     tests
 }
 
-/// The pause and the outage are longer than the token timeout, and seconds shorter than token plus consensus.
+/// The pause and the outage are longer than the token timeout, and seconds shorter than token plus
+/// consensus.
 fn corosync_does_no_better_in_one_fault_of_each_kind() {
     let faults = [
         once(Disruption::Outage, 4.0),
@@ -42,7 +44,8 @@ fn corosync_does_no_better_in_any_case() {
         !cases.is_empty(),
         "{SELECTION}: no case has {selection:?} in its name"
     );
-    // Failover times are measured apart from the disruptions, whose clusters would compete for the CPUs.
+    // Failover times are measured apart from the disruptions, whose clusters would compete for the
+    // CPUs.
     let (deaths, others): (Vec<_>, Vec<_>) = cases
         .into_iter()
         .partition(|case| case.fault.is_permanent());
@@ -70,8 +73,8 @@ fn all_cases() -> Vec<Case> {
     };
     let series =
         |seconds, times| Disruption::TOTAL.map(|disruption| repeated(disruption, seconds, times));
-    // The longest pause that corosync may survive is token plus consensus, less a quarter of the token timeout: 7.1 s
-    // with `token: 3000`, and 59.8 s with `token: 30000`.
+    // The longest pause that corosync may survive is token plus consensus, less a quarter of the
+    // token timeout: 7.1 s with `token: 3000`, and 59.8 s with `token: 30000`.
     add(
         Configuration::DEFAULT,
         &[0.3, 1.5, 4.0, 5.5, 12.0],

@@ -1,5 +1,6 @@
-//! Debian's `dlm_controld`, with a stand-in for the kernel. Except for the refusals, the tests also run on Debian's corosync,
-//! with `DEBIAN_COROSYNC=1` in the environment. `tests/guests` has the real kernel.
+//! Debian's `dlm_controld`, with a stand-in for the kernel. Except for the refusals, the tests also
+//! run on Debian's corosync, with `DEBIAN_COROSYNC=1` in the environment. `tests/guests` has the
+//! real kernel.
 
 use std::{fs, thread, time::Duration};
 
@@ -47,7 +48,8 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// Without a delay after a join, a node that returns from a partition would fence the others before it hears from them.
+    /// Without a delay after a join, a node that returns from a partition would fence the others
+    /// before it hears from them.
     fn three(totem: &str) -> Self {
         Self::start(Spec::default(), totem, Dlm::new(6), &ALL)
     }
@@ -58,7 +60,8 @@ impl Nodes {
             token_ms: None,
             ..spec
         });
-        // Commands distribute one file, so all nodes get the same. Each has a private /var/lib/corosync.
+        // Commands distribute one file, so all nodes get the same. Each has a private
+        // /var/lib/corosync.
         let state = cluster
             .node(1)
             .directory()
@@ -132,7 +135,8 @@ impl Nodes {
         self.cluster.host(node).kill_all();
     }
 
-    /// Waits until `dlm_controld` on node 1 reports the loss of a node, after this position in its log.
+    /// Waits until `dlm_controld` on node 1 reports the loss of a node, after this position in its
+    /// log.
     fn wait_lost(&self, node: NodeNumber, position: usize) {
         let line = format!("daemon remove {node} ");
         self.dlm.wait("the loss of a node", || {
@@ -174,7 +178,8 @@ impl Nodes {
     }
 }
 
-/// Starts `dlm_controld` and joins the lockspace as soon as the node's daemon has these members, without waiting for quorum.
+/// Starts `dlm_controld` and joins the lockspace as soon as the node's daemon has these members,
+/// without waiting for quorum.
 fn mount(cluster: &Cluster, dlm: &mut Dlm, node: NodeNumber, members: &[NodeNumber]) {
     dlm.wait("a ring", || {
         let keys = cluster
@@ -200,7 +205,8 @@ fn a_crashed_node_is_fenced_and_the_lockspace_recovers() {
     );
 }
 
-/// With an old connection, the kernel would discard the messages of the new incarnation, and its mount would hang.
+/// With an old connection, the kernel would discard the messages of the new incarnation, and its
+/// mount would hang.
 fn a_node_that_returns_quickly_gets_new_connections_and_is_not_fenced() {
     let mut nodes = Nodes::start(Spec::default(), LONG, Dlm::new(600), &ALL);
     let mut closed = Vec::new();
@@ -228,7 +234,8 @@ fn a_node_joins_while_the_others_wait_for_a_silent_one() {
     node_5_joins_after(Nodes::power_off);
 }
 
-/// `dlm_controld` ignores a node that was in the lockspace before the quorum service named it, and then waits for it forever.
+/// `dlm_controld` ignores a node that was in the lockspace before the quorum service named it, and
+/// then waits for it forever.
 fn node_5_joins_after(fail: fn(&mut Nodes, NodeNumber)) {
     let mut nodes = Nodes::start(
         Spec {
@@ -276,7 +283,8 @@ fn a_pause_within_token_and_consensus_changes_nothing() {
     );
 }
 
-/// After a merge, `dlm_controld` kills the other side if it has had quorum since before it lost that side.
+/// After a merge, `dlm_controld` kills the other side if it has had quorum since before it lost
+/// that side.
 fn after_a_long_pause_only_the_paused_node_is_killed() {
     let mut nodes = Nodes::three(SHORT);
     let before = nodes.dlm.log(3).len();
@@ -292,14 +300,16 @@ fn after_a_long_pause_only_the_paused_node_is_killed() {
     );
 }
 
-/// It reads the return of quorum a second before the loss of the other nodes, and takes itself for the majority.
+/// It reads the return of quorum a second before the loss of the other nodes, and takes itself for
+/// the majority.
 fn a_dlm_controld_that_resumes_after_its_daemon_kills_nobody() {
     let mut nodes = Nodes::three(SHORT);
     nodes.dlm.pause(3);
     nodes.cluster.node_mut(3).pause();
     nodes.wait_lost(3, 0);
     nodes.cluster.node_mut(3).resume();
-    // The others announce their state, and wait for that of node 3. They are paused so that they lose the race to kill.
+    // The others announce their state, and wait for that of node 3. They are paused so that they
+    // lose the race to kill.
     for node in [1, 2] {
         nodes.dlm.wait("the merge", || {
             nodes
@@ -366,8 +376,8 @@ fn the_paused_node_of_a_pair_with_two_node_kills_nobody() {
     assert_only_the_paused_one_is_killed(&mut nodes, 2);
 }
 
-/// The worst case for a pair with so many votes: the paused node has the lower id, which `dlm_controld` prefers, and acts first
-/// after the merge.
+/// The worst case for a pair with so many votes: the paused node has the lower id, which
+/// `dlm_controld` prefers, and acts first after the merge.
 fn assert_only_the_paused_one_is_killed(nodes: &mut Nodes, votes: u32) {
     nodes.wait_votes(1, votes);
     nodes.wait_votes(2, votes);
@@ -385,7 +395,8 @@ fn assert_only_the_paused_one_is_killed(nodes: &mut Nodes, votes: u32) {
 
     nodes.dlm.stall_before_groups(1);
     nodes.dlm.resume(1);
-    // With two_node, it kills only a node that it has fenced, and it does not fence before its post_join_delay.
+    // With two_node, it kills only a node that it has fenced, and it does not fence before its
+    // post_join_delay.
     nodes.dlm.wait("the decision about node 2", || {
         let log = nodes.dlm.log(1);
         log.contains("tell corosync to remove") || log.contains("delay kill")

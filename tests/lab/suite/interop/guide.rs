@@ -1,10 +1,13 @@
-//! The commands of the guide in docs/guide, in their order, on machines with the package and a real systemd.
+//! The commands of the guide in docs/guide, in their order, on machines with the package and a real
+//! systemd.
 //!
-//! A block that begins with `console` has commands as they are typed, after the name of the machine, and their answers:
-//! `alpha# corosyncctl status`. After `each#`, a command runs on all machines. In an answer, numbers are examples, `...` at the end
-//! of a word or of a line stands for the rest, and alone for any lines. `corosync-rs join` gets the last line of the last
-//! answer as its input. No other command runs, apart from setting up the machines. Two comments do what a reader does without a
-//! command: `<!-- new machine: beta -->` replaces a machine, and `<!-- EDITOR=COMMAND -->` edits a file.
+//! A block that begins with `console` has commands as they are typed, after the name of the
+//! machine, and their answers: `alpha# corosyncctl status`. After `each#`, a command runs on all
+//! machines. In an answer, numbers are examples, `...` at the end of a word or of a line stands for
+//! the rest, and alone for any lines. `corosync-rs join` gets the last line of the last answer as
+//! its input. No other command runs, apart from setting up the machines. Two comments do what a
+//! reader does without a command: `<!-- new machine: beta -->` replaces a machine, and
+//! `<!-- EDITOR=COMMAND -->` edits a file.
 
 use std::{
     process::{Child, Stdio},
@@ -232,8 +235,8 @@ struct Reader {
 }
 
 impl Reader {
-    /// Runs a command on one machine or on all, and compares what it says. The state of a cluster may need some seconds until it
-    /// is as the guide shows it.
+    /// Runs a command on one machine or on all, and compares what it says. The state of a cluster
+    /// may need some seconds until it is as the guide shows it.
     fn run(&mut self, place: &str, command: &str, answer: &[String]) {
         let numbers: Vec<NodeNumber> =
             number(place).map_or_else(|| self.each.clone(), |number| vec![number]);
@@ -330,7 +333,8 @@ fn is_same(guide: &str, said: &str) -> bool {
     said.next().is_none()
 }
 
-/// The word without its number and without the ending of the plural, because 1 second and 2 seconds are both right.
+/// The word without its number and without the ending of the plural, because 1 second and 2 seconds
+/// are both right.
 fn plain(word: &str) -> String {
     let core = word.trim_end_matches([',', ';', ':', '.', ')']);
     let is_number = |letter: char| letter.is_ascii_hexdigit() || ".:-/".contains(letter);

@@ -1,4 +1,5 @@
-//! Debian's unmodified corosync-notifyd, which turns events into log lines, SNMP traps and D-Bus signals. Only its log is read.
+//! Debian's unmodified corosync-notifyd, which turns events into log lines, SNMP traps and D-Bus
+//! signals. Only its log is read.
 
 use lab::{ClientOptions, Cluster, Network, Program, Spec, sandbox, system_tests};
 

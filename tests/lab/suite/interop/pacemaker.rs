@@ -1,5 +1,5 @@
-//! Debian's unmodified pacemaker on three nodes. It runs on our daemon, or with `DEBIAN_COROSYNC=1` in the environment on
-//! Debian's corosync, which checks the tests themselves.
+//! Debian's unmodified pacemaker on three nodes. It runs on our daemon, or with `DEBIAN_COROSYNC=1`
+//! in the environment on Debian's corosync, which checks the tests themselves.
 
 use std::{
     collections::BTreeSet,
@@ -24,8 +24,8 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     ]
 }
 
-/// With default settings, corosync needs more than 7 s to form a new membership, however fast the machine is. So with
-/// `DEBIAN_COROSYNC=1`, this test fails.
+/// With default settings, corosync needs more than 7 s to form a new membership, however fast the
+/// machine is. So with `DEBIAN_COROSYNC=1`, this test fails.
 fn a_resource_fails_over_within_five_seconds() {
     let failovers = [(); 3].map(|()| {
         let mut cluster = new_cluster();
@@ -146,7 +146,8 @@ fn a_resource_stops_in_a_minority_and_runs_once_after_the_merge() {
     View::wait_settled(&cluster, &ALL);
 }
 
-/// Each round injects a different fault on a different node. `PACEMAKER_ROUNDS` sets the number of rounds.
+/// Each round injects a different fault on a different node. `PACEMAKER_ROUNDS` sets the number of
+/// rounds.
 fn no_node_is_stuck_after_rounds_of_stopping_starting_and_killing() {
     let mut cluster = new_cluster();
     let mut pacemaker = Pacemaker::start(&cluster);
@@ -197,7 +198,8 @@ fn no_node_is_stuck_after_rounds_of_stopping_starting_and_killing() {
 /// The fault of a node in one round.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// `kill -9` of the cluster daemon. It is started again when the others have settled; pacemaker continues to run.
+    /// `kill -9` of the cluster daemon. It is started again when the others have settled; pacemaker
+    /// continues to run.
     DaemonKilled,
     /// Pacemaker and the daemon are stopped cleanly, and started again.
     Shutdown,

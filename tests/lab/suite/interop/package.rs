@@ -212,7 +212,8 @@ fn an_installation_reports_configuration_errors_and_restarts_no_daemon() {
     assert_eq!(machine.daemon(), corosync);
 }
 
-/// Each attack runs as a command of the unit, so in the daemon's sandbox, and then outside of it, where it must work.
+/// Each attack runs as a command of the unit, so in the daemon's sandbox, and then outside of it,
+/// where it must work.
 fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
     const ATTACKS: &[&str] = &[
         "systemctl start systemd-journald",
@@ -268,7 +269,8 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
     machine
         .0
         .wait(1, "grep -q ring /var/log/cluster/corosync.log");
-    // Not by `_COMM`: for a while, journald may remember the name that the process had before systemd executed the daemon.
+    // Not by `_COMM`: for a while, journald may remember the name that the process had before
+    // systemd executed the daemon.
     machine.0.wait(
         1,
         "journalctl _TRANSPORT=journal SYSLOG_IDENTIFIER=corosync | grep -q ring",
@@ -517,8 +519,8 @@ fn is_ours(version: &str) -> bool {
     version.contains("corosync-rs")
 }
 
-/// Whether Debian's corosync has all its files, as they were installed. A minimal host has no documentation, and the machines
-/// have their own configuration.
+/// Whether Debian's corosync has all its files, as they were installed. A minimal host has no
+/// documentation, and the machines have their own configuration.
 pub(super) const IS_INTACT: &str =
     "apt-get check && ! dpkg --verify corosync | grep -v -e ' c /etc/' -e '^missing */usr/share/'";
 

@@ -1,5 +1,6 @@
-//! Debian's unmodified `pcs` and `pcsd`, which set up and change whole clusters. They run on our daemon, or with
-//! `DEBIAN_COROSYNC=1` in the environment on Debian's corosync, which checks the tests themselves.
+//! Debian's unmodified `pcs` and `pcsd`, which set up and change whole clusters. They run on our
+//! daemon, or with `DEBIAN_COROSYNC=1` in the environment on Debian's corosync, which checks the
+//! tests themselves.
 
 use lab::{NodeNumber, containers::Containers, sandbox, system_tests};
 
@@ -94,7 +95,8 @@ const PACKAGES: &[&str] = &["pcs"];
 const CONFIG: &str = "/etc/corosync/corosync.conf";
 const KEY_DIGEST: &str = "sha256sum /etc/corosync/authkey";
 
-/// Gives pacemaker a first configuration, with which it elects a coordinator after 5 s instead of 20 s.
+/// Gives pacemaker a first configuration, with which it elects a coordinator after 5 s instead of
+/// 20 s.
 const SHORT_ELECTION: &str = r#"
 cd /var/lib/pacemaker/cib
 option='<nvpair id="options-deadtime" name="dc-deadtime" value="5s"/>'

@@ -1,6 +1,6 @@
-//! Changes of the configuration as Proxmox makes them: every node writes the same new `corosync.conf` and then asks for
-//! a reload, all at the same moment. They run on our daemon, or with `DEBIAN_COROSYNC=1` in the environment on Debian's
-//! corosync, which checks the test itself.
+//! Changes of the configuration as Proxmox makes them: every node writes the same new
+//! `corosync.conf` and then asks for a reload, all at the same moment. They run on our daemon, or
+//! with `DEBIAN_COROSYNC=1` in the environment on Debian's corosync, which checks the test itself.
 
 use std::{env, time::Duration};
 
@@ -40,7 +40,8 @@ fn a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere() {
 
 /// A command line that writes a version of the configuration, in the form that `pvecm` gives it.
 ///
-/// Every second version lists a fourth node, as `pvecm add` does before that node starts, and `pvecm delnode` undoes.
+/// Every second version lists a fourth node, as `pvecm add` does before that node starts, and
+/// `pvecm delnode` undoes.
 fn write_config(version: u32) -> String {
     let mut nodes = String::new();
     for id in 1..=3 + version % 2 {

@@ -1,5 +1,6 @@
-//! Debian's unmodified corosync-qdevice and corosync-qnetd: a quorum device that lets one of two nodes continue. They
-//! run on our daemon, or with `DEBIAN_COROSYNC=1` in the environment on Debian's corosync, which checks the tests themselves.
+//! Debian's unmodified corosync-qdevice and corosync-qnetd: a quorum device that lets one of two
+//! nodes continue. They run on our daemon, or with `DEBIAN_COROSYNC=1` in the environment on
+//! Debian's corosync, which checks the tests themselves.
 
 use std::time::SystemTime;
 

@@ -162,7 +162,8 @@ impl Cluster {
         Self { nodes, processes }
     }
 
-    /// Waits until no restart is under way. Then pacemaker must supervise the same processes as before.
+    /// Waits until no restart is under way. Then pacemaker must supervise the same processes as
+    /// before.
     fn check(&self) {
         for node in ALL {
             self.nodes.wait(
@@ -203,7 +204,8 @@ const IS_SUPERVISED: &str = r#"
     timeout 5 crmadmin -S $(timeout 5 crmadmin -Dq 2>&1) | grep -q S_IDLE
 "#;
 
-/// Makes the daemon's next start fail for good, as a configuration that only the former release accepts would.
+/// Makes the daemon's next start fail for good, as a configuration that only the former release
+/// accepts would.
 const REFUSE_START: &str = r#"
     touch /etc/refuse
     mkdir -p /etc/systemd/system/corosync.service.d
@@ -250,7 +252,8 @@ systemctl daemon-reload
 systemctl start pacemaker
 "#;
 
-/// One resource on node 2 and one on each node, with fencing. Both stop on a node that lacks a transient attribute.
+/// One resource on node 2 and one on each node, with fencing. Both stop on a node that lacks a
+/// transient attribute.
 const ADD_RESOURCES: &str = r#"
 cibadmin --modify --allow-create --xml-text '<configuration>
   <resources>

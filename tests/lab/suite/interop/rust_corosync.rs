@@ -1,5 +1,5 @@
-//! The crate `rust-corosync`, an independent client of all five services. The same calls must give the same results
-//! with our daemon and with Debian's corosync.
+//! The crate `rust-corosync`, an independent client of all five services. The same calls must give
+//! the same results with our daemon and with Debian's corosync.
 
 use lab::{
     compare::{assert_same_lines, run_both},

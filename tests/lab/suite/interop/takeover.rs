@@ -135,7 +135,8 @@ fn two_nodes_with_a_qdevice_get_corosync_rs_and_lose_it_again_without_restarting
     );
 }
 
-/// Installs the package, migrates, rolls back and purges the package. `condition` must hold on all nodes after each step.
+/// Installs the package, migrates, rolls back and purges the package. `condition` must hold on all
+/// nodes after each step.
 fn go_there_and_back(nodes: &Containers, numbers: &[NodeNumber], condition: &str) {
     let is_supervised = if numbers.len() == 2 {
         IS_SUPERVISED.replace(" node3", "")
@@ -214,7 +215,8 @@ fn daemon_of(nodes: &Containers, number: NodeNumber) -> &'static str {
 /// The process of the resource.
 const PROCESS: &str = "systemctl show --property MainPID --value work";
 
-/// Makes the service fail to start while this daemon is selected. `takeover --check` does not detect that.
+/// Makes the service fail to start while this daemon is selected. `takeover --check` does not
+/// detect that.
 const OLD_DAEMON_ONLY: &str = r"
     mkdir -p /etc/systemd/system/corosync.service.d
     printf '[Service]\nExecStartPre=/usr/bin/test ! -L /usr/sbin/corosync\n' >/etc/systemd/system/corosync.service.d/old.conf

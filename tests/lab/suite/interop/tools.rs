@@ -1,8 +1,8 @@
-//! Debian's unmodified tools with our daemon and with Debian's corosync, on three nodes with the same files. Their
-//! output and exit status may differ in values only.
+//! Debian's unmodified tools with our daemon and with Debian's corosync, on three nodes with the
+//! same files. Their output and exit status may differ in values only.
 //!
-//! Values are masked, and the rest is compared line by line. Lines that may exist on one side only are listed below,
-//! with the reason.
+//! Values are masked, and the rest is compared line by line. Lines that may exist on one side only
+//! are listed below, with the reason.
 
 use lab::{
     compare::{assert_same_lines, assert_same_sets, run_both},
@@ -70,7 +70,8 @@ fn cfgtool_prints_what_it_prints_with_corosync() {
 
 fn cpgtool_prints_what_it_prints_with_corosync() {
     let commands: &[&[&str]] = &[&[], &["-n"], &["-d,"], &["-e"]];
-    // corosync lists the members of a group in the order in which they joined, our daemon in the order of their nodes.
+    // corosync lists the members of a group in the order in which they joined, our daemon in the
+    // order of their nodes.
     let sort = |text: &str| {
         let mut lines: Vec<_> = text.lines().collect();
         lines.sort_unstable();
@@ -204,7 +205,8 @@ fn mask_client(line: &str) -> String {
     parts.join(".")
 }
 
-/// Services that only one of the two daemons has: a load generator, a monitor and a watchdog in corosync, evs in ours.
+/// Services that only one of the two daemons has: a load generator, a monitor and a watchdog in
+/// corosync, evs in ours.
 const OTHER_SERVICES: [&str; 4] = ["service.4.", "service.6.", "service.7.", "service.8."];
 
 /// Parts of keys that our daemon does not have, because it lacks the feature.

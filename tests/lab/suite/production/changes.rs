@@ -34,7 +34,8 @@ fn an_arbiter_is_added_and_removed_under_diskless_sbd() {
             ..Setup::new(DisklessSbd, TwoNode)
         },
         |testbed| {
-            // Node 2 has agreed before its agent refuses. That must not count as a restart under way.
+            // Node 2 has agreed before its agent refuses. That must not count as a restart under
+            // way.
             for command in ["corosyncctl restart node2", "corosyncctl restart node1"] {
                 assert_refused(
                     testbed,
@@ -173,7 +174,8 @@ fn pcs_and_crmsh_manage_a_cluster_with_an_arbiter() {
     });
 }
 
-/// pcs does not see the arbiter, so it turns on `auto_tie_breaker`. With that, node 2 would not outlive node 1.
+/// pcs does not see the arbiter, so it turns on `auto_tie_breaker`. With that, node 2 would not
+/// outlive node 1.
 fn pcs_enables_sbd_beside_an_arbiter() {
     const ENABLE: &str = "pcs stonith sbd enable watchdog=/dev/null --no-watchdog-validation";
     on_testbed(Setup::new(Power, Arbiter), |testbed| {

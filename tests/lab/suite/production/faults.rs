@@ -118,8 +118,9 @@ fn power_fencing_protects_a_pair_with_an_arbiter() {
     survive(Setup::new(Power, Arbiter), &[]);
 }
 
-/// A daemon that came back would be in the ring when its power is switched off, and the ring would wait a minute for it. The
-/// unit of corosync-qdevice restarts after a failure, and starts corosync.service with it.
+/// A daemon that came back would be in the ring when its power is switched off, and the ring would
+/// wait a minute for it. The unit of corosync-qdevice restarts after a failure, and starts
+/// corosync.service with it.
 fn a_crash_is_not_followed_by_a_token_timeout() {
     let promotion = promotion_times(
         Setup {
@@ -158,13 +159,15 @@ fn compare_promotion(setup: Setup, trials: usize, ratio_max: f64) {
     )[trials / 2];
     let ratio = ours.div_duration_f64(theirs);
     println!("median: {setup}: {ours:.1?}; corosync: {theirs:.1?}; ratio {ratio:.2}");
-    // Nearly all of our time is pacemaker's and the agent's, and a busy host only adds to it. So the
-    // limit applies to the fastest trial, and the median must be too close to it to hide a timeout.
+    // Nearly all of our time is pacemaker's and the agent's, and a busy host only adds to it. So
+    // the limit applies to the fastest trial, and the median must be too close to it to hide a
+    // timeout.
     assert!(times[0].div_duration_f64(theirs) <= ratio_max, "{times:?}");
     assert!(ours < times[0] + Duration::from_secs(2), "{times:?}");
 }
 
-/// From `kill -9` to the first write of the other node, with a fence agent that needs 5 s. Ascending.
+/// From `kill -9` to the first write of the other node, with a fence agent that needs 5 s.
+/// Ascending.
 fn promotion_times(setup: Setup, trials: usize) -> Vec<Duration> {
     on_testbed(
         Setup {

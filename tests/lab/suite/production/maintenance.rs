@@ -1,4 +1,5 @@
-//! Takeovers, upgrades and restarts: the resource keeps its process, and no node is fenced or reset.
+//! Takeovers, upgrades and restarts: the resource keeps its process, and no node is fenced or
+//! reset.
 
 use lab::{
     Flavour, compile,
@@ -120,7 +121,8 @@ fn a_takeover_keeps_a_ticket_of_booth() {
         println!("{}", testbed.operate(2, "corosyncctl takeover")?);
         testbed.machines.run(2, IS_GRANTED);
 
-        // booth gives the ticket up while no pacemaker runs that it could tell. Another site may have it from then on.
+        // booth gives the ticket up while no pacemaker runs that it could tell. Another site may
+        // have it from then on.
         testbed.machines.run_on(&[1, 2], HOLD_PACEMAKER);
         testbed.machines.run(
             2,
@@ -139,7 +141,8 @@ fn a_takeover_keeps_a_ticket_of_booth() {
     });
 }
 
-/// The scheduler is the judge, whatever the reason. Here, the resource is banned during the maintenance.
+/// The scheduler is the judge, whatever the reason. Here, the resource is banned during the
+/// maintenance.
 fn the_maintenance_lasts_as_long_as_its_end_would_stop_the_resource() {
     on_testbed(
         Setup {
@@ -187,7 +190,8 @@ fn the_maintenance_lasts_as_long_as_its_end_would_stop_the_resource() {
                     .run(node, "! corosyncctl status | grep maintenance");
                 await_agents(testbed)?;
             }
-            // Without a probe, pacemaker would take the resource for stopped, and promote the other instance.
+            // Without a probe, pacemaker would take the resource for stopped, and promote the other
+            // instance.
             testbed.operate(
                 node,
                 "crm_attribute --name enable-startup-probes --update false",
@@ -236,7 +240,8 @@ fn a_node_that_does_not_return_from_its_restart_keeps_the_resource() {
     });
 }
 
-/// Nothing answers at the remote node's address, but the attempt to connect gives it a state in the CIB.
+/// Nothing answers at the remote node's address, but the attempt to connect gives it a state in the
+/// CIB.
 fn takeover_and_restart_are_refused_with_a_remote_node() {
     on_testbed(Setup::new(Power, TwoNode), |testbed| {
         let writer = testbed.writer();
@@ -277,8 +282,8 @@ const IS_GRANTED: &str = "crm_ticket --ticket site --get-attr granted | grep tru
 
 const IS_IN_MAINTENANCE: &str = r#"crm_mon -1 --output-as=xml | grep -q 'maintenance-mode="true"'"#;
 
-/// Makes each start of pacemaker create `/shared/held`, and wait until that is removed. It stands for a slow service that
-/// pacemaker's resources need.
+/// Makes each start of pacemaker create `/shared/held`, and wait until that is removed. It stands
+/// for a slow service that pacemaker's resources need.
 const HOLD_PACEMAKER: &str = r#"
     cat >/run/systemd/system/hold.service <<'END'
 [Unit]

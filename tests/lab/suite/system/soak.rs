@@ -1,8 +1,9 @@
-//! The soak: random faults and administration on real daemons, with pacemaker and libcpg clients on top. Its method is in
-//! `docs/reference/soak.md`, and `tests/run soak` runs it.
+//! The soak: random faults and administration on real daemons, with pacemaker and libcpg clients on
+//! top. Its method is in `docs/reference/soak.md`, and `tests/run soak` runs it.
 //!
-//! `SOAK_MINUTES` sets the duration; without it, the test is skipped. `SEED` repeats a sequence of rounds, though not their
-//! timing. With `UPDATE=1`, a run that passes writes its figures to that page.
+//! `SOAK_MINUTES` sets the duration; without it, the test is skipped. `SEED` repeats a sequence of
+//! rounds, though not their timing. With `UPDATE=1`, a run that passes writes its figures to that
+//! page.
 
 mod figures;
 mod load;
@@ -67,7 +68,8 @@ const ROUNDS_PER_CHECKPOINT: usize = 6;
 struct Soak {
     testbed: Testbed,
     random: fastrand::Rng,
-    /// The values that `totem.token` may have. There are two after a command whose outcome is unknown.
+    /// The values that `totem.token` may have. There are two after a command whose outcome is
+    /// unknown.
     tokens: Vec<u32>,
 }
 
@@ -237,8 +239,8 @@ impl Soak {
         }
     }
 
-    /// Starts a command on one of these nodes at about the moment of a fault. A change may be refused or interrupted, but must
-    /// then be on all nodes or on none.
+    /// Starts a command on one of these nodes at about the moment of a fault. A change may be
+    /// refused or interrupted, but must then be on all nodes or on none.
     fn amid_a_command(&mut self, nodes: &[NodeNumber], fault: impl FnOnce(&mut Self)) {
         let (node, token, kind) = (self.choose(nodes), self.new_token(), self.random.usize(..6));
         let setting = format!("config set totem.token {token}");
@@ -253,7 +255,8 @@ impl Soak {
         let tool = self.testbed.start_tool(node, line);
         std::thread::sleep(self.time(0, 150));
         fault(self);
-        // Also a refusal, no quorum, an unfinished or unknown outcome, a timeout, and the findings of `doctor`.
+        // Also a refusal, no quorum, an unfinished or unknown outcome, a timeout, and the findings
+        // of `doctor`.
         let (status, _) = self
             .testbed
             .finish_tool(tool, &[0, 1, 3, 4, 5, 6, 8, 10, 11]);
@@ -265,7 +268,8 @@ impl Soak {
         }
     }
 
-    /// Lets a fault last: either for a random time, or until the rest of the cluster has taken the resource over.
+    /// Lets a fault last: either for a random time, or until the rest of the cluster has taken the
+    /// resource over.
     fn hold(&mut self, rest: &[NodeNumber]) {
         let time = self.time(300, 10_000);
         if self.random.bool() && 2 * rest.len() > self.testbed.nodes.len() {

@@ -40,8 +40,8 @@ fn dropped(world: &World, index: usize) -> Drops {
         .dropped
 }
 
-/// Forged datagrams with much higher packet numbers must not move a replay window. Members' datagrams are still
-/// accepted.
+/// Forged datagrams with much higher packet numbers must not move a replay window. Members'
+/// datagrams are still accepted.
 pub(crate) fn a_forged_number_moves_no_window() {
     let mut world = sealed(seed!(), Quality::default());
     world.run_for(ms(1000));
@@ -142,8 +142,8 @@ pub(crate) fn what_comes_again_is_dropped() {
     world.finish();
 }
 
-/// No two different datagrams of a node have the same packet number, on whichever links they travel. The simulator's
-/// salt is constant, so they would have the same nonce.
+/// No two different datagrams of a node have the same packet number, on whichever links they
+/// travel. The simulator's salt is constant, so they would have the same nonce.
 pub(crate) fn packet_numbers_are_unique_across_links() {
     let protection = Protection::Aes256Gcm(ClusterKey(vec![42; 128].into()));
     let mut world = World::started(

@@ -12,7 +12,8 @@ use sim::{
 
 use super::ms;
 
-/// The links detect the loss of a member before the token timeout. The ring must not wait for that member's consent.
+/// The links detect the loss of a member before the token timeout. The ring must not wait for that
+/// member's consent.
 pub(crate) fn a_member_known_to_be_down_is_not_waited_for() {
     let mut rings =
         Rings::formed(&Case::of(3).tweak(|_, settings| settings.token_timeout = ms(1500)));
@@ -36,7 +37,8 @@ pub(crate) fn a_member_that_leaves_is_replaced_at_once() {
     world.finish();
 }
 
-/// Recorded joins and merge-detects of a ring's members, from before its installation, are replayed.
+/// Recorded joins and merge-detects of a ring's members, from before its installation, are
+/// replayed.
 pub(crate) fn what_members_said_before_the_installation_is_old() {
     let mut rings = Rings::new(&Case::of(3));
     let recorded: Rc<RefCell<Vec<(u32, u32, Bytes)>>> = Rc::default();
@@ -86,7 +88,8 @@ pub(crate) fn what_members_said_before_the_installation_is_old() {
     rings.finish();
 }
 
-/// One member's token timeout is shorter than the others'. When it gathers, they must follow at once.
+/// One member's token timeout is shorter than the others'. When it gathers, they must follow at
+/// once.
 pub(crate) fn a_member_that_gathers_is_followed() {
     let impatient = |node: u32, settings: &mut protocol::ring::RingSettings| {
         settings.token_timeout = ms(if node == 1 { 300 } else { 5000 });
@@ -107,8 +110,9 @@ pub(crate) fn a_member_that_gathers_is_followed() {
     rings.finish();
 }
 
-/// Nodes gather, and only the lowest one has not received the joins of the others. Then a commit token of an earlier
-/// ring with the same members arrives. That ring must not be formed a second time.
+/// Nodes gather, and only the lowest one has not received the joins of the others. Then a commit
+/// token of an earlier ring with the same members arrives. That ring must not be formed a second
+/// time.
 pub(crate) fn a_commit_token_of_an_earlier_ring_forms_none() {
     let mut rings = Rings::new(&Case::of(3));
     let recorded: Rc<RefCell<Option<Bytes>>> = Rc::default();
@@ -145,9 +149,9 @@ pub(crate) fn a_commit_token_of_an_earlier_ring_forms_none() {
     rings.finish();
 }
 
-/// A node with a shorter token timeout than the others is paused for less than that timeout. The token arrived
-/// meanwhile, but the timeout is over when the node continues. It must read the pending datagrams, with the token,
-/// before it checks timers.
+/// A node with a shorter token timeout than the others is paused for less than that timeout. The
+/// token arrived meanwhile, but the timeout is over when the node continues. It must read the
+/// pending datagrams, with the token, before it checks timers.
 pub(crate) fn what_came_during_a_pause_is_read_before_the_clock() {
     let options = Options {
         timing: Timing::for_token(ms(2000)),
@@ -166,8 +170,8 @@ pub(crate) fn what_came_during_a_pause_is_read_before_the_clock() {
     world.sends("a", 1, 100, Guarantee::Agreed);
     world.run_for(ms(1000));
     let before = world.rings();
-    // The token of an idle ring arrives about three times a second. Each pause starts at another moment between two
-    // visits.
+    // The token of an idle ring arrives about three times a second. Each pause starts at another
+    // moment between two visits.
     for _ in 0..10 {
         world.pause("b", ms(320));
         world.run_for(ms(1037));

@@ -8,8 +8,8 @@ use sim::rings::{Case, Fate, HOP, Rings};
 
 use super::ms;
 
-/// Frames arrive a little later than the token that includes them, and none is lost. No node may request a
-/// retransmission.
+/// Frames arrive a little later than the token that includes them, and none is lost. No node may
+/// request a retransmission.
 pub(crate) fn frames_that_the_token_overtakes_are_not_asked_for() {
     let mut rings = Rings::formed(&Case::of(4));
     rings.fault(|passing| {
@@ -32,8 +32,8 @@ pub(crate) fn frames_that_the_token_overtakes_are_not_asked_for() {
     rings.finish();
 }
 
-/// One node misses a frame for so long that the ring would hold the token if there were no requests. As soon as frames
-/// pass again, the node must receive it at once.
+/// One node misses a frame for so long that the ring would hold the token if there were no
+/// requests. As soon as frames pass again, the node must receive it at once.
 pub(crate) fn a_token_that_carries_requests_is_not_held() {
     let mut rings = Rings::formed(&Case::of(4));
     rings.fault(|passing| {
@@ -54,9 +54,9 @@ pub(crate) fn a_token_that_carries_requests_is_not_held() {
     rings.finish();
 }
 
-/// One node misses a frame, another one a later frame, each for some time, and tokens are duplicated. A node that
-/// catches up does not prove that the other has its frame, too. All messages are safe, so a frame that counts as stable
-/// too early is detected.
+/// One node misses a frame, another one a later frame, each for some time, and tokens are
+/// duplicated. A node that catches up does not prove that the other has its frame, too. All
+/// messages are safe, so a frame that counts as stable too early is detected.
 pub(crate) fn what_counts_as_held_by_all_is_held_by_all() {
     let pairs = (1..=3)
         .flat_map(|one| (1..=3).map(move |other| (one, other)))
@@ -95,8 +95,8 @@ pub(crate) fn what_counts_as_held_by_all_is_held_by_all() {
     }
 }
 
-/// Node 1 has sent last, so it holds the token. Then node 3 sends, and the first `lost` hold-cancels do not arrive.
-/// Returns the time until the message is delivered.
+/// Node 1 has sent last, so it holds the token. Then node 3 sends, and the first `lost`
+/// hold-cancels do not arrive. Returns the time until the message is delivered.
 fn delay_behind_a_held_token(mut lost: u32) -> std::time::Duration {
     let mut rings = Rings::formed(&Case::of(3));
     rings.send(1, 100, Guarantee::Agreed);
@@ -126,8 +126,8 @@ pub(crate) fn a_lost_request_for_the_token_is_repeated() {
     assert!(took < ms(30), "the message took {took:?}");
 }
 
-/// A join arrives between any two frames of an accelerated visit. The monitor fails the run if a frame leaves for the
-/// first time while its sender gathers.
+/// A join arrives between any two frames of an accelerated visit. The monitor fails the run if a
+/// frame leaves for the first time while its sender gathers.
 pub(crate) fn a_visit_is_complete_before_a_gather() {
     for frames in 0..20 {
         let mut rings = Rings::formed(&Case::of(3));

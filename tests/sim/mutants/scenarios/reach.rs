@@ -20,7 +20,8 @@ use sim::{
 
 use super::ms;
 
-/// Two of four nodes lose each other permanently. The result must be a stable ring of three and a single node.
+/// Two of four nodes lose each other permanently. The result must be a stable ring of three and a
+/// single node.
 pub(crate) fn two_of_four_that_lose_each_other_settle() {
     let mut world = World::new(seed!(), ["a", "b", "c", "d"]);
     world.run_until_operational();
@@ -48,8 +49,8 @@ pub(crate) fn a_node_that_one_end_denies_is_left_out() {
     rings.finish();
 }
 
-/// One node's links work, but all frames of its ring are lost. The others must continue without it, and take it in again
-/// when its frames arrive.
+/// One node's links work, but all frames of its ring are lost. The others must continue without it,
+/// and take it in again when its frames arrive.
 pub(crate) fn a_silent_node_is_left_out_until_its_frames_arrive() {
     let mut rings = Rings::formed(&Case::of(3));
     rings.fault(|passing| {
@@ -83,7 +84,8 @@ pub(crate) fn many_that_meet_at_once_become_one_ring_by_one_change() {
     assert_eq!(world.most_rings_since(&before, names), 1);
 }
 
-/// Two nodes return that do not reach one of the three members. The ring without that member would be larger.
+/// Two nodes return that do not reach one of the three members. The ring without that member would
+/// be larger.
 pub(crate) fn nodes_that_return_displace_no_member() {
     let mut world = World::new(seed!(), ["a", "b", "c", "d", "e"]);
     world.run_until_operational();
@@ -147,8 +149,8 @@ pub(crate) fn a_commit_token_skips_no_member() {
     rings.finish();
 }
 
-/// The second of three members receives no frames for a while, and the third receives the token directly from the
-/// first. No message may become safe meanwhile.
+/// The second of three members receives no frames for a while, and the third receives the token
+/// directly from the first. No message may become safe meanwhile.
 pub(crate) fn a_token_skips_no_member() {
     let mut rings = Rings::formed(&Case::of(3));
     let token: Rc<RefCell<Option<Bytes>>> = Rc::default();
@@ -177,8 +179,8 @@ pub(crate) fn a_token_skips_no_member() {
     rings.finish();
 }
 
-/// The token is lost on its way to the second of three members, and the third acknowledges it. The token must still be
-/// retransmitted.
+/// The token is lost on its way to the second of three members, and the third acknowledges it. The
+/// token must still be retransmitted.
 pub(crate) fn only_the_next_member_can_stop_the_repair_of_a_token() {
     let mut rings = Rings::formed(&Case::of(3));
     let before = rings.monitor.rings_most();
@@ -246,7 +248,8 @@ pub(crate) fn only_members_can_request_the_token() {
     rings.finish();
 }
 
-/// Only the complete rule of two visits handles this case: a member lowers the aru after the token has left this node.
+/// Only the complete rule of two visits handles this case: a member lowers the aru after the token
+/// has left this node.
 pub(crate) fn what_was_lowered_since_counts() {
     let mut rings = Rings::formed(&Case::of(3));
     let first = rings

@@ -11,8 +11,8 @@ use sim::rings::{Case, Fate, Rings};
 
 use super::ms;
 
-/// One member misses a safe message when the others continue without it. The message must be delivered, but only in the
-/// transitional configuration.
+/// One member misses a safe message when the others continue without it. The message must be
+/// delivered, but only in the transitional configuration.
 pub(crate) fn a_safe_message_that_one_lacked_waits_for_the_transitional_configuration() {
     let mut rings = Rings::formed(&Case::of(3));
     rings.fault(|passing| {
@@ -32,8 +32,8 @@ pub(crate) fn a_safe_message_that_one_lacked_waits_for_the_transitional_configur
     rings.finish();
 }
 
-/// One member has delivered a safe message because all hold it. The ring ends before another member has that
-/// information. In recovery, the first member's report must count for both.
+/// One member has delivered a safe message because all hold it. The ring ends before another member
+/// has that information. In recovery, the first member's report must count for both.
 pub(crate) fn what_one_member_knew_to_be_everywhere_counts_for_all() {
     let mut rings = Rings::formed(&Case::of(4));
     let id = rings.send(2, 100, Guarantee::Safe);
@@ -54,8 +54,8 @@ pub(crate) fn what_one_member_knew_to_be_everywhere_counts_for_all() {
     rings.finish();
 }
 
-/// Node 4 sequences a frame that no other node receives, node 3 sequences a safe message after it, and node 4 crashes. The
-/// result is a hole with a message beyond it.
+/// Node 4 sequences a frame that no other node receives, node 3 sequences a safe message after it,
+/// and node 4 crashes. The result is a hole with a message beyond it.
 fn with_a_hole(case: &Case) -> (Rings, u64) {
     let mut rings = Rings::formed(case);
     rings.run_for(ms(500));
@@ -84,9 +84,9 @@ fn with_a_hole(case: &Case) -> (Rings, u64) {
     (rings, id)
 }
 
-/// Node 3 delivers its message beyond the hole in the transitional configuration of 1, 2 and 3, and crashes before any
-/// other node has installed the ring. The others had reported that they hold everything. So they must deliver the
-/// message, although node 3 is not with them any more.
+/// Node 3 delivers its message beyond the hole in the transitional configuration of 1, 2 and 3, and
+/// crashes before any other node has installed the ring. The others had reported that they hold
+/// everything. So they must deliver the message, although node 3 is not with them any more.
 pub(crate) fn a_member_that_let_another_install_delivers_what_that_one_may_have_delivered() {
     let (mut rings, id) = with_a_hole(&Case::of(4));
     let ring = ring_now(&rings);
@@ -115,8 +115,8 @@ pub(crate) fn a_member_that_let_another_install_delivers_what_that_one_may_have_
     rings.finish();
 }
 
-/// Like above, but only node 2 was with node 3 at that delivery. Node 1 inherits the obligation of node 2 when it goes
-/// on with node 2.
+/// Like above, but only node 2 was with node 3 at that delivery. Node 1 inherits the obligation of
+/// node 2 when it goes on with node 2.
 pub(crate) fn what_one_member_owes_all_owe_that_go_on_with_it() {
     let alone = |node: u32, settings: &mut protocol::ring::RingSettings| {
         // Node 1 gathers until the others return.
@@ -156,7 +156,8 @@ pub(crate) fn what_one_member_owes_all_owe_that_go_on_with_it() {
     rings.finish();
 }
 
-/// Only a node with small datagrams has received a large frame of a crashed node. The others must still receive it.
+/// Only a node with small datagrams has received a large frame of a crashed node. The others must
+/// still receive it.
 pub(crate) fn a_frame_larger_than_the_bringers_datagrams_is_brought() {
     let small = |node: u32, settings: &mut protocol::ring::RingSettings| {
         if node == 2 {
@@ -189,9 +190,9 @@ pub(crate) fn a_frame_larger_than_the_bringers_datagrams_is_brought() {
     );
 }
 
-/// Commit tokens are duplicated with short and long delays. Each counter of the ring must still belong to one token.
-/// Frames that only node 3 holds are retransmitted slowly, so that the others are still in recovery when the last
-/// duplicates arrive.
+/// Commit tokens are duplicated with short and long delays. Each counter of the ring must still
+/// belong to one token. Frames that only node 3 holds are retransmitted slowly, so that the others
+/// are still in recovery when the last duplicates arrive.
 pub(crate) fn commit_tokens_that_come_again_start_one_token() {
     let mut rings = Rings::formed(&Case::of(4).tweak(|_, settings| settings.max_messages = 1));
     rings.fault(|passing| {
@@ -221,7 +222,8 @@ pub(crate) fn commit_tokens_that_come_again_start_one_token() {
     rings.finish();
 }
 
-/// Only one node holds several hundred frames. All of them must be recovered before any node installs the next ring.
+/// Only one node holds several hundred frames. All of them must be recovered before any node
+/// installs the next ring.
 pub(crate) fn recovery_brings_hundreds_of_frames() {
     let mut rings = Rings::formed(&Case::of(4));
     rings.fault(|passing| {

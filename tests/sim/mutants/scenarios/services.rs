@@ -11,8 +11,9 @@ use sim::{
 
 use super::ms;
 
-/// Node B has returned, and nodes C and D crash at different moments of the barrier that follows. The abandoned
-/// barrier's reports of D must not count. D installs the ring first, so it reports first.
+/// Node B has returned, and nodes C and D crash at different moments of the barrier that follows.
+/// The abandoned barrier's reports of D must not count. D installs the ring first, so it reports
+/// first.
 pub(crate) fn what_a_node_reported_before_it_died_in_the_barrier_is_forgotten() {
     let seed = seed!();
     let returns = || {
@@ -38,8 +39,8 @@ pub(crate) fn what_a_node_reported_before_it_died_in_the_barrier_is_forgotten() 
 const STEP: Duration = Duration::from_micros(200);
 const BARRIER_STEPS: u32 = 30;
 
-/// Joinlists of many frames are on their way when the ring changes again. Frames that were queued for the first barrier
-/// must not count in the second.
+/// Joinlists of many frames are on their way when the ring changes again. Frames that were queued
+/// for the first barrier must not count in the second.
 pub(crate) fn what_was_queued_for_an_abandoned_barrier_does_not_count() {
     let groups: Vec<&'static str> = (0..150).map(|n| &*format!("{n:0>120}").leak()).collect();
     let seed = seed!();
@@ -67,8 +68,8 @@ pub(crate) fn what_was_queued_for_an_abandoned_barrier_does_not_count() {
     }
 }
 
-/// The time at which A's clients are notified of the ring with this many members. It is the same in each run until the
-/// test interferes.
+/// The time at which A's clients are notified of the ring with this many members. It is the same in
+/// each run until the test interferes.
 fn end_of_barrier(mut world: World, members: usize) -> Instant {
     let start = world.now();
     while world
@@ -157,7 +158,8 @@ pub(crate) fn a_member_without_a_grant_of_its_own_has_no_quorum() {
     assert!(world.is_quorate("a") && !world.is_quorate("b"));
 }
 
-/// A node claims only from the arbiters of its voter set. But a vote that it has reported outlasts a change of that set.
+/// A node claims only from the arbiters of its voter set. But a vote that it has reported outlasts
+/// a change of that set.
 pub(crate) fn only_the_arbiters_of_the_voter_set_count() {
     let options = votes::Options {
         node: 1,

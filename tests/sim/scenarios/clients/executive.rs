@@ -1,5 +1,5 @@
-//! Whole nodes in a [manual](World::manual) simulation: the test plays the daemon and the clients, and checks the exact
-//! effects.
+//! Whole nodes in a [manual](World::manual) simulation: the test plays the daemon and the clients,
+//! and checks the exact effects.
 
 mod cfg_commands;
 mod cmap;
@@ -42,7 +42,8 @@ impl Net {
         Self::of(nodes, settings)
     }
 
-    /// Two nodes in a ring, each with client 1 as a member of the group. The effects until then are dropped.
+    /// Two nodes in a ring, each with client 1 as a member of the group. The effects until then are
+    /// dropped.
     fn with_a_member_each() -> Self {
         let mut net = Self::new(2);
         net.run_for(Duration::from_secs(1));
@@ -616,8 +617,8 @@ fn a_cfg_client_is_told_of_the_links_as_they_are() {
     assert_eq!(status(&mut net), links("n31"));
 }
 
-/// Nodes 1 to 3 in a ring, each with a client. Node 3 was paused for this long, and has then read what the others had
-/// sent meanwhile.
+/// Nodes 1 to 3 in a ring, each with a client. Node 3 was paused for this long, and has then read
+/// what the others had sent meanwhile.
 fn paused(pause: Duration) -> Net {
     let mut net = Net::new(3);
     net.run_for(Duration::from_secs(1));

@@ -1,5 +1,5 @@
-//! The sync barrier between the installation of a ring and its first client message, and the process groups that depend
-//! on it.
+//! The sync barrier between the installation of a ring and its first client message, and the
+//! process groups that depend on it.
 
 use std::time::Duration;
 
@@ -71,7 +71,8 @@ fn a_node_that_dies_while_it_is_taken_in_leaves_no_ghost() {
 
 #[test]
 fn failures_in_each_phase_of_the_barrier_leave_nothing_of_an_abandoned_one() {
-    // Ten times in a row, a node joins and crashes at another step. The order differs in each round.
+    // Ten times in a row, a node joins and crashes at another step. The order differs in each
+    // round.
     Matrix::new(seed!()).nodes([3, 5]).rounds(3).play(|case| {
         let mut world = case.cluster();
         let mut dice = world.dice();
@@ -125,8 +126,8 @@ fn what_is_sent_while_the_barrier_runs_on_some_nodes_only_comes_after_it_everywh
                 world.restart("b");
                 world.run_for(Duration::from_millis(1500));
             }
-            // While clients leave and connect, some of them always wait for their join, so the cluster would never be at
-            // rest.
+            // While clients leave and connect, some of them always wait for their join, so the
+            // cluster would never be at rest.
             world.quiet();
             world.run_until_operational();
             case.finish(&mut world);

@@ -1,5 +1,5 @@
-//! Rings without load: they must cost next to nothing, find a dead member in time, and find no dead member where there is
-//! none.
+//! Rings without load: they must cost next to nothing, find a dead member in time, and find no dead
+//! member where there is none.
 
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ fn idle(case: &Case, options: Options) -> World {
     )
 }
 
-/// Checks how many datagrams each node of an idle ring sends in a second, on average over half a minute.
+/// Checks how many datagrams each node of an idle ring sends in a second, on average over half a
+/// minute.
 fn is_cheap(matrix: &Matrix, links: usize) {
     matrix.play(|case| {
         let mut world = idle(
@@ -76,7 +77,8 @@ fn an_idle_node_with_two_links_sends_few_datagrams() {
     is_cheap(&Matrix::new(seed!()).nodes([3, 8, 32]).losses([0]), 2);
 }
 
-/// Checks how many datagrams each node has sent in a second since there were `before`, [`SECONDS`] ago.
+/// Checks how many datagrams each node has sent in a second since there were `before`, [`SECONDS`]
+/// ago.
 #[track_caller]
 fn check_cost(world: &World, before: &[u64]) {
     let sent = world.datagrams_sent();
@@ -95,7 +97,8 @@ fn check_cost(world: &World, before: &[u64]) {
     );
 }
 
-/// Every ten seconds, a node tests whether larger packets pass than before. Mostly they do not, and that is no loss.
+/// Every ten seconds, a node tests whether larger packets pass than before. Mostly they do not, and
+/// that is no loss.
 #[test]
 fn an_idle_node_sends_few_datagrams_where_larger_packets_do_not_pass() {
     Matrix::new(seed!()).nodes([3, 8]).losses([0]).play(|case| {
@@ -135,8 +138,8 @@ fn an_idle_node_sends_few_datagrams_where_larger_packets_do_not_pass() {
     });
 }
 
-/// One token comes very late, and others a little. Then the neighbours must not take the network for bad: that would cost many
-/// pings, and more late tokens.
+/// One token comes very late, and others a little. Then the neighbours must not take the network
+/// for bad: that would cost many pings, and more late tokens.
 #[test]
 fn an_idle_ring_stays_cheap_on_a_busy_machine() {
     Matrix::new(seed!()).nodes([3, 8]).losses([0]).play(|case| {
@@ -165,8 +168,8 @@ fn an_idle_ring_stays_cheap_on_a_busy_machine() {
     });
 }
 
-/// One node of an idle ring dies. The survivors must have another ring within `bound`. `is_killed`: only the daemon
-/// dies, and its crash notice is sent.
+/// One node of an idle ring dies. The survivors must have another ring within `bound`. `is_killed`:
+/// only the daemon dies, and its crash notice is sent.
 fn finds_the_dead(matrix: &Matrix, is_killed: bool, bound: Duration) {
     matrix.play(|case| {
         let mut world = idle(

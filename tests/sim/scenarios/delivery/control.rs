@@ -1,6 +1,6 @@
-//! Control messages during a flood. All clients send as fast as back-pressure permits. Changes of votes, polls of a
-//! quorum device, joins and leaves of groups, and reloads must still be accepted, and must reach all nodes within a few
-//! rotations.
+//! Control messages during a flood. All clients send as fast as back-pressure permits. Changes of
+//! votes, polls of a quorum device, joins and leaves of groups, and reloads must still be accepted,
+//! and must reach all nodes within a few rotations.
 
 use std::time::Duration;
 
@@ -16,13 +16,14 @@ use sim::{
     world::{Options, Seed, World},
 };
 
-/// Rotations until an agreed message is delivered: it waits for the token, and then for the token's way to all nodes.
+/// Rotations until an agreed message is delivered: it waits for the token, and then for the token's
+/// way to all nodes.
 const AGREED: u64 = 2;
 /// Rotations until a safe message is delivered: two more visits prove that all nodes hold it.
 const SAFE: u64 = AGREED + 2;
 
-/// A cluster whose clients have much more to send than the ring carries. All queues are full, and back-pressure holds
-/// the clients.
+/// A cluster whose clients have much more to send than the ring carries. All queues are full, and
+/// back-pressure holds the clients.
 fn flooded(seed: Seed, nodes: usize, len: usize) -> World {
     let names: Vec<String> = (1..=nodes).map(|number| format!("n{number}")).collect();
     let device = votes::DeviceOptions {
@@ -197,7 +198,8 @@ fn reload(world: &mut World) {
     let reloads = |world: &World, name: &str| world.nodes()[world.index(name)].reloads;
     let before = reloads(world, "n1");
     let start = visits(world);
-    // The reply comes after all nodes have applied the reload. The operator's client does not wait for it.
+    // The reply comes after all nodes have applied the reload. The operator's client does not wait
+    // for it.
     world.ask("n2", Request::Cfg(cfg::Request::ReloadConfig));
     let took = rotations_until(world, start, "a reload", |world, name| {
         reloads(world, name) > before
@@ -288,7 +290,8 @@ fn what_programs_sent_before_they_leave_or_end_is_delivered_before_that() {
 
 #[test]
 fn a_ring_that_forms_during_a_flood_is_steered_at_once() {
-    // The messages that waited in the old ring are still queued. Control messages are sequenced before them.
+    // The messages that waited in the old ring are still queued. Control messages are sequenced
+    // before them.
     let mut world = flooded(seed!(), 4, 1_300);
     world.crash("n4");
     let three = [1, 2, 3];

@@ -1,9 +1,10 @@
-//! Tests obligation sets. A survivor installs the next ring and delivers messages beyond a hole, because other members
-//! have reported that they hold everything. Then one of these members fails to install that ring and is separated. It
-//! must still deliver the messages that were delivered as safe because of its report (Moser et al. 1994, section 3).
+//! Tests obligation sets. A survivor installs the next ring and delivers messages beyond a hole,
+//! because other members have reported that they hold everything. Then one of these members fails
+//! to install that ring and is separated. It must still deliver the messages that were delivered as
+//! safe because of its report (Moser et al. 1994, section 3).
 //!
-//! Found by randomised simulation with obligations removed: `--seed 306 --seconds 40 --first-nodes 6 --keep 22,39-43`, with the
-//! schedules of that time.
+//! Found by randomised simulation with obligations removed:
+//! `--seed 306 --seconds 40 --first-nodes 6 --keep 22,39-43`, with the schedules of that time.
 
 use std::time::Duration;
 
@@ -38,9 +39,9 @@ fn a_node_that_vouched_for_a_delivery_beyond_a_hole_delivers_too_wherever_it_goe
     );
 }
 
-/// A sender's large frames are lost, other nodes number safe frames after them, and the sender is cut off. `then`
-/// happens while the rest recovers or has just done so. Returns the number of deliveries that only an obligation
-/// justified.
+/// A sender's large frames are lost, other nodes number safe frames after them, and the sender is
+/// cut off. `then` happens while the rest recovers or has just done so. Returns the number of
+/// deliveries that only an obligation justified.
 fn part(watched: usize, phase: Phase, after: Duration, then: Action) -> u64 {
     let mut world = World::new(seed!(), ["a", "b", "c", "d", "e"]);
     world.run_until_operational();

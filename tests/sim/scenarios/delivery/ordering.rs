@@ -10,7 +10,8 @@ use sim::{
 
 use std::time::Duration;
 
-/// Three nodes with two clients each. Every client sends 200 messages of mixed sizes over a network with this quality.
+/// Three nodes with two clients each. Every client sends 200 messages of mixed sizes over a network
+/// with this quality.
 fn traffic_over(seed: sim::world::Seed, quality: Quality) {
     let options = Options {
         quality,
@@ -54,7 +55,8 @@ fn ten_percent_of_loss_are_repaired() {
 
 #[test]
 fn thirty_percent_of_loss_may_change_the_ring_but_never_the_order() {
-    // The ring may change repeatedly. The invariants must hold, and the cluster must settle when the loss ends.
+    // The ring may change repeatedly. The invariants must hold, and the cluster must settle when
+    // the loss ends.
     let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.quality(Quality {
@@ -109,7 +111,8 @@ fn everything_at_once_changes_nothing() {
 
 #[test]
 fn every_size_around_the_limits_arrives_whole() {
-    // One byte, around one frame, around the largest message in one piece, and above it in fragments.
+    // One byte, around one frame, around the largest message in one piece, and above it in
+    // fragments.
     let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     for len in [1, 2, 15, 16, 17] {
@@ -138,7 +141,8 @@ fn every_size_around_the_limits_arrives_whole() {
     );
 }
 
-/// A process joins, or its node merges, at several moments while a message in three fragments is on its way.
+/// A process joins, or its node merges, at several moments while a message in three fragments is on
+/// its way.
 #[test]
 fn a_message_in_fragments_reaches_all_members_of_its_view_or_none() {
     for merges in [false, true] {

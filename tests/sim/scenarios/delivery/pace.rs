@@ -1,4 +1,5 @@
-//! The token's pace: what a message costs and how long it waits, from a few messages a second to a flood.
+//! The token's pace: what a message costs and how long it waits, from a few messages a second to a
+//! flood.
 
 use std::{
     cell::{Cell, RefCell},
@@ -25,7 +26,8 @@ fn wait(rings: &Rings, node: u32, id: u64) -> Duration {
     delivered.since(rings.monitor.sent_message(id).expect("it was sent").at)
 }
 
-/// The longest time that a token or frame takes to the next node, and the time that this node spends on it.
+/// The longest time that a token or frame takes to the next node, and the time that this node
+/// spends on it.
 const HOP_MAX: Duration = Duration::from_micros(66);
 
 #[test]
@@ -42,8 +44,8 @@ fn a_message_costs_a_few_packets_at_any_rate() {
             }
             let each = (packets(&rings, nodes) - before) as f64 / f64::from(count);
             println!("{case:?}, {per_second} messages a second: {each:.1} packets each");
-            // The message to each other node, a rotation that shows that it has arrived, and at 10 a second some of the
-            // rotations of an idle ring.
+            // The message to each other node, a rotation that shows that it has arrived, and at 10
+            // a second some of the rotations of an idle ring.
             assert!(
                 each <= f64::from(3 * nodes - 1),
                 "{case:?}: {each:.1} packets, {per_second} a second"
@@ -126,7 +128,8 @@ fn a_program_that_waits_for_its_message_gets_it_at_once() {
                 let last = (1..=case.nodes).map(|node| wait(&rings, node, id)).max();
                 slow += u32::from(last > Some(HOP_MAX));
             }
-            // The first message, and those that come while the token shows that others have arrived.
+            // The first message, and those that come while the token shows that others have
+            // arrived.
             assert!(
                 slow <= 20,
                 "{case:?}: {slow} of 200 messages from {sender} wait for the token"
@@ -156,7 +159,8 @@ fn a_message_waits_for_another_senders_stream_less_than_two_rotations() {
             .map(|&id| wait(&rings, nodes, id))
             .max()
             .expect("some messages");
-        // The request goes to the sender, and the token comes from there. It may just have left this node.
+        // The request goes to the sender, and the token comes from there. It may just have left
+        // this node.
         let most = HOP_MAX * (2 * nodes + 1);
         println!("{case:?}: at most {longest:?}");
         assert!(longest <= most, "{case:?}: {longest:?}");
@@ -202,7 +206,8 @@ fn a_message_soon_finds_a_token_that_another_node_has_taken() {
         let mut rings = Rings::formed(&case);
         let mut rng = rings.rng().fork();
         let mut ids = Vec::new();
-        // Single messages of all nodes. Some come while the token shows that the one before has arrived.
+        // Single messages of all nodes. Some come while the token shows that the one before has
+        // arrived.
         for _ in 0..5_000 {
             let sender = u32::try_from(rng.range(1..u64::from(nodes) + 1)).expect("few nodes");
             ids.push((sender, rings.send(sender, 100, Guarantee::Agreed)));
@@ -290,7 +295,8 @@ fn frames_of_large_messages_have_one_length() {
         }
         rings.run_until_delivered(Duration::from_secs(1));
         let lens = lens.borrow();
-        // The kernel divides a run of datagrams of equal length, and only the last one may be shorter.
+        // The kernel divides a run of datagrams of equal length, and only the last one may be
+        // shorter.
         let runs = 1 + lens.windows(2).filter(|pair| pair[0] != pair[1]).count();
         println!("{bytes} bytes: {} frames in {runs} runs", lens.len());
         assert!(runs <= 3 + 2 * lens.len() / 32, "{bytes} bytes: {lens:?}");
@@ -328,8 +334,8 @@ fn a_token_lost_on_its_way_to_its_rest_costs_the_next_message_some_milliseconds(
 
 #[test]
 fn the_token_does_not_rest_while_a_member_lacks_a_frame_that_another_hides() {
-    // The first frame reaches node 3 after the token, so node 3 lowers `aru`. The second one does not reach node 2.
-    // When node 3 raises `aru` again, the token has already passed node 2.
+    // The first frame reaches node 3 after the token, so node 3 lowers `aru`. The second one does
+    // not reach node 2. When node 3 raises `aru` again, the token has already passed node 2.
     for case in cases([3]) {
         let mut rings = Rings::formed(&case);
         let before = rings.monitor.visits.last().map_or(0, |visit| visit.seq);

@@ -98,8 +98,8 @@ fn failure_timeout(world: &World) -> Duration {
         .max(world.options.timing.peer_timeout)
 }
 
-/// Node a sends through the fault. The ring stays, no client waits long, and a reports `way`. Returns how many frames
-/// are still retransmitted after that.
+/// Node a sends through the fault. The ring stays, no client waits long, and a reports `way`.
+/// Returns how many frames are still retransmitted after that.
 fn is_remedied(world: &mut World, case: &Case, len: usize, way: Workaround) -> u64 {
     let (start, before) = (world.now(), world.rings_told());
     send_for(world, len, Duration::from_secs(5));
@@ -220,7 +220,8 @@ fn delivers_by(world: &mut World, nodes: &[&str], end: protocol::Instant) {
     });
 }
 
-/// Node a sends a message that never arrives. The others must deliver again within twice the failure timeout.
+/// Node a sends a message that never arrives. The others must deliver again within twice the
+/// failure timeout.
 fn is_excluded(world: &mut World, case: &Case, len: usize, faulty: &str) {
     let healthy: Vec<_> = case
         .names()
@@ -359,7 +360,8 @@ fn two_nodes_between_which_a_message_cannot_pass_stay_apart_most_of_the_time() {
     });
 }
 
-/// A cluster in which the frames of one kind are lost on these paths, and whose last node leaves. Returns the other nodes.
+/// A cluster in which the frames of one kind are lost on these paths, and whose last node leaves.
+/// Returns the other nodes.
 fn forms_without_frames(case: &Case, paths: Paths, kind: FrameKind) -> (World, Vec<&'static str>) {
     let mut world = cluster(
         case,

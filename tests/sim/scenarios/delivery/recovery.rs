@@ -131,7 +131,8 @@ fn one_change_after_the_other_keeps_every_promise() {
 
 #[test]
 fn recovery_goes_on_however_often_a_new_failure_interrupts_it() {
-    // The last node crashes. Each time the survivors are about to recover, the last of them crashes, too.
+    // The last node crashes. Each time the survivors are about to recover, the last of them
+    // crashes, too.
     Matrix::new(seed!()).nodes([8]).rounds(2).play(|case| {
         for interruptions in 1..=5 {
             let mut world = case.cluster();
@@ -152,8 +153,9 @@ fn recovery_goes_on_however_often_a_new_failure_interrupts_it() {
     });
 }
 
-/// While a ring is formed without a crashed node, one member loses the others. The steps cover each moment around the
-/// installation: that member may have installed the ring, or the others, or none of them.
+/// While a ring is formed without a crashed node, one member loses the others. The steps cover each
+/// moment around the installation: that member may have installed the ring, or the others, or none
+/// of them.
 fn one_gets_away(case: &Case, others_die: bool) {
     for step in sample(0..24) {
         let mut world = case.cluster();
@@ -199,8 +201,8 @@ fn one_member_installs_a_ring_and_all_others_die() {
 
 #[test]
 fn a_large_backlog_of_an_old_ring_is_brought_in_bounded_time_and_once() {
-    // One receiver misses nearly everything that the other nodes send. So all nodes hold thousands of undelivered
-    // messages when another node crashes.
+    // One receiver misses nearly everything that the other nodes send. So all nodes hold thousands
+    // of undelivered messages when another node crashes.
     Matrix::new(seed!())
         .nodes([4])
         .losses([0, 10])

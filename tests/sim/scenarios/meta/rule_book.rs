@@ -1,4 +1,5 @@
-//! Compares the rules of the ring and their switches with the tables in section 9 of `docs/internals/protocol.md`.
+//! Compares the rules of the ring and their switches with the tables in section 9 of
+//! `docs/internals/protocol.md`.
 
 use std::{collections::BTreeSet, fs, path::Path};
 

@@ -1,4 +1,5 @@
-//! Checks the tables of scenarios and attacks in `docs/internals/testing.md`: each test that they name must exist.
+//! Checks the tables of scenarios and attacks in `docs/internals/testing.md`: each test that they
+//! name must exist.
 
 use std::{
     fs,
@@ -162,8 +163,8 @@ fn exists(top: &Path, name: &str) -> bool {
     let Some((before, _)) = text.split_once(&format!("fn {test}()")) else {
         return false;
     };
-    // The attributes are the lines between the function and the blank line before it. System tests have none: they are in a
-    // list.
+    // The attributes are the lines between the function and the blank line before it. System tests
+    // have none: they are in a list.
     let attributes = before.rsplit("\n\n").next();
     let is_test =
         |attributes: &str| attributes.contains("#[test]") || attributes.contains("#[tokio::test");

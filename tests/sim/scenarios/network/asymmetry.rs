@@ -36,7 +36,8 @@ fn half_deaf(case: &Case, hears: bool) {
     world.run_until_rings(&[&rest, &[victim]], 2 * case.change_max());
     world.rings_stay_for(Duration::from_secs(60));
     let told = world.most_rings_since(&before, rest.iter().copied());
-    // The leave announcement of a node that receives nothing may be lost. The others then need two changes.
+    // The leave announcement of a node that receives nothing may be lost. The others then need two
+    // changes.
     let most = if hears || case.loss == 0 { 1 } else { 2 };
     assert!((1..=most).contains(&told), "{told} rings");
     world.heal();
@@ -149,7 +150,8 @@ fn nodes_that_hear_each_other_at_random_settle_in_cliques() {
         });
 }
 
-/// Larger than tokens and heartbeats, smaller than full datagrams, and above the size that every path must carry.
+/// Larger than tokens and heartbeats, smaller than full datagrams, and above the size that every
+/// path must carry.
 const SMALL: usize = 700;
 
 /// Larger than tokens and heartbeats, but too small for a usable link.
@@ -251,7 +253,8 @@ fn a_node_that_gets_only_tiny_datagrams_from_another_one_is_left_out_and_the_oth
 
 #[test]
 fn a_node_that_gets_tokens_and_no_data_is_left_out_once_and_stays_out() {
-    // Scenario 14: all datagrams to the last node that are larger than a token are lost permanently.
+    // Scenario 14: all datagrams to the last node that are larger than a token are lost
+    // permanently.
     Matrix::new(seed!())
         .nodes([2, 3, 5])
         .losses([0, 10])

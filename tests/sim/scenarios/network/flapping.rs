@@ -8,8 +8,8 @@ use sim::{
     world::matrix::{Case, Matrix},
 };
 
-/// Separates and merges two halves this many times; with an odd number of nodes, the first is the majority.
-/// Returns the most rings that any node installed.
+/// Separates and merges two halves this many times; with an odd number of nodes, the first is the
+/// majority. Returns the most rings that any node installed.
 fn flap(case: &Case, times: u32, away: Duration, together: Duration) -> usize {
     let mut world = case.cluster();
     world.run_for(Duration::from_secs(2));

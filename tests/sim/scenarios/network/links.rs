@@ -1,5 +1,5 @@
-//! Nodes with several links. A fault of one link must change no ring and delay no message for long, whatever the nodes
-//! are doing, and links may change while they run.
+//! Nodes with several links. A fault of one link must change no ring and delay no message for long,
+//! whatever the nodes are doing, and links may change while they run.
 
 use std::{
     net::{Ipv6Addr, SocketAddr},
@@ -106,8 +106,8 @@ impl Before {
     }
 }
 
-/// While all nodes send, `fault` hits some links, and later they are repaired. Neither may be noticed. Prints the longest
-/// times without a message.
+/// While all nodes send, `fault` hits some links, and later they are repaired. Neither may be
+/// noticed. Prints the longest times without a message.
 fn endure(matrix: &Matrix, options: &Options, fault: impl Fn(&mut World, &Case)) {
     let (mut gaps, duration) = (Vec::new(), short_or(Duration::from_secs(2), FAULT));
     matrix.play(|case| {
@@ -271,8 +271,8 @@ fn an_idle_ring_survives_the_failure_of_the_link_in_use() {
 
 #[test]
 fn two_nodes_between_which_no_token_passes_change_to_the_other_link_with_the_first_message() {
-    // The link in use between them fails in an idle ring, in one direction or in both. Node c gets the message from the
-    // next member, so only c can notice.
+    // The link in use between them fails in an idle ring, in one direction or in both. Node c gets
+    // the message from the next member, so only c can notice.
     Matrix::new(seed!())
         .nodes([5, 8, 16])
         .losses([0])
@@ -341,7 +341,8 @@ fn a_link_is_in_use_again_when_it_was_good_for_a_while() {
 
 #[test]
 fn both_links_may_fail_shortly_after_each_other() {
-    // When a link is back, the node still needs a moment to reach all others over it, and the other link fails then.
+    // When a link is back, the node still needs a moment to reach all others over it, and the other
+    // link fails then.
     Matrix::new(seed!())
         .nodes([3])
         .losses([0])
@@ -367,7 +368,8 @@ fn both_links_may_fail_shortly_after_each_other() {
 
 #[test]
 fn a_link_that_flaps_is_left_alone() {
-    // It fails every three seconds, twenty times. Each return to it costs a message some milliseconds.
+    // It fails every three seconds, twenty times. Each return to it costs a message some
+    // milliseconds.
     Matrix::new(seed!())
         .nodes([3])
         .losses([0])
@@ -446,7 +448,8 @@ fn traffic_leaves_a_link_on_which_only_small_datagrams_pass() {
                 ..world.network_view().base()
             };
             world.link(0).set_base(narrow);
-            // Until then, each large frame is lost on link 0, requested, and sent again over both links.
+            // Until then, each large frame is lost on link 0, requested, and sent again over both
+            // links.
             send_all(&mut world, case, 1_000, Duration::from_secs(10));
             before.check(&world, case, GAP_MAX);
             assert_eq!(
@@ -712,5 +715,6 @@ const LARGE: usize = 30_000;
 const HUGE: usize = 1_000_000;
 /// The size of the IPv4 and UDP headers in bytes.
 const HEAD_BYTES: usize = 28;
-/// Larger than tokens and pings, but smaller than the datagrams that every link must carry, in bytes.
+/// Larger than tokens and pings, but smaller than the datagrams that every link must carry, in
+/// bytes.
 const SMALL: usize = 400;

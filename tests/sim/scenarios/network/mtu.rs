@@ -1,4 +1,5 @@
-//! Paths with different MTUs. A ring must form at once, and its frames must become as large as its paths permit.
+//! Paths with different MTUs. A ring must form at once, and its frames must become as large as its
+//! paths permit.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use sim::{
 /// Within this time of the start, a ring must exist, whatever the MTUs.
 const RING_MAX: Duration = Duration::from_secs(2);
 
-/// Within this time of a session's start, the links must have found the path MTU, except for [`GRAIN`] bytes.
+/// Within this time of a session's start, the links must have found the path MTU, except for
+/// [`GRAIN`] bytes.
 const FOUND_MAX: Duration = Duration::from_secs(1);
 
 /// A detected path MTU may be lower than the real one by this many bytes.

@@ -1,4 +1,5 @@
-//! Slow ports under full load: the delay that the ring causes costs no node its membership or its quorum.
+//! Slow ports under full load: the delay that the ring causes costs no node its membership or its
+//! quorum.
 
 use std::time::Duration;
 
@@ -94,7 +95,8 @@ fn a_window_from_a_faster_time_does_not_flood_a_slow_port() {
     world.finish();
 }
 
-/// A cluster under full load in which the port of node a has just dropped to this rate, on all links.
+/// A cluster under full load in which the port of node a has just dropped to this rate, on all
+/// links.
 fn slowed_down(
     seed: Seed,
     (nodes, links): (usize, usize),
@@ -218,7 +220,8 @@ fn a_second_link_does_not_hide_the_queue_of_the_first() {
         };
         (0..2).for_each(|link| world.link(link).set_port(0, port));
         send(&mut world, &NAMES[1..3], 4_000_000);
-        // Below 3 Mbit/s, the first batches take so long that the token is sent over the other link.
+        // Below 3 Mbit/s, the first batches take so long that the token is sent over the other
+        // link.
         for second in 0..15 {
             stays_whole(&mut world, 1, "two links");
             let queued = world

@@ -1,4 +1,5 @@
-//! An administrator changes the cluster while faults strike: random plans, and plans that once failed.
+//! An administrator changes the cluster while faults strike: random plans, and plans that once
+//! failed.
 
 mod plans;
 

@@ -1,4 +1,5 @@
-//! The diagnosis against the truth. `FROM` and `SEEDS` choose the incidents; with `EVENTS=1`, a failure lists all events.
+//! The diagnosis against the truth. `FROM` and `SEEDS` choose the incidents; with `EVENTS=1`, a
+//! failure lists all events.
 
 use diagnosis::{Action, Cause, Diagnosis, Facts, Measure, Problem, diagnose};
 use sim::incidents::{Fault, FaultKind, Plan, Trial, play};
@@ -199,7 +200,8 @@ fn the_checker_notices_each_kind_of_false_statement() {
 #[test]
 fn the_proposed_timeout_survives_what_was_measured_and_fails_over_as_much_sooner_as_promised() {
     const LOSS: i64 = 40_000;
-    // Returns the advice before a machine is lost, and the time from that loss until the others have quorum without it.
+    // Returns the advice before a machine is lost, and the time from that loss until the others
+    // have quorum without it.
     let play = |timeout, pause| {
         let pauses = (0..9).map(|round| {
             Fault::new(

@@ -1,4 +1,5 @@
-//! Disks that complete no write any more, because they are full, read-only or broken. A ring must not wait for them.
+//! Disks that complete no write any more, because they are full, read-only or broken. A ring must
+//! not wait for them.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The cluster key changes while the nodes run: by a reload after an administrator has written new key files, or by a key
-//! that one node draws for all (`corosyncctl key rotate`).
+//! The cluster key changes while the nodes run: by a reload after an administrator has written new
+//! key files, or by a key that one node draws for all (`corosyncctl key rotate`).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Nodes of different releases in one cluster. Each release speaks its own version of the protocol and the one before.
+//! Nodes of different releases in one cluster. Each release speaks its own version of the protocol
+//! and the one before.
 
 use std::time::Duration;
 
@@ -55,7 +56,8 @@ fn busy(seed: Seed) -> World {
     world
 }
 
-/// Stops a node in order, installs another release, and starts the node. The others have quorum throughout.
+/// Stops a node in order, installs another release, and starts the node. The others have quorum
+/// throughout.
 fn upgrade(world: &mut World, name: &str, to: u8) {
     let index = world.index(name);
     let lost = |world: &World| {

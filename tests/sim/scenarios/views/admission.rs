@@ -1,4 +1,5 @@
-//! Nodes that wait for admission: they never displace a member, and they wait only if the cluster can afford it.
+//! Nodes that wait for admission: they never displace a member, and they wait only if the cluster
+//! can afford it.
 
 use std::time::Duration;
 

@@ -61,8 +61,8 @@ fn a_crash_that_a_crash_notifier_reports_is_over_within_a_tenth_of_a_second() {
         });
 }
 
-/// The last node crashes, and while the ring is formed without it, `second` crashes too: at each step after the
-/// representative has stored the new ring's sequence.
+/// The last node crashes, and while the ring is formed without it, `second` crashes too: at each
+/// step after the representative has stored the new ring's sequence.
 fn second_death(matrix: Matrix, second: impl Fn(&[&'static str]) -> usize) {
     matrix.play(|case| {
         for effects in sample(0..30) {

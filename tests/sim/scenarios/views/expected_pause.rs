@@ -1,4 +1,5 @@
-//! Announced pauses: the others wait for the node and only for it, and nobody else can have quorum meanwhile.
+//! Announced pauses: the others wait for the node and only for it, and nobody else can have quorum
+//! meanwhile.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Large clusters: 32 nodes in each run of the tests, and 64 and 128 with `DEEP=1`. They must work without any tuning for
-//! their size. The tests print how long each step takes in virtual time, and how long the test takes: with 64 nodes some
-//! seconds, and with 128 nodes some minutes.
+//! Large clusters: 32 nodes in each run of the tests, and 64 and 128 with `DEEP=1`. They must work
+//! without any tuning for their size. The tests print how long each step takes in virtual time, and
+//! how long the test takes: with 64 nodes some seconds, and with 128 nodes some minutes.
 
 use std::time::Duration;
 

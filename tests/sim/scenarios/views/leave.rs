@@ -52,7 +52,8 @@ fn a_node_leaves_while_the_others_gather_without_a_dead_one() {
         .losses([0, 100])
         .play(|case| {
             let timing = case.timing();
-            // The steps cover the time from before the detection of the crash until after the new ring's installation.
+            // The steps cover the time from before the detection of the crash until after the new
+            // ring's installation.
             for step in sample(0..12) {
                 let mut world = case.cluster();
                 world.run_for(START);
@@ -91,7 +92,8 @@ fn two_that_leave_at_once_cost_one_change() {
             world.run_until_operational();
             case.finish(&mut world);
             let changes = world.most_rings_since(&before, rest.iter().copied());
-            // Where a frame is lost, one of the two may be ready to leave only after the next ring was formed.
+            // Where a frame is lost, one of the two may be ready to leave only after the next ring
+            // was formed.
             assert!(
                 changes <= if case.loss == 0 { 1 } else { 2 },
                 "{changes} changes"

@@ -92,7 +92,8 @@ fn two_that_crash_together_are_left_out_together() {
 
 #[test]
 fn a_node_that_leaves_is_gone_at_once() {
-    // The ring changes without a timeout, and the node's processes are reported as ended, not as lost.
+    // The ring changes without a timeout, and the node's processes are reported as ended, not as
+    // lost.
     let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.each_sends(20, Guarantee::Agreed);

@@ -21,7 +21,8 @@ fn scatter(world: &mut World, names: &[&str]) {
 
 #[test]
 fn two_that_accuse_each_other_merge_in_time() {
-    // The nodes lose each other, and reach each other again at a different moment of the change in each step.
+    // The nodes lose each other, and reach each other again at a different moment of the change in
+    // each step.
     Matrix::new(seed!()).nodes([2]).play(|case| {
         for step in sample(0..50) {
             let mut world = case.cluster();
@@ -39,7 +40,8 @@ fn two_that_accuse_each_other_merge_in_time() {
 
 #[test]
 fn each_accuses_the_other_in_turn_and_they_merge_in_time() {
-    // Only one direction is cut at a time. So one node reports the loss of the other while that one still reaches it.
+    // Only one direction is cut at a time. So one node reports the loss of the other while that one
+    // still reaches it.
     Matrix::new(seed!())
         .nodes([2, 3])
         .losses([0, 10, 100])
@@ -90,7 +92,8 @@ fn two_sides_go_on_under_traffic_and_become_one_ring_by_one_change() {
 
 #[test]
 fn a_side_that_is_being_formed_anew_is_met_with_one_change_more_at_most() {
-    // Three nodes and two are separated. One of the three crashes, and the sides merge while its partners recover.
+    // Three nodes and two are separated. One of the three crashes, and the sides merge while its
+    // partners recover.
     Matrix::new(seed!())
         .nodes([5])
         .losses([0, 10, 100])

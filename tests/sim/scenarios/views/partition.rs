@@ -9,8 +9,8 @@ const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 #[test]
 fn messages_cross_a_partition_in_one_order() {
-    // A and B are cut off from C while all three send. After the merge, nodes that stayed together must have delivered
-    // the same messages in the same order.
+    // A and B are cut off from C while all three send. After the merge, nodes that stayed together
+    // must have delivered the same messages in the same order.
     let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.cut(["a", "b"], ["c"]);
@@ -123,8 +123,8 @@ fn a_link_that_flaps_settles_when_it_stays() {
 
 #[test]
 fn halves_that_left_out_others_do_not_answer_each_other_without_end() {
-    // Each half has just lost a node when the two merge. So they disagree about the lost nodes, and neither accepts a
-    // foreign node's report.
+    // Each half has just lost a node when the two merge. So they disagree about the lost nodes, and
+    // neither accepts a foreign node's report.
     for step in sample(0..20) {
         let mut world = World::new(seed!(), ["a", "b", "c", "d"]);
         world.run_until_operational();

@@ -1,4 +1,5 @@
-//! The timeouts of a `corosync.conf`: a node stays as long as with corosync, and failover starts no later.
+//! The timeouts of a `corosync.conf`: a node stays as long as with corosync, and failover starts no
+//! later.
 
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ fn timings() -> [Timing; 2] {
     [3_650, 30_650].map(|ms| Timing::compatible(Duration::from_millis(ms)))
 }
 
-/// The longest outage that costs no quorum lease. That counts from the second-to-last visit of the token, has a margin for clock
-/// drift, and takes two roll calls to renew.
+/// The longest outage that costs no quorum lease. That counts from the second-to-last visit of the
+/// token, has a margin for clock drift, and takes two roll calls to renew.
 fn unnoticed(timing: Timing) -> Duration {
     timing.peer_timeout - timing.peer_timeout / 64 - timing.token_hold - RECOVERY
 }

@@ -29,7 +29,8 @@ fn rings_seen(world: &World) -> usize {
         .count()
 }
 
-/// Pauses a member of a busy ring for `percent` of the token timeout. Returns the numbers of rings before and after.
+/// Pauses a member of a busy ring for `percent` of the token timeout. Returns the numbers of rings
+/// before and after.
 fn pause_of(seed: sim::world::Seed, name: &str, percent: u32) -> (usize, usize) {
     let mut world = World::new(seed, ["a", "b", "c"]);
     world.run_until_operational();
@@ -102,8 +103,8 @@ fn what_clients_of_a_paused_node_sent_is_delivered_when_it_goes_on() {
     world.finish();
 }
 
-/// Pauses a member of a busy ring for `percent` of the token timeout. Returns how many rings the others, and the member
-/// itself, were notified of because of the pause.
+/// Pauses a member of a busy ring for `percent` of the token timeout. Returns how many rings the
+/// others, and the member itself, were notified of because of the pause.
 fn rings_of_pause(case: &Case, victim: usize, percent: u32) -> (usize, usize) {
     let mut world = case.cluster();
     world.run_for(Duration::from_secs(2));
@@ -128,7 +129,8 @@ fn rings_of_pause(case: &Case, victim: usize, percent: u32) -> (usize, usize) {
 #[test]
 fn a_pause_of_up_to_nine_tenths_of_the_token_timeout_changes_no_ring() {
     Matrix::new(seed!()).losses([0, 10, 100]).play(|case| {
-        // On a busy ring with loss, the rest of the token timeout may be too short for the retransmissions.
+        // On a busy ring with loss, the rest of the token timeout may be too short for the
+        // retransmissions.
         let percents = if case.loss == 0 {
             vec![40, 90]
         } else {
@@ -301,8 +303,9 @@ fn a_pause_beyond_the_token_timeout_costs_two_changes_at_most() {
 
 #[test]
 fn clocks_that_jump_while_nothing_is_heard_leave_every_node_awake() {
-    // A node that receives nothing has only its own timers, and some of them are overdue after the jump. The schedules
-    // are reduced from the random seeds 2108, 812 and 599; the last one has larger jumps.
+    // A node that receives nothing has only its own timers, and some of them are overdue after the
+    // jump. The schedules are reduced from the random seeds 2108, 812 and 599; the last one has
+    // larger jumps.
     let one_way = || Action::Cut { from: 1, to: 0 };
     let both_ways = || Action::Isolate { node: 0 };
     for (cut, first, second) in [

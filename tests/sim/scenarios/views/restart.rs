@@ -47,7 +47,8 @@ fn a_member_back_after_it_was_left_out_is_taken_in_again() {
 
 #[test]
 fn restart_keeps_ring_ids_unique() {
-    // The node is killed repeatedly in the middle of its work, also before and after writes of its ring sequence.
+    // The node is killed repeatedly in the middle of its work, also before and after writes of its
+    // ring sequence.
     for effects in sample(0..60) {
         let mut world = World::new(seed!(), ["a", "b"]);
         world.run_until_operational();
@@ -93,7 +94,8 @@ fn a_node_that_lost_its_disk_gets_no_ring_id_twice() {
     world.finish();
 }
 
-/// For each client on another node: how many processes of this node it was notified of as lost, and as joined.
+/// For each client on another node: how many processes of this node it was notified of as lost, and
+/// as joined.
 fn comings_and_goings(world: &World, node: usize) -> Vec<(usize, usize)> {
     let others = world
         .history

@@ -1,5 +1,5 @@
-//! Large rings. They must form from a cold start and survive the loss of a quarter of the nodes, within the limits that
-//! follow from the timers and the number of hops.
+//! Large rings. They must form from a cold start and survive the loss of a quarter of the nodes,
+//! within the limits that follow from the timers and the number of hops.
 
 use std::time::Duration;
 
@@ -45,9 +45,10 @@ fn survives(seed: Seed, nodes: usize) {
     );
 }
 
-/// The limit for one change of membership. Detection and agreement take as long as the timers. The commit token makes
-/// two rotations and waits for each disk in the first one. Recovery and synchronisation take some more rotations. The
-/// sum counts three times, because the ring may have to be formed again.
+/// The limit for one change of membership. Detection and agreement take as long as the timers. The
+/// commit token makes two rotations and waits for each disk in the first one. Recovery and
+/// synchronisation take some more rotations. The sum counts three times, because the ring may have
+/// to be formed again.
 fn membership_bound(timing: Timing, nodes: usize) -> Duration {
     let nodes = u32::try_from(nodes).expect("few nodes");
     let detect = timing.token_timeout;

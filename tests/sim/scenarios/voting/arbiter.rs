@@ -1,4 +1,5 @@
-//! Arbiters, with the defaults of `corosync.toml`. The invariant *one quorate side* is checked after every turn.
+//! Arbiters, with the defaults of `corosync.toml`. The invariant *one quorate side* is checked
+//! after every turn.
 
 use std::{panic, thread, time::Duration};
 
@@ -216,7 +217,8 @@ fn an_edited_file_brings_no_second_arbiter() {
     assert!(world.is_quorate("a") && !world.is_quorate("b"));
 }
 
-/// Node a has promised leases to b and c, which do not reach each other. It restarts, and merges with b.
+/// Node a has promised leases to b and c, which do not reach each other. It restarts, and merges
+/// with b.
 #[test]
 fn a_restarted_node_waits_for_a_lease_that_only_its_last_incarnation_knew() {
     arbitration::run(Seed {
@@ -225,7 +227,8 @@ fn a_restarted_node_waits_for_a_lease_that_only_its_last_incarnation_knew() {
     });
 }
 
-/// A ring with a poor link has long leases. The next ring has short ones, waits for a lost node, and is cut meanwhile.
+/// A ring with a poor link has long leases. The next ring has short ones, waits for a lost node,
+/// and is cut meanwhile.
 #[test]
 fn a_long_lease_does_not_outlive_the_ring_that_knew_its_length() {
     arbitration::run(Seed {

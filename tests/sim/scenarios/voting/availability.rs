@@ -1,5 +1,5 @@
-//! Healthy nodes must keep quorum while another node is faulty. These are short versions of the measurements of
-//! `availability`, in virtual time and with the daemon's default settings.
+//! Healthy nodes must keep quorum while another node is faulty. These are short versions of the
+//! measurements of `availability`, in virtual time and with the daemon's default settings.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use sim::{
     world::{Options, Seed},
 };
 
-/// Checks that the healthy nodes are without quorum for at most 0.1 % of ten minutes in all, and never for long.
+/// Checks that the healthy nodes are without quorum for at most 0.1 % of ten minutes in all, and
+/// never for long.
 #[track_caller]
 fn healthy_nodes_have_quorum(seed: &Seed, degradation: &Degradation, places: &[(usize, usize)]) {
     for &(nodes, degraded) in places {

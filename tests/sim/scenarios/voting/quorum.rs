@@ -1,5 +1,5 @@
-//! Quorum in a whole cluster. An invariant checks after every turn of a node that no two sides are quorate at the same
-//! time. These tests create the situations in which that could happen.
+//! Quorum in a whole cluster. An invariant checks after every turn of a node that no two sides are
+//! quorate at the same time. These tests create the situations in which that could happen.
 
 use std::time::Duration;
 
@@ -134,8 +134,9 @@ fn the_last_of_four_nodes_stands_when_they_go_one_by_one() {
 
 #[test]
 fn a_tie_breaker_that_starts_again_waits_until_the_word_of_the_other_has_ended() {
-    // A starts again alone and has no record of its last quorate ring, while B has not detected the crash. Found by
-    // randomised simulation: `--seed 381 --first-nodes 2 --smooth --few-clients --keep 29,57,59`, with the schedules of that time.
+    // A starts again alone and has no record of its last quorate ring, while B has not detected the
+    // crash. Found by randomised simulation: `--seed 381 --first-nodes 2 --smooth --few-clients
+    // --keep 29,57,59`, with the schedules of that time.
     let quorum = votes::Options {
         tie_breaker: Some(votes::TieBreaker::Lowest),
         ..votes::Options::default()
@@ -174,8 +175,8 @@ fn nodes_that_lose_what_they_remember_would_have_quorum_beside_the_others() {
     assert!(said.contains("quorum"), "{said}");
 }
 
-/// Node a gets three of five votes and continues alone. Meanwhile b and c start again; they have two of the three votes
-/// in the configuration file.
+/// Node a gets three of five votes and continues alone. Meanwhile b and c start again; they have
+/// two of the three votes in the configuration file.
 fn have_quorum_after_a_power_cut(forgets: bool) -> bool {
     const ALL: [&str; 3] = ["a", "b", "c"];
     let mut world = World::started(seed!(), ALL, options());

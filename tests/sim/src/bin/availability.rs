@@ -1,4 +1,5 @@
-//! Measures in virtual time how much quorum the healthy nodes have while one node or one link has a long-lasting fault.
+//! Measures in virtual time how much quorum the healthy nodes have while one node or one link has a
+//! long-lasting fault.
 //!
 //! ```text
 //! cargo run --release -p sim --bin availability -- --nodes 3,5,8,16 --minutes 2
@@ -15,7 +16,8 @@ use sim::{
     world::Seed,
 };
 
-/// Measures the availability of quorum during long-lasting faults, and while nodes are lost and return.
+/// Measures the availability of quorum during long-lasting faults, and while nodes are lost and
+/// return.
 #[derive(Parser)]
 #[command(name = "availability")]
 struct Arguments {
@@ -40,7 +42,8 @@ struct Arguments {
     /// Number of threads.
     #[arg(long, default_value_t = 2)]
     threads: usize,
-    /// Instead of long-lasting faults, lose nodes one after the other; this is the total for each number of nodes.
+    /// Instead of long-lasting faults, lose nodes one after the other; this is the total for each
+    /// number of nodes.
     #[arg(long)]
     goings: Option<usize>,
 }
@@ -127,8 +130,8 @@ fn in_parallel<T: Sync, R: Send>(
 ) {
     thread::scope(|scope| {
         let run = &run;
-        // Thread n runs every task whose number modulo `threads` is n, so the results can be taken from the threads in
-        // turn.
+        // Thread n runs every task whose number modulo `threads` is n, so the results can be taken
+        // from the threads in turn.
         let results: Vec<_> = (0..threads)
             .map(|first| {
                 let (send, receive) = mpsc::channel();

@@ -1,4 +1,5 @@
-//! Runs the randomised simulation with many seeds. Prints every violation with the command that repeats it.
+//! Runs the randomised simulation with many seeds. Prints every violation with the command that
+//! repeats it.
 //!
 //! ```text
 //! cargo run --release -p sim --bin simulate -- --seeds 1000

@@ -1,7 +1,8 @@
-//! Fixed workloads for `tests/bench/instructions`, which counts the instructions that the nodes execute in each.
+//! Fixed workloads for `tests/bench/instructions`, which counts the instructions that the nodes
+//! execute in each.
 //!
-//! `traffic` lists their names, and `traffic NAME` runs one and prints its number of messages. The counts of two revisions are
-//! compared by name, so a workload that changes needs a new name.
+//! `traffic` lists their names, and `traffic NAME` runs one and prints its number of messages. The
+//! counts of two revisions are compared by name, so a workload that changes needs a new name.
 
 use std::{env, time::Duration};
 

@@ -1,6 +1,7 @@
-//! Configurations: a node is a member of every ring that it reports. The member with the lowest number represents the
-//! ring. A node's rings follow each other in the order of their names. Delivered messages come from members (Moser et
-//! al. 1994, section 3, delivery of configuration changes; Amir et al. 1995, section 5).
+//! Configurations: a node is a member of every ring that it reports. The member with the lowest
+//! number represents the ring. A node's rings follow each other in the order of their names.
+//! Delivered messages come from members (Moser et al. 1994, section 3, delivery of configuration
+//! changes; Amir et al. 1995, section 5).
 
 use super::excerpt;
 use crate::history::{ClientHistory, History, RingName, What};

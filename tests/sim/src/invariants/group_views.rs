@@ -1,6 +1,7 @@
-//! Group views: the sum of all change notifications is the true group. A process joins once and leaves once, with the
-//! correct reason. Views agree at the end of each synchronisation. Messages come from members only (cpg_overview(3) and
-//! cpg_initialize(3), configuration changes; Moser et al. 1994, section 3, for the agreement of views with the order).
+//! Group views: the sum of all change notifications is the true group. A process joins once and
+//! leaves once, with the correct reason. Views agree at the end of each synchronisation. Messages
+//! come from members only (cpg_overview(3) and cpg_initialize(3), configuration changes; Moser et
+//! al. 1994, section 3, for the agreement of views with the order).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,8 @@ use ipc::message::cpg::Reason;
 use super::excerpt;
 use crate::history::{ClientHistory, Fate, History, Process, RingName, What};
 
-/// For each ring and group: the view at the end of the synchronisation, and the client and event that first showed it.
+/// For each ring and group: the view at the end of the synchronisation, and the client and event
+/// that first showed it.
 type Agreed<'a> = BTreeMap<(RingName, &'a [u8]), (BTreeSet<Process>, &'a ClientHistory, usize)>;
 
 /// Checks a run; `Err` describes the first violation.
@@ -57,7 +59,8 @@ fn names(list: &[(Process, Reason)], process: Process) -> bool {
     list.iter().any(|(named, _)| *named == process)
 }
 
-/// The last view of a client; `None` while it is not in the group. Also checks every change on the way.
+/// The last view of a client; `None` while it is not in the group. Also checks every change on the
+/// way.
 fn fold<'a>(
     history: &'a History,
     client: &'a ClientHistory,

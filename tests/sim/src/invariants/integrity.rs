@@ -1,6 +1,6 @@
-//! Integrity: a delivered message was sent before by its sender, with the same bytes (Moser et al. 1994, "Extended
-//! Virtual Synchrony", section 3, basic delivery: every delivery has its send; Chockler, Keidar and Vitenberg 2001,
-//! property "Delivery Integrity").
+//! Integrity: a delivered message was sent before by its sender, with the same bytes (Moser et al.
+//! 1994, "Extended Virtual Synchrony", section 3, basic delivery: every delivery has its send;
+//! Chockler, Keidar and Vitenberg 2001, property "Delivery Integrity").
 
 use super::excerpt;
 use crate::history::{Content, History, MessageId, What};

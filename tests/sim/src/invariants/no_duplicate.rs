@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn messages_of_one_byte_are_no_duplicates_of_each_other_however_many_wait() {
-        // Found by randomised simulation, seed 44601: the first message at a new receiver was taken for the latest possible one.
+        // Found by randomised simulation, seed 44601: the first message at a new receiver was taken
+        // for the latest possible one.
         let mut story = Story::new(2);
         (0..600).for_each(|_| story.submits(0, 1));
         (94..600).for_each(|number| story.delivers(1, 0, number));

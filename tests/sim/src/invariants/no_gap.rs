@@ -1,6 +1,7 @@
-//! No gap: while a sender stays in a receiver's view, the receiver misses no message between two that it delivers. If
-//! the receiver saw the sender join, it misses none before the first one either (Moser et al. 1994, section 3: agreed
-//! delivery has no gaps within a configuration, and members that stay together carry on together).
+//! No gap: while a sender stays in a receiver's view, the receiver misses no message between two
+//! that it delivers. If the receiver saw the sender join, it misses none before the first one
+//! either (Moser et al. 1994, section 3: agreed delivery has no gaps within a configuration, and
+//! members that stay together carry on together).
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,10 @@
-//! One configuration: a message is delivered in the ring in which it was ordered. So all processes that deliver it do
-//! so in the same ring, or in the transitional configuration that follows it (Moser et al. 1994, section 3, delivery of
-//! configuration changes; "same view delivery" of Chockler, Keidar and Vitenberg 2001).
+//! One configuration: a message is delivered in the ring in which it was ordered. So all processes
+//! that deliver it do so in the same ring, or in the transitional configuration that follows it
+//! (Moser et al. 1994, section 3, delivery of configuration changes; "same view delivery" of
+//! Chockler, Keidar and Vitenberg 2001).
 //!
-//! Virtual synchrony compares only clients that stay together. This property also compares clients that were separated.
+//! Virtual synchrony compares only clients that stay together. This property also compares clients
+//! that were separated.
 
 use std::collections::BTreeMap;
 

@@ -1,13 +1,14 @@
-//! One quorate side: clients on two nodes never rely on quorum in two views at the same time if the later view
-//! excludes the node with the earlier one.
+//! One quorate side: clients on two nodes never rely on quorum in two views at the same time if the
+//! later view excludes the node with the earlier one.
 //!
-//! Clients rely on the last answer or notification, also on nodes that have just been cut off. A majority that stays
-//! together keeps quorum in the old view while the new view is formed. So two nodes may be quorate in the same view,
-//! and a later view that contains the other node is harmless too. The danger is a view that takes over resources from
-//! an excluded node whose clients still have quorum.
+//! Clients rely on the last answer or notification, also on nodes that have just been cut off. A
+//! majority that stays together keeps quorum in the old view while the new view is formed. So two
+//! nodes may be quorate in the same view, and a later view that contains the other node is harmless
+//! too. The danger is a view that takes over resources from an excluded node whose clients still
+//! have quorum.
 //!
-//! A paused node gives no answers. Nodes are checked after every turn and every few milliseconds, but not while a lease
-//! may be valid during which a clock has jumped.
+//! A paused node gives no answers. Nodes are checked after every turn and every few milliseconds,
+//! but not while a lease may be valid during which a clock has jumped.
 
 use crate::history::RingName;
 

@@ -1,7 +1,7 @@
-//! Agreed delivery: in a regular configuration, a node delivers the ring's frames from the first on without a gap. So
-//! of any two nodes, one has delivered a prefix of the other's frames. In the transitional configuration, a frame may
-//! be missing only if its sender is not among the survivors (Moser et al. 1994, section 3, agreed delivery: AG2, AG3,
-//! AG4).
+//! Agreed delivery: in a regular configuration, a node delivers the ring's frames from the first on
+//! without a gap. So of any two nodes, one has delivered a prefix of the other's frames. In the
+//! transitional configuration, a frame may be missing only if its sender is not among the survivors
+//! (Moser et al. 1994, section 3, agreed delivery: AG2, AG3, AG4).
 
 use super::spans::spans;
 use crate::history::History;

@@ -1,5 +1,6 @@
-//! Failure atomicity: nodes that go from one ring to the next together deliver the same frames in the regular
-//! configuration, and the same frames in the transitional one (Moser et al. 1994, section 3, failure atomicity: FA).
+//! Failure atomicity: nodes that go from one ring to the next together deliver the same frames in
+//! the regular configuration, and the same frames in the transitional one (Moser et al. 1994,
+//! section 3, failure atomicity: FA).
 
 use std::collections::BTreeMap;
 

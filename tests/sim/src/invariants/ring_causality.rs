@@ -1,8 +1,8 @@
-//! Causal delivery: before a node delivers a frame, it has delivered every frame that the frame's sender had delivered
-//! or sequenced before (Moser et al. 1994, section 3, causal delivery: CA).
+//! Causal delivery: before a node delivers a frame, it has delivered every frame that the frame's
+//! sender had delivered or sequenced before (Moser et al. 1994, section 3, causal delivery: CA).
 //!
-//! A sender delivers a regular configuration without a gap, so one number describes all that it had delivered. The
-//! vector clock of a ring therefore has a single component besides the sender's own.
+//! A sender delivers a regular configuration without a gap, so one number describes all that it had
+//! delivered. The vector clock of a ring therefore has a single component besides the sender's own.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ use crate::history::History;
 pub fn check(history: &History) -> Result<(), String> {
     let rings = &history.rings;
     for span in spans(rings)? {
-        // The frames up to `gapless` were delivered without a gap; `own` holds the last delivered frame of each sender.
+        // The frames up to `gapless` were delivered without a gap; `own` holds the last delivered
+        // frame of each sender.
         let gapless = span.regular.len() as u64;
         let mut own: BTreeMap<usize, u64> = BTreeMap::new();
         for frame in span.all() {
@@ -34,7 +35,8 @@ pub fn check(history: &History) -> Result<(), String> {
             }
             own.insert(numbered.by, frame.seq);
         }
-        // No frame of a sender may be missing before a later one of the same sender that was delivered.
+        // No frame of a sender may be missing before a later one of the same sender that was
+        // delivered.
         for (sender, last) in own {
             let story = rings.rings.iter().find(|story| story.id == span.ring);
             let earlier = story

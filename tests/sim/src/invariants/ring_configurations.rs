@@ -1,9 +1,10 @@
-//! Configurations of the ring (Moser et al. 1994, section 3, delivery of configuration changes: C1 to C6):
+//! Configurations of the ring (Moser et al. 1994, section 3, delivery of configuration changes: C1
+//! to C6):
 //!
 //! - A node is a member of each ring that it installs.
 //! - One name means the same members on all nodes.
-//! - The nodes that go from one ring to the next together are exactly the transitional configuration, and all of them
-//!   install the same one.
+//! - The nodes that go from one ring to the next together are exactly the transitional
+//!   configuration, and all of them install the same one.
 //! - After convergence, all members of a ring are in it.
 
 use std::collections::BTreeMap;

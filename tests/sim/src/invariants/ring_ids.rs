@@ -1,9 +1,11 @@
-//! Ring ids (Amir et al. 1995, section 5: the ring sequence number is kept on stable storage; Moser et al. 1994,
-//! section 3: unique configuration identifiers):
+//! Ring ids (Amir et al. 1995, section 5: the ring sequence number is kept on stable storage; Moser
+//! et al. 1994, section 3: unique configuration identifiers):
 //!
 //! - One name means one list of members, on all nodes and for all time.
-//! - A node has a ring's sequence on its disk before it becomes a member, unless the disk is overdue.
-//! - A node never installs a ring below a sequence that it has stored, not even in a later incarnation.
+//! - A node has a ring's sequence on its disk before it becomes a member, unless the disk is
+//!   overdue.
+//! - A node never installs a ring below a sequence that it has stored, not even in a later
+//!   incarnation.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -73,8 +75,8 @@ fn durable(node: &NodeHistory, life: usize, step: u64) -> u64 {
     stored.max().unwrap_or_default().max(life.loaded.0)
 }
 
-/// Whether the disk was slow in `step`. The last completed write and the oldest pending one count. Writes complete in
-/// order.
+/// Whether the disk was slow in `step`. The last completed write and the oldest pending one count.
+/// Writes complete in order.
 fn is_overdue(node: &NodeHistory, life: usize, step: u64, now: Instant) -> bool {
     let Some(life) = node.lives.get(life) else {
         return false;
@@ -94,11 +96,12 @@ fn is_overdue(node: &NodeHistory, life: usize, step: u64, now: Instant) -> bool 
         .is_some_and(|took| took + jumped >= ANSWER_MIN)
 }
 
-/// A write that was under way when the clock jumped is complete after this time, or it is slow in any case.
+/// A write that was under way when the clock jumped is complete after this time, or it is slow in
+/// any case.
 const JUMP_MAX: Duration = Duration::from_millis(45);
 
-/// The shortest time for which a ring waits for a disk: a quarter of the shortest token timeout, on a clock that may run
-/// fast.
+/// The shortest time for which a ring waits for a disk: a quarter of the shortest token timeout, on
+/// a clock that may run fast.
 const ANSWER_MIN: Duration = Duration::from_millis(45);
 
 #[cfg(test)]

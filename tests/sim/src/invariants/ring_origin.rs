@@ -1,7 +1,7 @@
-//! Origin: a delivered frame was sequenced before, in the ring that its receiver is in or has just left. Sender and
-//! guarantee are those that the receiver reports. Each node delivers a ring's frames in ascending order, so none twice
-//! (Moser et al. 1994, section 3, basic delivery and delivery of configuration changes: B1, B2, B3, EV2, AG1 of our
-//! list).
+//! Origin: a delivered frame was sequenced before, in the ring that its receiver is in or has just
+//! left. Sender and guarantee are those that the receiver reports. Each node delivers a ring's
+//! frames in ascending order, so none twice (Moser et al. 1994, section 3, basic delivery and
+//! delivery of configuration changes: B1, B2, B3, EV2, AG1 of our list).
 
 use super::spans::spans;
 use crate::history::History;

@@ -1,8 +1,9 @@
-//! Safe delivery on the ring: if one member of a configuration delivers a frame as safe, every other member delivers it
-//! too, unless that member fails first. This holds whichever configuration the members continue to. In a regular
-//! configuration, a safe frame is delivered only after all members have installed the configuration (Moser et al. 1994,
-//! section 3, safe delivery: SF1, SF2, and EV3 for members that are separated on the way to the next ring, the reason
-//! for obligation sets).
+//! Safe delivery on the ring: if one member of a configuration delivers a frame as safe, every
+//! other member delivers it too, unless that member fails first. This holds whichever configuration
+//! the members continue to. In a regular configuration, a safe frame is delivered only after all
+//! members have installed the configuration (Moser et al. 1994, section 3, safe delivery: SF1, SF2,
+//! and EV3 for members that are separated on the way to the next ring, the reason for obligation
+//! sets).
 
 use std::collections::BTreeMap;
 
@@ -46,7 +47,8 @@ pub fn check(history: &History) -> Result<(), String> {
     Ok(())
 }
 
-/// Fails unless `other` has delivered every frame that `span` delivered as safe in a configuration with both.
+/// Fails unless `other` has delivered every frame that `span` delivered as safe in a configuration
+/// with both.
 fn owed(span: &Span<'_>, other: &Span<'_>) -> Result<(), String> {
     let survives = span
         .survivors

@@ -1,5 +1,5 @@
-//! Self-delivery on the ring: a node delivers every frame that it sequenced, in the same ring, unless the node fails
-//! first (Moser et al. 1994, section 3, self-delivery: SD).
+//! Self-delivery on the ring: a node delivers every frame that it sequenced, in the same ring,
+//! unless the node fails first (Moser et al. 1994, section 3, self-delivery: SD).
 
 use super::spans::spans;
 use crate::history::History;

@@ -1,8 +1,10 @@
-//! Safe delivery: if a process delivers a safe message in a ring, every member of that ring delivers it too, unless
-//! that member fails (Moser et al. 1994, section 3, safe delivery; Amir et al. 1995, section 2).
+//! Safe delivery: if a process delivers a safe message in a ring, every member of that ring
+//! delivers it too, unless that member fails (Moser et al. 1994, section 3, safe delivery; Amir et
+//! al. 1995, section 2).
 //!
-//! Clients are not notified of the transitional configuration, in which the guarantee covers fewer nodes. All of its
-//! deliveries are made in one turn, so this check skips the last turn of each ring.
+//! Clients are not notified of the transitional configuration, in which the guarantee covers fewer
+//! nodes. All of its deliveries are made in one turn, so this check skips the last turn of each
+//! ring.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +33,8 @@ pub fn check(history: &History) -> Result<(), String> {
             let Some((last, _)) = deliveries(client, &segment).last() else {
                 continue;
             };
-            // Keep the view up to date while going through the deliveries. Runs are long, and most have few views.
+            // Keep the view up to date while going through the deliveries. Runs are long, and most
+            // have few views.
             let (mut view, mut viewed) = (None, 0);
             for (index, message) in deliveries(client, &segment) {
                 view = last_view(client, viewed..index).or(view);
@@ -48,7 +51,8 @@ pub fn check(history: &History) -> Result<(), String> {
     Ok(())
 }
 
-/// Fails if a member of the view that `client` had at `index` saw the end of the ring without the message.
+/// Fails if a member of the view that `client` had at `index` saw the end of the ring without the
+/// message.
 fn held_by_all<'a>(
     history: &History,
     client: &ClientHistory,

@@ -5,7 +5,8 @@ use std::ops::Range;
 use crate::history::{ClientHistory, Fate, History, RingName, What};
 use ipc::message::cpg::Reason;
 
-/// What a client observed in one ring: from the notification of this ring up to the changes that the next one caused.
+/// What a client observed in one ring: from the notification of this ring up to the changes that
+/// the next one caused.
 #[derive(Clone, Debug)]
 pub(super) struct Segment {
     /// The ring's name.
@@ -18,8 +19,8 @@ pub(super) struct Segment {
     pub(super) apart: Vec<u32>,
 }
 
-/// The segments of a client. Events before the first notification of a ring belong to the first segment, because a
-/// client is notified of the ring right after its own join.
+/// The segments of a client. Events before the first notification of a ring belong to the first
+/// segment, because a client is notified of the ring right after its own join.
 pub(super) fn segments(client: &ClientHistory) -> Vec<Segment> {
     let mut rings: Vec<(usize, RingName)> = client
         .seen
@@ -30,7 +31,8 @@ pub(super) fn segments(client: &ClientHistory) -> Vec<Segment> {
             _ => None,
         })
         .collect();
-    // A client that connected during a ring's synchronisation is notified of the ring again when it joins.
+    // A client that connected during a ring's synchronisation is notified of the ring again when it
+    // joins.
     rings.dedup_by_key(|(_, ring)| *ring);
     let mut segments = Vec::new();
     for (position, &(start, ring)) in rings.iter().enumerate() {
@@ -64,9 +66,9 @@ pub(super) fn is_closed(history: &History, client: &ClientHistory, segment: &Seg
     segment.next.is_some() || history.settled && client.fate == Fate::Alive
 }
 
-/// Whether a new ring caused this event. That includes a process that ended while its node was in another ring. A
-/// process that ended in the last moment of the old ring looks the same; it is assigned to the new ring for all clients
-/// alike.
+/// Whether a new ring caused this event. That includes a process that ended while its node was in
+/// another ring. A process that ended in the last moment of the old ring looks the same; it is
+/// assigned to the new ring for all clients alike.
 fn came_with_ring(what: &What) -> bool {
     match what {
         What::View { joined, left, .. } => {

@@ -1,14 +1,16 @@
-//! Self-delivery: a process delivers its own messages unless it fails (Moser et al. 1994, section 3).
+//! Self-delivery: a process delivers its own messages unless it fails (Moser et al. 1994, section
+//! 3).
 //!
-//! A client that left has delivered everything that it sent before its request to leave. If the sending process died
-//! but its node did not, the other members on that node deliver its messages.
+//! A client that left has delivered everything that it sent before its request to leave. If the
+//! sending process died but its node did not, the other members on that node deliver its messages.
 
 use std::collections::BTreeSet;
 
 use super::excerpt;
 use crate::history::{ClientHistory, Content, Fate, History, MessageId, What};
 
-/// Checks a run; `Err` describes the first violation. Only in a settled run is no message still on its way.
+/// Checks a run; `Err` describes the first violation. Only in a settled run is no message still on
+/// its way.
 pub fn check(history: &History) -> Result<(), String> {
     for sender in history.clients.values() {
         for receiver in receivers(history, sender) {

@@ -22,7 +22,8 @@ pub(super) struct Frame {
     pub(super) safe: bool,
 }
 
-/// One incarnation in one ring: the deliveries in the regular configuration and in the transitional one that followed.
+/// One incarnation in one ring: the deliveries in the regular configuration and in the transitional
+/// one that followed.
 #[derive(Clone, Debug)]
 pub(super) struct Span<'a> {
     /// Index of the incarnation in [`RingHistory::lives`].
@@ -61,13 +62,14 @@ impl Span<'_> {
                 .is_ok()
     }
 
-    /// Whether the deliveries of this ring are complete: the node left it for the next ring, or the run ended converged.
+    /// Whether the deliveries of this ring are complete: the node left it for the next ring, or the
+    /// run ended converged.
     pub(super) fn is_closed(&self, history: &History) -> bool {
         self.next.is_some() || history.settled && !self.life.ended
     }
 
-    /// Whether this incarnation must have delivered all frames that it owes to the ring. If it ended on the way to the
-    /// next ring, perhaps in the middle of the deliveries, it owes nothing.
+    /// Whether this incarnation must have delivered all frames that it owes to the ring. If it
+    /// ended on the way to the next ring, perhaps in the middle of the deliveries, it owes nothing.
     pub(super) fn owes(&self, history: &History) -> bool {
         self.is_closed(history) && (self.installed_next || !self.life.ended)
     }
@@ -81,8 +83,8 @@ impl Span<'_> {
     }
 }
 
-/// All spans of a run. `Err` if an incarnation's configurations do not alternate between regular and transitional,
-/// starting with a regular one (Moser et al. 1994, section 3; C1).
+/// All spans of a run. `Err` if an incarnation's configurations do not alternate between regular
+/// and transitional, starting with a regular one (Moser et al. 1994, section 3; C1).
 pub(super) fn spans(rings: &RingHistory) -> Result<Vec<Span<'_>>, String> {
     let mut spans: Vec<Span<'_>> = Vec::new();
     for (who, life) in rings.lives.iter().enumerate() {

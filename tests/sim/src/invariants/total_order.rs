@@ -1,8 +1,10 @@
-//! Total order: one order of all messages exists that the deliveries of every process follow. A message comes after
-//! everything that its sender had delivered or sent before it (Moser et al. 1994, section 3, totally ordered and causal
-//! delivery; Amir et al. 1995, section 2, "agreed delivery").
+//! Total order: one order of all messages exists that the deliveries of every process follow. A
+//! message comes after everything that its sender had delivered or sent before it (Moser et al.
+//! 1994, section 3, totally ordered and causal delivery; Amir et al. 1995, section 2, "agreed
+//! delivery").
 //!
-//! The check searches for a cycle over all clients together. That is stronger than comparing clients in pairs.
+//! The check searches for a cycle over all clients together. That is stronger than comparing
+//! clients in pairs.
 
 use std::collections::BTreeMap;
 
@@ -64,7 +66,8 @@ fn edge(after: &mut After, earlier: Option<MessageId>, later: MessageId, witness
     }
 }
 
-/// Removes all messages that a topological sort can place, and returns the shortest cycle among the rest.
+/// Removes all messages that a topological sort can place, and returns the shortest cycle among the
+/// rest.
 fn cycle(after: &After) -> Option<Vec<MessageId>> {
     let mut before: BTreeMap<MessageId, usize> =
         after.keys().map(|message| (*message, 0)).collect();

@@ -1,11 +1,14 @@
-//! Views in step: cpg, quorum and votequorum tell the clients of a node one sequence of views, as corosync does.
+//! Views in step: cpg, quorum and votequorum tell the clients of a node one sequence of views, as
+//! corosync does.
 //!
 //! dlm_controld relies on each of these rules:
 //!
 //! 1. Each view comes in all services with the same ring id, and none skips one.
-//! 2. A member whose incarnation has ended is named as having left, even if the node is in the next view again.
+//! 2. A member whose incarnation has ended is named as having left, even if the node is in the next
+//!    view again.
 //! 3. No group has a member on a node that the quorum service has not named.
-//! 4. Of two nodes that merge, at most one had quorum without a gap. Otherwise each would kill the other.
+//! 4. Of two nodes that merge, at most one had quorum without a gap. Otherwise each would kill the
+//!    other.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,7 +21,8 @@ pub const PROPERTY: &str = "views in step";
 /// What the clients of one incarnation of a node were told last.
 #[derive(Debug, Default)]
 pub struct Views {
-    /// By the node list of the quorum service, with the incarnations of the members if they are known.
+    /// By the node list of the quorum service, with the incarnations of the members if they are
+    /// known.
     listed: Option<(RingId, Arc<[u32]>, Vec<Member>)>,
     /// The nodes that have joined by that list.
     joined: Vec<u32>,
@@ -28,7 +32,8 @@ pub struct Views {
     cpg: Option<RingId>,
 }
 
-/// For the sequence number and representative of each ring: pairs of a node that had quorum until then, and one that joined it.
+/// For the sequence number and representative of each ring: pairs of a node that had quorum until
+/// then, and one that joined it.
 #[derive(Debug, Default)]
 pub struct Merges(BTreeMap<(u64, u32), Vec<(u32, u32)>>);
 
@@ -61,7 +66,8 @@ impl Merges {
 }
 
 impl Views {
-    /// Checks rules 1 to 3 for the next event. `installed`: the ring that the node is in, with its members.
+    /// Checks rules 1 to 3 for the next event. `installed`: the ring that the node is in, with its
+    /// members.
     pub fn check(
         &mut self,
         event: &Event,

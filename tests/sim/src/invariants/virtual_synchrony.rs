@@ -1,10 +1,12 @@
-//! Virtual synchrony: processes that go from one ring to the next together have delivered the same messages and the
-//! same changes of the group in the first ring, in the same order (Moser et al. 1994, section 3, failure atomicity;
-//! Chockler, Keidar and Vitenberg 2001, property "Virtual Synchrony"). A process that joins is compared from its
-//! join on. This holds for messages of any size, wherever their first fragments were delivered.
+//! Virtual synchrony: processes that go from one ring to the next together have delivered the same
+//! messages and the same changes of the group in the first ring, in the same order (Moser et al.
+//! 1994, section 3, failure atomicity; Chockler, Keidar and Vitenberg 2001, property "Virtual
+//! Synchrony"). A process that joins is compared from its join on. This holds for messages of any
+//! size, wherever their first fragments were delivered.
 //!
-//! Two nodes stayed together if neither notified its clients that processes of the other node left or joined with the
-//! new ring. When a run has settled, all nodes in one ring count as having stayed together.
+//! Two nodes stayed together if neither notified its clients that processes of the other node left
+//! or joined with the new ring. When a run has settled, all nodes in one ring count as having
+//! stayed together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +38,8 @@ pub fn check(history: &History) -> Result<(), String> {
                 .entry((passage, client.process.node))
                 .or_default()
                 .extend(&segment.apart);
-            // The client is connected but has not joined the group, so it need not deliver anything.
+            // The client is connected but has not joined the group, so it need not deliver
+            // anything.
             if !was_member(client, segment.events.end) {
                 continue;
             }
@@ -57,8 +60,9 @@ pub fn check(history: &History) -> Result<(), String> {
             let crash_notifier = together.clone().find(|(other, _)| {
                 !parted(one, other.process.node) && !parted(other.process.node, one)
             });
-            // If no client joined within the ring, equality is transitive, and a comparison with the next crash notifier is
-            // enough. A client that joined within the ring is compared with all others.
+            // If no client joined within the ring, equality is transitive, and a comparison with
+            // the next crash notifier is enough. A client that joined within the ring is compared
+            // with all others.
             let joined_here = items(client, segment)
                 .iter()
                 .any(|item| item.joins(client.process));
@@ -176,7 +180,8 @@ mod tests {
     use super::*;
     use crate::invariants::fixtures::Story;
 
-    /// Three clients in one ring. The first sends two messages; `second` and `third` list what the others deliver.
+    /// Three clients in one ring. The first sends two messages; `second` and `third` list what the
+    /// others deliver.
     fn story(second: &[u64], third: &[u64]) -> Story {
         let mut story = Story::new(3);
         let joined = [0, 1, 2].map(|client| (client, Reason::Join));

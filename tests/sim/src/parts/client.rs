@@ -1,7 +1,7 @@
 //! A simulated cpg client: it joins one group, sends messages, and records its notifications.
 //!
-//! It behaves like libcpg over shared memory. It checks the flow control before a multicast, handles `TRY_AGAIN`, sends
-//! large messages in fragments, and reassembles fragments.
+//! It behaves like libcpg over shared memory. It checks the flow control before a multicast,
+//! handles `TRY_AGAIN`, sends large messages in fragments, and reassembles fragments.
 
 use std::collections::{BTreeMap, VecDeque};
 

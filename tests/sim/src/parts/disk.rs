@@ -77,8 +77,8 @@ impl Disk {
         self.writing.len()
     }
 
-    /// Simulates a power failure. Of the pending writes, a random number of the first ones become durable; the rest are
-    /// lost.
+    /// Simulates a power failure. Of the pending writes, a random number of the first ones become
+    /// durable; the rest are lost.
     pub fn crash(&mut self, rng: &mut Rng) {
         while let Some(write) = self.writing.pop_front() {
             if rng.chance(500) {

@@ -1,4 +1,5 @@
-//! The simulated network of one link. Each ordered pair of nodes has its own delay, loss and other faults.
+//! The simulated network of one link. Each ordered pair of nodes has its own delay, loss and other
+//! faults.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,7 +33,8 @@ pub struct Quality {
     pub truncate: u32,
     /// The largest datagram in bytes that passes.
     pub size_max: Option<usize>,
-    /// Datagrams larger than this many bytes are delayed by this much more. Smaller ones may overtake them.
+    /// Datagrams larger than this many bytes are delayed by this much more. Smaller ones may
+    /// overtake them.
     pub late_above: Option<(usize, Duration)>,
     /// Datagrams that are always lost.
     pub selective: Option<SelectiveLoss>,
@@ -83,7 +85,8 @@ pub struct Port {
 }
 
 impl Port {
-    /// Queues a datagram behind others that have left at `free`. Returns when it has left, unless it is dropped.
+    /// Queues a datagram behind others that have left at `free`. Returns when it has left, unless
+    /// it is dropped.
     fn pass(self, free: &mut Instant, at: Instant, len: usize) -> Option<Instant> {
         let time =
             |bytes: u64| Duration::from_nanos(bytes * 8 * 1_000_000_000 / self.bits_per_second);
@@ -240,8 +243,8 @@ impl Network {
         self.cuts.remove(&(from, to));
     }
 
-    /// Ends all cuts and gives all paths the quality `base`. Earlier datagrams may still be delayed for long, but new
-    /// ones do not wait behind them.
+    /// Ends all cuts and gives all paths the quality `base`. Earlier datagrams may still be delayed
+    /// for long, but new ones do not wait behind them.
     pub fn heal(&mut self, base: Quality) {
         self.cuts.clear();
         self.paths.clear();

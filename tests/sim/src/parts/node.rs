@@ -64,7 +64,8 @@ impl Clock {
 
 const MILLION: u64 = 1_000_000;
 
-/// `(nanos * times + more) / parts`. Clocks are read in every turn, and a 128-bit division takes much longer.
+/// `(nanos * times + more) / parts`. Clocks are read in every turn, and a 128-bit division takes
+/// much longer.
 fn scale(nanos: u64, times: u64, parts: u64, more: u64) -> u64 {
     match nanos
         .checked_mul(times)
@@ -139,10 +140,11 @@ pub struct Identity {
     pub name: String,
     /// The node id.
     pub id: NodeId,
-    /// The node's addresses, as the configuration files of all nodes have them. A node that runs reads them at the next
-    /// reload.
+    /// The node's addresses, as the configuration files of all nodes have them. A node that runs
+    /// reads them at the next reload.
     pub addresses: Addresses,
-    /// The node is in the others' configuration and should form a ring with them. False for impostors.
+    /// The node is in the others' configuration and should form a ring with them. False for
+    /// impostors.
     pub expected: bool,
     /// Changes the cluster key if it is not zero.
     pub key: u8,
@@ -181,11 +183,14 @@ pub struct Node {
     pub packets: VecDeque<Packet>,
     /// The total length of `packets` in bytes.
     pub packet_bytes: usize,
-    /// Digests of all datagrams that this incarnation has read, if the simulation watches the nodes' health.
+    /// Digests of all datagrams that this incarnation has read, if the simulation watches the
+    /// nodes' health.
     pub came: Option<HashSet<u64>>,
-    /// The number of datagrams that this incarnation has read more than once, not counting the first copies.
+    /// The number of datagrams that this incarnation has read more than once, not counting the
+    /// first copies.
     pub came_again: u64,
-    /// "Port unreachable" messages: the node's own datagrams, with the unreachable address as `source`.
+    /// "Port unreachable" messages: the node's own datagrams, with the unreachable address as
+    /// `source`.
     pub refusals: Vec<Packet>,
     /// Datagrams of arbiters that wait for the next turn.
     pub(crate) arbiter_answers: Vec<Rc<[u8]>>,
@@ -329,8 +334,8 @@ impl Node {
         self.flow == FlowControl::Open && self.held.is_empty()
     }
 
-    /// Removes the next input that the ipc server would read. Requests of a client that flow control holds are read up
-    /// to its next multicast, unless `reads_on` is set.
+    /// Removes the next input that the ipc server would read. Requests of a client that flow
+    /// control holds are read up to its next multicast, unless `reads_on` is set.
     pub fn next_input(&mut self, reads_on: bool) -> Option<ClientInput> {
         let position = self.next_readable(reads_on)?;
         self.inputs.remove(position)

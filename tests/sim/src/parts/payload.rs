@@ -1,4 +1,5 @@
-//! The content of clients' messages. It contains the sender and the message's number, as far as the length permits.
+//! The content of clients' messages. It contains the sender and the message's number, as far as the
+//! length permits.
 
 use std::sync::OnceLock;
 
@@ -7,7 +8,8 @@ use ipc::message::ClientId;
 
 use crate::rng::Rng;
 
-/// Messages of at least this length contain the whole identification; shorter ones contain its beginning.
+/// Messages of at least this length contain the whole identification; shorter ones contain its
+/// beginning.
 const NAMED_BYTES_MIN: usize = 16;
 
 /// The largest payload that this module creates.
@@ -55,14 +57,15 @@ pub fn marker() -> &'static [u8] {
 /// See [`marker`].
 pub const MARKED_BYTES: usize = (1 << 16) + 100;
 
-/// The part of the pool that a message uses. It differs between messages, so that wrongly assembled fragments are
-/// detected.
+/// The part of the pool that a message uses. It differs between messages, so that wrongly assembled
+/// fragments are detected.
 fn pool_start(client: ClientId, number: u64) -> usize {
     let start = (number.wrapping_mul(4099) ^ client.0.wrapping_mul(131)) & 0xffff;
     usize::try_from(start).expect("16 bits")
 }
 
-/// The numbers below `end` that a message with this payload can have. Short payloads contain only a part of the number.
+/// The numbers below `end` that a message with this payload can have. Short payloads contain only a
+/// part of the number.
 pub fn numbers(payload: &[u8], end: usize) -> impl Iterator<Item = usize> {
     let bytes = payload.get(..size_of::<usize>()).unwrap_or(payload);
     let known = bytes

@@ -1,5 +1,5 @@
-//! Losses that are not random: they hit the same frame each time that it is sent in the same way. Link probes show none
-//! of them.
+//! Losses that are not random: they hit the same frame each time that it is sent in the same way.
+//! Link probes show none of them.
 
 use protocol::{
     crypto::{Class, Header},
@@ -13,7 +13,8 @@ use crate::payload;
 pub enum SelectiveLoss {
     /// Those that are sent in one batch with segmentation offload.
     Offloaded,
-    /// Frames of the ring with a size in this range of bytes, both ends included. Probes of the same size pass.
+    /// Frames of the ring with a size in this range of bytes, both ends included. Probes of the
+    /// same size pass.
     Sized(usize, usize),
     /// Those that show [`payload::marker`], which encryption hides.
     Content,

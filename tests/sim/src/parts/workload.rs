@@ -1,4 +1,5 @@
-//! The messages that clients send automatically: rate, sizes, guarantees, and how long clients stay.
+//! The messages that clients send automatically: rate, sizes, guarantees, and how long clients
+//! stay.
 
 use std::{ops::Range, time::Duration};
 
@@ -53,7 +54,8 @@ pub struct Workload {
     pub safe: u32,
     /// Per 1,000 messages: after how many the client leaves. A new client replaces it.
     pub leaves: u32,
-    /// Per 1,000 messages: after how many the client's process ends without leaving. A new client replaces it.
+    /// Per 1,000 messages: after how many the client's process ends without leaving. A new client
+    /// replaces it.
     pub dies: u32,
 }
 

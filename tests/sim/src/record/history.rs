@@ -1,7 +1,8 @@
-//! The record of a run: everything that clients and nodes did and were notified of. The invariants check it.
+//! The record of a run: everything that clients and nodes did and were notified of. The invariants
+//! check it.
 //!
-//! The record is made outside the nodes: requests as clients sent them, and events as nodes sent them to clients. It
-//! contains no internal state of a node.
+//! The record is made outside the nodes: requests as clients sent them, and events as nodes sent
+//! them to clients. It contains no internal state of a node.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -131,7 +132,8 @@ pub enum What {
 pub struct Seen {
     /// The simulator's time, not the node's.
     pub at: Instant,
-    /// The number of the turn in which it happened. Events of one turn share it, and it grows with each turn.
+    /// The number of the turn in which it happened. Events of one turn share it, and it grows with
+    /// each turn.
     pub step: u64,
     /// The event.
     pub what: What,
@@ -402,8 +404,8 @@ impl History {
         }
     }
 
-    /// Creates a client's next message and returns its number and content. The message has `len` bytes, or one more if
-    /// it would equal an earlier message of the client.
+    /// Creates a client's next message and returns its number and content. The message has `len`
+    /// bytes, or one more if it would equal an earlier message of the client.
     pub fn made(&mut self, id: ClientId, guarantee: Guarantee, len: usize) -> (u64, Bytes) {
         let client = self.client(id);
         let number = client.sent.len() as u64;
@@ -424,8 +426,8 @@ impl History {
         (number, payload)
     }
 
-    /// Records that a node has read a client's whole message. That accepts it, unless it has fragments: then the reply to the
-    /// last one decides, see [`Self::answered`].
+    /// Records that a node has read a client's whole message. That accepts it, unless it has
+    /// fragments: then the reply to the last one decides, see [`Self::answered`].
     pub fn submitted(&mut self, id: ClientId, number: u64) {
         let index = usize::try_from(number).expect("a count");
         let sent = &mut self.client(id).sent[index];

@@ -1,6 +1,8 @@
-//! Rare situations that a good set of runs must reach, each with a name. A situation that no run reaches is not tested.
+//! Rare situations that a good set of runs must reach, each with a name. A situation that no run
+//! reaches is not tested.
 //!
-//! They are derived from trace events of the rings, notifications of clients, and actions on the cluster.
+//! They are derived from trace events of the rings, notifications of clients, and actions on the
+//! cluster.
 
 use std::{collections::BTreeMap, ops::AddAssign};
 

@@ -1,8 +1,8 @@
-//! The record of the rings in a run: which node sequenced, held and delivered which frame in which configuration. The
-//! invariants below the level of clients check it frame by frame.
+//! The record of the rings in a run: which node sequenced, held and delivered which frame in which
+//! configuration. The invariants below the level of clients check it frame by frame.
 //!
-//! Properties that must hold at every step, and would need much memory to check afterwards, are checked at once. Their
-//! violations are in `broken`.
+//! Properties that must hold at every step, and would need much memory to check afterwards, are
+//! checked at once. Their violations are in `broken`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -97,7 +97,8 @@ impl Holding {
 pub struct RingRecord {
     /// The ring's name.
     pub id: RingId,
-    /// The frames by sequence number, from 1 on. Sequence numbers are missing only if a node sequenced wrongly.
+    /// The frames by sequence number, from 1 on. Sequence numbers are missing only if a node
+    /// sequenced wrongly.
     pub numbered: BTreeMap<u64, Numbered>,
     holdings: BTreeMap<usize, Holding>,
     taken: BTreeMap<u64, usize>,

@@ -1,7 +1,8 @@
-//! Records the frames and deliveries of rings, and checks the properties that must hold at every step.
+//! Records the frames and deliveries of rings, and checks the properties that must hold at every
+//! step.
 //!
-//! The names are those of the published properties: Amir et al. 1995, section 3, for the token and its aru; Moser et
-//! al. 1994, section 3, for agreed and safe delivery and failure atomicity.
+//! The names are those of the published properties: Amir et al. 1995, section 3, for the token and
+//! its aru; Moser et al. 1994, section 3, for agreed and safe delivery and failure atomicity.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,8 @@ pub struct SentMessage {
     pub guarantee: Guarantee,
     /// The message's length in bytes.
     pub len: usize,
-    /// The sequence number of the frame with the message's last byte; `None` until that frame is sequenced.
+    /// The sequence number of the frame with the message's last byte; `None` until that frame is
+    /// sequenced.
     pub sequenced: Option<(RingId, Seq)>,
 }
 
@@ -131,15 +133,16 @@ pub struct Monitor {
     pub overflowed: u64,
     /// Grows with every event that may complete a delivery.
     pub news: u64,
-    /// Set this if all messages are too small to be fragmented and no ring changes. An agreed message may then wait
-    /// only behind a safe one.
+    /// Set this if all messages are too small to be fragmented and no ring changes. An agreed
+    /// message may then wait only behind a safe one.
     pub prompt: bool,
     lives: BTreeMap<Member, Life>,
     running: BTreeMap<u32, Member>,
     messages: BTreeMap<u64, SentMessage>,
     /// The guarantee of each sequenced frame, by sequence number.
     guarantees: BTreeMap<(RingId, u64), Guarantee>,
-    /// Fragmented messages in progress: sender and fragment number, and the message's number in the test.
+    /// Fragmented messages in progress: sender and fragment number, and the message's number in the
+    /// test.
     pieces: BTreeMap<(Member, u32), u64>,
     tokens: BTreeMap<(RingId, u64), (Member, Bytes)>,
     /// For each ring: the counter and the highest sequence number of the newest token.
@@ -224,7 +227,8 @@ impl Monitor {
         }
     }
 
-    /// Records and checks a frame that a node sends. Returns whether the same token or sequence number was sent before.
+    /// Records and checks a frame that a node sends. Returns whether the same token or sequence
+    /// number was sent before.
     pub(super) fn sent(
         &mut self,
         now: Instant,
@@ -303,8 +307,8 @@ impl Monitor {
         }
     }
 
-    /// Checks a token. Each counter belongs to one token of one node, sequence numbers never decrease, and the aru does not
-    /// exceed what the sending node holds.
+    /// Checks a token. Each counter belongs to one token of one node, sequence numbers never
+    /// decrease, and the aru does not exceed what the sending node holds.
     fn token(
         &mut self,
         now: Instant,
@@ -434,8 +438,8 @@ impl Monitor {
         }
     }
 
-    /// Called when a node in a ring has no more outputs. The next sequence number must be missing here, or wait to
-    /// be safe.
+    /// Called when a node in a ring has no more outputs. The next sequence number must be missing
+    /// here, or wait to be safe.
     pub(super) fn rested(&self, node: u32, case: &Case) {
         let Some(life) = self
             .running
@@ -549,7 +553,8 @@ impl Monitor {
         seen.iter().filter_map(message).collect()
     }
 
-    /// Whether every message of a running incarnation was delivered by its sender and by all nodes in the same ring.
+    /// Whether every message of a running incarnation was delivered by its sender and by all nodes
+    /// in the same ring.
     pub fn all_delivered(&self) -> bool {
         self.undelivered().next().is_none()
     }
@@ -584,9 +589,9 @@ impl Monitor {
         })
     }
 
-    /// Checks the properties that need the whole run. In one regular configuration, the deliveries of any two members
-    /// are equal as far as both go, even if the members are separated later. Members that continue together have delivered
-    /// the same.
+    /// Checks the properties that need the whole run. In one regular configuration, the deliveries
+    /// of any two members are equal as far as both go, even if the members are separated later.
+    /// Members that continue together have delivered the same.
     pub fn check(&self) {
         let mut parts: BTreeMap<RingId, Vec<(Member, Part)>> = BTreeMap::new();
         for (&member, life) in &self.lives {
@@ -612,7 +617,8 @@ impl Monitor {
     }
 }
 
-/// The deliveries of one incarnation in a regular configuration and in the transitional one that followed.
+/// The deliveries of one incarnation in a regular configuration and in the transitional one that
+/// followed.
 #[derive(Debug, Default, Eq, PartialEq)]
 struct Part {
     regular: Vec<u64>,

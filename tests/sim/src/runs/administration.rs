@@ -1,7 +1,7 @@
 //! A run in which an administrator changes the cluster while faults strike.
 //!
-//! The seed determines a [`Plan`]. The administrator carries it out, and then all faults end. The properties are
-//! those of every run ([`invariants`]), and those in `administration/checks.rs`.
+//! The seed determines a [`Plan`]. The administrator carries it out, and then all faults end. The
+//! properties are those of every run ([`invariants`]), and those in `administration/checks.rs`.
 
 use std::{collections::BTreeMap, fmt, ops::AddAssign};
 

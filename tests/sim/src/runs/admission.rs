@@ -1,11 +1,13 @@
-//! Seeded runs for the choice of members, and their invariant: **members of a ring with a majority that are undisturbed
-//! are together in the next ring**. So no node that flaps, restarts or waits for admission takes a member's place.
+//! Seeded runs for the choice of members, and their invariant: **members of a ring with a majority
+//! that are undisturbed are together in the next ring**. So no node that flaps, restarts or waits
+//! for admission takes a member's place.
 //!
-//! In each run one or two nodes flap until the ring damps them. Meanwhile and afterwards, nodes are cut off, killed,
-//! stopped and started, some of them without a link to one member. No client sends, so that thousands of runs are cheap.
+//! In each run one or two nodes flap until the ring damps them. Meanwhile and afterwards, nodes are
+//! cut off, killed, stopped and started, some of them without a link to one member. No client
+//! sends, so that thousands of runs are cheap.
 //!
-//! There is one exception to the invariant. If the undisturbed members are no majority, and one of them lacks a link to a
-//! node outside, a ring with quorum may need that node in its place.
+//! There is one exception to the invariant. If the undisturbed members are no majority, and one of
+//! them lacks a link to a node outside, a ring with quorum may need that node in its place.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -61,7 +63,8 @@ struct Run {
     nodes: Vec<Watched>,
     /// Two nodes without a link between them. They are never members of one ring.
     missing_link: Option<(usize, usize)>,
-    /// By index of the incarnation: the number of its events that were checked, and the members of its last ring.
+    /// By index of the incarnation: the number of its events that were checked, and the members of
+    /// its last ring.
     seen: BTreeMap<usize, (usize, Vec<Member>)>,
     coverage: Coverage,
 }
@@ -259,7 +262,8 @@ impl Run {
 
     /// The invariant, for a node that went from the ring `old` to the ring `new`.
     fn check(&mut self, node: usize, old: &[Member], new: &[Member]) -> Result<(), String> {
-        // A node that was disturbed when the ring ended may be left out, however long the new one takes.
+        // A node that was disturbed when the ring ended may be left out, however long the new one
+        // takes.
         let (now, ended) = (self.world.now(), self.nodes[node].operational_at);
         let calm = |index: usize| {
             let (watched, machine) = (self.nodes[index], &self.world.nodes()[index]);

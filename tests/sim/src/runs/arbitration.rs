@@ -1,7 +1,7 @@
 //! Clusters with arbiters, and a randomised run for them.
 //!
-//! The invariant *one quorate side* is checked after every turn. At the end, all faults stop and the nodes are split once more:
-//! exactly the preferred half must then go on, without a gap.
+//! The invariant *one quorate side* is checked after every turn. At the end, all faults stop and
+//! the nodes are split once more: exactly the preferred half must then go on, without a gap.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::{
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-/// The defaults of `corosync.toml` for this many nodes with these arbiters. Clocks drift by up to 0.7 %.
+/// The defaults of `corosync.toml` for this many nodes with these arbiters. Clocks drift by up to
+/// 0.7 %.
 pub fn options(nodes: usize, arbiters: &[usize]) -> Options {
     let device = votes::DeviceOptions {
         votes: Some(1),

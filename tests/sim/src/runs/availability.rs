@@ -1,8 +1,9 @@
-//! Measures how much quorum the healthy nodes have while one node or one link has a long-lasting fault, and which
-//! notifications they send when a node is lost.
+//! Measures how much quorum the healthy nodes have while one node or one link has a long-lasting
+//! fault, and which notifications they send when a node is lost.
 //!
-//! Clusters run in virtual time with the daemon's default settings. The nodes are sampled every few milliseconds: the
-//! answer to a client that polls, and the last notification to a subscribed client.
+//! Clusters run in virtual time with the daemon's default settings. The nodes are sampled every few
+//! milliseconds: the answer to a client that polls, and the last notification to a subscribed
+//! client.
 
 use std::{ops::AddAssign, time::Duration};
 
@@ -165,7 +166,8 @@ impl Trial {
         node != self.degraded || matches!(self.degradation, Degradation::Link(_))
     }
 
-    /// A faulty disk shows only when rings are formed, so one healthy node after the other crashes and starts again.
+    /// A faulty disk shows only when rings are formed, so one healthy node after the other crashes
+    /// and starts again.
     fn restart_another(
         &self,
         world: &mut World,
@@ -249,7 +251,8 @@ pub const GOINGS: [Going; 6] = [
     Going::Leave,
 ];
 
-/// How often quorum was denied on the nodes that stayed together while another node was lost and returned.
+/// How often quorum was denied on the nodes that stayed together while another node was lost and
+/// returned.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Denials {
     /// The number of lost nodes.
@@ -260,7 +263,8 @@ pub struct Denials {
     pub asked_max: Duration,
     /// How often a node notified subscribed clients of the loss of quorum.
     pub heard: usize,
-    /// Events after which a node did not report the ring without the lost node, or the complete ring after its return.
+    /// Events after which a node did not report the ring without the lost node, or the complete
+    /// ring after its return.
     pub not_noticed: usize,
 }
 
@@ -274,7 +278,8 @@ impl AddAssign for Denials {
     }
 }
 
-/// One node after the other is lost and returns, `events` times in all. The other nodes stay together.
+/// One node after the other is lost and returns, `events` times in all. The other nodes stay
+/// together.
 pub fn deny(seed: Seed, nodes: usize, going: Going, events: usize) -> Denials {
     let is_alive = going != Going::Silence;
     let mut world = calm_cluster(
@@ -344,7 +349,8 @@ fn come_back(world: &mut World, victim: usize) {
     }
 }
 
-/// Runs until `until` has held for the length of a lease, or `bound` is over. Returns whether it has.
+/// Runs until `until` has held for the length of a lease, or `bound` is over. Returns whether it
+/// has.
 fn watch(
     world: &mut World,
     stayed: &[usize],

@@ -1,7 +1,8 @@
-//! The parameters of a run besides its seed. They can reduce the schedule, the nodes, the network's faults and the
-//! clients.
+//! The parameters of a run besides its seed. They can reduce the schedule, the nodes, the network's
+//! faults and the clients.
 //!
-//! A case has the form of `simulate`'s command line. To keep a failing case as a test, copy that line into the test.
+//! A case has the form of `simulate`'s command line. To keep a failing case as a test, copy that
+//! line into the test.
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -30,13 +31,15 @@ pub struct Case {
     /// Disable the network's random faults; those of the schedule remain.
     #[arg(long)]
     pub smooth: bool,
-    /// Keep some directions cut before the end, and require stable rings whose members all reach each other.
+    /// Keep some directions cut before the end, and require stable rings whose members all reach
+    /// each other.
     #[arg(long)]
     pub asymmetry: bool,
     /// Run one client on each node, which sends only on an action of the schedule.
     #[arg(long)]
     pub few_clients: bool,
-    /// Let a node or a link be faulty for minutes in some seeds, and check the availability of quorum in all.
+    /// Let a node or a link be faulty for minutes in some seeds, and check the availability of
+    /// quorum in all.
     #[arg(long)]
     pub degraded: bool,
     /// Let an administrator change nodes, settings and keys, with faults aimed at these changes.
@@ -72,7 +75,8 @@ impl Default for Case {
 }
 
 impl Case {
-    /// Parses a line like `--seed 17 --keep 3,7-9 --smooth`, which `simulate` prints after its name.
+    /// Parses a line like `--seed 17 --keep 3,7-9 --smooth`, which `simulate` prints after its
+    /// name.
     ///
     /// # Panics
     /// If the line is invalid. That is an error in the test that contains it.

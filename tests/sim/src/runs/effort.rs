@@ -1,6 +1,8 @@
-//! How much the scenarios try: a sample by default, everything with `FULL=1`, and long versions with `DEEP=1`.
+//! How much the scenarios try: a sample by default, everything with `FULL=1`, and long versions
+//! with `DEEP=1`.
 
-/// Whether scenarios run all their combinations, at full length: `FULL=1` or `DEEP=1` is in the environment.
+/// Whether scenarios run all their combinations, at full length: `FULL=1` or `DEEP=1` is in the
+/// environment.
 pub fn is_full() -> bool {
     std::env::var_os("FULL").is_some() || is_deep()
 }
@@ -29,8 +31,8 @@ pub(crate) fn sizes<T: Copy>(all: &[T]) -> Vec<T> {
     }
 }
 
-/// The loss rates to run, per 1,000, out of an ascending list. By default the lowest, and the highest that must not
-/// change a ring, because scenarios assert less above it.
+/// The loss rates to run, per 1,000, out of an ascending list. By default the lowest, and the
+/// highest that must not change a ring, because scenarios assert less above it.
 pub(crate) fn losses(all: &[u32]) -> Vec<u32> {
     if is_full() || all.len() <= 2 {
         return all.to_vec();
@@ -42,5 +44,6 @@ pub(crate) fn losses(all: &[u32]) -> Vec<u32> {
     vec![all[0], highest.unwrap_or(all[1])]
 }
 
-/// A ring must survive this loss, per 1,000, without a change. Above it, the token may be lost for too long.
+/// A ring must survive this loss, per 1,000, without a change. Above it, the token may be lost for
+/// too long.
 pub(crate) const TOLERATED_LOSS: u32 = 100;

@@ -1,7 +1,8 @@
 //! Random incidents with known causes, to test the diagnosis.
 //!
-//! `plan` draws the faults from a seed. `trial` injects them, and collects on each node what `corosyncctl` could collect there.
-//! `checker` holds every statement of each diagnosis against the faults, and `score` decides whether the first one is the cause.
+//! `plan` draws the faults from a seed. `trial` injects them, and collects on each node what
+//! `corosyncctl` could collect there. `checker` holds every statement of each diagnosis against the
+//! faults, and `score` decides whether the first one is the cause.
 
 mod checker;
 mod plan;
@@ -26,9 +27,11 @@ pub struct Tally {
     pub checked: [u64; 2],
     /// Each false statement, with its seed. One seed has at most one.
     pub false_statements: Vec<String>,
-    /// By the kind of incident: how many were scored, and in how many every node had the true cause first, during and after it.
+    /// By the kind of incident: how many were scored, and in how many every node had the true cause
+    /// first, during and after it.
     pub by_kind: BTreeMap<&'static str, [u32; 2]>,
-    /// The scored diagnoses: all, those with the true cause first, and those of them that rightly leave it open.
+    /// The scored diagnoses: all, those with the true cause first, and those of them that rightly
+    /// leave it open.
     pub scored: [u32; 3],
     /// The first wrong diagnosis of each incident that has one.
     pub misses: Vec<String>,

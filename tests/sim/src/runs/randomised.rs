@@ -1,4 +1,5 @@
-//! A run with random faults. The seed determines nodes, network, clients and faults before the run starts.
+//! A run with random faults. The seed determines nodes, network, clients and faults before the run
+//! starts.
 
 use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 
@@ -51,7 +52,8 @@ pub struct Counts {
     pub deliveries: u64,
     /// Configurations installed, counted once for each node.
     pub memberships: u64,
-    /// The most rings that any node installed after all faults had ended. For several runs, the maximum.
+    /// The most rings that any node installed after all faults had ended. For several runs, the
+    /// maximum.
     pub rings_to_rest: u64,
     /// Actions of the schedule.
     pub actions: u64,
@@ -381,8 +383,8 @@ fn options(rng: &mut Rng) -> Options {
     }
 }
 
-/// Draws quorum options for some clusters. The generator is separate, so that the rest of a seed's plan does not depend
-/// on it.
+/// Draws quorum options for some clusters. The generator is separate, so that the rest of a seed's
+/// plan does not depend on it.
 fn quorum(seed: u64) -> Option<votes::Options> {
     let mut rng = Rng::new(seed ^ 0x766f_7465_7300);
     let plain = votes::Options {
@@ -411,8 +413,8 @@ fn quorum(seed: u64) -> Option<votes::Options> {
     })
 }
 
-/// Draws a long-lasting fault of a node or a link. It continues for a while after all other faults have ended. The
-/// generator is separate.
+/// Draws a long-lasting fault of a node or a link. It continues for a while after all other faults
+/// have ended. The generator is separate.
 fn ailment(seed: u64, nodes: usize, busy: Duration, alone: Duration) -> (usize, Vec<Timed>) {
     let mut rng = Rng::new(seed ^ 0x7369_636b_0000);
     let (_, degradation): &(&str, Degradation) = rng.pick(&DEGRADATIONS);
@@ -431,8 +433,8 @@ fn ailment(seed: u64, nodes: usize, busy: Duration, alone: Duration) -> (usize, 
     (node, actions)
 }
 
-/// Draws a loss that always hits the same frames of a node: those that it sends, receives, or exchanges with the next
-/// node. The sizes spare most tokens and joins.
+/// Draws a loss that always hits the same frames of a node: those that it sends, receives, or
+/// exchanges with the next node. The sizes spare most tokens and joins.
 fn selective_loss(rng: &mut Rng, node: usize, nodes: usize) -> Action {
     let least = *rng.pick(&[450, 600, 1000]);
     let sized = SelectiveLoss::Sized(least, usize::MAX);
@@ -483,9 +485,9 @@ fn deaf(rng: &mut Rng, nodes: usize) -> Vec<(usize, usize)> {
     cuts
 }
 
-/// While the reachability does not change, rings must stop changing, and the members of each ring must all reach each
-/// other. Amir et al. 1995 assume that reachability is transitive; L6 of our list is the requirement for networks where
-/// it is not.
+/// While the reachability does not change, rings must stop changing, and the members of each ring
+/// must all reach each other. Amir et al. 1995 assume that reachability is transitive; L6 of our
+/// list is the requirement for networks where it is not.
 fn lasts_although_deaf(world: &mut World, deaf: &[(usize, usize)]) -> Result<(), String> {
     restore(world);
     deaf.iter().for_each(|&(from, to)| world.cut_path(from, to));
@@ -598,7 +600,8 @@ fn name(number: usize) -> String {
     )
 }
 
-/// A node's own first ring, the merges, and an allowance for loss. A higher number means that rings do not settle.
+/// A node's own first ring, the merges, and an allowance for loss. A higher number means that rings
+/// do not settle.
 const RINGS_TO_REST_MAX: u64 = 12;
 /// The modes of clusters with several links. Most clusters have the default one.
 const LINK_MODES: [LinkMode; 4] = [

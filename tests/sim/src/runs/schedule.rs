@@ -1,7 +1,9 @@
-//! The faults of a run and their times: a list of actions, drawn from the seed before the run starts.
+//! The faults of a run and their times: a list of actions, drawn from the seed before the run
+//! starts.
 //!
-//! Nothing is drawn during the run, so single actions can be removed without a change of the others. `shrink` depends
-//! on that. A fault that consists of several steps, such as a restart, is several actions.
+//! Nothing is drawn during the run, so single actions can be removed without a change of the
+//! others. `shrink` depends on that. A fault that consists of several steps, such as a restart, is
+//! several actions.
 
 use std::{fmt, time::Duration};
 
@@ -47,7 +49,8 @@ pub enum Moment {
     AfterStore,
 }
 
-/// One action on a cluster. Nodes are indices. An action on a node that does not exist has no effect.
+/// One action on a cluster. Nodes are indices. An action on a node that does not exist has no
+/// effect.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[expect(missing_docs, reason = "the fields say what they are")]
 pub enum Action {
@@ -252,8 +255,8 @@ pub struct Scope {
     pub netmtu: u16,
 }
 
-/// Draws a schedule. Only some kinds of faults are enabled in each run, so that rare combinations occur often enough
-/// (Groce et al. 2012, "Swarm Testing").
+/// Draws a schedule. Only some kinds of faults are enabled in each run, so that rare combinations
+/// occur often enough (Groce et al. 2012, "Swarm Testing").
 pub fn draw(rng: &mut Rng, scope: &Scope) -> Vec<Timed> {
     let enabled: Vec<Kind> = KINDS.into_iter().filter(|_| rng.chance(500)).collect();
     let mut schedule = Vec::new();
@@ -290,7 +293,8 @@ pub fn draw(rng: &mut Rng, scope: &Scope) -> Vec<Timed> {
     schedule
 }
 
-/// Announces most pauses of this schedule shortly before they begin. Some last longer than announced.
+/// Announces most pauses of this schedule shortly before they begin. Some last longer than
+/// announced.
 #[must_use]
 pub fn announce(rng: &mut Rng, schedule: Vec<Timed>) -> Vec<Timed> {
     let mut announced = Vec::new();
@@ -313,7 +317,8 @@ pub fn announce(rng: &mut Rng, schedule: Vec<Timed>) -> Vec<Timed> {
     announced
 }
 
-/// The longest time from an announcement to the pause. After the shortest ones, not all nodes know it.
+/// The longest time from an announcement to the pause. After the shortest ones, not all nodes know
+/// it.
 const NOTICE_MAX: Duration = Duration::from_millis(500);
 /// The time between two faults.
 const CALM: std::ops::Range<Duration> = Duration::from_millis(200)..Duration::from_millis(4000);

@@ -2,8 +2,8 @@
 
 use crate::case::{Case, Kept};
 
-/// Returns the smallest case found within `runs_max` runs. `fails` returns whether a case still violates the same
-/// property; `actions` is the length of the whole schedule.
+/// Returns the smallest case found within `runs_max` runs. `fails` returns whether a case still
+/// violates the same property; `actions` is the length of the whole schedule.
 pub fn shrink(
     case: &Case,
     actions: usize,
@@ -65,8 +65,8 @@ impl<F: FnMut(&Case) -> bool> Search<F> {
         fails
     }
 
-    /// Removes parts of the schedule, large ones first (Zeller and Hildebrandt 2002, "Simplifying and Isolating
-    /// Failure-Inducing Input", without the step that tests chunks alone).
+    /// Removes parts of the schedule, large ones first (Zeller and Hildebrandt 2002, "Simplifying
+    /// and Isolating Failure-Inducing Input", without the step that tests chunks alone).
     fn drop_actions(&mut self, all: &Kept) {
         let mut kept = all.0.clone();
         let mut size = kept.len().div_ceil(2).max(1);

@@ -1,4 +1,5 @@
-//! Simulated arbiters: the real [`Grants`], each with a clock of its own, behind a network of their own.
+//! Simulated arbiters: the real [`Grants`], each with a clock of its own, behind a network of their
+//! own.
 
 use std::{net::SocketAddr, rc::Rc, time::Duration};
 
@@ -11,7 +12,8 @@ use crate::{
     rng::Rng,
 };
 
-/// The machines that can be arbiters, by number. [`Options::arbiters`](super::Options::arbiters) lists those of the files.
+/// The machines that can be arbiters, by number. [`Options::arbiters`](super::Options::arbiters)
+/// lists those of the files.
 #[derive(Debug)]
 pub struct ArbiterMachines {
     /// Its ends are the indexes of nodes, and [`Self::end`].

@@ -1,10 +1,13 @@
-//! Checks that healthy nodes have quorum whenever they could have it. Faults of other nodes must not cost them quorum.
-//! A node is healthy if it had no fault for a while and its paths to the other healthy nodes are good.
+//! Checks that healthy nodes have quorum whenever they could have it. Faults of other nodes must
+//! not cost them quorum. A node is healthy if it had no fault for a while and its paths to the
+//! other healthy nodes are good.
 //!
-//! The checks do not read a node's state. The simulator causes every fault, so it has the list: a node that is off,
-//! paused, leaving, or has a bad clock or disk; a path that loses many datagrams, is slow or drops large datagrams.
+//! The checks do not read a node's state. The simulator causes every fault, so it has the list: a
+//! node that is off, paused, leaving, or has a bad clock or disk; a path that loses many datagrams,
+//! is slow or drops large datagrams.
 //!
-//! If nodes have several links, one that was good for a while is enough. Faults of all others must cost nothing.
+//! If nodes have several links, one that was good for a while is enough. Faults of all others must
+//! cost nothing.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,16 +25,19 @@ use crate::{
 #[derive(Debug, Default)]
 pub(super) struct Health {
     nodes: Vec<Watched>,
-    /// For each pair of nodes and each of their links: when the link was last bad. Empty if they share only one.
+    /// For each pair of nodes and each of their links: when the link was last bad. Empty if they
+    /// share only one.
     bad_links: BadLinks,
     next: Instant,
-    /// A node with a long-lasting fault, or whose link to the next node has one. The other nodes must keep quorum.
+    /// A node with a long-lasting fault, or whose link to the next node has one. The other nodes
+    /// must keep quorum.
     degraded: Option<usize>,
     /// Time of the last fault that did not concern `degraded`.
     last_fault: Instant,
     /// Since when enough nodes are healthy for quorum, but no partition is quorate.
     inquorate: Option<Instant>,
-    /// Set while all nodes are healthy and in one ring, and earlier faults are old enough to have been detected.
+    /// Set while all nodes are healthy and in one ring, and earlier faults are old enough to have
+    /// been detected.
     rest: Option<Rest>,
 }
 
@@ -43,12 +49,13 @@ type BadLinks = BTreeMap<(usize, usize, usize), Instant>;
 struct Watched {
     /// The incarnation. A change marks a restart.
     life: u64,
-    /// Time of the last bad path to a node that the ring could have chosen instead. After it, the link is on probation.
+    /// Time of the last bad path to a node that the ring could have chosen instead. After it, the
+    /// link is on probation.
     bad_path: Option<Instant>,
     /// Since when the node is healthy without a break.
     healthy: Option<Instant>,
-    /// Quorum is required from now on: the node had it, or had enough time to get it. First for clients that poll,
-    /// then for subscribed clients.
+    /// Quorum is required from now on: the node had it, or had enough time to get it. First for
+    /// clients that poll, then for subscribed clients.
     owed: [bool; 2],
     /// Since when quorum is missing, for the same two kinds of clients.
     without: [Option<Instant>; 2],
@@ -63,8 +70,8 @@ struct Rest {
 }
 
 impl World {
-    /// Starts to check that healthy nodes have the quorum that they could have, and that rings do not change without a
-    /// fault. All faults of `degraded` count as one long-lasting fault.
+    /// Starts to check that healthy nodes have the quorum that they could have, and that rings do
+    /// not change without a fault. All faults of `degraded` count as one long-lasting fault.
     pub fn watch_health(&mut self, degraded: Option<usize>) {
         let nodes = vec![Watched::default(); self.nodes.len()];
         self.health = Some(Health {
@@ -76,7 +83,8 @@ impl World {
         });
     }
 
-    /// Records the time of a fault, unless it belongs to the degraded node or harms no healthy node.
+    /// Records the time of a fault, unless it belongs to the degraded node or harms no healthy
+    /// node.
     pub(super) fn note_strike(&mut self, action: &Action) {
         let Some(health) = &mut self.health else {
             return;
@@ -155,9 +163,9 @@ impl World {
         self.health = Some(health);
     }
 
-    /// The largest connected part, without nodes whose paths to all others are poor. If only some paths are poor, the
-    /// ring may exclude the node at either end. A bad disk does not exclude a node: the ring may choose it like any
-    /// other.
+    /// The largest connected part, without nodes whose paths to all others are poor. If only some
+    /// paths are poor, the ring may exclude the node at either end. A bad disk does not exclude a
+    /// node: the ring may choose it like any other.
     fn without_degraded(&self) -> Vec<usize> {
         let running: Vec<bool> = self
             .nodes
@@ -171,7 +179,8 @@ impl World {
         all.iter().copied().filter(|node| !degraded(node)).collect()
     }
 
-    /// The largest subset of `among` that is connected by paths on which datagrams pass in both directions.
+    /// The largest subset of `among` that is connected by paths on which datagrams pass in both
+    /// directions.
     fn largest_part(&self, among: &[bool]) -> Vec<bool> {
         let count = among.len();
         let (mut largest, mut left) = (vec![false; count], among.to_vec());
@@ -223,7 +232,8 @@ impl World {
         }
     }
 
-    /// Whether two nodes have no good link. A link that was bad is on probation, so it may not replace another one yet.
+    /// Whether two nodes have no good link. A link that was bad is on probation, so it may not
+    /// replace another one yet.
     fn is_bad_pair(&self, bad_links: &BadLinks, a: usize, b: usize) -> bool {
         let probation = self.probation_max();
         let is_steady = |link: usize| {
@@ -262,8 +272,8 @@ impl World {
         })
     }
 
-    /// Whether all links between two nodes are so bad that the ring must prefer to leave out one of the two. Between good
-    /// and poor, the ring may choose.
+    /// Whether all links between two nodes are so bad that the ring must prefer to leave out one of
+    /// the two. Between good and poor, the ring may choose.
     fn is_poor_pair(&self, a: usize, b: usize) -> bool {
         self.shared_links(a, b).all(|link| {
             let network = &self.networks[link];
@@ -334,7 +344,8 @@ impl World {
                 );
             }
         }
-        // Nodes that have only just recovered may have to wait for each other, so only `owed` nodes count.
+        // Nodes that have only just recovered may have to wait for each other, so only `owed` nodes
+        // count.
         for way in 0..2 {
             let owed = || {
                 health
@@ -371,8 +382,9 @@ impl World {
         }
     }
 
-    /// Replay protection: a node accepts no datagram twice and no damaged one, and drops no new datagram as a replay.
-    /// The last check is skipped after damage, because a damaged sequence number may look like an old one.
+    /// Replay protection: a node accepts no datagram twice and no damaged one, and drops no new
+    /// datagram as a replay. The last check is skipped after damage, because a damaged sequence
+    /// number may look like an old one.
     fn check_accepted(&mut self) {
         let damaged = self.network_counts().damaged > 0;
         let wrong = self.nodes.iter().find_map(|node| {
@@ -401,8 +413,8 @@ impl World {
         }
     }
 
-    /// The time after which healthy nodes must have quorum even if they had none before. `None` if a changing
-    /// voter set or `wait_for_all` may deny it.
+    /// The time after which healthy nodes must have quorum even if they had none before. `None` if
+    /// a changing voter set or `wait_for_all` may deny it.
     fn given_after(&self) -> Option<Duration> {
         self.is_voter_set_fixed()
             .then(|| self.settle_max() + self.held_off_max() + self.probation_max())
@@ -417,8 +429,8 @@ impl World {
         })
     }
 
-    /// The longest change of membership that a quorum lease must outlast. Further faults while a ring forms may exceed
-    /// it.
+    /// The longest change of membership that a quorum lease must outlast. Further faults while a
+    /// ring forms may exceed it.
     pub(super) fn change_max(&self) -> Duration {
         let timing = &self.options.timing;
         timing.token_timeout.max(timing.peer_timeout) + timing.consensus + 2 * timing.join
@@ -475,8 +487,8 @@ impl World {
         }
     }
 
-    /// The last ring that clients on the first expected node were notified of. Machines outside the cluster have rings
-    /// of their own.
+    /// The last ring that clients on the first expected node were notified of. Machines outside the
+    /// cluster have rings of their own.
     fn ring_of_first(&self) -> Option<RingName> {
         let expected = |client: &&Client| self.nodes[client.node].identity.expected;
         let first = self

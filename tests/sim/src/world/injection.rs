@@ -264,7 +264,8 @@ impl World {
         }
     }
 
-    /// Collects the trace events of a node's ring after its turn, and triggers the traps that wait for them.
+    /// Collects the trace events of a node's ring after its turn, and triggers the traps that wait
+    /// for them.
     pub(super) fn take_records(&mut self, index: usize, executive: &mut Executive) {
         let mut records = std::mem::take(&mut self.records);
         executive.ring_trace().drain_into(&mut records);

@@ -1,5 +1,5 @@
-//! The links between the nodes. Each one is a network of its own: it can fail as a whole, as with its switch, or for one
-//! node, as with a cable.
+//! The links between the nodes. Each one is a network of its own: it can fail as a whole, as with
+//! its switch, or for one node, as with a cable.
 
 use std::net::SocketAddr;
 
@@ -17,8 +17,8 @@ impl World {
         &mut self.networks[link]
     }
 
-    /// The network of link 0, for faults. It is the only one in use, unless [`Options::links`](super::Options::links)
-    /// says otherwise.
+    /// The network of link 0, for faults. It is the only one in use, unless
+    /// [`Options::links`](super::Options::links) says otherwise.
     pub fn network(&mut self) -> &mut Network {
         self.link(0)
     }
@@ -67,8 +67,8 @@ impl World {
         self.networks[link].heal(quality);
     }
 
-    /// Changes the address of a node on a link in the configuration files of all nodes; `None` removes the link from the
-    /// node. Running nodes read their files at the next reload.
+    /// Changes the address of a node on a link in the configuration files of all nodes; `None`
+    /// removes the link from the node. Running nodes read their files at the next reload.
     #[track_caller]
     pub fn set_address(&mut self, name: &str, link: LinkId, address: Option<SocketAddr>) {
         let node = self.index(name);
@@ -104,7 +104,8 @@ impl World {
             .extend(addresses.map(|address| (address, node)));
     }
 
-    /// The machine of a node that is off answers a datagram with "port unreachable", unless the path back is cut.
+    /// The machine of a node that is off answers a datagram with "port unreachable", unless the
+    /// path back is cut.
     pub(super) fn refuse(&mut self, to: usize, packet: Packet) {
         let LinkAddress { link, address } = packet.source;
         if let Some(&node) = self.by_address.get(&(link, address))
@@ -124,7 +125,8 @@ impl World {
 }
 
 impl World {
-    /// What a node knows of its links to another node, ascending. Fails the test if the node is off.
+    /// What a node knows of its links to another node, ascending. Fails the test if the node is
+    /// off.
     #[track_caller]
     pub fn link_status(&self, from: &str, to: &str) -> Vec<LinkStatus> {
         let (from, to) = (self.index(from), self.nodes[self.index(to)].identity.id);

@@ -1,5 +1,5 @@
-//! Machines with files: their daemons start from them and carry out the effects of a reload on them. Faults can be aimed
-//! at the stages of a change.
+//! Machines with files: their daemons start from them and carry out the effects of a reload on
+//! them. Faults can be aimed at the stages of a change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +22,8 @@ use crate::{
     schedule::Action,
 };
 
-/// The files of all machines, and what has happened to them. It is empty in a cluster without files.
+/// The files of all machines, and what has happened to them. It is empty in a cluster without
+/// files.
 #[derive(Debug, Default)]
 pub struct Machines {
     /// The machines, in the order of the nodes.
@@ -175,8 +176,9 @@ impl World {
         }
     }
 
-    /// Replaces a machine by a new one that is switched off. Only the ring sequence stays: a node that starts without one
-    /// and reaches nobody repeats a ring id, which the invariants would report.
+    /// Replaces a machine by a new one that is switched off. Only the ring sequence stays: a node
+    /// that starts without one and reaches nobody repeats a ring id, which the invariants would
+    /// report.
     pub fn wipe(&mut self, index: usize) {
         self.power_off(index);
         self.nodes[index].disk.lose_votes();

@@ -9,9 +9,10 @@ use super::{Options, Seed, World};
 use crate::{disk::Write, network::Quality, node::Clock, rings::HOP};
 
 impl World {
-    /// A cluster whose nodes are all off. Every datagram takes exactly [`HOP`], clocks are exact, and neither work nor
-    /// writes take time. There are no clients: the test calls the nodes with [`with`](Self::with), and gets all effects
-    /// except transmissions and writes from [`take_effects`](Self::take_effects).
+    /// A cluster whose nodes are all off. Every datagram takes exactly [`HOP`], clocks are exact,
+    /// and neither work nor writes take time. There are no clients: the test calls the nodes with
+    /// [`with`](Self::with), and gets all effects except transmissions and writes from
+    /// [`take_effects`](Self::take_effects).
     pub fn manual<'a>(seed: Seed, names: impl IntoIterator<Item = &'a str>) -> Self {
         let quality = Quality {
             delay: HOP,

@@ -8,8 +8,8 @@ use std::{
 use super::{Options, Seed, Timing, World};
 use crate::{effort, network::Quality};
 
-/// The combinations with which a scenario runs. Without `FULL=1`, only two sizes, two loss rates and a third of the
-/// rounds are used.
+/// The combinations with which a scenario runs. Without `FULL=1`, only two sizes, two loss rates
+/// and a third of the rounds are used.
 #[derive(Clone, Debug)]
 pub struct Matrix {
     seed: Seed,
@@ -65,7 +65,8 @@ impl Matrix {
         Self { rounds, ..self }
     }
 
-    /// Runs the scenario with every combination. The test fails with a list of all combinations that failed.
+    /// Runs the scenario with every combination. The test fails with a list of all combinations
+    /// that failed.
     #[track_caller]
     pub fn play(&self, mut scenario: impl FnMut(&Case)) {
         let mut failed = Vec::new();
@@ -84,7 +85,8 @@ impl Matrix {
         );
     }
 
-    /// The combinations that [`effort`] selects, or only the one that the environment variable `CASE` names.
+    /// The combinations that [`effort`] selects, or only the one that the environment variable
+    /// `CASE` names.
     fn cases(&self) -> Vec<Case> {
         let only = std::env::var("CASE").ok();
         let mut cases = Vec::new();
@@ -170,8 +172,8 @@ impl Case {
         world
     }
 
-    /// Daemons that have been in one ring for `time`, and for up to a second more. So a fault that follows hits another
-    /// moment of the rotation and of the heartbeats in each round.
+    /// Daemons that have been in one ring for `time`, and for up to a second more. So a fault that
+    /// follows hits another moment of the rotation and of the heartbeats in each round.
     pub fn daemons_at_rest(&self, options: Options, time: Duration) -> World {
         let mut world = self.daemons(options);
         world.start_all();
@@ -197,7 +199,8 @@ impl Case {
         }
     }
 
-    /// The timers for this number of nodes. The token timeout grows with it, as in corosync.conf(5).
+    /// The timers for this number of nodes. The token timeout grows with it, as in
+    /// corosync.conf(5).
     pub fn timing(&self) -> Timing {
         let above_two = u32::try_from(self.nodes.saturating_sub(2)).expect("few nodes");
         Timing::for_token(Duration::from_millis(1000) + above_two * TOKEN_COEFFICIENT)
@@ -216,8 +219,8 @@ impl Case {
         world.finish();
     }
 
-    /// After a node's death, the survivors must form one ring within this time: detection, agreement, and one second
-    /// for the rest. Each 10 % of loss add another second.
+    /// After a node's death, the survivors must form one ring within this time: detection,
+    /// agreement, and one second for the rest. Each 10 % of loss add another second.
     pub fn change_max(&self) -> Duration {
         let timing = self.timing();
         let rest = Duration::from_secs(1) + Duration::from_millis(10) * self.loss;

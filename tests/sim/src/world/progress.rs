@@ -1,5 +1,5 @@
-//! Checks progress: no node stays quorate while messages wait and it delivers nothing. In a cluster without quorum, the
-//! same holds for a node whose ring stays installed.
+//! Checks progress: no node stays quorate while messages wait and it delivers nothing. In a cluster
+//! without quorum, the same holds for a node whose ring stays installed.
 
 use std::time::Duration;
 
@@ -29,7 +29,8 @@ impl NodeProgress {
 }
 
 impl World {
-    /// Each fault may cost a change of membership, so the time counts from `last_fault` at the earliest.
+    /// Each fault may cost a change of membership, so the time counts from `last_fault` at the
+    /// earliest.
     pub(super) fn check_progress(&mut self, last_fault: Instant) {
         for index in 0..self.nodes.len() {
             let (duty, now) = (self.duty(index), self.now);
@@ -54,8 +55,8 @@ impl World {
         }
     }
 
-    /// If clients rely on the node to deliver: whether messages are queued there, and how long a delivery may take. That is
-    /// twice the failure timeout, and a change of membership.
+    /// If clients rely on the node to deliver: whether messages are queued there, and how long a
+    /// delivery may take. That is twice the failure timeout, and a change of membership.
     fn duty(&self, index: usize) -> Option<(bool, Duration)> {
         let node = &self.nodes[index];
         let ring = node.executive.as_ref().filter(|_| node.is_up())?.ring();
@@ -63,7 +64,8 @@ impl World {
             Some(_) => self.quorate_in(index).is_some(),
             None => ring.is_operational(),
         };
-        // The commit token waits for the disk of one member after the other, at each for a quarter of the token timeout at most.
+        // The commit token waits for the disk of one member after the other, at each for a quarter
+        // of the token timeout at most.
         let disks = self.options.disk.end.min(ring.token_timeout() / 4) * self.nodes.len() as u32;
         let bound = ring.token_timeout().max(self.options.timing.peer_timeout) * 2
             + self.change_max()

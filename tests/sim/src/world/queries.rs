@@ -1,4 +1,5 @@
-//! Queries for tests: the members of each ring, the number of rings so far, and whether rings are stable.
+//! Queries for tests: the members of each ring, the number of rings so far, and whether rings are
+//! stable.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,7 +17,8 @@ use crate::{
     node::Node,
 };
 
-/// The number of rings that clients on each node had been notified of at some moment; see [`World::rings_told`].
+/// The number of rings that clients on each node had been notified of at some moment; see
+/// [`World::rings_told`].
 #[derive(Clone, Debug)]
 pub struct RingsTold(Vec<usize>);
 
@@ -32,7 +34,8 @@ pub struct DeliveryGap {
 }
 
 impl World {
-    /// The ring for which a client on this node would now be answered "quorate". `None` without quorum.
+    /// The ring for which a client on this node would now be answered "quorate". `None` without
+    /// quorum.
     pub fn quorate_in(&self, index: usize) -> Option<RingId> {
         let node = &self.nodes[index];
         let now = node.clock.local(self.now).max(node.latest);
@@ -42,8 +45,8 @@ impl World {
             .and_then(|executive| executive.quorate_in(now))
     }
 
-    /// The quorum that clients rely on now: answers to clients that poll, and last notifications to subscribed
-    /// clients.
+    /// The quorum that clients rely on now: answers to clients that poll, and last notifications to
+    /// subscribed clients.
     fn told(&self) -> Vec<Told<'_>> {
         let mut told = Vec::with_capacity(2 * self.nodes.len());
         for (index, node) in self.nodes.iter().enumerate() {
@@ -62,8 +65,8 @@ impl World {
                     members,
                 });
             }
-            // A node that has just resumed withdraws outdated quorum before any other work. Its clients cannot run
-            // earlier.
+            // A node that has just resumed withdraws outdated quorum before any other work. Its
+            // clients cannot run earlier.
             if let Some((ring, members)) = node
                 .quorate_view
                 .as_ref()
@@ -99,7 +102,8 @@ impl World {
         self.note(quorate_side::PROPERTY, checked);
     }
 
-    /// Records a violation if an event for a client does not fit the views that the node has announced.
+    /// Records a violation if an event for a client does not fit the views that the node has
+    /// announced.
     pub(super) fn check_views(
         &mut self,
         index: usize,
@@ -133,9 +137,9 @@ impl World {
         self.note(views_in_step::PROPERTY, checked);
     }
 
-    /// Whether no clock has jumped while a lease may be valid. A lease depends on the clocks of two nodes: the one that
-    /// relies on it and the one that waits for it to expire. A stopped clock counts as a jump, unless the daemon
-    /// detected it as a pause.
+    /// Whether no clock has jumped while a lease may be valid. A lease depends on the clocks of two
+    /// nodes: the one that relies on it and the one that waits for it to expire. A stopped clock
+    /// counts as a jump, unless the daemon detected it as a pause.
     fn clocks_run_alike(&self) -> bool {
         let lease_max = self
             .options
@@ -158,7 +162,8 @@ impl World {
         }
     }
 
-    /// Why a node has no quorum although all nodes are present, or why its subscribed clients were not notified of it.
+    /// Why a node has no quorum although all nodes are present, or why its subscribed clients were
+    /// not notified of it.
     pub(crate) fn not_quorate(&self) -> Option<String> {
         self.options.quorum.as_ref()?;
         let expected = || self.nodes.iter().filter(|node| node.identity.expected);
@@ -231,8 +236,8 @@ impl World {
         }
     }
 
-    /// Connects an operator's client to a node, sends one request and disconnects. `None`: no reply within a
-    /// millisecond.
+    /// Connects an operator's client to a node, sends one request and disconnects. `None`: no reply
+    /// within a millisecond.
     #[track_caller]
     pub fn ask(&mut self, name: &str, request: Request) -> Option<Reply> {
         self.operators_answer = None;
@@ -250,7 +255,8 @@ impl World {
         self.operators_answer.take()
     }
 
-    /// The number of rings that clients of each node were notified of so far, over all incarnations.
+    /// The number of rings that clients of each node were notified of so far, over all
+    /// incarnations.
     pub fn rings_told(&self) -> RingsTold {
         let mut told = vec![0; self.nodes.len()];
         for client in self
@@ -284,8 +290,8 @@ impl World {
             .unwrap_or_default()
     }
 
-    /// The longest time since `start` in which any client that is still connected got no message. Fails the test if no
-    /// client is connected.
+    /// The longest time since `start` in which any client that is still connected got no message.
+    /// Fails the test if no client is connected.
     #[track_caller]
     pub fn longest_gap_since(&self, start: Instant) -> DeliveryGap {
         let clients = self
@@ -312,7 +318,8 @@ impl World {
             .expect("a connected client")
     }
 
-    /// The members of the last ring that a node's clients were notified of. Empty before the first ring.
+    /// The members of the last ring that a node's clients were notified of. Empty before the first
+    /// ring.
     #[track_caller]
     pub fn members_at(&self, name: &str) -> Vec<&str> {
         let members = self
@@ -330,7 +337,8 @@ impl World {
         members.unwrap_or_default().into_iter().map(named).collect()
     }
 
-    /// Runs until `happened` returns true, and returns how long that took. Fails the test after `bound`.
+    /// Runs until `happened` returns true, and returns how long that took. Fails the test after
+    /// `bound`.
     #[track_caller]
     pub fn run_until_that(
         &mut self,
@@ -391,7 +399,8 @@ impl World {
         }
     }
 
-    /// Fails the test unless the members of each ring agree on it and all reach each other in both directions.
+    /// Fails the test unless the members of each ring agree on it and all reach each other in both
+    /// directions.
     #[track_caller]
     pub fn check_cliques(&self) {
         let rings = self.rings();

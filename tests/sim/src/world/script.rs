@@ -84,7 +84,8 @@ impl World {
         self.start(index);
     }
 
-    /// Pauses a node's process. When it continues, all datagrams of that time are in its socket buffer.
+    /// Pauses a node's process. When it continues, all datagrams of that time are in its socket
+    /// buffer.
     #[track_caller]
     pub fn pause(&mut self, name: &str, duration: Duration) {
         let index = self.index(name);
@@ -151,7 +152,8 @@ impl World {
         );
     }
 
-    /// An operator on the node `on` announces a pause of a node. The others wait for it for so many seconds at most.
+    /// An operator on the node `on` announces a pause of a node. The others wait for it for so many
+    /// seconds at most.
     #[track_caller]
     pub fn expect_pause(&mut self, on: &str, name: &str, seconds: u32) {
         let node = self.nodes[self.index(name)].identity.id.get();
@@ -162,7 +164,8 @@ impl World {
     #[track_caller]
     pub fn operate(&mut self, name: &str, request: Request) {
         let index = self.index(name);
-        // The server reads clients in turn, so an operator's request does not wait behind a busy client's requests.
+        // The server reads clients in turn, so an operator's request does not wait behind a busy
+        // client's requests.
         self.nodes[index]
             .inputs
             .push_front(ClientInput::Operator(request));
@@ -192,8 +195,8 @@ impl World {
         (identity.key, identity.expected) = (key, false);
     }
 
-    /// Installs another release on a node that is off. If it has no version of the protocol in common with that of another
-    /// node, the node is no longer expected in the ring.
+    /// Installs another release on a node that is off. If it has no version of the protocol in
+    /// common with that of another node, the node is no longer expected in the ring.
     #[track_caller]
     pub fn install(&mut self, name: &str, release: Release) {
         let index = self.index(name);
@@ -283,8 +286,8 @@ impl World {
         assert!(stories.is_empty(), "{}", stories.join("\n"));
     }
 
-    /// Stops all workloads and waits until everything is delivered. Fails the test if that takes too long or if any
-    /// invariant is violated.
+    /// Stops all workloads and waits until everything is delivered. Fails the test if that takes
+    /// too long or if any invariant is violated.
     #[track_caller]
     pub fn finish(&mut self) {
         if let Err(Failed(story)) = self.try_finish() {

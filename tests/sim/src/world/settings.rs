@@ -84,7 +84,8 @@ impl Timing {
         }
     }
 
-    /// Within this time, connected nodes are in one ring and synchronised, whatever happened before.
+    /// Within this time, connected nodes are in one ring and synchronised, whatever happened
+    /// before.
     pub fn settle_max(&self) -> Duration {
         (self.token_timeout + self.consensus + 2 * self.join + Duration::from_secs(1)) * 4
             + 2 * (self.merge + self.peer_timeout)
@@ -102,7 +103,8 @@ impl Default for Timing {
 pub struct Release {
     /// The versions of the protocol that it speaks.
     pub versions: Versions,
-    /// Whether it lets the token overtake frames. This stands for all that a ring does only if all members can.
+    /// Whether it lets the token overtake frames. This stands for all that a ring does only if all
+    /// members can.
     pub accelerated: bool,
 }
 

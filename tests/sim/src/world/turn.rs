@@ -1,4 +1,5 @@
-//! One turn of a node: the node processes its pending inputs, and the simulation carries out the resulting effects.
+//! One turn of a node: the node processes its pending inputs, and the simulation carries out the
+//! resulting effects.
 
 use std::{rc::Rc, time::Duration};
 
@@ -33,8 +34,8 @@ enum Running {
 }
 
 impl World {
-    /// Processes one batch of each kind of input, and timers last. Otherwise a token that waits in the socket's buffer
-    /// would count as lost.
+    /// Processes one batch of each kind of input, and timers last. Otherwise a token that waits in
+    /// the socket's buffer would count as lost.
     pub(super) fn turn(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         node.turn_at = None;
@@ -78,7 +79,8 @@ impl World {
         };
         node.just_resumed = false;
         if let Some(end) = ended {
-            // The node could not withdraw its quorum any more, but its clients lose their connections.
+            // The node could not withdraw its quorum any more, but its clients lose their
+            // connections.
             self.stop(index, end);
             self.check_quorum();
             return;
@@ -260,7 +262,8 @@ impl World {
                 ClientInput::Request(id, request, message) => {
                     if let Some(client) = self.clients.get_mut(&id) {
                         client.taken(&request);
-                        // The request has left the connection's buffer, so there is space for the next one.
+                        // The request has left the connection's buffer, so there is space for the
+                        // next one.
                         if client.backlog() > 0 {
                             self.schedule(self.now, Event::Act { client: id });
                         }
@@ -286,7 +289,8 @@ impl World {
             return Running::Yes;
         }
         while let Some(effect) = executive.poll_effect() {
-            // What a node reports changes nothing, so it does not count as an effect between two crashes.
+            // What a node reports changes nothing, so it does not count as an effect between two
+            // crashes.
             if let Effect::Event(position, event) = &effect {
                 if let Some(events) = &mut self.node_events {
                     events.push((index, self.now, *position, (**event).clone()));
@@ -532,7 +536,8 @@ impl World {
         ) in outgoing.iter().enumerate()
         {
             let (link, address) = (*link, *address);
-            // Datagrams to an unused address are lost, and so are those over a link that the node does not have.
+            // Datagrams to an unused address are lost, and so are those over a link that the node
+            // does not have.
             let Some(&to) = self.by_address.get(&(link, address)) else {
                 continue;
             };
@@ -667,7 +672,8 @@ impl World {
         }
     }
 
-    /// Schedules a wake-up for a node's timer. An early wake-up is cheap, so it is not cancelled when the timer moves.
+    /// Schedules a wake-up for a node's timer. An early wake-up is cheap, so it is not cancelled
+    /// when the timer moves.
     pub(super) fn wake(&mut self, index: usize, timeout: Instant) {
         let node = &mut self.nodes[index];
         // After a clock jump, timers may be overdue.
@@ -683,7 +689,8 @@ impl World {
         }
     }
 
-    /// Fails the test if a timer expires again at once, many times in a row. A real node would use a whole core.
+    /// Fails the test if a timer expires again at once, many times in a row. A real node would use
+    /// a whole core.
     fn check_timeout(&mut self, index: usize, executive: &mut Executive, now: Instant) {
         let node = &mut self.nodes[index];
         match executive.poll_timeout() {
@@ -700,8 +707,8 @@ impl World {
     }
 }
 
-/// Whether the daemon could send the datagram at `at` in one message with the one before or after it to the same address.
-/// It can if the later one is not longer.
+/// Whether the daemon could send the datagram at `at` in one message with the one before or after
+/// it to the same address. It can if the later one is not longer.
 fn is_offloaded(outgoing: &[Outgoing], alone: &[bool], at: usize) -> bool {
     let is_same = |other: &usize| outgoing[*other].to == outgoing[at].to;
     let join = |first: usize, second: usize| {

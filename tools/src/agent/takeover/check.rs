@@ -273,8 +273,8 @@ impl Checks {
     }
 }
 
-/// The confined daemon can write the configuration, and `corosync -t` appends errors, with text from that file, to whichever
-/// `logfile` it names. So the test may write nothing but logs.
+/// The confined daemon can write the configuration, and `corosync -t` appends errors, with text
+/// from that file, to whichever `logfile` it names. So the test may write nothing but logs.
 const CONFINEMENT: [&str; 11] = [
     "EnvironmentFile=-/etc/default/corosync",
     "EnvironmentFile=-/etc/sysconfig/corosync",
@@ -285,13 +285,14 @@ const CONFINEMENT: [&str; 11] = [
     "PrivateTmp=yes",
     "PrivateDevices=yes",
     "ProtectKernelTunables=yes",
-    // With group 0 or more capabilities, /proc/PID/root of another process would lead out of these mounts.
+    // With group 0 or more capabilities, /proc/PID/root of another process would lead out of these
+    // mounts.
     "Group=daemon",
     "CapabilityBoundingSet=CAP_DAC_OVERRIDE",
 ];
 
-/// Without comments and layout, and without what belongs to one node: its directories, its log, its users, and the address of its
-/// network.
+/// Without comments and layout, and without what belongs to one node: its directories, its log, its
+/// users, and the address of its network.
 fn cluster_wide_settings(text: &ConfigText) -> String {
     let is_own = |line: &str| {
         line.starts_with("logging") || line.starts_with("system") || line.contains("bindnetaddr")

@@ -1,7 +1,9 @@
-//! `corosync-takeover.service`: brings a takeover to an end if its leader is gone, also after a reboot.
+//! `corosync-takeover.service`: brings a takeover to an end if its leader is gone, also after a
+//! reboot.
 //!
-//! It knows one rule: the daemon with which there is quorum is the right one. So a node without quorum tries the other daemon
-//! after a while. Both daemons cannot have quorum at the same time, because each node votes with the one that it runs.
+//! It knows one rule: the daemon with which there is quorum is the right one. So a node without
+//! quorum tries the other daemon after a while. Both daemons cannot have quorum at the same time,
+//! because each node votes with the one that it runs.
 
 use std::{
     thread,
@@ -13,8 +15,8 @@ use crate::{Failure, agent::unit::PACEMAKER, pacemaker::HOW_TO_END, say};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Other nodes may still be switching on the leader's last request, or may still hear it. Quorum that has lasted so long is not
-/// about to end for that reason.
+/// Other nodes may still be switching on the leader's last request, or may still hear it. Quorum
+/// that has lasted so long is not about to end for that reason.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -68,7 +70,8 @@ impl Follower {
 
     fn conclude(&self, plan: &mut Plan, is_complete: bool) -> Result<(), Failure> {
         let is_stable = is_complete || self.since.elapsed() >= STABLE_AFTER;
-        // If pacemaker has never stopped, or has started at a boot, this node has nothing left to decide.
+        // If pacemaker has never stopped, or has started at a boot, this node has nothing left to
+        // decide.
         if !is_stable && plan.may_switch() && !PACEMAKER.is_active()? {
             return Ok(());
         }
@@ -86,7 +89,8 @@ impl Follower {
 
     fn try_other(&mut self, plan: &Plan) -> Result<(), Failure> {
         let present = ring::selected()?;
-        // Nodes that change at different times have to meet, so they stay longer with one of the daemons.
+        // Nodes that change at different times have to meet, so they stay longer with one of the
+        // daemons.
         let stay = match present {
             Implementation::Corosync => Duration::from_secs(45),
             Implementation::CorosyncRs => Duration::from_secs(15),

@@ -1,4 +1,5 @@
-//! Whether `corosyncctl takeover` still leads this node. The agent that serves it tells the one that would continue alone.
+//! Whether `corosyncctl takeover` still leads this node. The agent that serves it tells the one
+//! that would continue alone.
 
 use std::{fs::File, time::Duration};
 
@@ -34,7 +35,8 @@ pub(super) struct Lease;
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        // The connection to a leader that lost its power can end hours later, when the lease is another one's.
+        // The connection to a leader that lost its power can end hours later, when the lease is
+        // another one's.
         if last_heard().is_some_and(|heard| heard.agent == std::process::id()) {
             drop(journal::remove(LAST_HEARD));
         }

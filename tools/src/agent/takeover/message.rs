@@ -1,4 +1,5 @@
-//! What the leader of a takeover and the agents send each other, as lines of JSON. All nodes have the same version.
+//! What the leader of a takeover and the agents send each other, as lines of JSON. All nodes have
+//! the same version.
 
 use std::{collections::BTreeSet, fmt};
 

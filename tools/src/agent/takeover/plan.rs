@@ -62,7 +62,8 @@ impl Plan {
         FOLLOWER.job("enable")?;
         plan.store()?;
         journal::write(AT_BOOT, &at_boot)?;
-        // Without its link after a power failure, the node would stay with a daemon that the others have left.
+        // Without its link after a power failure, the node would stay with a daemon that the others
+        // have left.
         run(&["sync", "/etc/systemd/system/multi-user.target.wants"])?;
         FOLLOWER.job("restart")
     }
@@ -112,13 +113,14 @@ impl Plan {
         PACEMAKER.job("stop")
     }
 
-    /// Whether the daemon may stop. Once pacemaker runs again, the maintenance can end at any moment without this node's
-    /// knowledge. If the node then fails, sbd must stay armed.
+    /// Whether the daemon may stop. Once pacemaker runs again, the maintenance can end at any
+    /// moment without this node's knowledge. If the node then fails, sbd must stay armed.
     pub(super) fn may_switch(&self) -> bool {
         self.maintenance.is_none() || self.is_suspended
     }
 
-    /// Stops the daemon and all services that need it, and starts `daemon` with the same services, unless it runs already.
+    /// Stops the daemon and all services that need it, and starts `daemon` with the same services,
+    /// unless it runs already.
     pub(super) fn switch(&self, daemon: Implementation) -> Result<(), Failure> {
         if !self.may_switch() {
             return Err(Failure::new(
@@ -221,7 +223,8 @@ fn running_services() -> Result<BTreeSet<String>, Failure> {
     Ok(services)
 }
 
-/// A line for systemd-tmpfiles. A node that reboots in the middle of a switch may have the other daemon's ring number.
+/// A line for systemd-tmpfiles. A node that reboots in the middle of a switch may have the other
+/// daemon's ring number.
 fn removal_at_boot(state_dir: &str) -> Result<String, Failure> {
     // The path comes from the daemon, and a second line could write any file.
     if !state_dir

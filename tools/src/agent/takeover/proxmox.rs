@@ -1,4 +1,5 @@
-//! The HA manager of Proxmox VE. Armed nodes reset themselves when they have had no quorum for a minute.
+//! The HA manager of Proxmox VE. Armed nodes reset themselves when they have had no quorum for a
+//! minute.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -24,8 +25,8 @@ impl HaManager<'_> {
         }
     }
 
-    /// Returns whether it was armed. Versions that cannot be disarmed do not show this state, and a minute is enough for a
-    /// takeover without failures.
+    /// Returns whether it was armed. Versions that cannot be disarmed do not show this state, and a
+    /// minute is enough for a takeover without failures.
     pub(super) fn disarm(&self) -> Result<bool, Failure> {
         if !Path::new(self.program).exists() || !self.shows("fencing armed")? {
             return Ok(false);
@@ -76,7 +77,8 @@ mod tests {
     fn the_ha_manager_is_disarmed_during_the_change_if_it_can_be() {
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("ha-manager").display().to_string();
-        // Another process writes it: a child of a concurrent test could inherit an open file, which cannot be executed.
+        // Another process writes it: a child of a concurrent test could inherit an open file, which
+        // cannot be executed.
         Program::new(&["install", "/dev/stdin", &program])
             .input(STAND_IN)
             .run()

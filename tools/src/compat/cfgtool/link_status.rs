@@ -18,7 +18,8 @@ impl Node {
         self.status.links.get(number)?.as_ref()
     }
 
-    /// The state of a link in words. A node without the link counts as disconnected, as in corosync's tool.
+    /// The state of a link in words. A node without the link counts as disconnected, as in
+    /// corosync's tool.
     fn state(&self, link: usize) -> &'static str {
         match self.link(link) {
             _ if self.is_local => "localhost",

@@ -10,7 +10,8 @@ use crate::Failure;
 pub(crate) enum Line<'a> {
     /// An empty line or a comment.
     Nothing,
-    /// `KEY TYPE VALUE`. The value is a single word, as in corosync's tool; further words are ignored.
+    /// `KEY TYPE VALUE`. The value is a single word, as in corosync's tool; further words are
+    /// ignored.
     Set { key: &'a str, value: Value },
     /// `^KEY`: deletes the key.
     Delete { key: &'a str },

@@ -64,8 +64,8 @@ pub(crate) fn run(cmap: &Client, names: &[String], of: Of, style: Style) -> Resu
     }
 }
 
-/// The descriptors to wait on. After EOF on standard input, tracking continues without it: a closed pipe would end each
-/// wait at once.
+/// The descriptors to wait on. After EOF on standard input, tracking continues without it: a closed
+/// pipe would end each wait at once.
 fn sources<'a>(cmap: &'a impl AsFd, keyboard: Option<BorrowedFd<'a>>) -> Vec<PollFd<'a>> {
     let all = [Some(cmap.as_fd()), keyboard].into_iter().flatten();
     all.map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN))

@@ -11,8 +11,8 @@ use std::{
 /// Host names as this machine resolves them: from `/etc/hosts`, from a name server, and so on.
 #[derive(Debug, Default)]
 pub(super) struct HostNames {
-    /// `None` for an address without a name. A name server that is down is queried only once, so that it delays the first
-    /// report and no later one.
+    /// `None` for an address without a name. A name server that is down is queried only once, so
+    /// that it delays the first report and no later one.
     found: BTreeMap<String, Option<String>>,
 }
 
@@ -48,7 +48,8 @@ impl HostNames {
     }
 }
 
-/// Starts a lookup in a child process, because the library call cannot be cancelled if DNS does not respond.
+/// Starts a lookup in a child process, because the library call cannot be cancelled if DNS does not
+/// respond.
 fn start(address: &str) -> Option<Child> {
     address.parse::<IpAddr>().ok()?;
     let mut command = Command::new("getent");

@@ -122,8 +122,8 @@ impl Watch {
     }
 }
 
-/// The message rate of other clients, per second, if it is too high. Messages of the measurement that are still in flight
-/// hide some of them, but not for long.
+/// The message rate of other clients, per second, if it is too high. Messages of the measurement
+/// that are still in flight hide some of them, but not for long.
 fn others(received: u64, sent: u64, time: Duration) -> Option<u64> {
     let others =
         received.saturating_sub(sent) as f64 / time.as_secs_f64().max(LISTEN.as_secs_f64());

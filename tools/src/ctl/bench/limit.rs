@@ -16,7 +16,8 @@ pub(super) enum Limit {
     Interface { name: String, mbit: u64 },
     /// A node's daemon is CPU-bound. Carries its usage of one CPU, in percent.
     Cpu { node: String, percent: u64 },
-    /// The measurement had to wait because of its share of the window, in percent. A larger share may or may not help.
+    /// The measurement had to wait because of its share of the window, in percent. A larger share
+    /// may or may not help.
     Share(u32),
     /// None of these: messages wait for the token.
     Latency,

@@ -1,7 +1,8 @@
 //! Sends messages to a private group, and times their delivery.
 //!
-//! The node that holds the token delivers its own agreed messages before any peer has them, so their delivery says nothing about
-//! the network. Every measurement therefore ends with a safe message, which is delivered only when all nodes have it.
+//! The node that holds the token delivers its own agreed messages before any peer has them, so
+//! their delivery says nothing about the network. Every measurement therefore ends with a safe
+//! message, which is delivered only when all nodes have it.
 
 use std::time::{Duration, Instant};
 
@@ -28,7 +29,8 @@ pub(super) struct Load {
 pub(super) struct Streamed {
     pub(super) messages: u64,
     pub(super) time: Duration,
-    /// How often sending had to wait for the limit of bytes in flight, and how often for the daemon.
+    /// How often sending had to wait for the limit of bytes in flight, and how often for the
+    /// daemon.
     pub(super) held_by_share: u64,
     pub(super) held_by_daemon: u64,
 }
@@ -123,7 +125,8 @@ impl Load {
         Ok(streamed)
     }
 
-    /// Sends a safe message and waits for its delivery. Then all nodes have it, and all earlier messages.
+    /// Sends a safe message and waits for its delivery. Then all nodes have it, and all earlier
+    /// messages.
     fn confirm(&mut self, message: &[u8], guard: &Guard) -> Result<(), Failure> {
         guard.count(|| self.client.multicast(Guarantee::Safe, message))?;
         self.sent += 1;

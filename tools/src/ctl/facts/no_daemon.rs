@@ -35,7 +35,8 @@ pub(super) fn reasons(daemon: &Daemon, error: &ClientError) -> NoDaemon {
     reasons
 }
 
-/// Nothing listens on the admin socket. This finds out whether something else serves corosync's clients.
+/// Nothing listens on the admin socket. This finds out whether something else serves corosync's
+/// clients.
 pub(super) fn listener(daemon: &Daemon) -> NoDaemon {
     // Only this daemon has that key.
     let error = match daemon
@@ -58,7 +59,8 @@ pub(super) fn listener(daemon: &Daemon) -> NoDaemon {
     }
 }
 
-/// The first errors that `corosync -t` prints, and whether a daemon would wait for a name or an address.
+/// The first errors that `corosync -t` prints, and whether a daemon would wait for a name or an
+/// address.
 fn check(directory: &Path) -> (Vec<String>, bool) {
     let (sender, receiver) = mpsc::channel();
     let directory = directory.to_owned();

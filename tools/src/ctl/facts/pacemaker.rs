@@ -18,7 +18,8 @@ const CRM_MON: &str = "/usr/sbin/crm_mon";
 /// Size limit for its output.
 const REPORT_BYTES_MAX: u64 = 16 << 20;
 
-/// Queries pacemaker in the background. The answer is `None` if it is not running, or this user may not query it.
+/// Queries pacemaker in the background. The answer is `None` if it is not running, or this user may
+/// not query it.
 pub(super) fn ask() -> Receiver<Option<Pacemaker>> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || sender.send(run()));

@@ -18,7 +18,8 @@ pub(super) enum State {
 }
 
 impl State {
-    /// Each with its class in the style sheet, which gives the colour to both bar and legend, and its words.
+    /// Each with its class in the style sheet, which gives the colour to both bar and legend, and
+    /// its words.
     pub(super) const ALL: [(Self, &str, &str); 7] = [
         (Self::Quorate, "quorum", "quorum"),
         (Self::NoQuorum, "no-quorum", "no quorum"),
@@ -223,7 +224,8 @@ mod tests {
         }
     }
 
-    /// The states of a node from 0 to 1,000. Nodes 1 and 2 have quorum at the end, and node 3 has no event log.
+    /// The states of a node from 0 to 1,000. Nodes 1 and 2 have quorum at the end, and node 3 has
+    /// no event log.
     fn states(node: u32, events: Vec<Event>) -> Vec<(i64, State)> {
         let view = View {
             is_quorate: true,

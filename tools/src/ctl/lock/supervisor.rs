@@ -1,4 +1,5 @@
-//! Runs a child process, and ends everything that it starts, in whatever process group or session that is.
+//! Runs a child process, and ends everything that it starts, in whatever process group or session
+//! that is.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -127,14 +128,16 @@ impl Supervisor {
 
     /// Kills all descendants, and waits until none is left.
     ///
-    /// A scan can miss a process that forks meanwhile, but not its ancestor among the children: that stays until it is reaped.
+    /// A scan can miss a process that forks meanwhile, but not its ancestor among the children:
+    /// that stays until it is reaped.
     pub(super) fn kill_all(&mut self) {
         while self.signal_all(Signal::KILL) {
             self.wait(POLL);
         }
     }
 
-    /// Reaps all children that have ended. Returns the latest status of the one that it has started.
+    /// Reaps all children that have ended. Returns the latest status of the one that it has
+    /// started.
     fn reap(&mut self) -> Option<WaitStatus> {
         let mut latest = None;
         while let Ok(Some((pid, status))) =

@@ -51,7 +51,8 @@ impl Progress {
         });
     }
 
-    /// Shows the outcome: a code for scripts, and a sentence. The exit status also reports it, so write errors are ignored.
+    /// Shows the outcome: a code for scripts, and a sentence. The exit status also reports it, so
+    /// write errors are ignored.
     pub(super) fn finish(self, outcome: &str, text: &str) {
         if !self.as_json {
             let _ = writeln!(io::stdout(), "{text}");

@@ -15,7 +15,8 @@ use crate::{
 
 const AGENT: &str = "/usr/libexec/corosync-rs/corosync-agent";
 
-/// How often each node is told that this command is still running. The agent waits for four seconds.
+/// How often each node is told that this command is still running. The agent waits for four
+/// seconds.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// No prompts, because all nodes are connected at once; keepalives detect a dead node.
@@ -55,7 +56,8 @@ impl Node {
         let mut command = Command::new(if host.is_some() { "ssh" } else { "sh" });
         match host {
             None => command.args(["-c", &start]),
-            // ssh joins the words, and the remote user's shell, which may be another one, splits them again.
+            // ssh joins the words, and the remote user's shell, which may be another one, splits
+            // them again.
             Some(host) => {
                 command
                     .args(SSH)
@@ -79,7 +81,8 @@ impl Node {
         })
     }
 
-    /// Sends a request, and waits for the reply. If the connection ends, the step may still be running.
+    /// Sends a request, and waits for the reply. If the connection ends, the step may still be
+    /// running.
     pub(super) fn ask(&mut self, request: Request) -> Reply {
         if let Some(input) = &self.input {
             let line = serde_json::to_string(&request)
@@ -91,7 +94,8 @@ impl Node {
         for line in (&mut self.output).split(b'\n').map_while(Result::ok) {
             match serde_json::from_slice(&line) {
                 Ok(reply) => return reply,
-                // A greeting of the remote shell, a warning of the agent, or the reason why it exits.
+                // A greeting of the remote shell, a warning of the agent, or the reason why it
+                // exits.
                 Err(_) => say(&format!(
                     "{}: {}",
                     self.name,

@@ -16,8 +16,8 @@ use super::{
 };
 use crate::Failure;
 
-/// Shows the next view after each interval, until the user quits. A failure, such as a daemon that restarts, is shown and
-/// the next view is tried again.
+/// Shows the next view after each interval, until the user quits. A failure, such as a daemon that
+/// restarts, is shown and the next view is tried again.
 pub(super) fn run(
     interval: Duration,
     mut next: impl FnMut() -> Result<View, Failure>,

@@ -110,8 +110,8 @@ impl View {
         }
     }
 
-    /// The screen for a terminal of this size. The clients stand beside the nodes if there is room, and share what is left with
-    /// the latest events.
+    /// The screen for a terminal of this size. The clients stand beside the nodes if there is room,
+    /// and share what is left with the latest events.
     pub(super) fn text(&self, width: usize, height: usize) -> Text {
         let Rates {
             tokens,

@@ -43,13 +43,15 @@ impl Operational {
             self.requests.asked = Some(holder);
             self.send_request(common, Routing::Usual, Destination::Node(holder));
         }
-        // In a saturated ring, all members retransmit the token promptly, and requests would only add to the load.
+        // In a saturated ring, all members retransmit the token promptly, and requests would only
+        // add to the load.
         if !self.is_saturated && !common.timers.is_armed(Timer::TokenHold) {
             common.arm_after(Timer::TokenHold, self.request_timeout(common));
         }
     }
 
-    /// The token has not come in the usual time: the request or the token is lost, or a link has failed. All members are asked.
+    /// The token has not come in the usual time: the request or the token is lost, or a link has
+    /// failed. All members are asked.
     pub(super) fn repeat_request(&mut self, common: &mut Common) {
         if !common.packer.has_sendable() {
             return;

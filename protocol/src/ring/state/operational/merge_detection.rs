@@ -1,9 +1,11 @@
-//! Merging: changing from an installed ring to a better one. Usually that is a larger ring, with nodes that this one
-//! has detected. It can also be the same ring without a member whose links are poor.
+//! Merging: changing from an installed ring to a better one. Usually that is a larger ring, with
+//! nodes that this one has detected. It can also be the same ring without a member whose links are
+//! poor.
 //!
-//! A node that reaches others outside its ring sends merge-detects repeatedly: its ring, which nodes reach each other, and
-//! which members it would choose. A ring is abandoned only when all members of the better ring have chosen exactly that
-//! ring. So a node that reaches only some members, or that flaps, costs no membership change.
+//! A node that reaches others outside its ring sends merge-detects repeatedly: its ring, which
+//! nodes reach each other, and which members it would choose. A ring is abandoned only when all
+//! members of the better ring have chosen exactly that ring. So a node that reaches only some
+//! members, or that flaps, costs no membership change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,8 +30,8 @@ use crate::{
 const NOTICE_INTERVALS: u32 = 5;
 /// After a change, a ring sends this many merge-detects even if it reaches no node outside.
 const ANNOUNCEMENTS: u32 = 3;
-/// Join intervals from a ring's installation to the next merge, so that nodes that start one after the other are
-/// admitted together.
+/// Join intervals from a ring's installation to the next merge, so that nodes that start one after
+/// the other are admitted together.
 const SPACING_JOINS: u32 = 4;
 /// Time from a ring's installation to a merge with a node whose link is doubtful.
 const DOUBTFUL_WAIT: Duration = Duration::from_secs(3);
@@ -126,7 +128,8 @@ impl Merge {
         self.consider(common)
     }
 
-    /// A node outside the ring gathers. It is admitted at once if it has chosen the same members as this node.
+    /// A node outside the ring gathers. It is admitted at once if it has chosen the same members as
+    /// this node.
     pub(crate) fn on_join(&mut self, common: &mut Common, from: Member, join: &Join) -> Step {
         common.reach.learn(from, &join.reach);
         let chosen: Vec<_> = join.reach.marked(join.chosen).collect();
@@ -213,8 +216,8 @@ impl Merge {
         cause.map_or(Step::Stay, Step::gather)
     }
 
-    /// The members of this ring, or of a better one that could be formed now. If it is too early for a merge, a timer is
-    /// armed for the time from which it may start.
+    /// The members of this ring, or of a better one that could be formed now. If it is too early
+    /// for a merge, a timer is armed for the time from which it may start.
     fn choose(&mut self, common: &mut Common) -> Vec<Member> {
         let ring = &common.installed.members;
         let old = common.now - common.settings.merge * NOTICE_INTERVALS;
@@ -278,8 +281,9 @@ impl Merge {
         ring.clone()
     }
 
-    /// The time from which doubtful links no longer delay a merge with `foreign`. This is the latest time of all members
-    /// of its ring that are up: admitting some of them now would cost another change for the rest.
+    /// The time from which doubtful links no longer delay a merge with `foreign`. This is the
+    /// latest time of all members of its ring that are up: admitting some of them now would cost
+    /// another change for the rest.
     fn doubtful_until(&self, common: &Common, foreign: Member) -> Instant {
         let members = self
             .notices
@@ -288,7 +292,8 @@ impl Merge {
         let up = |member: &Member| {
             common.reach.up_since(*member).is_some() && !common.installed.has_member(*member)
         };
-        // A node with a doubtful link may have broken the last ring. After this time the link is good, or poor.
+        // A node with a doubtful link may have broken the last ring. After this time the link is
+        // good, or poor.
         let wait = |member: Member| match common.reach.is_doubtful(member.node) {
             true => self.installed + DOUBTFUL_WAIT,
             false => Instant::ZERO,
@@ -322,7 +327,8 @@ impl Merge {
         spaced.max(stable.min(met + joins(STABLE_MAX_JOINS)))
     }
 
-    /// Something has changed: a merge-detect is due soon. Changes in quick succession go out in one.
+    /// Something has changed: a merge-detect is due soon. Changes in quick succession go out in
+    /// one.
     fn announce_soon(&mut self, common: &mut Common) {
         self.announcements_left = ANNOUNCEMENTS;
         let pause: Duration = common.settings.join / 10;

@@ -78,7 +78,8 @@ pub struct Configuration {
     pub token_ms: Option<u32>,
     /// `totem.consensus`, if the file has it.
     pub consensus_ms: Option<u32>,
-    /// Whether our daemon gets a `corosync.toml` instead of corosync's file. It has none of the settings above.
+    /// Whether our daemon gets a `corosync.toml` instead of corosync's file. It has none of the
+    /// settings above.
     pub is_toml: bool,
 }
 

@@ -11,14 +11,16 @@ use serde::Deserialize;
 use super::{Case, Fault};
 use crate::NodeNumber;
 
-/// Something that a user would rather not see. It counts against our daemon if corosync does not show it.
+/// Something that a user would rather not see. It counts against our daemon if corosync does not
+/// show it.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Symptom {
     /// The others were told that the victim has left.
     VictimEvicted,
     /// They were told so more than once.
     VictimEvictedAgain,
-    /// The victim was evicted, or its own clients were told that other nodes have left or that quorum is lost.
+    /// The victim was evicted, or its own clients were told that other nodes have left or that
+    /// quorum is lost.
     VictimIsolated,
     /// The others were told that one of them has left.
     BystanderEvicted,
@@ -40,7 +42,8 @@ pub enum Symptom {
     NoRecovery,
 }
 
-/// The callbacks of one cluster from the beginning of a fault. Times are on the clock of [`now_ns`](crate::now_ns).
+/// The callbacks of one cluster from the beginning of a fault. Times are on the clock of
+/// [`now_ns`](crate::now_ns).
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) case: Case,
@@ -90,7 +93,8 @@ impl Record {
         }
     }
 
-    /// Whether the disruptions, as measured, were too short for an eviction in any phase of corosync's timers.
+    /// Whether the disruptions, as measured, were too short for an eviction in any phase of
+    /// corosync's timers.
     fn has_ended_in_time(&self) -> bool {
         let Fault::Transient { times, .. } = self.case.fault else {
             return false;
@@ -150,7 +154,8 @@ impl Record {
         .collect()
     }
 
-    /// The time from the beginning of the fault until all others had a quorate view without the victim.
+    /// The time from the beginning of the fault until all others had a quorate view without the
+    /// victim.
     pub(super) fn failover(&self) -> Option<Duration> {
         let is_new_view = |callback: &&Callback| {
             callback.kind == CallbackKind::Quorum
@@ -292,8 +297,9 @@ impl CallbackKind {
     ];
 }
 
-/// Since when a client's last callback of each kind has had exactly these nodes, quorate and in one ring. With
-/// `messages_since_ns`, the client must also have a message of each node that was sent after that time.
+/// Since when a client's last callback of each kind has had exactly these nodes, quorate and in one
+/// ring. With `messages_since_ns`, the client must also have a message of each node that was sent
+/// after that time.
 pub(super) fn settled_at(
     told: &[Callback],
     nodes: &BTreeSet<NodeNumber>,
@@ -347,7 +353,8 @@ fn times_left(told: &[Callback], kind: CallbackKind, node: NodeNumber) -> usize 
         .count()
 }
 
-/// Whether all services have announced the same rings with the same members, at most `apart` from each other.
+/// Whether all services have announced the same rings with the same members, at most `apart` from
+/// each other.
 fn is_in_step(told: &[Callback], old_ring: RingId, apart: Duration) -> bool {
     // Quorum may be lost and regained in the ring from before the fault.
     let is_new = |callback: &Callback| callback.ring != Some(old_ring);

@@ -150,7 +150,8 @@ impl Testbed {
         if self.case.fault.is_permanent() {
             self.wait_settled(None);
         }
-        // corosync may evict a node long after the fault has ended, but delivers no message until that is decided.
+        // corosync may evict a node long after the fault has ended, but delivers no message until
+        // that is decided.
         self.watchers
             .values_mut()
             .for_each(|watcher| watcher.command("send"));
@@ -192,7 +193,8 @@ impl Testbed {
         }
     }
 
-    /// Returns the time at which the victim fell silent. A signal has an exact time, and a packet filter has none.
+    /// Returns the time at which the victim fell silent. A signal has an exact time, and a packet
+    /// filter has none.
     fn power_off(&mut self) -> u64 {
         let (victim, silent_ns) = (self.case.victim, now_ns());
         self.cluster.node_mut(victim).pause();

@@ -20,14 +20,14 @@ pub enum Violation {
         message: MessageId,
         expected: u64,
     },
-    /// Total order: all clients deliver in one order. Each member of this cycle delivered its message before the
-    /// message of the next entry.
+    /// Total order: all clients deliver in one order. Each member of this cycle delivered its
+    /// message before the message of the next entry.
     Order { circle: Vec<(Member, MessageId)> },
-    /// Virtual synchrony: clients that go from one view to the next together have delivered the same messages between
-    /// them.
+    /// Virtual synchrony: clients that go from one view to the next together have delivered the
+    /// same messages between them.
     Synchrony { at: Member, and: Member, view: View },
-    /// Clients that stay together are notified of the same views. After `view`, `at` was notified of `one` and `and` of
-    /// `other`.
+    /// Clients that stay together are notified of the same views. After `view`, `at` was notified
+    /// of `one` and `and` of `other`.
     Views {
         at: Member,
         and: Member,
@@ -35,7 +35,8 @@ pub enum Violation {
         one: View,
         other: View,
     },
-    /// A safe message that was delivered while the ring was complete is delivered by every surviving member.
+    /// A safe message that was delivered while the ring was complete is delivered by every
+    /// surviving member.
     Safe {
         at: Member,
         by: Member,
@@ -43,7 +44,8 @@ pub enum Violation {
     },
     /// Self-delivery: a client delivers its own messages.
     NotReturned { at: Member, counter: u64 },
-    /// A ring with quorum has a majority of all nodes, and all clients are notified of the same members of a ring.
+    /// A ring with quorum has a majority of all nodes, and all clients are notified of the same
+    /// members of a ring.
     Quorum { ring: Ring },
 }
 
@@ -89,8 +91,8 @@ fn integrity(logs: &[Log], found: &mut Vec<Violation>) {
             match entry {
                 Entry::View(view) => {
                     members.clone_from(&view.members);
-                    // A sender that was away may have sent messages that were not delivered here, so its count starts
-                    // again.
+                    // A sender that was away may have sent messages that were not delivered here,
+                    // so its count starts again.
                     next.retain(|sender, _| {
                         members.contains(sender) && !view.joined.contains(sender)
                     });
@@ -100,8 +102,8 @@ fn integrity(logs: &[Log], found: &mut Vec<Violation>) {
                     if !seen.insert(message) {
                         found.push(Violation::Twice { at, message });
                     }
-                    // If a sender was killed, its log may lack the last messages that it sent, so only complete logs
-                    // count.
+                    // If a sender was killed, its log may lack the last messages that it sent, so
+                    // only complete logs count.
                     if tried
                         .get(&message.sender)
                         .is_some_and(|&last| message.counter > last)
@@ -185,8 +187,8 @@ impl Segment<'_> {
         })
     }
 
-    /// Safe messages that were certainly delivered while the ring was complete: the client sent another message after
-    /// them and delivered that before the view ended.
+    /// Safe messages that were certainly delivered while the ring was complete: the client sent
+    /// another message after them and delivered that before the view ended.
     fn surely_safe(&self, me: Member) -> Vec<MessageId> {
         let mut safe = Vec::new();
         // For each message sent: the number of safe messages delivered before it.
@@ -245,7 +247,8 @@ fn synchrony(together: &[(Member, &Segment<'_>)], found: &mut Vec<Violation>) {
             Some(_) => {}
         }
     }
-    // If another client was notified that this one stayed, both must have been notified of the same view.
+    // If another client was notified that this one stayed, both must have been notified of the same
+    // view.
     for &(me, segment) in together {
         let Some(next) = segment.next else { continue };
         for (other, (and, _)) in &chosen {
@@ -289,7 +292,8 @@ fn safe_delivery(together: &[(Member, &Segment<'_>)], found: &mut Vec<Violation>
     }
 }
 
-/// A ring with quorum must be a majority, so any two of them share a node. A node is in one ring at a time.
+/// A ring with quorum must be a majority, so any two of them share a node. A node is in one ring at
+/// a time.
 fn quorum(logs: &[Log], nodes: usize, found: &mut Vec<Violation>) {
     let mut rings: BTreeMap<Ring, &BTreeSet<u32>> = BTreeMap::new();
     for entry in logs.iter().flat_map(|log| &log.entries) {

@@ -142,8 +142,8 @@ fn views_that_differ_among_crash_notifiers_are_noticed() {
 
 #[test]
 fn a_safe_message_that_a_survivor_lacks_is_noticed() {
-    // Process 1 sent its second message after it had delivered the safe one, and the second was delivered, too. So the
-    // ring was complete.
+    // Process 1 sent its second message after it had delivered the safe one, and the second was
+    // delivered, too. So the ring was complete.
     let one = "D 2 2 1 s\nT 1 a\nD 1 1 1 a\nR 1 8 1\nV 1:1  2:2\n";
     let lacks = "R 2 8 2\nV 2:2  1:1\n";
     let found_with = found(one, lacks);

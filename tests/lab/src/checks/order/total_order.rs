@@ -1,13 +1,13 @@
-//! Checks whether one order exists of which every log is a part. All logs are merged message by message. If the merge
-//! cannot continue, there is a cycle. A comparison of two logs at a time is not enough: three logs with two of three
-//! messages each may form a cycle.
+//! Checks whether one order exists of which every log is a part. All logs are merged message by
+//! message. If the merge cannot continue, there is a cycle. A comparison of two logs at a time is
+//! not enough: three logs with two of three messages each may form a cycle.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::{Entry, Log, Member, MessageId};
 
-/// The first cycles that the merge finds. In each, every member delivered its message before the message of the next
-/// entry; the last entry is followed by the first.
+/// The first cycles that the merge finds. In each, every member delivered its message before the
+/// message of the next entry; the last entry is followed by the first.
 pub(super) fn circles(logs: &[Log]) -> Vec<Vec<(Member, MessageId)>> {
     let mut merge = Merge::new(logs);
     let mut found = Vec::new();
@@ -118,8 +118,9 @@ impl Merge {
         self.logs[log].get(self.taken[log]).copied()
     }
 
-    /// Finds a cycle when no message is ready. The next message of one log comes later in another log, whose own next
-    /// message comes later in a third one, and so on, until a message repeats. `None` if all logs are merged.
+    /// Finds a cycle when no message is ready. The next message of one log comes later in another
+    /// log, whose own next message comes later in a third one, and so on, until a message repeats.
+    /// `None` if all logs are merged.
     fn circle(&self) -> Option<Vec<(usize, u32)>> {
         let mut message = (0..self.logs.len()).find_map(|log| self.next(log))?;
         // Each log in the path has its own message before the message of the previous entry.

@@ -27,19 +27,20 @@ struct Fault {
 struct Change {
     /// How long pacemaker did not supervise the resource.
     without_supervision: f64,
-    /// From the end of the lost node's boot, for which the maintenance waits, until the supervision was back;
-    /// 0 without a loss, and if it was never interrupted.
+    /// From the end of the lost node's boot, for which the maintenance waits, until the supervision
+    /// was back; 0 without a loss, and if it was never interrupted.
     after_return: f64,
 }
 
 /// The environment variable with the number of rounds.
 pub(super) const NUMBER: &str = "TAKEOVER_ROUNDS";
 
-/// The longest time without supervision. Pacemaker stops and starts in it on all nodes, which share the host's CPUs.
+/// The longest time without supervision. Pacemaker stops and starts in it on all nodes, which share
+/// the host's CPUs.
 const SUPERVISION_MAX: f64 = 30.0;
 
-/// What the loss of a node may add after its boot: it tries the other daemon for up to 45 s, and without the leader, the nodes
-/// may wait for 30 s of quorum.
+/// What the loss of a node may add after its boot: it tries the other daemon for up to 45 s, and
+/// without the leader, the nodes may wait for 30 s of quorum.
 const REJOIN_MAX: f64 = 75.0;
 
 pub(super) fn a_resource_keeps_running_through_many_changes_while_nodes_die() {
@@ -156,7 +157,8 @@ fn change_daemon(nodes: &mut Containers, fault: Option<&Fault>) -> Change {
     measure(&nodes.run(2, "cat /run/supervision"), begin, returned)
 }
 
-/// Evaluates the lines that [`WATCH`] has written since `begin`: the time, and 1 if the resource was supervised from then on.
+/// Evaluates the lines that [`WATCH`] has written since `begin`: the time, and 1 if the resource
+/// was supervised from then on.
 fn measure(log: &str, begin: f64, returned: Option<f64>) -> Change {
     let (mut since, mut change) = (
         None,
@@ -200,7 +202,8 @@ const STEPS: [&str; 7] = [
     "manages the resources again",
 ];
 
-/// Writes a line whenever pacemaker starts or stops supervising the resource. 105 means that there is no such setting.
+/// Writes a line whenever pacemaker starts or stops supervising the resource. 105 means that there
+/// is no such setting.
 const WATCH: &str = r#"
     last=
     while sleep 0.1; do

@@ -1,5 +1,5 @@
-//! The Rust client with a real daemon: wrong and rare uses of the interface. Each call must return the documented
-//! error, and nothing may crash or hang. `system_evs` tests the same for libevs.
+//! The Rust client with a real daemon: wrong and rare uses of the interface. Each call must return
+//! the documented error, and nothing may crash or hang. `system_evs` tests the same for libevs.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -399,8 +399,9 @@ fn a_child_is_told_that_the_connection_is_its_parents_and_may_have_its_own() {
 
 /// Runs `act` in a forked process, and waits until that has succeeded.
 fn in_a_child(act: impl FnOnce()) {
-    // SAFETY: the child has only this thread, so it must not wait for a lock that another thread held at the fork. No
-    // other thread prints then, glibc makes its allocator usable after a fork, and the child ends with `_exit`.
+    // SAFETY: the child has only this thread, so it must not wait for a lock that another thread
+    // held at the fork. No other thread prints then, glibc makes its allocator usable after a fork,
+    // and the child ends with `_exit`.
     let pid = unsafe { libc::fork() };
     assert!(pid >= 0, "fork");
     if pid == 0 {
@@ -463,14 +464,16 @@ fn signals_do_not_disturb_tasks() {
     });
 }
 
-/// Runs `act` on a thread that receives frequent signals. They interrupt every blocking system call.
+/// Runs `act` on a thread that receives frequent signals. They interrupt every blocking system
+/// call.
 fn under_signals(act: impl FnOnce() + Send) {
     extern "C" fn count(_: libc::c_int) {
         SIGNALS.fetch_add(1, Ordering::Relaxed);
     }
     static SIGNALS: AtomicU32 = AtomicU32::new(0);
     let handler: extern "C" fn(libc::c_int) = count;
-    // SAFETY: zeros are a valid `sigaction`: no flags, so no SA_RESTART. The handler does nothing but count.
+    // SAFETY: zeros are a valid `sigaction`: no flags, so no SA_RESTART. The handler does nothing
+    // but count.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = handler as libc::sighandler_t;

@@ -1,6 +1,7 @@
-//! Real daemons whose clients send as fast as back-pressure permits. Meanwhile a quorum device votes, votes change, and
-//! all nodes reload their configuration. None of these requests may be refused. `control.rs` checks the duration in
-//! rotations of the token; the times printed here depend on the load of the machine.
+//! Real daemons whose clients send as fast as back-pressure permits. Meanwhile a quorum device
+//! votes, votes change, and all nodes reload their configuration. None of these requests may be
+//! refused. `control.rs` checks the duration in rotations of the token; the times printed here
+//! depend on the load of the machine.
 
 use lab::{
     Client, ClientOptions, Cluster, HANG, Info, Report, Spec, Watch, eventually, now_ns,
@@ -28,13 +29,14 @@ fn control_commands_work_while_every_client_floods() {
         .map(|number| cluster.watch(number, 1, false))
         .collect();
     assert_eq!(watches[0].change("register").0, OK);
-    // With short messages, the clients limit the rate. With long ones, the queues are full and back-pressure holds the
-    // clients.
+    // With short messages, the clients limit the rate. With long ones, the queues are full and
+    // back-pressure holds the clients.
     for (size, is_held) in [(200, false), (50_000, true)] {
         let mut clients = flood(&cluster, size, is_held);
         let before = clients[0].report().delivered;
         let one = &mut watches[0];
-        // The device changes its vote repeatedly, and votes yes in the end: three nodes and the device.
+        // The device changes its vote repeatedly, and votes yes in the end: three nodes and the
+        // device.
         for round in 0..30 {
             assert_eq!(
                 one.change(if round % 2 == 0 { "no" } else { "yes" }).0,
@@ -91,8 +93,8 @@ fn flood(cluster: &Cluster, size: usize, is_held: bool) -> Vec<Client> {
     clients
 }
 
-/// Waits until the condition holds on every node. Meanwhile the device on node 1 votes, because it loses its vote by
-/// silence.
+/// Waits until the condition holds on every node. Meanwhile the device on node 1 votes, because it
+/// loses its vote by silence.
 fn known(watches: &mut [Watch], since: u64, what: &str, so: impl Fn(&Info) -> bool) {
     for place in [0, 1, 2] {
         let known = eventually(HANG, || {

@@ -1,4 +1,5 @@
-//! C programs that use libevs with real daemons: order, configurations, and wrong uses of the interface.
+//! C programs that use libevs with real daemons: order, configurations, and wrong uses of the
+//! interface.
 
 use std::{
     ffi::OsStr,
@@ -246,7 +247,8 @@ fn hostile(case: &str) {
     check(case, &patiently(&cluster, &program, [case]));
 }
 
-/// Runs the case in which the daemon is killed and started again. `wrapper` is the command that runs the program.
+/// Runs the case in which the daemon is killed and started again. `wrapper` is the command that
+/// runs the program.
 fn restart(wrapper: &[&str]) {
     let mut cluster = Cluster::start(spec(1));
     let log = sandbox::root().join("clients.log");
@@ -274,8 +276,8 @@ fn restart(wrapper: &[&str]) {
     );
 }
 
-/// Waits for a line in a file. A file has no event for that, so this function polls, and also detects the end of the
-/// process.
+/// Waits for a line in a file. A file has no event for that, so this function polls, and also
+/// detects the end of the process.
 fn wait_for_line(process: &mut Process, file: &Path, line: &str) {
     let deadline = Instant::now() + HANG;
     while !fs::read_to_string(file).is_ok_and(|text| text.lines().any(|has| has == line)) {
@@ -292,8 +294,8 @@ fn wait_for_line(process: &mut Process, file: &Path, line: &str) {
     }
 }
 
-/// A cluster of our daemons, because Debian's corosync has no evs service. The token timeout is long, so that a busy
-/// machine does not break the ring.
+/// A cluster of our daemons, because Debian's corosync has no evs service. The token timeout is
+/// long, so that a busy machine does not break the ring.
 fn spec(nodes: u8) -> Spec {
     Spec {
         flavour: Flavour::Ours,
@@ -316,13 +318,14 @@ fn joined_everywhere(cluster: &Cluster) -> Vec<EvsClient> {
         .collect()
 }
 
-/// Waits until all messages that these clients had to send are delivered to all of them in one order. No other client
-/// may send.
+/// Waits until all messages that these clients had to send are delivered to all of them in one
+/// order. No other client may send.
 fn settle(clients: &mut [EvsClient]) {
     for client in &mut *clients {
         client.drain();
     }
-    // This message is ordered after all others. A client that has delivered it has delivered everything.
+    // This message is ordered after all others. A client that has delivered it has delivered
+    // everything.
     clients[0].command(&format!("send {AGREED} 1 100"));
     let end = clients[0].drain();
     for client in &mut clients[1..] {

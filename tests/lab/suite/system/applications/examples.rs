@@ -1,4 +1,5 @@
-//! The examples of `corosync-client` on three nodes. Users copy these examples, so they must be correct.
+//! The examples of `corosync-client` on three nodes. Users copy these examples, so they must be
+//! correct.
 //!
 //! Those of replicated state and locks are in `replicated.rs`.
 

@@ -1,9 +1,11 @@
-//! The total-order checker: five nodes with three clients each. The clients send messages of random size and guarantee.
-//! Meanwhile, daemons and clients are killed and paused, and the network is cut and loses packets. `lab::order` then
-//! checks the clients' logs without any information from the daemons.
+//! The total-order checker: five nodes with three clients each. The clients send messages of random
+//! size and guarantee. Meanwhile, daemons and clients are killed and paused, and the network is cut
+//! and loses packets. `lab::order` then checks the clients' logs without any information from the
+//! daemons.
 //!
-//! `ORDER_SECONDS` sets the duration (60), `ORDER_DELIVERIES` the required number of deliveries (200000), and
-//! `ORDER_SEED` the faults. `ORDER_FAULTS=0` disables faults. `DEBIAN_COROSYNC=1` runs the test with Debian's corosync.
+//! `ORDER_SECONDS` sets the duration (60), `ORDER_DELIVERIES` the required number of deliveries
+//! (200000), and `ORDER_SEED` the faults. `ORDER_FAULTS=0` disables faults. `DEBIAN_COROSYNC=1`
+//! runs the test with Debian's corosync.
 
 use std::{
     env, fs,
@@ -171,8 +173,8 @@ impl Run {
         }
     }
 
-    /// Sleeps for the duration of a fault, or between two faults. The checker examines this time afterwards, so there
-    /// is no event to wait for.
+    /// Sleeps for the duration of a fault, or between two faults. The checker examines this time
+    /// afterwards, so there is no event to wait for.
     fn pause(&mut self, least_ms: u64, most_ms: u64) {
         let length = least_ms + self.below(most_ms - least_ms);
         thread::sleep(Duration::from_millis(length));
@@ -182,7 +184,8 @@ impl Run {
         self.random.u64(..limit)
     }
 
-    /// The clients that were not notified in time that all clients are members, with their last notification.
+    /// The clients that were not notified in time that all clients are members, with their last
+    /// notification.
     fn stragglers(&mut self) -> Vec<String> {
         let whole = format!("members {}", usize::from(NODES) * CLIENTS);
         let deadline = Instant::now() + HANG;

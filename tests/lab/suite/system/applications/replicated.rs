@@ -1,6 +1,7 @@
 //! Replicated state and locks on three real daemons.
 //!
-//! In the test with faults, `REPLICATED_SECONDS` sets the duration (one fault of each kind at least), and `REPLICATED_SEED` the faults.
+//! In the test with faults, `REPLICATED_SECONDS` sets the duration (one fault of each kind at
+//! least), and `REPLICATED_SEED` the faults.
 
 use std::{
     env, fs,
@@ -158,7 +159,8 @@ fn a_command_runs_under_the_lock_and_is_killed_before_the_next_one() {
 
 fn no_process_of_a_command_outlives_its_lock() {
     let cluster = cluster();
-    // flock(1) fails if a process of an earlier command is left. That one is an orphan in another session, and ignores SIGTERM.
+    // flock(1) fails if a process of an earlier command is left. That one is an orphan in another
+    // session, and ignores SIGTERM.
     let job = format!(
         "trap '' TERM; setsid -f flock -n {} sh -c \"echo holder $PPID; sleep 1000\"; exec timeout 1000 sleep 1000",
         sandbox::root().join("job").display()

@@ -1,7 +1,9 @@
-//! `docs/guide/tutorial.md`: its programs and its commands, with the binaries under test in place of its build.
+//! `docs/guide/tutorial.md`: its programs and its commands, with the binaries under test in place
+//! of its build.
 //!
-//! A line of a `console` block is a command for the terminal that its prompt names, or output that must appear there, in this
-//! order. Comments before a block name its file, or the terminal of its output.
+//! A line of a `console` block is a command for the terminal that its prompt names, or output that
+//! must appear there, in this order. Comments before a block name its file, or the terminal of its
+//! output.
 
 use std::{
     collections::BTreeMap,

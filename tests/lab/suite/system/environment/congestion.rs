@@ -1,4 +1,5 @@
-//! A node behind a slow port. The ring must not fill the port's queue so far that the node seems to have failed.
+//! A node behind a slow port. The ring must not fill the port's queue so far that the node seems to
+//! have failed.
 
 use std::time::Duration;
 

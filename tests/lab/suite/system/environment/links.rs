@@ -1,6 +1,6 @@
-//! Real daemons that are connected by two networks. One of them fails while clients send: no client may notice, and the
-//! network is used again later. The times are printed, and only the membership is asserted. `bench resilience` checks
-//! the times in many more trials.
+//! Real daemons that are connected by two networks. One of them fails while clients send: no client
+//! may notice, and the network is used again later. The times are printed, and only the membership
+//! is asserted. `bench resilience` checks the times in many more trials.
 
 use std::{
     collections::BTreeMap,
@@ -72,8 +72,8 @@ fn endure(faults: &[LinkFault]) {
     });
 }
 
-/// Asserts that clients on three nodes are not notified of any change, and that all get the same messages in the same
-/// order.
+/// Asserts that clients on three nodes are not notified of any change, and that all get the same
+/// messages in the same order.
 fn no_change(endure: impl Fn(&mut LinkTrials) -> Vec<Event>) {
     assert_stable(Duration::ZERO, || {
         let mut trials = LinkTrials::new(Flavour::under_test(), 3);

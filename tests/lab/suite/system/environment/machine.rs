@@ -31,8 +31,8 @@ fn ours(nodes: u8) -> Spec {
     }
 }
 
-/// Each client sends enough to go round its rings several times. The one that uses libcpg exits at a wrong byte. The Rust
-/// client sees the machine's real page size, and must follow the daemon.
+/// Each client sends enough to go round its rings several times. The one that uses libcpg exits at
+/// a wrong byte. The Rust client sees the machine's real page size, and must follow the daemon.
 fn messages_are_intact_with_pages_of_16_and_64_kib() {
     const MESSAGES: u8 = 200;
     const BYTES: usize = 20_011;
@@ -93,7 +93,8 @@ fn messages_are_intact_with_pages_of_16_and_64_kib() {
     }
 }
 
-/// Three nodes with this line in the section `totem`, and their clients. The driver of node 1 loses offloaded sends.
+/// Three nodes with this line in the section `totem`, and their clients. The driver of node 1 loses
+/// offloaded sends.
 fn with_faulty_driver(setting: &str) -> (Cluster, Vec<Client>) {
     let library = format!(
         "LD_PRELOAD={}",
@@ -183,7 +184,8 @@ fn an_emptied_or_replaced_dev_shm_fails_no_connection() {
                 .success(),
             "{script}"
         );
-        // One attempt only, as libqb's clients make. The reply shows that the daemon has finished with the files.
+        // One attempt only, as libqb's clients make. The reply shows that the daemon has finished
+        // with the files.
         let client = connect().unwrap_or_else(|error| panic!("after `{script}`: {error}"));
         assert_eq!(client.local_get().expect("a reply"), 1);
     }

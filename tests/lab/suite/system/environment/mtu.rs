@@ -1,4 +1,5 @@
-//! Real daemons on interfaces with various MTUs. They must form a ring at once, and find the path MTU of each path.
+//! Real daemons on interfaces with various MTUs. They must form a ring at once, and find the path
+//! MTU of each path.
 
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ fn nodes_whose_switch_carries_less_than_their_interfaces_form_a_ring() {
     });
 }
 
-/// Three nodes with these MTUs must form a ring, find their path MTUs, and deliver large messages in order.
+/// Three nodes with these MTUs must form a ring, find their path MTUs, and deliver large messages
+/// in order.
 fn form(mtus: [u32; 3]) {
     start(mtus, |_| mtus);
 }
@@ -130,8 +132,8 @@ fn place(number: NodeNumber) -> usize {
     usize::from(number) - 1
 }
 
-/// While all nodes send large messages, `change` reduces path MTUs. The nodes must find these new ones, without a
-/// change of the membership.
+/// While all nodes send large messages, `change` reduces path MTUs. The nodes must find these new
+/// ones, without a change of the membership.
 fn shrink(change: impl Fn(&Cluster), expected: [u32; 3]) -> Cluster {
     let mut shrunk = None;
     assert_stable(Duration::ZERO, || {

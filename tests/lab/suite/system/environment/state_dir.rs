@@ -1,4 +1,5 @@
-//! The state directory of real daemons: full, read-only, damaged, lost, and with an interrupted write.
+//! The state directory of real daemons: full, read-only, damaged, lost, and with an interrupted
+//! write.
 
 use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 
@@ -37,7 +38,8 @@ fn membership_changes_are_quick_while_a_state_directory_hangs() {
 fn changes_are_quick_during(fault: StateFault, reason: &str) {
     let runs = [(); 3].map(|()| time_changes(fault, reason));
     println!("{fault:?}: changes took {runs:?}");
-    // Each change has its own median, because a daemon might wait for its disk only in the first one.
+    // Each change has its own median, because a daemon might wait for its disk only in the first
+    // one.
     for change in 0..CHANGES {
         let took = runs.each_ref().map(|run| run[change]);
         assert!(
@@ -47,8 +49,8 @@ fn changes_are_quick_during(fault: StateFault, reason: &str) {
     }
 }
 
-/// Node 2 ends and starts repeatedly while node 3 cannot store anything. All nodes must keep running, including node 3.
-/// Returns the time of each change.
+/// Node 2 ends and starts repeatedly while node 3 cannot store anything. All nodes must keep
+/// running, including node 3. Returns the time of each change.
 fn time_changes(fault: StateFault, reason: &str) -> Vec<Duration> {
     let mut cluster = Cluster::new(Spec {
         token_ms: None,
@@ -128,7 +130,8 @@ fn a_daemon_killed_at_any_moment_finds_a_good_record_and_repeats_no_ring() {
     client.wait_ring(0, &[1, 2, 3]);
     let mut highest = mark_of(&cluster);
     for round in 0..KILLS {
-        // Most kills happen during the start, when the daemon writes; some after it has joined a ring.
+        // Most kills happen during the start, when the daemon writes; some after it has joined a
+        // ring.
         let wait = if round % 8 == 7 { 600 } else { round * 7 % 40 };
         cluster
             .node_mut(3)

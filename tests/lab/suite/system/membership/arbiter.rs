@@ -199,7 +199,8 @@ fn an_arbiter_replaces_two_node_and_not_corosync_qdevice() {
     assert!(refusal(&pair, &["arbiter", "add", "192.0.2.1"]).contains("uses corosync-qdevice"));
 }
 
-/// Prints a table. `ARBITER_TRIALS` is the number of failovers with the arbiter; each other row has a sixth of that.
+/// Prints a table. `ARBITER_TRIALS` is the number of failovers with the arbiter; each other row has
+/// a sixth of that.
 fn failover_is_measured_beside_corosync_qdevice() -> Outcome {
     let Some(trials) = env::var("ARBITER_TRIALS")
         .ok()

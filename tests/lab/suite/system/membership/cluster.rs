@@ -55,7 +55,8 @@ fn three_nodes_form_a_ring() {
 }
 
 fn survivors_of_a_killed_daemon_go_on_and_its_restart_merges_back() {
-    // The token timeout is long, so that the load does not break the ring. The crash notice tells the survivors.
+    // The token timeout is long, so that the load does not break the ring. The crash notice tells
+    // the survivors.
     let mut cluster = Cluster::start(Spec {
         token_ms: Some(5000),
         ..Spec::default()
@@ -229,8 +230,9 @@ fn the_order_holds_while_a_tenth_of_all_packets_is_lost() {
     for client in &mut clients {
         client.command("send 1000");
     }
-    // Lost tokens may divide the ring for a while. Each side then delivers its own messages. No client may miss or
-    // reorder messages of its side; the clients check that. After the merge, all must agree again.
+    // Lost tokens may divide the ring for a while. Each side then delivers its own messages. No
+    // client may miss or reorder messages of its side; the clients check that. After the merge, all
+    // must agree again.
     for client in &mut clients {
         client.drain();
     }
@@ -249,7 +251,8 @@ fn a_running_daemon_survives_a_full_state_directory() {
     survives_failing_state(StateFault::Full);
 }
 
-/// Node 1 cannot write its state any more. Then node 3 crashes and returns, so node 1 has to store new ring sequences.
+/// Node 1 cannot write its state any more. Then node 3 crashes and returns, so node 1 has to store
+/// new ring sequences.
 fn survives_failing_state(fault: StateFault) {
     let mut cluster = Cluster::new(Spec::default());
     cluster.node_mut(1).put_state_on_tmpfs();

@@ -22,7 +22,8 @@ fn a_damped_node_is_shown_with_its_wait_and_a_command_admits_it() {
         ..Spec::default()
     });
     let mut wait = 0;
-    // On a busy machine a wait may end before everything was looked at. Then node 3 flaps again, and waits longer.
+    // On a busy machine a wait may end before everything was looked at. Then node 3 flaps again,
+    // and waits longer.
     for _ in 0..30 {
         (1..=3).for_each(|number| wait_metric(&cluster, number, "corosync_ring_members 3"));
         cluster.network().cut(&[3], &[1, 2]);

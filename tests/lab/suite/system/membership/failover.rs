@@ -1,5 +1,6 @@
-//! Real daemons with their default settings. One of them crashes, is cut off, or is only slow. The times have
-//! generous bounds, which a daemon that waits for the wrong timeout misses in every trial.
+//! Real daemons with their default settings. One of them crashes, is cut off, or is only slow. The
+//! times have generous bounds, which a daemon that waits for the wrong timeout misses in every
+//! trial.
 
 use std::time::Duration;
 
@@ -82,7 +83,8 @@ fn a_node_of_which_only_tiny_packets_pass_is_left_out_and_not_taken_back() {
     });
 }
 
-/// Asserts that clients on three nodes are not notified of any change. `pause`: see [`assert_stable`].
+/// Asserts that clients on three nodes are not notified of any change. `pause`: see
+/// [`assert_stable`].
 fn no_change(pause: Duration, endure: impl Fn(&mut Trials) -> Vec<Event>) {
     assert_stable(pause, || {
         let mut trials = Trials::new(3);

@@ -1,5 +1,5 @@
-//! Quorum information from real daemons: after a pause, beside a faulty node, and with many clients. `bench quorum`
-//! repeats these trials more often and checks the times.
+//! Quorum information from real daemons: after a pause, beside a faulty node, and with many
+//! clients. `bench quorum` repeats these trials more often and checks the times.
 
 use std::time::Duration;
 

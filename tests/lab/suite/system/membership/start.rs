@@ -1,5 +1,5 @@
-//! The start of a real daemon whose node has no address yet: every tool answers at once, ours and Debian's, and the node
-//! comes into its ring when the address is there.
+//! The start of a real daemon whose node has no address yet: every tool answers at once, ours and
+//! Debian's, and the node comes into its ring when the address is there.
 
 use std::{
     path::{Path, PathBuf},
@@ -121,7 +121,8 @@ fn change_address(cluster: &Cluster, action: &str) {
     assert!(status.success(), "ip addr {action} {address}");
 }
 
-/// Runs a tool on node 1. Returns what it prints, and how long it took. A tool that hangs is killed.
+/// Runs a tool on node 1. Returns what it prints, and how long it took. A tool that hangs is
+/// killed.
 fn ask(cluster: &Cluster, program: &Path, arguments: &[&str]) -> (String, Duration) {
     let limit = HANG.as_secs().to_string();
     let start = Instant::now();

@@ -1,4 +1,5 @@
-//! `corosyncctl doctor`, `top` and `bench` with real daemons: faults are injected, and must be found with their nodes.
+//! `corosyncctl doctor`, `top` and `bench` with real daemons: faults are injected, and must be
+//! found with their nodes.
 
 use std::{
     fs,
@@ -183,7 +184,8 @@ fn the_members_and_what_they_send_are_shown() {
 }
 
 fn the_round_trip_of_bench_rises_with_the_network_delay() {
-    // So short that the token stays at a single sender, which then gets its agreed messages without the network.
+    // So short that the token stays at a single sender, which then gets its agreed messages without
+    // the network.
     const DELAY: Duration = Duration::from_millis(2);
     let cluster = Cluster::start(ours());
     wait_whole(&cluster);

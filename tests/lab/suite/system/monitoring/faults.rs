@@ -1,6 +1,6 @@
-//! Faults that an administrator meets, one after the other in a running cluster. After each, a new incident in
-//! `corosyncctl history` names the cause and the node, and a metric has moved. docs/internals/testing.md lists all such faults; those that
-//! need no kernel are played elsewhere.
+//! Faults that an administrator meets, one after the other in a running cluster. After each, a new
+//! incident in `corosyncctl history` names the cause and the node, and a metric has moved.
+//! docs/internals/testing.md lists all such faults; those that need no kernel are played elsewhere.
 
 use std::{
     fs,
@@ -71,8 +71,8 @@ impl Trial {
         trial
     }
 
-    /// Injects a fault, and waits until the history and the metrics show it. If they do not, the others are played nevertheless.
-    /// Returns the time of the injection.
+    /// Injects a fault, and waits until the history and the metrics show it. If they do not, the
+    /// others are played nevertheless. Returns the time of the injection.
     fn play(&mut self, fault: &Fault<'_>, inject: impl FnOnce(&mut Cluster)) -> SystemTime {
         let Fault {
             name,
@@ -335,7 +335,8 @@ fn machines(trial: &mut Trial) {
     trial.cluster.node_mut(2).fix_state(StateFault::Full);
 }
 
-/// The machine of node 4 stops, comes back with various faults, and at last belongs to the cluster no more.
+/// The machine of node 4 stops, comes back with various faults, and at last belongs to the cluster
+/// no more.
 fn outsiders(trial: &mut Trial) {
     let stopped = Fault {
         name: "a daemon is stopped",
@@ -399,7 +400,8 @@ fn outsiders(trial: &mut Trial) {
         ),
     };
     trial.play(&removed, |cluster| {
-        // Each node of these tests has a key file of its own, so `corosyncctl node remove` is refused.
+        // Each node of these tests has a key file of its own, so `corosyncctl node remove` is
+        // refused.
         for number in 1..=3 {
             cluster.node(number).edit_config(|text| {
                 let (others, last) = text
@@ -475,7 +477,8 @@ fn stop(cluster: &mut Cluster) {
     assert_eq!(cluster.node_mut(4).wait_end(), Ended::Exit(0));
 }
 
-/// A machine without corosync takes the addresses of a node: from now on, packets of `others` for this node go to that machine.
+/// A machine without corosync takes the addresses of a node: from now on, packets of `others` for
+/// this node go to that machine.
 fn take_address(cluster: &Cluster, node: NodeNumber, others: &[NodeNumber]) {
     for link in 0..2 {
         let address = Network::address_on(link, node);

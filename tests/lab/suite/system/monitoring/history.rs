@@ -29,7 +29,8 @@ pub(super) fn cluster() -> Cluster {
     cluster
 }
 
-/// Waits until the metrics of a node have this line, or one that begins with it and has a number above zero.
+/// Waits until the metrics of a node have this line, or one that begins with it and has a number
+/// above zero.
 pub(crate) fn wait_metric(cluster: &Cluster, number: NodeNumber, line: &str) {
     let mut text = String::new();
     let found = eventually(HANG, || {
@@ -52,8 +53,9 @@ pub(crate) fn wait_incident(cluster: &Cluster, since: SystemTime, words: &[&str]
     }
 }
 
-/// Waits until the history on node 1 has an incident that was not over at `since`, and whose cause has all these words.
-/// Returns that cause. Other incidents may follow it, because a busy machine causes some at any moment.
+/// Waits until the history on node 1 has an incident that was not over at `since`, and whose cause
+/// has all these words. Returns that cause. Other incidents may follow it, because a busy machine
+/// causes some at any moment.
 pub(crate) fn find_incident(
     cluster: &Cluster,
     since: SystemTime,
@@ -214,7 +216,8 @@ fn dashboard_and_alert_rules_use_metrics_of_a_real_daemon() {
             .join(file);
         let used = names(&fs::read_to_string(path).expect("text"));
         let missing: Vec<_> = used.difference(&there).collect();
-        // There are no clients and no arbiters here, and there may be no findings. `system::membership::arbiter` reads that metric.
+        // There are no clients and no arbiters here, and there may be no findings.
+        // `system::membership::arbiter` reads that metric.
         let absent = [
             "corosync_arbiter_up",
             "corosync_clients",

@@ -1,5 +1,6 @@
-//! Incidents as an administrator meets them, each in a cluster of its own. `doctor` names the cause, and all that `status`,
-//! `doctor` and `history` say on any node is held against what the test has done.
+//! Incidents as an administrator meets them, each in a cluster of its own. `doctor` names the
+//! cause, and all that `status`, `doctor` and `history` say on any node is held against what the
+//! test has done.
 
 use std::{cell::RefCell, fs, process::Command, time::Duration};
 
@@ -498,7 +499,8 @@ impl Scene {
         self.wait(number, "doctor", causes, nodes)
     }
 
-    /// Waits until a command names one of these causes at these nodes. What it says until then must be true as well.
+    /// Waits until a command names one of these causes at these nodes. What it says until then must
+    /// be true as well.
     fn wait(
         &self,
         number: NodeNumber,

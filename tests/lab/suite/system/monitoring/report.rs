@@ -110,7 +110,8 @@ fn the_page_works_in_a_browser_without_a_network_and_its_picture_can_be_zoomed()
     );
 }
 
-/// Does what a reader does, and writes what follows into the page. `picture` and `ticks` are those of the page's own script.
+/// Does what a reader does, and writes what follows into the page. `picture` and `ticks` are those
+/// of the page's own script.
 const USE: &str = r#"
 const state = () => ({
   width: parseFloat(document.querySelector("rect.paused").getAttribute("width")),

@@ -1,5 +1,5 @@
-//! Commands to real daemons with Debian's unmodified corosync-cfgtool: shutdown with a veto, reload, reopening the log,
-//! and kill.
+//! Commands to real daemons with Debian's unmodified corosync-cfgtool: shutdown with a veto,
+//! reload, reopening the log, and kill.
 
 use std::{
     fs,
@@ -143,7 +143,8 @@ fn one_bad_file_is_named_on_every_node_and_changes_none() {
     cluster.node(1).wait_log(&line);
     // The errors are also in cmap on every node.
     for number in 1..=3 {
-        // The log lines may be those of the first reload, while this node still works on the second one.
+        // The log lines may be those of the first reload, while this node still works on the second
+        // one.
         let keys = || run(&cluster, number, CMAPCTL, &["config."]).1;
         let said = eventually(HANG, || {
             Some(keys()).filter(|said| !said.contains("in_progress (u8) = 1"))

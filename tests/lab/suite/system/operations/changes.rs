@@ -1,8 +1,8 @@
 //! An administrator changes nodes, votes and the quorum device, at good and at bad moments.
 //!
-//! In no story do two rings have quorum, and no change takes quorum from the ring that makes it. Where only the
-//! administrator can know that the absent nodes are off, the answer names the command, and that restores quorum. In the
-//! end, all nodes are one ring and have their votes.
+//! In no story do two rings have quorum, and no change takes quorum from the ring that makes it.
+//! Where only the administrator can know that the absent nodes are off, the answer names the
+//! command, and that restores quorum. In the end, all nodes are one ring and have their votes.
 
 mod device;
 mod story;
@@ -220,7 +220,8 @@ fn a_removal_that_full_disks_have_not_stored_makes_no_second_quorum() {
     story.expect_whole(&[3, 4, 5]);
 }
 
-/// A reload removes nodes 1 and 2, which keep running. Nodes 4 and 5 restart, and do not reach the others.
+/// A reload removes nodes 1 and 2, which keep running. Nodes 4 and 5 restart, and do not reach the
+/// others.
 fn remove_two_and_restart_two(story: &mut Story) {
     story
         .reload(&[3, 4, 5, 1, 2], &listing(&[3, 4, 5]))
@@ -323,7 +324,8 @@ fn a_node_that_could_win_with_the_device_is_not_replaced_behind_its_back() {
 }
 
 fn corosync_qdevice_keeps_voting_through_changes() {
-    // It checks the votes of all listed nodes at its start, at a reload, and when the expected votes change.
+    // It checks the votes of all listed nodes at its start, at a reload, and when the expected
+    // votes change.
     let pair = listing(&[1, 2]).device(1);
     let mut story = Story::begin(2, &pair);
     let _qnetd = Qnetd::start(&story.cluster);
@@ -342,7 +344,8 @@ fn corosync_qdevice_keeps_voting_through_changes() {
     story.reload(&[1], &pair).succeeded();
     story.expect([Ring::quorate(&[1]).votes(2, 3).waits(false)]);
 
-    // The lost state directory could still win with the device, so a new one gets its vote only by force.
+    // The lost state directory could still win with the device, so a new one gets its vote only by
+    // force.
     story.wipe(&[2]);
     story.start(&[2]);
     story.expect([Ring::quorate(&[1, 2]).votes(2, 3).waits(true)]);
@@ -431,8 +434,8 @@ fn a_node_from_a_backup_gives_no_quorum_to_one_that_has_missed_a_change() {
     blank_meets_stale(THREE);
 }
 
-/// Two nodes grow to three, and to five while node 3 is off. Node 2 is reinstalled with a file that lists `known`, and
-/// meets node 3.
+/// Two nodes grow to three, and to five while node 3 is off. Node 2 is reinstalled with a file that
+/// lists `known`, and meets node 3.
 fn blank_meets_stale(known: &[u8]) {
     let mut story = Story::begin(5, &listing(&[1, 2]));
     story.reload(THREE, &listing(THREE)).succeeded();
@@ -473,7 +476,8 @@ fn the_votes_of_a_former_cluster_do_not_count() {
 }
 
 fn a_new_cluster_starts_on_the_machines_of_a_destroyed_one() {
-    // As with `pcs cluster destroy` and `pcs cluster setup`: the name is the same, and the state directories stay.
+    // As with `pcs cluster destroy` and `pcs cluster setup`: the name is the same, and the state
+    // directories stay.
     let mut story = Story::begin(4, &listing(THREE));
     story.stop(THREE);
     story.write(&[3, 4], &listing(&[3, 4]));
@@ -593,7 +597,8 @@ fn a_join_ends_when_the_machine_has_its_vote() {
     assert!(!story.cluster.node(1).log().contains("event=quorum_lost"));
 }
 
-/// Invites a machine on node 1, and runs `corosync join` there as under systemd, whose part this function plays.
+/// Invites a machine on node 1, and runs `corosync join` there as under systemd, whose part this
+/// function plays.
 fn join_as_a_service(story: &mut Story, machine: u8) -> Answer {
     let directory = story.cluster.node(machine).directory().to_owned();
     sandbox::run(

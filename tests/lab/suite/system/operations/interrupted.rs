@@ -1,5 +1,5 @@
-//! A partition cuts a cluster-wide change at its decision. The command says what it knows, and after the heal the cluster has
-//! one ring, one file and one key without a repair.
+//! A partition cuts a cluster-wide change at its decision. The command says what it knows, and
+//! after the heal the cluster has one ring, one file and one key without a repair.
 
 use std::{fs, process::Stdio, time::Duration};
 
@@ -234,11 +234,12 @@ fn a_node_without_quorum_changes_its_file_only_by_force() {
     succeed(&cluster, 3, &["node", "remove", "node2"]);
 }
 
-/// Starts five nodes, runs a command on node 4, and cuts off the `minority` when only node 5 has the last verdict. Returns the
-/// command's exit status and output, too.
+/// Starts five nodes, runs a command on node 4, and cuts off the `minority` when only node 5 has
+/// the last verdict. Returns the command's exit status and output, too.
 ///
-/// Node 5's packets are delayed, so its verdict is the last one, and the token that makes it safe reaches the others late. If
-/// the machine is too busy to cut within that delay, everything starts again.
+/// Node 5's packets are delayed, so its verdict is the last one, and the token that makes it safe
+/// reaches the others late. If the machine is too busy to cut within that delay, everything starts
+/// again.
 fn cut_at_the_decision(
     command: &[&str],
     minority: &[NodeNumber],

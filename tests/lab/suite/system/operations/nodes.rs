@@ -1,5 +1,5 @@
-//! Nodes come, move, get other names and go while real daemons run, each by one command. A node that was away gets the
-//! newer configuration, and an invitation works once.
+//! Nodes come, move, get other names and go while real daemons run, each by one command. A node
+//! that was away gets the newer configuration, and an invitation works once.
 
 use std::{
     fs,
@@ -157,7 +157,8 @@ fn an_invitation_works_once_and_not_for_ever() {
     });
     let refused = |line: &str, wanted: &str| {
         let mut said = String::new();
-        // A node that is busy may not answer at once, and one that has stopped to listen may just do so.
+        // A node that is busy may not answer at once, and one that has stopped to listen may just
+        // do so.
         let is_refused = eventually(HANG, || {
             said = join(&cluster, line).expect_err("the invitation is not valid");
             said.contains(wanted).then_some(())
@@ -243,7 +244,8 @@ fn a_second_use_of_an_invitation_raises_an_alarm_on_both_sides() {
 
 fn a_machine_joins_while_hundreds_of_strangers_keep_connecting() {
     const STRANGERS: u8 = 200;
-    // Each of the strangers' addresses has a silent connection, and one that sends a byte. The first has many more.
+    // Each of the strangers' addresses has a silent connection, and one that sends a byte. The
+    // first has many more.
     let sources = (0..STRANGERS).flat_map(|number| [(number, 0), (number, 1), (0, 0)]);
     let source = |number: u8| Ipv4Addr::new(10, 77, 0, 20 + number);
     let mut cluster = three_and_a_machine(&Spec {
@@ -765,7 +767,8 @@ fn ring(cluster: &Cluster) -> serde_json::Value {
     status["view"]["ring"].clone()
 }
 
-/// Waits until the configuration file of a node is as it should be. A daemon applies a change before it has written it.
+/// Waits until the configuration file of a node is as it should be. A daemon applies a change
+/// before it has written it.
 pub(super) fn wait_config(cluster: &Cluster, number: NodeNumber, is_right: impl Fn(&str) -> bool) {
     let read = || fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
     let found = eventually(HANG, || is_right(&read()).then_some(()));

@@ -1,4 +1,5 @@
-//! Upgrades with real daemons: a ring of two releases under load, and a restart of all nodes by one command.
+//! Upgrades with real daemons: a ring of two releases under load, and a restart of all nodes by one
+//! command.
 //!
 //! `LAST_RELEASE` names the daemon of the last release; `tests/run upgrade` builds it.
 
@@ -35,7 +36,8 @@ fn each_node_of_a_loaded_ring_is_upgraded_and_no_message_is_lost() -> sandbox::O
             "no last release is built: see tests/run upgrade".to_owned(),
         );
     };
-    // The token timeout is long, so that the load does not break the ring. Nodes that leave do not need it.
+    // The token timeout is long, so that the load does not break the ring. Nodes that leave do not
+    // need it.
     let spec = Spec {
         flavour: Flavour::Ours,
         nodes: NODES,

@@ -1,5 +1,5 @@
-//! Attacks and errors that must not disturb a ring: packets without the key, wrong nodes, invalid files, misbehaving
-//! clients.
+//! Attacks and errors that must not disturb a ring: packets without the key, wrong nodes, invalid
+//! files, misbehaving clients.
 
 use std::{
     ffi::OsStr,
@@ -117,8 +117,8 @@ fn a_recording_of_the_ring_means_nothing_to_a_restarted_node() {
     for client in &mut clients {
         client.wait_departure(0, 3);
     }
-    // The node is cut off from the others and has no record of earlier sessions. It receives only the recording, and
-    // must stay alone.
+    // The node is cut off from the others and has no record of earlier sessions. It receives only
+    // the recording, and must stay alone.
     cluster.network().cut(&[1, 2], &[3]);
     cluster.start_node(3);
     let mut alone = cluster.client(3, &ClientOptions::default());
@@ -299,8 +299,8 @@ fn a_client_that_stops_reading_is_cut_off_and_others_go_on() {
 }
 
 fn nothing_of_a_half_sent_message_is_delivered() {
-    // Messages of 1 MiB need several requests. At whatever moment the sender is killed, the others must receive only
-    // whole messages, and then its departure. Each client checks the contents.
+    // Messages of 1 MiB need several requests. At whatever moment the sender is killed, the others
+    // must receive only whole messages, and then its departure. Each client checks the contents.
     let cluster = Cluster::start(patient());
     let options = ClientOptions {
         size: Some(1 << 20),
@@ -401,7 +401,8 @@ fn variations(datagram: &Datagram) -> Vec<Datagram> {
     .collect()
 }
 
-/// Sends datagrams of every length from 0 to more than a packet, and of the largest UDP length. Returns their number.
+/// Sends datagrams of every length from 0 to more than a packet, and of the largest UDP length.
+/// Returns their number.
 fn send_rubbish(outsider: &UdpSocket, to: NodeNumber) -> usize {
     let target = (Network::address(to), PORT);
     let rubbish: Vec<u8> = (0..65_507_u32)
@@ -427,5 +428,6 @@ fn assert_order_alike(clients: &mut [Client]) {
 
 /// The largest UDP payload in one packet.
 const PAYLOAD_MAX: usize = 1472;
-/// The limit for log lines. It permits more than one line in each second for each kind of foreign packet.
+/// The limit for log lines. It permits more than one line in each second for each kind of foreign
+/// packet.
 const LINES_A_SECOND: u64 = 10;

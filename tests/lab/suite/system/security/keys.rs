@@ -1,4 +1,5 @@
-//! Attacks by machines that have had the cluster key: they record the network, keep a replaced key, or read a daemon's memory.
+//! Attacks by machines that have had the cluster key: they record the network, keep a replaced key,
+//! or read a daemon's memory.
 
 use std::{
     collections::BTreeSet,
@@ -179,7 +180,8 @@ fn readable_senders(recorded: &[Datagram], keys: &BTreeSet<&[u8]>) -> Vec<u32> {
     first.into_keys().map(NodeId::get).collect()
 }
 
-/// A part of a cluster key, and of each key that is derived from it. A rotation keeps the key's first bytes.
+/// A part of a cluster key, and of each key that is derived from it. A rotation keeps the key's
+/// first bytes.
 fn secrets(key: &[u8]) -> Vec<(&'static str, [u8; 8])> {
     let end = |bytes: &[u8]| *bytes.last_chunk().expect("eight bytes");
     let (root, derivation) = Hkdf::<Sha256>::extract(Some(b"test"), key);

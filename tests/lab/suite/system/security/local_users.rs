@@ -51,7 +51,8 @@ fn cluster(nodes: u8) -> Cluster {
     cluster
 }
 
-/// Starts `lock_holder.py`, and waits until it has done its part. `None`: the kernel does not allow it.
+/// Starts `lock_holder.py`, and waits until it has done its part. `None`: the kernel does not allow
+/// it.
 fn attack(cluster: &Cluster, what: &str) -> Option<Program> {
     let mut command = cluster.command(1, "/usr/bin/python3");
     let mut attacker = Program::start(command.args(["-c", include_str!("lock_holder.py"), what]));
@@ -60,7 +61,8 @@ fn attack(cluster: &Cluster, what: &str) -> Option<Program> {
     (outcome == "done").then_some(attacker)
 }
 
-/// Whether a new client of this user gets a reply. It runs on a thread that is not waited for, because it could hang.
+/// Whether a new client of this user gets a reply. It runs on a thread that is not waited for,
+/// because it could hang.
 fn is_served(cluster: &Cluster, uid: u32) -> bool {
     let client = cluster.network().node(1).enter(|| {
         thread::spawn(move || {
@@ -175,7 +177,8 @@ fn a_user_who_joins_floods_and_leaves_gets_no_slow_reader_of_root_disconnected()
     let group = GroupName::new(b"flooded").expect("short");
     let member = || {
         let client = Client::connect_within(None, HANG).expect("connected");
-        // All clients have the same process id, and the daemon may not have noticed yet that the last one is gone.
+        // All clients have the same process id, and the daemon may not have noticed yet that the
+        // last one is gone.
         let join = || {
             Some(client.join(group))
                 .filter(|joined| !matches!(joined, Err(Error::Service(CsError::Exist))))

@@ -1,4 +1,5 @@
-//! What a real daemon permits to users with less than all rights, and what clients do without their daemon.
+//! What a real daemon permits to users with less than all rights, and what clients do without their
+//! daemon.
 
 use std::{
     io::{Read as _, Write as _},
@@ -89,7 +90,8 @@ fn a_user_may_do_what_its_right_says_and_the_log_says_how_to_permit_more() {
 }
 
 fn every_request_beyond_a_users_right_is_refused() {
-    // Requests by their ids. `executive::tests::rights` shows that there are no others, apart from those without a reply.
+    // Requests by their ids. `executive::tests::rights` shows that there are no others, apart from
+    // those without a reply.
     const NEED_USE: [(Service, &[u8]); 2] = [(Service::Cpg, &[0, 12]), (Service::Evs, &[0, 2, 3])];
     const NEED_MORE: [(Service, &[u8]); 3] = [
         (Service::Cfg, &[1, 2, 3, 4, 7, 8, 10]),

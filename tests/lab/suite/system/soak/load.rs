@@ -140,7 +140,8 @@ impl Load {
         })
     }
 
-    /// Checks the logs of the ended clients, and removes them. Returns the number of clients and of deliveries.
+    /// Checks the logs of the ended clients, and removes them. Returns the number of clients and of
+    /// deliveries.
     pub(super) fn check(&mut self) -> (usize, usize) {
         let read = |path: &PathBuf| {
             let text = fs::read_to_string(path).expect("read a log");

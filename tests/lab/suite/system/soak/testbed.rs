@@ -38,7 +38,8 @@ const PATIENCE: Duration = Duration::from_secs(420);
 const TICK: Duration = Duration::from_millis(700);
 /// A log is emptied at a checkpoint if it is longer.
 const LOG_BYTES_MAX: u64 = 8 << 20;
-/// The same for the history. A query needs memory in proportion to it, which would look like a leak.
+/// The same for the history. A query needs memory in proportion to it, which would look like a
+/// leak.
 const HISTORY_BYTES_MAX: u64 = 32 << 10;
 
 /// The fields are dropped in this order.
@@ -52,7 +53,8 @@ pub(super) struct Testbed {
     /// The nodes whose daemons must be running.
     up: BTreeSet<NodeNumber>,
     paused: Option<NodeNumber>,
-    /// The nodes whose pacemaker must be running, and whether it has lost its daemon since the last recovery.
+    /// The nodes whose pacemaker must be running, and whether it has lost its daemon since the last
+    /// recovery.
     managed: BTreeMap<NodeNumber, bool>,
     /// The answers of the last tick.
     states: BTreeMap<NodeNumber, NodeState>,
@@ -236,7 +238,8 @@ impl Testbed {
         }
     }
 
-    /// Waits for a command, which must exit with one of these statuses. Returns that, and its output.
+    /// Waits for a command, which must exit with one of these statuses. Returns that, and its
+    /// output.
     pub(super) fn finish_tool(
         &mut self,
         Tool { mut process, line }: Tool,
@@ -460,8 +463,8 @@ impl Testbed {
         self.look();
     }
 
-    /// Asks each daemon in turn for its view. Once a view with quorum has been announced without a node, that node must not claim
-    /// quorum for an earlier one.
+    /// Asks each daemon in turn for its view. Once a view with quorum has been announced without a
+    /// node, that node must not claim quorum for an earlier one.
     fn look(&mut self) {
         self.states.clear();
         for &node in self.up.iter().filter(|&&node| Some(node) != self.paused) {
@@ -485,7 +488,8 @@ impl Testbed {
         }
     }
 
-    /// Whether exactly these nodes are one ring with quorum, have the same settings and key, and have no change under way.
+    /// Whether exactly these nodes are one ring with quorum, have the same settings and key, and
+    /// have no change under way.
     fn agreement(&self, nodes: &[NodeNumber]) -> Result<(), String> {
         let mut first = None;
         for node in nodes {

@@ -56,8 +56,9 @@ impl Usage {
         }
     }
 
-    /// The limit for a daemon that needed this much during the warm-up. It keeps freed memory, so a later fault with longer queues
-    /// or a longer history still raises that figure. The first invitation starts a thread with six descriptors.
+    /// The limit for a daemon that needed this much during the warm-up. It keeps freed memory, so a
+    /// later fault with longer queues or a longer history still raises that figure. The first
+    /// invitation starts a thread with six descriptors.
     pub(super) fn with_margin(self) -> Self {
         Self {
             memory_kib: self.memory_kib + 8 * 1024,
@@ -84,7 +85,8 @@ impl fmt::Display for Usage {
     }
 }
 
-/// The files of connections on a daemon's machine, including those of its earlier incarnations. A client that has connected needs none.
+/// The files of connections on a daemon's machine, including those of its earlier incarnations. A
+/// client that has connected needs none.
 pub(super) fn shared_memory_files(pid: u32) -> Vec<PathBuf> {
     let base = PathBuf::from(format!("/proc/{pid}/root/dev/shm/corosync-0"));
     assert!(base.is_dir(), "the daemon keeps its files elsewhere");

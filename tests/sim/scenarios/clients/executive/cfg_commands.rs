@@ -333,7 +333,8 @@ fn a_ring_keeps_its_quorum_whatever_becomes_of_its_times() {
 
 #[test]
 fn a_reload_does_not_shorten_the_lease_of_a_ring_that_needs_a_poor_link() {
-    // Two nodes need each other for quorum, so their ring waits four times as long for its token. So does the lease.
+    // Two nodes need each other for quorum, so their ring waits four times as long for its token.
+    // So does the lease.
     let second = Duration::from_secs(1);
     let mut net = Net::administered_as(2, |node, nodes| voting(node, nodes, second));
     for (node, other) in [(2, 1), (1, 2)] {
@@ -487,7 +488,8 @@ fn a_node_is_killed_from_another_one() {
     assert_eq!(killed(net.take(3)), Some((1, "enough".to_owned())));
 }
 
-/// Nodes with quorum. Node 1 announces a pause of the last one, and it follows. Returns the answer to the announcement.
+/// Nodes with quorum. Node 1 announces a pause of the last one, and it follows. Returns the answer
+/// to the announcement.
 fn announced(nodes: u32, pause: Duration) -> (Net, Option<Result<(), ErrorKind>>) {
     let mut net = Net::administered_as(nodes, |node, nodes| {
         voting(node, nodes, Duration::from_secs(1))

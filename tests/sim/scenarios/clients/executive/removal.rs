@@ -43,7 +43,8 @@ impl Net {
             .is_some_and(|verdict| verdict.is_quorate())
     }
 
-    /// Each node that checks its file for a reload finds a good one: on nodes 3 to 5 it lists these, and on others all five.
+    /// Each node that checks its file for a reload finds a good one: on nodes 3 to 5 it lists
+    /// these, and on others all five.
     fn find_files(&mut self) -> usize {
         let mut found = 0;
         for node in self.running() {

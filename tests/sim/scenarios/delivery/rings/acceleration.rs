@@ -1,5 +1,5 @@
-//! The accelerated ring: the token leaves before the last frames of a visit. Most properties do not depend on it, so
-//! the other scenarios run with and without it.
+//! The accelerated ring: the token leaves before the last frames of a visit. Most properties do not
+//! depend on it, so the other scenarios run with and without it.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use sim::{
 
 use super::{ms, saturate};
 
-/// The number of frames sent after a token that already includes them, while all nodes send as much as they can.
+/// The number of frames sent after a token that already includes them, while all nodes send as much
+/// as they can.
 fn frames_after_the_token(case: &Case) -> u64 {
     let mut rings = Rings::formed(case);
     let senders: Vec<u32> = (1..=case.nodes).collect();
@@ -65,8 +66,8 @@ fn acceleration_comes_back_when_the_member_without_it_is_gone() {
     rings.finish();
 }
 
-/// The number of frames that all nodes send in 50 ms, if they send as much as they can. `byte_time` is the time that
-/// an interface needs for a byte.
+/// The number of frames that all nodes send in 50 ms, if they send as much as they can. `byte_time`
+/// is the time that an interface needs for a byte.
 fn places(nodes: u32, accelerated: bool, byte_time: Duration) -> u64 {
     let mut rings = Rings::formed(&Case {
         accelerated,
@@ -82,8 +83,8 @@ fn places(nodes: u32, accelerated: bool, byte_time: Duration) -> u64 {
 
 #[test]
 fn where_the_wire_is_the_limit_an_accelerated_ring_carries_half_as_much_again() {
-    // 1 and 8 Gb/s, and 50 us from node to node. Each frame leaves once for each peer, so the interfaces of all nodes
-    // work at the same time only if the token overtakes frames.
+    // 1 and 8 Gb/s, and 50 us from node to node. Each frame leaves once for each peer, so the
+    // interfaces of all nodes work at the same time only if the token overtakes frames.
     for byte_time in [8, 1].map(Duration::from_nanos) {
         for nodes in short_or(vec![2, 5], vec![2, 3, 5, 8]) {
             let (plain, accelerated) = (

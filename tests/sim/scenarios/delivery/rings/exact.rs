@@ -1,5 +1,6 @@
-//! Rings in an [exact](Case::exact) simulation: a hop always takes the same time, and the links report only what the test
-//! says. So these tests can count hops and stop a membership change at any step.
+//! Rings in an [exact](Case::exact) simulation: a hop always takes the same time, and the links
+//! report only what the test says. So these tests can count hops and stop a membership change at
+//! any step.
 
 mod hostile;
 mod nested;
@@ -132,7 +133,8 @@ impl Net {
         );
     }
 
-    /// Sends a message that is as long as `label`. The monitor chooses its content, and checks it at each delivery.
+    /// Sends a message that is as long as `label`. The monitor chooses its content, and checks it
+    /// at each delivery.
     fn send(&mut self, node: u32, guarantee: Guarantee, label: Bytes) {
         self.send_by(0, node, guarantee, label);
     }
@@ -514,8 +516,8 @@ fn a_restart_within_the_token_timeout_is_noticed_at_once() {
 
 #[test]
 fn a_restart_in_a_ring_of_two_costs_one_change() {
-    // The links report the end of the old incarnation before they report the new one. The survivor must not form a ring
-    // of one in between.
+    // The links report the end of the old incarnation before they report the new one. The survivor
+    // must not form a ring of one in between.
     let mut net = Net::new(2);
     net.run_for(secs(1));
     let old = net.crash(2);
@@ -582,8 +584,8 @@ fn what_one_survivor_has_every_survivor_gets() {
 
 #[test]
 fn a_large_message_is_whole_in_one_configuration_or_in_none() {
-    // Node 1 crashes while its large message is on its way. The same change interrupts a large message of node 2, which
-    // is then sent again from its beginning.
+    // Node 1 crashes while its large message is on its way. The same change interrupts a large
+    // message of node 2, which is then sent again from its beginning.
     let mut net = Net::new(3);
     net.run_for(secs(1));
     net.send(1, Guarantee::Agreed, vec![1; 1 << 20].into());

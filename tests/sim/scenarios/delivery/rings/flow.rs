@@ -63,8 +63,9 @@ fn a_third_sender_gets_its_fair_share_within_ten_rotations() {
     }
 }
 
-/// Checks the flow control. The frames sequenced in one rotation must not exceed the window plus one frame for each
-/// member. The token's `fcc` must equal all frames of the last rotation, including retransmissions.
+/// Checks the flow control. The frames sequenced in one rotation must not exceed the window plus
+/// one frame for each member. The token's `fcc` must equal all frames of the last rotation,
+/// including retransmissions.
 fn assert_window(rings: &Rings, since: usize, nodes: u32, window: u64) {
     let visits: Vec<&Visit> = rings.monitor.visits.iter().skip(since).collect();
     for rotation in visits.windows(nodes as usize) {
@@ -177,8 +178,8 @@ fn a_receiver_at_a_tenth_of_the_rate_slows_the_ring_down_and_stays_in_it() {
 
 #[test]
 fn a_flood_of_frames_does_not_keep_the_token_waiting() {
-    // Node 1 sends nothing, and all others send as much as they may. Node 2 receives the token from node 1 among their
-    // frames.
+    // Node 1 sends nothing, and all others send as much as they may. Node 2 receives the token from
+    // node 1 among their frames.
     for like in cases([3, 5, 8, 17]) {
         let (nodes, case) = (like.nodes, like);
         let mut rings = Rings::formed(&case);

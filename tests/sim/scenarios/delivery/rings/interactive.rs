@@ -1,4 +1,5 @@
-//! Clients that wait for each of their messages, beside clients that stream: no stream keeps them waiting for long.
+//! Clients that wait for each of their messages, beside clients that stream: no stream keeps them
+//! waiting for long.
 
 use std::time::Duration;
 
@@ -18,8 +19,9 @@ fn wide(case: &Case) -> Rings {
     Rings::formed(&case)
 }
 
-/// A client on node 1 sends `count` messages of so many bytes, each when it has got the one before. `stream` gets the number of each step
-/// meanwhile. Returns the longest round trip, without the first four: they show the node how the client sends.
+/// A client on node 1 sends `count` messages of so many bytes, each when it has got the one before.
+/// `stream` gets the number of each step meanwhile. Returns the longest round trip, without the
+/// first four: they show the node how the client sends.
 fn converse(
     rings: &mut Rings,
     count: u32,
@@ -109,8 +111,9 @@ fn on_a_full_network_an_interactive_program_waits_for_two_rotations_and_the_netw
         println!(
             "{alone:.0} frames a second alone, {beside:.0} beside round trips of at most {longest:?}"
         );
-        // Congestion control keeps a rotation near 5 ms, and the frames before the message may follow the token by as much.
-        // If the streams fill `window_size`, a longer message needs two visits.
+        // Congestion control keeps a rotation near 5 ms, and the frames before the message may
+        // follow the token by as much. If the streams fill `window_size`, a longer message needs
+        // two visits.
         assert!(
             longest <= Some(ms(if bytes > FRAME_BYTES { 24 } else { 12 })),
             "{longest:?}"

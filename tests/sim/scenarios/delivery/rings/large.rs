@@ -100,7 +100,8 @@ fn a_member_that_joins_in_the_middle_of_a_large_message_gets_all_of_it_or_nothin
         rings.start(case.nodes);
         rings.finish();
         for id in ids {
-            // All members of the configuration of the last fragment have the whole message: see `Monitor::all_delivered`.
+            // All members of the configuration of the last fragment have the whole message: see
+            // `Monitor::all_delivered`.
             assert!(
                 (1..case.nodes).all(|node| rings.monitor.delivered_at(node, id).is_some()),
                 "{case:?}"
@@ -133,8 +134,8 @@ fn half_a_large_message_of_a_crashed_sender_is_not_delivered() {
 
 #[test]
 fn a_sender_that_dies_anywhere_in_a_visit_leaves_the_survivors_in_agreement() {
-    // The sender crashes after each possible number of frames: before, between and after its sequenced frames and its
-    // token.
+    // The sender crashes after each possible number of frames: before, between and after its
+    // sequenced frames and its token.
     for like in cases([2, 3, 5, 8]) {
         let nodes = like.nodes;
         for frames in sample(0..40) {

@@ -28,8 +28,9 @@ fn ring(nodes: u32, delay: Duration, loss: u32) -> Rings {
     rings
 }
 
-/// The senders send single messages at random times, each so many in a second. Returns the median time until another node has
-/// delivered one, in one-way delays. The first three seconds do not count.
+/// The senders send single messages at random times, each so many in a second. Returns the median
+/// time until another node has delivered one, in one-way delays. The first three seconds do not
+/// count.
 fn median_latency(rings: &mut Rings, senders: &[u32], per_second: u32) -> f64 {
     let (mut rng, start, mut sent) = (rings.rng().fork(), rings.now(), Vec::new());
     let interval = Duration::from_secs(1) / per_second / senders.len() as u32;
@@ -119,7 +120,8 @@ fn distant_members_that_take_turns_wait_half_a_rotation() {
     }
 }
 
-/// The share of a port's rate that `copies` of the ring's new frames fill, and the longest rotation from the start of the load on.
+/// The share of a port's rate that `copies` of the ring's new frames fill, and the longest rotation
+/// from the start of the load on.
 fn load(rings: &mut Rings, senders: &[u32], port: Port, copies: u32) -> (f64, Duration) {
     let since = rings.monitor.visits.len();
     saturate(rings, senders, ms(1_500));
@@ -165,7 +167,8 @@ fn the_ring_fills_a_slow_port_and_keeps_its_queue_short() {
                     "{port:?}, {delay:?}, {senders:?} of {nodes}: {share:.2}, rotation {longest:?}"
                 );
                 println!("{result}");
-                // At 100 Mbit/s, `window_size` limits a distant ring, and a single batch overflows the short queue.
+                // At 100 Mbit/s, `window_size` limits a distant ring, and a single batch overflows
+                // the short queue.
                 let least = if megabits == 100 && (delay > HOP || queue_bytes < 100_000) {
                     0.3
                 } else {

@@ -70,7 +70,8 @@ fn five_hundred_frames_lost_in_a_row_are_repaired_in_five_rotations() {
             .unwrap_or_else(|| panic!("{case:?}: not repaired"));
         let hops = rings.monitor.visits.last().expect("a busy ring").token_seq - visit.token_seq;
         let rotations = hops.div_ceil(u64::from(nodes));
-        // Each node that has the frames retransmits as much as it may in a visit, so a small ring needs more rotations.
+        // Each node that has the frames retransmits as much as it may in a visit, so a small ring
+        // needs more rotations.
         let bound = (500_u64.div_ceil(17 * u64::from(nodes - 1)) + 2).max(5);
         assert!(rotations <= bound, "{case:?}: {rotations} rotations");
         rings.finish();
@@ -114,14 +115,14 @@ fn two_nodes_that_lack_different_halves_are_both_served_and_nothing_is_sent_more
     });
 }
 
-/// A little less than the duration of a rotation in an idle ring. The difference allows for the time of sending a
-/// batch.
+/// A little less than the duration of a rotation in an idle ring. The difference allows for the
+/// time of sending a batch.
 fn rotation(nodes: u32) -> Duration {
     HOP * nodes * 3 / 4
 }
 
-/// Checks requests for retransmission. A node may request only frames that were sequenced when it last passed the token
-/// on, so each request is at least one rotation old.
+/// Checks requests for retransmission. A node may request only frames that were sequenced when it
+/// last passed the token on, so each request is at least one rotation old.
 fn assert_requests(rings: &Rings, since: usize, nodes: u32) {
     let visits: Vec<&Visit> = rings.monitor.visits.iter().skip(since).collect();
     for rotation in visits.windows(nodes as usize + 1) {
@@ -159,7 +160,8 @@ fn frames_that_overtake_each_other_within_a_rotation_are_not_asked_for() {
             }
             rings.run_until_delivered(ms(2000));
             let counts = rings.monitor.counts;
-            // Until the token has shown the backlog, each member requests short gaps in the first batch directly.
+            // Until the token has shown the backlog, each member requests short gaps in the first
+            // batch directly.
             assert!(
                 nacked.get() <= 17 * u64::from(nodes - 1),
                 "{case:?}: {nacked:?}"

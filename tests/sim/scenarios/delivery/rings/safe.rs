@@ -1,5 +1,5 @@
-//! Safe delivery: when a node delivers a safe message, all members must hold it. [`Monitor`](sim::rings::Monitor) checks
-//! each delivery at once.
+//! Safe delivery: when a node delivers a safe message, all members must hold it.
+//! [`Monitor`](sim::rings::Monitor) checks each delivery at once.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use super::{FRAME_BYTES, each_sends, ms};
 fn safe_and_agreed_messages_mix_and_agreed_ones_wait_behind_safe_ones_only() {
     matrix(|case| {
         let mut rings = Rings::formed(&case);
-        // With more loss the ring may change. During a change, agreed messages may wait for other reasons.
+        // With more loss the ring may change. During a change, agreed messages may wait for other
+        // reasons.
         rings.monitor.prompt = case.tolerates_loss();
         rings.pace(case.nodes, Duration::from_micros(60), 256 << 10);
         let mut rng = rings.rng().fork();
@@ -46,8 +47,9 @@ fn safe_and_agreed_messages_mix_and_agreed_ones_wait_behind_safe_ones_only() {
 
 #[test]
 fn one_that_catches_up_does_not_vouch_for_another_that_still_lags() {
-    // The node that lowered the token's aru raises it again. Meanwhile another node, which had no reason to lower it
-    // then, misses a later sequence number. The test tries all pairs of nodes and all numbers of lost copies.
+    // The node that lowered the token's aru raises it again. Meanwhile another node, which had no
+    // reason to lower it then, misses a later sequence number. The test tries all pairs of nodes
+    // and all numbers of lost copies.
     for like in cases(short_or(vec![3], vec![3, 5])) {
         let nodes = like.nodes;
         for (one, other) in (1..=nodes).flat_map(|one| (1..=nodes).map(move |other| (one, other))) {
@@ -91,7 +93,8 @@ fn one_that_catches_up_does_not_vouch_for_another_that_still_lags() {
 
 #[test]
 fn a_safe_message_on_an_idle_ring_is_delivered_in_four_rotations() {
-    // One rotation for the token to arrive, two to prove that the message is stable, and the token's way to the sender.
+    // One rotation for the token to arrive, two to prove that the message is stable, and the
+    // token's way to the sender.
     for like in cases([2, 3, 5, 8, 17]) {
         let nodes = like.nodes;
         for sender in 1..=nodes {
@@ -109,8 +112,8 @@ fn a_safe_message_on_an_idle_ring_is_delivered_in_four_rotations() {
 
 #[test]
 fn safe_costs_at_most_one_and_a_half_rotations_more_than_agreed_on_a_loaded_ring() {
-    // The same messages are sent at the same times, once all agreed and once all safe. The cost is the average time
-    // from sending to delivery at each node, in rotations of the token.
+    // The same messages are sent at the same times, once all agreed and once all safe. The cost is
+    // the average time from sending to delivery at each node, in rotations of the token.
     for case in cases([2, 3, 5, 8]).filter(|case| !case.accelerated) {
         for load in [Load::Some, Load::Much, Load::More] {
             let agreed = measure(&case, load, Guarantee::Agreed);

@@ -1,4 +1,5 @@
-//! Outdated frames: from older rings, from failed attempts to form a ring, and joins from before the installation.
+//! Outdated frames: from older rings, from failed attempts to form a ring, and joins from before
+//! the installation.
 
 use std::{
     cell::{Cell, RefCell},
@@ -20,8 +21,8 @@ fn survivors(case: &Case) -> Vec<u32> {
     (1..case.nodes).collect()
 }
 
-/// The last node crashes while all nodes send. Each frame that `late` selects arrives at once, and again after 3 and 6
-/// seconds. The copies must not change the survivors' ring.
+/// The last node crashes while all nodes send. Each frame that `late` selects arrives at once, and
+/// again after 3 and 6 seconds. The copies must not change the survivors' ring.
 fn late_frames(case: &Case, late: fn(&Passing<'_>) -> bool) {
     let mut rings = Rings::formed(case);
     let repeated = Rc::new(RefCell::new(0));
@@ -81,8 +82,8 @@ fn everything_of_an_older_ring_may_come_late() {
     matrix_from(3, |case| late_frames(&case, |_| true));
 }
 
-/// Attempts to form a ring fail, because each attempt's commit token is lost on some hop. Commit tokens are also
-/// duplicated and reordered.
+/// Attempts to form a ring fail, because each attempt's commit token is lost on some hop. Commit
+/// tokens are also duplicated and reordered.
 #[test]
 fn commit_tokens_of_failed_attempts_come_again_and_again() {
     matrix_from(3, |case| {
@@ -94,7 +95,8 @@ fn commit_tokens_of_failed_attempts_come_again_and_again() {
                 if !matches!(passing.frame, Frame::CommitToken(_)) {
                     return Fate::Pass;
                 }
-                // For four seconds, most commit tokens of this node are lost. The others are duplicated with delays.
+                // For four seconds, most commit tokens of this node are lost. The others are
+                // duplicated with delays.
                 if passing.from == lost_from
                     && passing.now.since(start) < ms(4000)
                     && rng.chance(900)
@@ -143,8 +145,8 @@ fn joins_lost_at_a_third_delay_a_common_start_but_do_not_prevent_it() {
 
 #[test]
 fn the_only_holder_of_a_message_dies_while_the_ring_recovers() {
-    // Only the second-to-last node receives what the last node sends. Then the last node crashes, and during the
-    // recovery the second-to-last one crashes, too.
+    // Only the second-to-last node receives what the last node sends. Then the last node crashes,
+    // and during the recovery the second-to-last one crashes, too.
     matrix_from(4, |case| {
         for frames in sample(0..12) {
             let mut rings = Rings::formed(&case);

@@ -70,8 +70,8 @@ fn a_ring_where_every_token_is_lost_once_on_every_hop_goes_on_slowly() {
     });
 }
 
-/// Each token arrives one to five times more, up to three rotations late. Sequenced frames are lost at the rate
-/// `data_lost`, per 1,000.
+/// Each token arrives one to five times more, up to three rotations late. Sequenced frames are lost
+/// at the rate `data_lost`, per 1,000.
 fn repeat_tokens(rings: &mut Rings, nodes: u32, data_lost: u32) {
     let mut rng = rings.rng().fork();
     let late = Duration::from_micros(60) * nodes * 3;
@@ -125,8 +125,8 @@ fn an_idle_ring_is_quiet_although_every_token_comes_many_times() {
 
 #[test]
 fn a_token_that_comes_again_and_again_does_not_hide_that_the_ring_is_lost() {
-    // One node has crashed, and its last token arrives at its successor every 50 ms. In a ring of two, no other node
-    // can detect the loss.
+    // One node has crashed, and its last token arrives at its successor every 50 ms. In a ring of
+    // two, no other node can detect the loss.
     for (nodes, dead, successor) in [(2, 1, 2), (5, 3, 4)] {
         let case = Case::of(nodes);
         let mut rings = Rings::formed(&case);
@@ -203,7 +203,8 @@ fn tokens_of_an_older_ring_are_dropped() {
         rings.run_for(ms(5000));
         each_sends(&mut rings, 20, Guarantee::Safe);
         rings.run_until_delivered(ms(1000));
-        // The ring is idle and holds its token, so every frame from here on is caused by the old tokens.
+        // The ring is idle and holds its token, so every frame from here on is caused by the old
+        // tokens.
         rings.run_for(ms(1000));
         let before = rings.monitor.counts;
         for (from, to, bytes) in old.borrow().iter().filter(|(_, to, _)| *to != nodes) {

@@ -1,4 +1,5 @@
-//! Short plans, each for one rule. They are tests of their own, and the mutation tests use them, too.
+//! Short plans, each for one rule. They are tests of their own, and the mutation tests use them,
+//! too.
 
 use std::time::Duration;
 
@@ -41,7 +42,8 @@ pub(crate) fn votes_that_would_end_quorum_are_refused() {
     assert_eq!(tally.of("config set", "refused"), 1, "{tally}");
 }
 
-/// The partition keeps the decision from some nodes. Then the majority makes another change, with the same version.
+/// The partition keeps the decision from some nodes. Then the majority makes another change, with
+/// the same version.
 pub(crate) fn a_change_that_is_cut_at_its_decision_is_reported_truly_and_settles() {
     let mut tally = Tally::default();
     for (on, other, cut) in cuts_at_the_decision() {
@@ -127,7 +129,8 @@ pub(crate) fn a_removal_that_loses_power_before_its_votes_are_stored_settles() {
     }
 }
 
-/// One node may be alone in knowing the decision. After its restart it does not reach the removed node any more.
+/// One node may be alone in knowing the decision. After its restart it does not reach the removed
+/// node any more.
 pub(crate) fn a_removal_that_only_one_node_knows_to_be_decided_settles() {
     for (alone, step) in (1..3).flat_map(|alone| (0..20).map(move |step| (alone, step))) {
         let cut = cut(Stage::Store, 2, 400 * step, Fault::Partition(1 << alone));
@@ -142,7 +145,8 @@ pub(crate) fn a_removal_that_only_one_node_knows_to_be_decided_settles() {
     }
 }
 
-/// Node 2 is gone before node 3 can write the file, so the first reload that would apply it is refused.
+/// Node 2 is gone before node 3 can write the file, so the first reload that would apply it is
+/// refused.
 pub(crate) fn a_list_that_waits_applies_although_a_disk_was_full() {
     let full = cut(Stage::Apply, 1, 0, Fault::FullEtc);
     holds(
@@ -166,7 +170,8 @@ pub(crate) fn the_node_with_most_of_the_votes_can_be_removed() {
     assert_eq!(tally.of("node remove (running)", "applied"), 1, "{tally}");
 }
 
-/// Nodes 1 and 2 are away while node 2 is removed and a new node comes. Then node 1 meets node 2 before the others.
+/// Nodes 1 and 2 are away while node 2 is removed and a new node comes. Then node 1 meets node 2
+/// before the others.
 pub(crate) fn an_outdated_node_that_meets_a_removed_one_finds_the_cluster() {
     let away = fault(0, Fault::Partition(0b11), 9000);
     holds(
@@ -179,7 +184,8 @@ pub(crate) fn an_outdated_node_that_meets_a_removed_one_finds_the_cluster() {
     );
 }
 
-/// Node 3 is away while node 4 comes, and until its removal is interrupted. So no file of node 3 lists that voter.
+/// Node 3 is away while node 4 comes, and until its removal is interrupted. So no file of node 3
+/// lists that voter.
 pub(crate) fn a_node_that_has_never_listed_a_voter_reaches_it() {
     let mut tally = Tally::default();
     for step in 0..8 {
@@ -211,7 +217,8 @@ pub(crate) fn an_edit_on_one_node_stays_there() {
     holds(3, &[(0, Step::Edit(0, edit))]);
 }
 
-/// Partitions of one node around the last verdict, each with the node on which the command runs and a node of the majority.
+/// Partitions of one node around the last verdict, each with the node on which the command runs and
+/// a node of the majority.
 fn cuts_at_the_decision() -> impl Iterator<Item = (usize, usize, Step)> {
     (0..3).flat_map(|alone| {
         let (other, partition) = ((alone + 1) % 3, Fault::Partition(1 << alone));

@@ -1,4 +1,5 @@
-//! Carries out the steps of a plan as the tools do (`tools/src/ctl`, `daemon/src/join`), and records what they report.
+//! Carries out the steps of a plan as the tools do (`tools/src/ctl`, `daemon/src/join`), and
+//! records what they report.
 
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ pub(super) struct Administrator {
     pub(super) forces: Vec<usize>,
     /// The machines that have lost a disk.
     pub(super) lost: Vec<usize>,
-    /// The machines that may join if they are listed and blank. One that has removed its own file may not.
+    /// The machines that may join if they are listed and blank. One that has removed its own file
+    /// may not.
     may_join: [bool; MACHINES],
     /// Force was used while a disk was full, so a restart may undo it.
     pub(super) is_force_unstored: bool,
@@ -415,7 +417,8 @@ impl Administrator {
         let before = self.file(on)?;
         let mut file = changed(before, edit.change)?;
         file.version += u8::from(edit.raises_version);
-        // Machines without any record found a cluster of their own if they are a majority of their file.
+        // Machines without any record found a cluster of their own if they are a majority of their
+        // file.
         let is_new = |machine: &usize| {
             self.world.nodes()[*machine]
                 .disk
@@ -500,8 +503,8 @@ impl Administrator {
         self.world.machines.all[machine].files.set_config(file);
     }
 
-    /// Forces quorum, with the care that the manual demands: all other machines are switched off first, and no fault
-    /// strikes meanwhile. Returns the result for the tally.
+    /// Forces quorum, with the care that the manual demands: all other machines are switched off
+    /// first, and no fault strikes meanwhile. Returns the result for the tally.
     pub(super) fn force(&mut self, on: usize, by: ForceBy) -> &'static str {
         let start = self.world.now();
         self.world.cancel_cuts();
@@ -543,7 +546,8 @@ impl Administrator {
             let is_removal = file
                 .and_then(|file| self.distribute("node remove --force", on, file, (None, true)))
                 .is_some();
-            // The file of a join has no rank yet, so a forced change with the same version does not replace it.
+            // The file of a join has no rank yet, so a forced change with the same version does not
+            // replace it.
             let has_no_rank = |machine: usize| {
                 self.file(machine).is_some()
                     && self.world.nodes()[machine]

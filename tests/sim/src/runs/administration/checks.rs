@@ -86,7 +86,8 @@ impl Administrator {
         }
     }
 
-    /// A file that was edited on one machine reaches no other, unless that one has had quorum alone.
+    /// A file that was edited on one machine reaches no other, unless that one has had quorum
+    /// alone.
     pub(super) fn watch_edits(&mut self) {
         for (on, file) in self.lone_edits.clone() {
             let is_like = |made: &&Made| {
@@ -235,7 +236,8 @@ impl Administrator {
         }
     }
 
-    /// Whether the last file does not descend from a file, although the administrator has not overwritten that.
+    /// Whether the last file does not descend from a file, although the administrator has not
+    /// overwritten that.
     fn is_lost(&self, serial: u8, last: u8) -> bool {
         let made = |serial: u8| self.made[usize::from(serial)];
         let mut line = std::iter::successors(Some(last), |serial| made(*serial).parent);

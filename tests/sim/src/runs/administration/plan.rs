@@ -1,7 +1,7 @@
 //! What an administrator does in one run, and which faults strike meanwhile.
 //!
-//! Steps name machines by index. If that machine does not fit the step when its time comes, the next one that does is
-//! taken. So a plan stays meaningful when steps are left out.
+//! Steps name machines by index. If that machine does not fit the step when its time comes, the
+//! next one that does is taken. So a plan stays meaningful when steps are left out.
 
 use std::time::Duration;
 
@@ -36,7 +36,8 @@ pub enum Step {
     Edit(usize, HandEdit),
     /// The administrator restores the files that the last edit has replaced.
     TakeBack(Then),
-    /// The administrator switches off all machines outside the ring of this one, and forces quorum there.
+    /// The administrator switches off all machines outside the ring of this one, and forces quorum
+    /// there.
     Force(usize, ForceBy),
     /// A machine is lost with its disk.
     Lose(usize),
@@ -112,7 +113,8 @@ pub enum Then {
 }
 
 impl Plan {
-    /// A cluster of so many nodes with one vote each, and these steps, each with its time in milliseconds.
+    /// A cluster of so many nodes with one vote each, and these steps, each with its time in
+    /// milliseconds.
     pub fn of(nodes: usize, steps: &[(u64, Step)]) -> Self {
         let steps: Vec<_> = steps
             .iter()
@@ -144,7 +146,8 @@ impl Plan {
         plan.file.last_man_standing = rng.chance(100);
         plan.disk_max = Duration::from_millis(*rng.pick(&[1, 3, 30]));
         plan.loss = *rng.pick(&[0, 0, 0, 10]);
-        // Each run has only some kinds of steps, so that these meet more often (Groce et al. 2012, "Swarm Testing").
+        // Each run has only some kinds of steps, so that these meet more often (Groce et al. 2012,
+        // "Swarm Testing").
         let kinds = some(&mut rng, &KINDS);
         let faults = some(&mut rng, &FAULTS);
         let mut draw = Draw {

@@ -1,13 +1,18 @@
-//! The end of a run: all faults end, the administrator finishes what is unfinished, and the cluster must come to rest.
+//! The end of a run: all faults end, the administrator finishes what is unfinished, and the cluster
+//! must come to rest.
 //!
 //! The administrator repairs nothing. These things are unfinished work, and nothing else is done:
 //!
-//! - Machines that were switched off for force are switched on, one at a time. One that could have quorum alone, or has a
-//!   key that the forced nodes never got, is replaced.
-//! - A listed machine without files joins. So does one whose file lists none of the members: it cannot reach them.
-//! - If a file that was written by hand is not on all nodes yet, or was not reloaded, one file is copied to all and reloaded.
-//! - A removed machine that has returned is stopped, if it keeps a node outside that no longer knows it.
-//! - If lost disks had half of the votes, quorum is forced. That includes the votes of a removal that was not complete.
+//! - Machines that were switched off for force are switched on, one at a time. One that could have
+//!   quorum alone, or has a key that the forced nodes never got, is replaced.
+//! - A listed machine without files joins. So does one whose file lists none of the members: it
+//!   cannot reach them.
+//! - If a file that was written by hand is not on all nodes yet, or was not reloaded, one file is
+//!   copied to all and reloaded.
+//! - A removed machine that has returned is stopped, if it keeps a node outside that no longer
+//!   knows it.
+//! - If lost disks had half of the votes, quorum is forced. That includes the votes of a removal
+//!   that was not complete.
 
 use std::time::Duration;
 
@@ -152,7 +157,8 @@ impl Administrator {
         self.tally.count("finished at the end", result);
     }
 
-    /// Whether a listed node has or uses a file that was written by hand, while not all have and use it.
+    /// Whether a listed node has or uses a file that was written by hand, while not all have and
+    /// use it.
     fn has_unfinished_edit(&self, on: usize, file: ConfigFile) -> bool {
         let mut concerned: Vec<usize> = file
             .listed()
@@ -169,8 +175,8 @@ impl Administrator {
             || files.clone().any(is_by_hand) && files.clone().any(|other| other != file)
     }
 
-    /// Copies one file to all nodes, reloads it, and stops the daemons that it lacks. If the edit lacks nodes that are still
-    /// voters, that part is taken back.
+    /// Copies one file to all nodes, reloads it, and stops the daemons that it lacks. If the edit
+    /// lacks nodes that are still voters, that part is taken back.
     fn finish_edit(&mut self, on: usize, mut file: ConfigFile) {
         self.owes_reload = false;
         for machine in self.voters(on) {
@@ -216,7 +222,8 @@ impl Administrator {
         self.world.leave_node(machine);
     }
 
-    /// A member that a file removes, while a node that already uses this file is outside of the ring.
+    /// A member that a file removes, while a node that already uses this file is outside of the
+    /// ring.
     fn obstructing(&self, on: usize) -> Option<usize> {
         let members = self.members(on);
         let is_used_outside = |file: &ConfigFile| {
@@ -230,8 +237,9 @@ impl Administrator {
         files.find_map(|file| members.iter().copied().find(|member| !file.lists(*member)))
     }
 
-    /// Whether a disk knows a voter set in which lost disks, and machines that are off for force, have half of the votes. After
-    /// a loss, so do removed machines that are outside of the ring: they may not know the addresses of its members.
+    /// Whether a disk knows a voter set in which lost disks, and machines that are off for force,
+    /// have half of the votes. After a loss, so do removed machines that are outside of the ring:
+    /// they may not know the addresses of its members.
     fn lacks_disks(&self, file: ConfigFile) -> bool {
         let is_fenced = |machine: &usize| self.world.machines.all[*machine].is_fenced;
         let is_removed = |machine: &usize| {
@@ -250,7 +258,8 @@ impl Administrator {
             || (0..MACHINES).all(|disk| is_fenced(&disk) || self.number(disk).is_none())
     }
 
-    /// Whether a member's file removes another member, and lost disks had half of the votes that would remain.
+    /// Whether a member's file removes another member, and lost disks had half of the votes that
+    /// would remain.
     pub(super) fn has_lost_half(&self, on: usize) -> bool {
         let members = self.members(on);
         members
@@ -268,7 +277,8 @@ impl Administrator {
             })
     }
 
-    /// Whether two machines cannot agree on a key, because force has revived a node that was removed before a rotation.
+    /// Whether two machines cannot agree on a key, because force has revived a node that was
+    /// removed before a rotation.
     fn has_unknown_key(&self, machine: usize, on: usize) -> bool {
         let [one, other] = [machine, on].map(|machine| &self.world.machines.all[machine].files);
         let knows = |files: &Files, other: &Files| {

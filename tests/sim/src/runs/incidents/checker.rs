@@ -1,4 +1,5 @@
-//! Holds every typed statement of a diagnosis against the injected faults, and against the true states of the nodes.
+//! Holds every typed statement of a diagnosis against the injected faults, and against the true
+//! states of the nodes.
 
 use api::NetworkFault;
 use diagnosis::{Action, Cause, Diagnosis, Effect, EffectKind, Facts, Incident, Measure, Problem};
@@ -8,7 +9,8 @@ use super::{
     trial::{ALIVE_MS, DEVICE_TIMEOUT_MS, Sample, Trial},
 };
 
-/// A time may be wrong by this much: a silence is noticed only after the timeout, and an idle ring holds its token.
+/// A time may be wrong by this much: a silence is noticed only after the timeout, and an idle ring
+/// holds its token.
 const ERROR_MS: i64 = 1_300;
 
 /// Nodes need this long to notice the end of a fault, and to connect again.
@@ -37,7 +39,8 @@ struct Checker<'a> {
     diagnosis: &'a Diagnosis,
 }
 
-/// The time that a statement is about. `None`: it does not say when it began, or says that it continues.
+/// The time that a statement is about. `None`: it does not say when it began, or says that it
+/// continues.
 #[derive(Clone, Copy)]
 struct Period {
     start: Option<i64>,
@@ -59,7 +62,8 @@ pub(super) fn check(trial: &Trial, facts: &Facts, diagnosis: &Diagnosis) -> Chec
             .map_err(|error| format!("incident \"{}\": {error}", incident.problem))?;
     }
     for finding in &diagnosis.findings {
-        // A finding that continues is about the present. Its start is that of an incident, which was checked above.
+        // A finding that continues is about the present. Its start is that of an incident, which
+        // was checked above.
         let start = finding.start_ms.filter(|_| finding.end_ms.is_some());
         let its = diagnosis
             .incidents
@@ -91,8 +95,8 @@ impl Checker<'_> {
         ms - self.diagnosis.now_ms + self.trial.now
     }
 
-    /// Nothing can tell for how long a machine was off if its clock was set meanwhile, unless other clocks outvote it. Times
-    /// from before that are exempt, if the diagnosis marks them.
+    /// Nothing can tell for how long a machine was off if its clock was set meanwhile, unless other
+    /// clocks outvote it. Times from before that are exempt, if the diagnosis marks them.
     fn is_unknowable(&self, ms: i64) -> bool {
         let faults = || self.trial.plan.faults.iter();
         let was_off = |step: &Fault| {

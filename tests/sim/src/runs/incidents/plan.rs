@@ -1,4 +1,5 @@
-//! The faults of one incident. Times are milliseconds since the start of the cluster, and nodes are ids.
+//! The faults of one incident. Times are milliseconds since the start of the cluster, and nodes are
+//! ids.
 
 use std::collections::BTreeSet;
 
@@ -179,7 +180,8 @@ impl Plan {
         }
     }
 
-    /// Draws a cluster and an incident. A fifth of them have two faults, and a third have clocks that are wrong or jump.
+    /// Draws a cluster and an incident. A fifth of them have two faults, and a third have clocks
+    /// that are wrong or jump.
     pub fn draw(rng: &mut Rng) -> Self {
         let name = if rng.chance(170) {
             "two faults"
@@ -255,7 +257,8 @@ impl Plan {
         plan
     }
 
-    /// When the diagnosis is scored: shortly before the first fault ends for the last time, and well after all have ended.
+    /// When the diagnosis is scored: shortly before the first fault ends for the last time, and
+    /// well after all have ended.
     pub(super) fn moments(&self) -> [i64; 2] {
         let real = || {
             self.faults

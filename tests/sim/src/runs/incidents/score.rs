@@ -1,8 +1,9 @@
 //! Decides whether the first statement of a diagnosis is the true cause.
 //!
-//! It must name the injected fault, at its place. It may leave the cause open only if no node that has answered can tell: then
-//! it must say which nodes are silent, or reject packets. With two faults, either counts. Once a single fault is over, the
-//! history must have it as one incident, with exactly its nodes or paths.
+//! It must name the injected fault, at its place. It may leave the cause open only if no node that
+//! has answered can tell: then it must say which nodes are silent, or reject packets. With two
+//! faults, either counts. Once a single fault is over, the history must have it as one incident,
+//! with exactly its nodes or paths.
 
 use api::NetworkFault;
 use diagnosis::{Cause, Diagnosis, Facts, Nodes, Problem, Severity};
@@ -21,8 +22,8 @@ pub(super) enum Verdict {
     Named,
 }
 
-/// `is_over`: all faults have ended, and the newest incident counts instead of the first finding. `None`: the fault may have
-/// left no trace that this node could find.
+/// `is_over`: all faults have ended, and the newest incident counts instead of the first finding.
+/// `None`: the fault may have left no trace that this node could find.
 pub(super) fn score(
     trial: &Trial,
     facts: &Facts,

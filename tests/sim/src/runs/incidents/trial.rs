@@ -1,5 +1,5 @@
-//! Plays a plan in the simulator, with the parts of the daemon that the simulator lacks: the system clock, the history on the
-//! disk, the kernel's view of the network, and corosync-qdevice.
+//! Plays a plan in the simulator, with the parts of the daemon that the simulator lacks: the system
+//! clock, the history on the disk, the kernel's view of the network, and corosync-qdevice.
 
 use std::{fmt::Write as _, time::Duration};
 
@@ -179,7 +179,8 @@ impl Trial {
             .collect()
     }
 
-    /// What a query of all members yields on a node. They answer through the ring, so only if that works.
+    /// What a query of all members yields on a node. They answer through the ring, so only if that
+    /// works.
     pub fn collect(&self, node: u32) -> Facts {
         let local = self.state(node as usize - 1);
         let ids: Vec<u32> = local

@@ -9,9 +9,10 @@ use crate::{
     world::World,
 };
 
-/// Clients send again, frequently and without a pause, and old datagrams are replayed. No ring may change meanwhile;
-/// `world/health_checks.rs` checks that. The packet numbers of links may exceed the replay window in this phase. Small
-/// clusters on a fast network reach that if their token is never held.
+/// Clients send again, frequently and without a pause, and old datagrams are replayed. No ring may
+/// change meanwhile; `world/health_checks.rs` checks that. The packet numbers of links may exceed
+/// the replay window in this phase. Small clusters on a fast network reach that if their token is
+/// never held.
 pub(super) fn work_on(world: &mut World, workload: Workload) -> Result<(), Failed> {
     world.history.settled = false;
     if world.nodes().len() <= FEW_NODES {
@@ -39,8 +40,8 @@ pub(super) fn work_on(world: &mut World, workload: Workload) -> Result<(), Faile
     world.try_finish()
 }
 
-/// Tests `wait_for_all`. All nodes stop at once, and all but one start again. They must not be quorate before the last
-/// one is present, too.
+/// Tests `wait_for_all`. All nodes stop at once, and all but one start again. They must not be
+/// quorate before the last one is present, too.
 pub(super) fn blackout(world: &mut World) -> Result<(), Failed> {
     let waits = world
         .options
@@ -81,7 +82,8 @@ pub(super) fn blackout(world: &mut World) -> Result<(), Failed> {
     world.try_finish().and_then(|()| world.try_until_quorate())
 }
 
-/// With so few nodes, a fast network carries more datagrams between two of them than the replay window holds.
+/// With so few nodes, a fast network carries more datagrams between two of them than the replay
+/// window holds.
 const FEW_NODES: usize = 3;
 /// The number of steps in this phase.
 const WORK_STEPS: usize = 200;

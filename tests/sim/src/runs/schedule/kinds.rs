@@ -276,7 +276,8 @@ fn flap(rng: &mut Rng, node: usize, token: Duration) -> Script {
     script
 }
 
-/// The first division is detected after the token timeout. The others happen while rings form and recover.
+/// The first division is detected after the token timeout. The others happen while rings form and
+/// recover.
 fn nested(rng: &mut Rng, scope: &Scope) -> Script {
     let mut script = vec![(Duration::ZERO, divide(rng))];
     let mut at = scope.token + rng.duration(Duration::ZERO..Duration::from_millis(30));
@@ -339,8 +340,9 @@ fn nested_trap(rng: &mut Rng, scope: &Scope) -> Script {
     script
 }
 
-/// A sender's large frames are lost, but its token is not, and then the sender fails. Frames that other nodes sequenced
-/// after the lost ones leave a hole at the survivors. Then a survivor is cut off during its recovery.
+/// A sender's large frames are lost, but its token is not, and then the sender fails. Frames that
+/// other nodes sequenced after the lost ones leave a hole at the survivors. Then a survivor is cut
+/// off during its recovery.
 fn nested_hole(rng: &mut Rng, scope: &Scope) -> Script {
     let node = rng.index(scope.nodes);
     let size_max = Some(150 + rng.index(300));
@@ -390,8 +392,8 @@ fn nested_hole(rng: &mut Rng, scope: &Scope) -> Script {
     script
 }
 
-/// Nodes are cut off one after the other and rejoin in another order. FoundationDB's simulator calls this swizzle
-/// clogging.
+/// Nodes are cut off one after the other and rejoin in another order. FoundationDB's simulator
+/// calls this swizzle clogging.
 fn swizzle(rng: &mut Rng, scope: &Scope) -> Script {
     let chosen: Vec<usize> = (0..scope.nodes).filter(|_| rng.chance(500)).collect();
     let (mut script, mut at) = (Script::new(), Duration::ZERO);

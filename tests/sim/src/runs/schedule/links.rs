@@ -5,10 +5,11 @@ use std::{ops::Range, time::Duration};
 use super::{Action, Timed};
 use crate::rng::Rng;
 
-/// Restricts faults of paths to single links, and adds failures of whole switches until `busy` is over.
+/// Restricts faults of paths to single links, and adds failures of whole switches until `busy` is
+/// over.
 ///
-/// In half of the schedules, all of them concern the same link. The other links then work all the time, so that these
-/// faults must not change any ring.
+/// In half of the schedules, all of them concern the same link. The other links then work all the
+/// time, so that these faults must not change any ring.
 pub fn spread(rng: &mut Rng, schedule: &mut Vec<Timed>, links: usize, busy: Duration) {
     let only = rng.chance(500).then(|| rng.index(links));
     for timed in &mut *schedule {

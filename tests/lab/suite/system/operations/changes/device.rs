@@ -1,5 +1,5 @@
-//! A stand-in for corosync-qdevice that votes for its node in every ring. It has no server, so the story decides which side
-//! has the vote.
+//! A stand-in for corosync-qdevice that votes for its node in every ring. It has no server, so the
+//! story decides which side has the vote.
 
 use std::{
     sync::mpsc::{self, TryRecvError},
@@ -33,7 +33,8 @@ impl Device {
                     Ok(_) => {}
                     Err(_) => return,
                 }
-                // A vote for a ring that has ended is refused. The next ring is among the events then.
+                // A vote for a ring that has ended is refused. The next ring is among the events
+                // then.
                 drop(latest.map(|ring| client.qdevice_poll(name.clone(), true, ring)));
             }
             // The daemon may have ended.

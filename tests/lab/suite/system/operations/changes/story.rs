@@ -1,6 +1,7 @@
 //! The steps of an administrator's story, and what a test can expect after each.
 //!
-//! Machines are numbered from 1. Each has the node id and the address of its number, unless it has replaced another one.
+//! Machines are numbered from 1. Each has the node id and the address of its number, unless it has
+//! replaced another one.
 
 use std::{
     collections::BTreeSet,
@@ -54,7 +55,8 @@ pub(super) fn listing(nodes: &[NodeNumber]) -> File {
 }
 
 impl Story {
-    /// This number of machines. Those that the file lists are a running cluster; the others have no files.
+    /// This number of machines. Those that the file lists are a running cluster; the others have no
+    /// files.
     pub(super) fn begin(machines: NodeNumber, file: &File) -> Self {
         let mut story = Self::machines(machines);
         let nodes: Vec<NodeNumber> = file.nodes.iter().map(|&(node, _)| node).collect();
@@ -64,7 +66,8 @@ impl Story {
         story
     }
 
-    /// Machines with the cluster key, but without a configuration. Their state directories can be filled up.
+    /// Machines with the cluster key, but without a configuration. Their state directories can be
+    /// filled up.
     fn machines(count: NodeNumber) -> Self {
         let mut cluster = Cluster::new(Spec {
             flavour: Flavour::Ours,
@@ -122,7 +125,8 @@ impl Story {
 
     pub(super) fn heal(&self) {
         self.cluster.network().heal();
-        // Failed address resolutions would delay the merge, and an address may belong to another machine now.
+        // Failed address resolutions would delay the merge, and an address may belong to another
+        // machine now.
         for machine in 1..=self.cluster.spec().nodes {
             self.ip(machine, "neigh flush all");
         }
@@ -168,7 +172,8 @@ impl Story {
         }
     }
 
-    /// Lets the quorum device vote for these running nodes, in any ring. A story keeps them on one side.
+    /// Lets the quorum device vote for these running nodes, in any ring. A story keeps them on one
+    /// side.
     pub(super) fn start_device(&mut self, machines: &[NodeNumber]) {
         for &machine in machines {
             self.devices
@@ -194,7 +199,8 @@ impl Story {
         self.run(machines[0], "corosync-cfgtool -R")
     }
 
-    /// Runs `corosyncctl config edit` with an editor that changes nodes and quorum settings to those of `file`.
+    /// Runs `corosyncctl config edit` with an editor that changes nodes and quorum settings to
+    /// those of `file`.
     pub(super) fn edit(&self, machine: NodeNumber, file: &File) -> Answer {
         const NET: &str = "[quorum.device.net]";
         let present = self.file(machine);
@@ -230,7 +236,8 @@ impl Story {
         answer
     }
 
-    /// Runs `corosyncctl node add` on a member, and returns a standard input that has the invitation.
+    /// Runs `corosyncctl node add` on a member, and returns a standard input that has the
+    /// invitation.
     pub(super) fn invite(&self, member: NodeNumber, name: &str) -> PipeReader {
         let text = self
             .run(member, &format!("corosyncctl node add {name}"))
@@ -273,8 +280,8 @@ impl Story {
         fs::read_to_string(self.cluster.node(machine).config()).unwrap_or_default()
     }
 
-    /// Waits until the machines form these rings and nothing is in progress. Running machines that are not named have no
-    /// quorum. Returns the view of the first machine.
+    /// Waits until the machines form these rings and nothing is in progress. Running machines that
+    /// are not named have no quorum. Returns the view of the first machine.
     ///
     /// # Panics
     /// At once if two settled rings have quorum, and after [`HANG`] if the rings are still others.
@@ -321,7 +328,8 @@ impl Story {
             .expect("the ring has a member")
     }
 
-    /// Waits until these machines are one ring in which each has a vote, no other vote is expected, and no change waits.
+    /// Waits until these machines are one ring in which each has a vote, no other vote is expected,
+    /// and no change waits.
     #[track_caller]
     pub(super) fn expect_whole(&mut self, machines: &[NodeNumber]) {
         let votes = machines.len() + usize::from(!self.devices.is_empty());
@@ -455,7 +463,8 @@ impl Answer {
         );
     }
 
-    /// For a step that may be accepted or refused, because the story checks what follows in either case.
+    /// For a step that may be accepted or refused, because the story checks what follows in either
+    /// case.
     pub(super) fn is_accepted(&self) -> bool {
         self.is_success
     }

@@ -37,8 +37,9 @@ pub(super) struct Ring {
     waits: Option<bool>,
 }
 
-/// The views of these machines, and whether they are settled: all members of each ring agree, nothing is on its way, and
-/// nothing has changed while a message of each member has gone round its ring.
+/// The views of these machines, and whether they are settled: all members of each ring agree,
+/// nothing is on its way, and nothing has changed while a message of each member has gone round its
+/// ring.
 pub(super) fn look(network: &Network, machines: &[NodeNumber]) -> (Vec<View>, bool) {
     let ask = || -> Vec<View> {
         let view =

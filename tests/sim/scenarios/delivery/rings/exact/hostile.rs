@@ -5,8 +5,8 @@ use protocol::wire::{RetransmitRange, Seq};
 
 use super::*;
 
-/// Node 2 of an installed ring of two, with the other member, the ring's id, and the time. Node 2 never holds the
-/// token. Node 1 has crashed and does not answer.
+/// Node 2 of an installed ring of two, with the other member, the ring's id, and the time. Node 2
+/// never holds the token. Node 1 has crashed and does not answer.
 fn ring_of_two() -> (Ring, Member, RingId, Instant) {
     let mut net = Net::new(2);
     net.run_for(Duration::from_millis(100));
@@ -53,9 +53,10 @@ fn a_token_at_the_end_of_all_numbers_is_passed_on() {
 
 #[test]
 fn requests_that_no_member_can_serve_end_with_the_recovery_they_were_made_for() {
-    // A member has requested many old frames, and then they arrived late by themselves. The member is complete, the
-    // ring is installed, and the requests are still on the token. If they were passed on for ever, the ring would never
-    // be idle, and a full list would leave no room for new requests.
+    // A member has requested many old frames, and then they arrived late by themselves. The member
+    // is complete, the ring is installed, and the requests are still on the token. If they were
+    // passed on for ever, the ring would never be idle, and a full list would leave no room for new
+    // requests.
     let (mut ring, from, id, now) = ring_of_two();
     let old = RingId {
         nonce: !id.nonce,
@@ -140,7 +141,8 @@ fn run_until_commit(net: &mut Net, node: u32) {
 
 #[test]
 fn a_commit_token_comes_from_the_predecessor_or_not_at_all() {
-    // Node 1 proposes a ring of three. Node 3 gets the proposal from node 1 itself, before node 2 has added its report.
+    // Node 1 proposes a ring of three. Node 3 gets the proposal from node 1 itself, before node 2
+    // has added its report.
     let phase_after_proposal_from = |sender| {
         let mut net = Net::new(3);
         run_until_commit(&mut net, 1);
@@ -193,7 +195,8 @@ fn only_the_next_member_can_say_that_a_token_has_arrived() {
 
 #[test]
 fn a_member_that_has_gone_another_way_is_not_waited_for_in_commit() {
-    // Node 1 proposes a ring of three, and the commit token is lost. Then node 2 announces another ring.
+    // Node 1 proposes a ring of three, and the commit token is lost. Then node 2 announces another
+    // ring.
     let mut net = Net::new(3);
     run_until_commit(&mut net, 1);
     net.drop_in_flight(|_| true);

@@ -6,7 +6,8 @@ use super::*;
 
 #[test]
 fn a_member_lost_at_any_moment_of_forming_a_ring_is_left_out_at_once() {
-    // All nodes know that node 3 is down. So no node waits for the consensus timeout, and no other node is left out.
+    // All nodes know that node 3 is down. So no node waits for the consensus timeout, and no other
+    // node is left out.
     for step in 0..20 {
         let mut net = Net::new(3);
         net.run_for(HOP / 2 * step);
@@ -32,8 +33,8 @@ fn a_member_lost_at_any_moment_of_forming_a_ring_is_left_out_at_once() {
     }
 }
 
-/// Partitions four nodes `steps` half hops after a membership change has begun, while messages of both guarantees are
-/// on their way. Then the partition heals.
+/// Partitions four nodes `steps` half hops after a membership change has begun, while messages of
+/// both guarantees are on their way. Then the partition heals.
 fn fall_apart(steps: u32, disorder: bool, lose: Option<u64>, side: fn(u32) -> u32) {
     let mut net = Net::new(4);
     net.run_for(Duration::from_millis(100));
@@ -137,7 +138,8 @@ fn a_representative_that_dies_unnoticed_at_any_moment_is_left_out() {
 
 #[test]
 fn a_node_with_a_smaller_netmtu_brings_the_others_a_larger_frame() {
-    // Node 1 sends a large frame and crashes. Only node 2, which sends smaller frames, has received it.
+    // Node 1 sends a large frame and crashes. Only node 2, which sends smaller frames, has received
+    // it.
     let mut net = Net::new(3);
     fixtures::settings_mut(net.ring_mut(2)).frame_bytes_max = 600;
     net.run_for(Duration::from_millis(100));

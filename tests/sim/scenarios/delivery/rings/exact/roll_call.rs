@@ -1,4 +1,5 @@
-//! Announced pauses. A member that is cut off stands for one that does not run: nothing comes from it.
+//! Announced pauses. A member that is cut off stands for one that does not run: nothing comes from
+//! it.
 
 use super::*;
 
@@ -67,7 +68,8 @@ fn a_ring_waits_for_a_member_whose_pause_was_announced() {
                 presence(&net, others[0], others[1]),
                 presence(&net, others[1], others[0]),
             ];
-            // The quorum lease counts from the first time, and the wait for it from the second one at another member.
+            // The quorum lease counts from the first time, and the wait for it from the second one
+            // at another member.
             assert!(
                 one.previous <= one.last && other.previous <= other.last,
                 "{one:?} {other:?}"

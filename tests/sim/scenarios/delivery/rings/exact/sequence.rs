@@ -66,8 +66,8 @@ fn places_pass_every_power_of_two_under_load_and_loss() {
 
 #[test]
 fn a_node_that_could_send_nothing_in_its_visit_requests_the_token() {
-    // Node 2 learns a rotation later than node 1 that ten thousand frames are stable. Until then it may not send, and
-    // meanwhile the token comes to be held at node 1.
+    // Node 2 learns a rotation later than node 1 that ten thousand frames are stable. Until then it
+    // may not send, and meanwhile the token comes to be held at node 1.
     let mut net = Net::new(2);
     net.set_idle_visits(u32::MAX);
     net.run_for(Duration::from_millis(10));
@@ -88,8 +88,9 @@ fn a_node_that_could_send_nothing_in_its_visit_requests_the_token() {
 
 #[test]
 fn a_node_whose_record_went_back_gives_no_ring_a_number_that_it_hears_of() {
-    // Found in a scenario with loss. Frames of the other nodes arrived here, but no frame of this node arrived there.
-    // So its first ring had no other member, and had a ring id that the others already knew.
+    // Found in a scenario with loss. Frames of the other nodes arrived here, but no frame of this
+    // node arrived there. So its first ring had no other member, and had a ring id that the others
+    // already knew.
     let mut net = Net::new(2);
     let second = net.member(2);
     net.boot(1, RingSeq(0));

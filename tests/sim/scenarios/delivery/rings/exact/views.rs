@@ -56,7 +56,8 @@ fn a_node_that_died_260_times_without_being_taken_in_is_taken_in_when_it_stays()
 
 #[test]
 fn a_node_that_only_some_members_hold_off_does_not_split_them() {
-    // Only node 5 damps node 1, as if only their link had failed again. Then the ring of the other four loses node 4.
+    // Only node 5 damps node 1, as if only their link had failed again. Then the ring of the other
+    // four loses node 4.
     let mut net = Net::new(5);
     net.run_for(secs(1));
     net.cut(|a, b| (a == 1) != (b == 1));
@@ -186,8 +187,8 @@ fn replaced(net: &mut Net, at: u32, old: Member) {
 
 #[test]
 fn a_life_that_this_node_has_not_met_is_not_taken_for_one_that_is_over() {
-    // Node 1 restarts. The links of node 3 detect that 25 ms before the links of node 2. So node 2 gets news of the new
-    // incarnation while the old one still counts as up there.
+    // Node 1 restarts. The links of node 3 detect that 25 ms before the links of node 2. So node 2
+    // gets news of the new incarnation while the old one still counts as up there.
     let mut net = Net::new(3);
     net.run_for(secs(1));
     let old = net.crash(1);
@@ -208,8 +209,9 @@ fn a_life_that_this_node_has_not_met_is_not_taken_for_one_that_is_over() {
 
 #[test]
 fn a_node_that_still_waits_for_another_refuses_to_go_on_without_it() {
-    // As before, but node 3 learns that node 2 gathers only after node 1 has proposed a ring without node 2. The
-    // ring has no quorum, because otherwise node 3 would choose the member 2 in any case.
+    // As before, but node 3 learns that node 2 gathers only after node 1 has proposed a ring
+    // without node 2. The ring has no quorum, because otherwise node 3 would choose the member 2 in
+    // any case.
     let mut net = Net::new(3);
     net.run_for(secs(1));
     let lacks_quorum = |ring: &mut Ring, now| ring.set_stake(now, protocol::wire::Stake::equal(7));
