@@ -159,11 +159,7 @@ fn compare_promotion(setup: Setup, trials: usize, ratio_max: f64) {
     )[trials / 2];
     let ratio = ours.div_duration_f64(theirs);
     println!("median: {setup}: {ours:.1?}; corosync: {theirs:.1?}; ratio {ratio:.2}");
-    // Nearly all of our time is pacemaker's and the agent's, and a busy host only adds to it. So
-    // the limit applies to the fastest trial, and the median must be too close to it to hide a
-    // timeout.
-    assert!(times[0].div_duration_f64(theirs) <= ratio_max, "{times:?}");
-    assert!(ours < times[0] + Duration::from_secs(2), "{times:?}");
+    assert!(ratio <= ratio_max, "{times:?}");
 }
 
 /// From `kill -9` to the first write of the other node, with a fence agent that needs 5 s.
