@@ -72,7 +72,14 @@ fn take(config: &Config, step: &DiskStep) -> io::Result<()> {
         DiskStep::Remove(name) => allow_missing(fs::remove_file(path(name))),
         DiskStep::SyncDirectory(kind) => durable::sync_directory(&path_of(config, *kind)),
         DiskStep::TrySyncDirectory(kind) => {
-            durable::sync_directory(&path_of(config, *kind)).or(Ok(()))
+            if let Err(error) = durable::sync_directory(&path_of(config, *kind)) {
+                tracing::warn!(
+                    %error,
+                    "cannot sync the directory of the new configuration file: a power loss may \
+                     bring the old one back; check the disk"
+                );
+            }
+            Ok(())
         }
     }
 }
