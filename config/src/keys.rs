@@ -33,6 +33,9 @@
 //!
 //! The previous release does not know a new key. So the getter of a new `common` key returns `None`
 //! for the default value; otherwise a cluster would refuse all reloads during a rolling upgrade.
+//! The example is an old key, and does not do that.
+//!
+//! Mark a key `.local()` if it names a file, a user or a command. Any member can change the others.
 
 mod build;
 mod in_use;

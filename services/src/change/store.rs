@@ -10,10 +10,10 @@
 //! | power fails | the disk has | the node starts with |
 //! |---|---|---|
 //! | before [`Done::Checked`] | the old files | them; no node has applied anything |
-//! | after that | also the proposal, as `.new` | the old files; others may have applied it |
+//! | after that | also the proposal, as `.new` | the old files, or after the rename the new |
 //! | after [`Done::Installed`] | the new files | them |
 //!
-//! In the second case, a proposed configuration is ignored: if others have applied it, the node
+//! A configuration that is still `.new` is ignored: if others have applied it, the node
 //! fetches it from them. A proposed key could not be fetched, because the others no longer accept
 //! the old one. So [`FileStore::new`] recovers it, and the node changes to it if a peer uses it.
 

@@ -1,6 +1,6 @@
 //! The gate between a verdict and the clients: when may this node say "quorate"?
 //!
-//! It may while all of these hold:
+//! Without `quorum.provider`, always. With it, while all of these hold:
 //!
 //! 1. The members of a ring had enough votes ([`votes::Verdict`]), and that was final: no quorum
 //!    device that could change it was still to vote.
