@@ -149,7 +149,7 @@ impl Trial {
         while let Some(done) = store.poll_done() {
             match done {
                 Done::KeyStored(new) => {
-                    known.push(new.links.protection.key().expect("a key").0[16])
+                    known.push(new.links.protection.key().expect("a key").0[16]);
                 }
                 Done::Installed(file) if version > 1 && file.agreement != Some(AGREEMENT) => {
                     return Some("the agreement is lost");
