@@ -35,7 +35,7 @@
 //! for the default value; otherwise a cluster would refuse all reloads during a rolling upgrade.
 //! The example is an old key, and does not do that.
 //!
-//! Mark a key `.local()` if it names a file, a user or a command. Any member can change the others.
+//! Any member can change a key, unless it is free text. `.local()` and `.shared()` override that.
 
 mod build;
 mod in_use;
