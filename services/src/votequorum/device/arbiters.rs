@@ -31,10 +31,25 @@ pub(crate) struct Arbiters {
     is_contested: bool,
     /// When `wanted` is claimed, if it is not yet.
     claim_at: Option<Instant>,
+    /// Whether `wanted` waits until this node hears most arbiters.
+    turn: Turn,
     /// Since when the claimed side has had some grants, but too few.
     split_since: Option<Instant>,
+    sent_at: Instant,
     send_at: Instant,
+    /// An earlier time than `send_at` for the next claim, if a recent answer may soon be needed.
+    probe_at: Instant,
     seed: u64,
+}
+
+/// When a new side is claimed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Turn {
+    /// At once, because it takes the vote from no other side.
+    Now,
+    /// After this time, and only while this node hears most arbiters. A node that only sends would
+    /// keep the vote from the others, and never learn that it has it.
+    After(Duration),
 }
 
 /// One arbiter.
@@ -44,6 +59,8 @@ struct Contact {
     claimant: Claimant,
     /// For how long claims have gone unanswered. Pauses of this node do not count.
     unanswered: Duration,
+    /// When the latest answer arrived.
+    heard_at: Option<Instant>,
     round_trip: Duration,
     /// The last claim that two instances have answered. A restart can cause that once.
     twin_at: Option<Instant>,
@@ -80,6 +97,7 @@ impl Arbiters {
                     settings: settings.clone(),
                     claimant: Claimant::new(this),
                     unanswered: Duration::ZERO,
+                    heard_at: None,
                     round_trip: Duration::ZERO,
                     twin_at: None,
                     duplicate_until: Instant::ZERO,
@@ -95,8 +113,11 @@ impl Arbiters {
             wanted: Side::new(),
             is_contested: false,
             claim_at: None,
+            turn: Turn::Now,
             split_since: None,
+            sent_at: Instant::ZERO,
             send_at: Instant::ZERO,
+            probe_at: Instant::NEVER,
             seed: this.boot.0,
         }
     }
@@ -128,18 +149,32 @@ impl Arbiters {
         &self.claimed
     }
 
-    /// This node wants the vote for `side`. If that is new, it asks after `delay`.
-    pub(super) fn want(&mut self, now: Instant, side: Side, is_contested: bool, delay: Duration) {
+    /// This node wants the vote for `side`. If that is new, it asks when it is its `turn`.
+    pub(super) fn want(&mut self, now: Instant, side: Side, is_contested: bool, turn: Turn) {
         self.is_contested = is_contested;
-        if side != self.wanted {
+        let ends_wait = turn == Turn::Now && self.claim_at.is_some();
+        if side != self.wanted || ends_wait {
             self.wanted = side;
-            self.claim_at = Some(now + delay);
+            self.turn = turn;
+            self.claim_at = Some(match turn {
+                Turn::Now => now,
+                Turn::After(delay) => now + delay,
+            });
         }
     }
 
     /// Sends the claims that are due, and reports what has changed. Returns whether the claimed
     /// side has.
-    pub(super) fn advance(&mut self, now: Instant, out: &mut Outbox) -> bool {
+    ///
+    /// `silent_at`: when a member will count as silent, unless it is heard before. An answer that
+    /// is younger than `recent` has then arrived after the fault.
+    pub(super) fn advance(
+        &mut self,
+        now: Instant,
+        silent_at: Option<Instant>,
+        recent: Duration,
+        out: &mut Outbox,
+    ) -> bool {
         let holding = self
             .contacts
             .iter()
@@ -157,8 +192,9 @@ impl Arbiters {
             self.claim_at = Some(now + RETRY + Duration::from_millis(wait));
             Some(Side::new())
         } else {
+            let may_claim = self.turn == Turn::Now || self.hears(now, recent);
             self.claim_at
-                .take_if(|at| *at <= now)
+                .take_if(|at| *at <= now && may_claim)
                 .map(|_| self.wanted.clone())
         };
         let is_new = next.is_some();
@@ -167,15 +203,33 @@ impl Arbiters {
             self.claimed_since = now;
             self.send_at = now;
         }
-        if self.send_at <= now {
+        if self.send_at.min(self.next_probe(silent_at, recent)) <= now {
             self.send(now, out);
         }
+        self.probe_at = self.next_probe(silent_at, recent);
         out.events(
             self.contacts
                 .iter_mut()
                 .filter_map(|contact| contact.news(now)),
         );
         is_new
+    }
+
+    /// The old claim is repeated quickly from one round trip before a new one may be due. So a
+    /// healthy node has a `recent` answer by then, and loses no time, even to a distant arbiter.
+    fn next_probe(&self, silent_at: Option<Instant>, recent: Duration) -> Instant {
+        let due = self.claim_at.or(silent_at);
+        let Some(due) = due.filter(|due| self.sent_at.since(*due) < SILENCE) else {
+            return Instant::NEVER;
+        };
+        let round_trips = self.contacts.iter().map(|contact| contact.round_trip);
+        let first = due - recent - round_trips.max().unwrap_or_default();
+        let next = first.max(self.sent_at + RETRY);
+        if due > self.sent_at {
+            next.min(due)
+        } else {
+            next
+        }
     }
 
     fn send(&mut self, now: Instant, out: &mut Outbox) {
@@ -200,8 +254,9 @@ impl Arbiters {
         };
         for contact in &mut self.contacts {
             contact.send(now, &self.claimed, out);
-            contact.unanswered += interval;
+            contact.unanswered += now.since(self.sent_at).min(RENEW);
         }
+        self.sent_at = now;
         self.send_at = now + interval;
     }
 
@@ -224,6 +279,7 @@ impl Arbiters {
             }
             if contact.claimant.handle_answer(now, &answer) {
                 contact.unanswered = Duration::ZERO;
+                contact.heard_at = Some(now);
                 contact.round_trip = now.since(answer.sent_at);
                 // With two machines, each refuses the other's cookie.
                 if answer.ruling == Ruling::Stale && now >= contact.duplicate_until {
@@ -277,9 +333,17 @@ impl Arbiters {
             >= self.majority()
     }
 
+    /// Whether answers of most arbiters have arrived `within` this time.
+    fn hears(&self, now: Instant, within: Duration) -> bool {
+        let is_heard = |contact: &&Contact| {
+            now >= contact.duplicate_until
+                && contact.heard_at.is_some_and(|at| now.since(at) <= within)
+        };
+        self.contacts.iter().filter(is_heard).count() >= self.majority()
+    }
+
     pub(super) fn poll_timeout(&self) -> Instant {
-        self.claim_at
-            .map_or(self.send_at, |at| at.min(self.send_at))
+        self.send_at.min(self.probe_at)
     }
 
     pub(crate) fn describe(&self, now: Instant) -> Vec<api::Arbiter> {

@@ -19,7 +19,7 @@ use votes::{
     lease::{QuorumLease, RingWatch},
 };
 
-use super::arbiters::Arbiters;
+use super::arbiters::{Arbiters, Turn};
 use crate::node::{outbox::Outbox, settings::ArbiterList};
 
 /// This node's dealings with the arbiters.
@@ -59,6 +59,14 @@ pub(crate) struct Situation<'a> {
     pub(crate) is_unrivalled: bool,
     /// How long the ring waits after a visit of its token.
     pub(crate) absence_max: Duration,
+}
+
+impl Situation<'_> {
+    /// By this time after their last promise, members that can be reached have answered the roll
+    /// call with another.
+    fn silence_max(&self) -> Duration {
+        self.absence_max * 11 / 20
+    }
 }
 
 /// How much later the side that is not preferred claims. It exceeds the token's hold time, by which
@@ -149,7 +157,12 @@ impl Arbitration {
         {
             self.choose_side(now, situation, votes);
         }
-        let has_new_side = self.arbiters.advance(now, out);
+        // In an idle ring, a fault comes up to two hold times after the last promise. That is less
+        // than the silence without this time.
+        let recent = situation.absence_max / 8;
+        let has_new_side = self
+            .arbiters
+            .advance(now, self.silent_at(situation), recent, out);
         if has_new_votes || has_new_side {
             self.is_winning = votes.is_some_and(|votes| self.wins(votes, self.arbiters.claimed()));
         }
@@ -165,8 +178,7 @@ impl Arbitration {
     /// Asks for the vote without the members that have fallen silent, long before the ring gives
     /// them up.
     fn choose_side(&mut self, now: Instant, situation: &Situation<'_>, votes: &VoteState) {
-        // By then, members that can be reached have answered the roll call with a promise.
-        let silence_max = situation.absence_max * 11 / 20;
+        let silence_max = situation.silence_max();
         let is_silent =
             |node| situation.lease.is_backed() && now.since(self.promise(node).since) > silence_max;
         let members = votes
@@ -194,18 +206,38 @@ impl Arbitration {
         let is_sole_survivor = situation.is_unrivalled
             && side.len() == votes.members().len()
             && side.len() < situation.view.len();
-        let delay = if is_wider || !is_contested {
-            Duration::ZERO
+        // This node has joined members that have the vote.
+        let is_granted = situation.is_current
+            && votes.verdict().is_quorate()
+            && side.len() == votes.members().len();
+        let turn = if is_wider || !is_contested || is_granted {
+            Turn::Now
         } else if !situation.lease.is_valid(now) {
             // A side that runs the services goes first.
-            situation.lease.length()
-        } else if is_sole_survivor || is_preferred(situation, &side, self.preferred) {
-            Duration::ZERO
+            Turn::After(situation.lease.length())
+        } else if is_sole_survivor {
+            Turn::Now
+        } else if is_preferred(situation, &side, self.preferred) {
+            Turn::After(Duration::ZERO)
         } else {
-            TIE_DELAY
+            Turn::After(TIE_DELAY)
         };
-        self.arbiters.want(now, side, is_contested, delay);
+        self.arbiters.want(now, side, is_contested, turn);
         self.present = Some(present);
+    }
+
+    /// When the next member will count as silent, unless it makes another promise.
+    fn silent_at(&self, situation: &Situation<'_>) -> Option<Instant> {
+        let others = self
+            .present
+            .iter()
+            .flatten()
+            .filter(|node| **node != self.this);
+        let oldest = others.map(|node| self.promise(*node).since).min()?;
+        situation
+            .lease
+            .is_backed()
+            .then(|| oldest + situation.silence_max())
     }
 
     fn promise(&self, node: NodeId) -> Promise {

@@ -9,7 +9,7 @@ use sim::{
     arbitration::{self, cluster, cut_arbiter, fail_over, options},
     network::Quality,
     seed,
-    world::{Options, Seed, Timing, World},
+    world::{ArbiterMachines, Options, Seed, Timing, World},
 };
 
 fn seconds(count: u64) -> Duration {
@@ -114,6 +114,55 @@ fn the_half_that_reaches_the_arbiter_wins_although_it_is_not_preferred() {
 }
 
 #[test]
+fn a_node_that_hears_nothing_does_not_win_although_it_is_preferred() {
+    let timings = [Timing::of_daemon(2), Timing::compatible(seconds(3))];
+    for value in 0..24 {
+        let arbiters = [&[0][..], &[0, 1, 2]][value / 2 % 2];
+        let options = Options {
+            timing: timings[value % 2],
+            ..options(2, arbiters)
+        };
+        let seed = Seed {
+            value: value as u64,
+            ..seed!()
+        };
+        let mut world = cluster(seed, 2, options);
+        world.arbiters.network.heal(Quality {
+            delay: Duration::from_millis([1, 50, 200][value % 3]),
+            ..Quality::default()
+        });
+        let wait = world.dice().duration(seconds(1)..seconds(2));
+        world.run_for(wait);
+        world.cut_one_way("b", "a");
+        for &arbiter in arbiters {
+            world.arbiters.network.cut(ArbiterMachines::end(arbiter), 0);
+        }
+        fail_over(&mut world, &["b"]);
+        keeps_its_view(&mut world, "b", seconds(8));
+        world.check_invariants();
+    }
+}
+
+#[test]
+fn a_node_that_joins_a_side_with_the_vote_has_quorum_at_once() {
+    let mut options = options(3, &[0]);
+    let quorum = options.quorum.as_mut().expect("votequorum");
+    quorum.device.as_mut().expect("a device").votes = Some(2);
+    let mut world = cluster(seed!(), 3, options);
+    world.crash("b");
+    world.crash("c");
+    world.run_for(seconds(6));
+    let alone = world.quorate_in(0);
+    world.restart("b");
+    let end = world.now() + seconds(30);
+    while world.quorate_in(0) == alone && world.now() < end {
+        world.run_for(Duration::from_millis(5));
+    }
+    world.run_until_quorate(&["a", "b"], Duration::from_millis(100));
+    world.check_invariants();
+}
+
+#[test]
 fn of_four_nodes_two_go_on_when_the_others_crash_one_by_one() {
     let mut world = cluster(seed!(), 4, options(4, &[0]));
     world.crash("a");
@@ -164,10 +213,21 @@ fn a_survivor_keeps_quorum_while_the_arbiter_restarts_and_loses_it_when_the_arbi
 fn two_of_three_arbiters_are_enough_and_a_split_vote_is_resolved() {
     let mut world = cluster(seed!(), 2, options(2, &[0, 1, 2]));
     world.stop_arbiter(2);
-    cut_arbiter(&mut world, 0, 1);
+    let slow = Quality {
+        delay: Duration::from_millis(600),
+        ..Quality::default()
+    };
+    world
+        .arbiters
+        .network
+        .set_path(0, ArbiterMachines::end(1), slow);
+    world.run_for(seconds(2));
     world.cut(["a"], ["b"]);
-    // Node a gets arbiter 0 first, and can never get a second one.
-    world.run_for(seconds(1));
+    // Each node gets one arbiter, and node a can never get a second one.
+    world.run_for(Duration::from_millis(1_200));
+    cut_arbiter(&mut world, 0, 1);
+    world.run_for(Duration::from_millis(500));
+    assert!(!world.is_quorate("a"));
     world.run_until_quorate(&["b"], seconds(30));
     keeps_its_view(&mut world, "b", seconds(10));
     world.check_invariants();
