@@ -57,7 +57,7 @@ use crate::{
     dispatch::{Services, has_reply, ring_need},
     event::{self, EventPosition, Reporter},
     node::outbox::{Action, Outbox},
-    votequorum::{InstalledRing, inquiry},
+    votequorum::{InstalledRing, inquiry, relay},
 };
 pub use crate::{
     admin::{Supervisor, query::ANSWER_BYTES_MAX},
@@ -258,6 +258,11 @@ impl Executive {
                     if let Some(votequorum) = &mut self.services.votequorum {
                         let from = opened.from.node;
                         votequorum.handle_inquiry(now, from, opened.frame, &mut self.out);
+                    }
+                }
+                Ok(Some(opened)) if opened.frame.first() == Some(&relay::KIND) => {
+                    if let Some(votequorum) = &mut self.services.votequorum {
+                        votequorum.handle_relayed(now, &opened.frame[1..], &mut self.out);
                     }
                 }
                 Ok(Some(opened)) => {

@@ -45,6 +45,7 @@ use self::{
     published::Published,
 };
 pub(crate) use self::{
+    device::relay,
     exchange::{VoteExchange, VoteOutcome},
     gate::{InstalledRing, inquiry},
 };
@@ -417,7 +418,18 @@ impl Votequorum {
     /// Handles a datagram that may be the answer of an arbiter.
     pub(crate) fn handle_arbiter(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
         if let Some(arbitration) = self.device.arbitration_mut() {
-            arbitration.handle_datagram(now, datagram, out);
+            arbitration
+                .arbiters_mut()
+                .handle_datagram(now, datagram, out);
+        }
+    }
+
+    /// Handles the content of a frame of the [`relay`].
+    pub(crate) fn handle_relayed(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
+        if let Some(arbitration) = self.device.arbitration_mut() {
+            arbitration
+                .arbiters_mut()
+                .handle_relayed(now, datagram, out);
         }
     }
 

@@ -5,6 +5,7 @@
 mod arbiters;
 mod arbitration;
 mod local;
+pub(crate) mod relay;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -334,9 +335,10 @@ impl QuorumDevice {
             && let Some(votes) = node.vote_state()
         {
             let is_alive = arbiters.is_alive(now);
-            let casts = now < arbiters.vote_until(now, |node| votes.member(node).is_some());
+            let has_grant = now < arbiters.vote_until(now, |node| votes.member(node).is_some());
+            let casts = has_grant && arbiters.shows_grant(now);
             // Waiting for the vote can only save a lease.
-            let is_final = !lease.is_valid(now);
+            let is_final = has_grant || !lease.is_valid(now);
             if self.local.report_arbiters(is_alive, casts, is_final) {
                 self.announce(route, out);
             }

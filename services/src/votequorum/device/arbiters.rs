@@ -9,10 +9,11 @@ use std::time::Duration;
 use api::{ArbiterStatus, NodeEvent, milliseconds};
 use protocol::{
     Instant, Member, NodeId,
-    arbiter::{Answer, ArbiterSettings, Claimant, Grant, LEASE, Ruling, Side},
+    arbiter::{Answer, ArbiterSettings, Claim, Claimant, Grant, LEASE, Ruling, Side},
     random,
 };
 
+use super::relay;
 use crate::node::{effect::Effect, outbox::Outbox};
 
 /// The arbiters that vote together as one quorum device.
@@ -57,9 +58,13 @@ pub(super) enum Turn {
 struct Contact {
     settings: ArbiterSettings,
     claimant: Claimant,
-    /// For how long claims have gone unanswered. Pauses of this node do not count.
+    /// For how long claims have gone unanswered on this node's own path. Its pauses do not count.
     unanswered: Duration,
-    /// When the latest answer arrived.
+    /// The time in the latest claim that was answered on that path.
+    answered: Instant,
+    /// How many members were asked to relay a claim.
+    relays_asked: usize,
+    /// When the latest answer arrived, on any path.
     heard_at: Option<Instant>,
     round_trip: Duration,
     /// The last claim that two instances have answered. A restart can cause that once.
@@ -97,6 +102,8 @@ impl Arbiters {
                     settings: settings.clone(),
                     claimant: Claimant::new(this),
                     unanswered: Duration::ZERO,
+                    answered: Instant::ZERO,
+                    relays_asked: 0,
                     heard_at: None,
                     round_trip: Duration::ZERO,
                     twin_at: None,
@@ -253,38 +260,47 @@ impl Arbiters {
             RETRY
         };
         for contact in &mut self.contacts {
-            contact.send(now, &self.claimed, out);
+            contact.send(now, &self.claimed, &self.wanted, out);
             contact.unanswered += now.since(self.sent_at).min(RENEW);
         }
         self.sent_at = now;
         self.send_at = now + interval;
     }
 
-    /// Handles a datagram that may be an answer.
-    pub(super) fn handle_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
+    /// Handles a datagram that may be an answer, for this node or for a member.
+    pub(crate) fn handle_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
         for contact in &mut self.contacts {
-            let answer = Answer::open(&contact.settings.key, datagram)
-                .filter(|answer| answer.to == self.this);
-            let Some(answer) = answer else { continue };
-            let is_twin = |other: &Answer| {
-                other.sent_at == answer.sent_at && other.cookie.instance != answer.cookie.instance
+            let Some(answer) = Answer::open(&contact.settings.key, datagram) else {
+                continue;
             };
-            if contact.claimant.latest().is_some_and(is_twin)
-                && contact
-                    .twin_at
-                    .replace(answer.sent_at)
-                    .is_some_and(|before| before != answer.sent_at && now.since(before) < LEASE)
-            {
-                contact.duplicate_until = now + 2 * LEASE;
-            }
-            if contact.claimant.handle_answer(now, &answer) {
-                contact.unanswered = Duration::ZERO;
-                contact.heard_at = Some(now);
-                contact.round_trip = now.since(answer.sent_at);
-                // With two machines, each refuses the other's cookie.
-                if answer.ruling == Ruling::Stale && now >= contact.duplicate_until {
-                    contact.send(now, &self.claimed, out);
+            if answer.to == self.this {
+                // The path works even if a relayed copy was faster.
+                if answer.sent_at > contact.answered {
+                    contact.answered = answer.sent_at;
+                    contact.unanswered = Duration::ZERO;
                 }
+                if contact.handle_answer(now, &answer) {
+                    contact.send(now, &self.claimed, &self.wanted, out);
+                }
+            } else if answer.to.node != self.this.node && self.wanted.contains(&answer.to.node) {
+                relay::send(answer.to.node, datagram, out);
+            }
+        }
+    }
+
+    /// Handles a member's claim that this node is asked to [`relay`], or an answer that a member
+    /// has relayed.
+    pub(crate) fn handle_relayed(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
+        for contact in &mut self.contacts {
+            if let Some(claim) = Claim::open(&contact.settings.key, datagram) {
+                if self.wanted.contains(&claim.from.node) {
+                    contact.transmit(datagram, out);
+                }
+            } else if let Some(answer) = Answer::open(&contact.settings.key, datagram)
+                && answer.to == self.this
+                && contact.handle_answer(now, &answer)
+            {
+                contact.send(now, &self.claimed, &self.wanted, out);
             }
         }
     }
@@ -324,8 +340,18 @@ impl Arbiters {
         })
     }
 
-    /// Whether most arbiters answer.
+    /// Whether most arbiters answer, on any path.
     pub(super) fn is_alive(&self, now: Instant) -> bool {
+        self.has_own_path(now) || self.hears(now, SILENCE)
+    }
+
+    /// Whether a grant is reported as this node's vote. A relayed one is not, unless quorum rests on
+    /// it: pcs and a rolling restart would conclude that the node that relays it can be stopped.
+    pub(super) fn shows_grant(&self, now: Instant) -> bool {
+        self.is_contested || self.has_own_path(now)
+    }
+
+    fn has_own_path(&self, now: Instant) -> bool {
         self.contacts
             .iter()
             .filter(|contact| answers(contact.status(now)))
@@ -361,12 +387,51 @@ impl Arbiters {
 }
 
 impl Contact {
-    fn send(&mut self, now: Instant, side: &Side, out: &mut Outbox) {
-        let datagram = self.claimant.claim(now, side).seal(&self.settings.key);
+    /// Claims `side`. If the last claim has no answer yet, the other `members` relay this one.
+    fn send(&mut self, now: Instant, side: &Side, members: &Side, out: &mut Outbox) {
+        let claim = self.claimant.claim(now, side);
+        let datagram = claim.seal(&self.settings.key);
+        self.transmit(&datagram, out);
+        if self.unanswered.is_zero() {
+            return;
+        }
+        let others: Vec<_> = members
+            .iter()
+            .filter(|node| **node != claim.from.node)
+            .collect();
+        for _ in 0..others.len().min(relay::MEMBERS_MAX) {
+            self.relays_asked = self.relays_asked.wrapping_add(1);
+            relay::send(*others[self.relays_asked % others.len()], &datagram, out);
+        }
+    }
+
+    fn transmit(&self, datagram: &[u8], out: &mut Outbox) {
         for &to in &self.settings.addresses {
-            let datagram = datagram.clone();
+            let datagram = datagram.to_vec();
             out.effect(Effect::Claim { to, datagram });
         }
+    }
+
+    /// Returns whether the claim has to be repeated now, with the new cookie.
+    fn handle_answer(&mut self, now: Instant, answer: &Answer) -> bool {
+        let is_twin = |other: &Answer| {
+            other.sent_at == answer.sent_at && other.cookie.instance != answer.cookie.instance
+        };
+        if self.claimant.latest().is_some_and(is_twin)
+            && self
+                .twin_at
+                .replace(answer.sent_at)
+                .is_some_and(|before| before != answer.sent_at && now.since(before) < LEASE)
+        {
+            self.duplicate_until = now + 2 * LEASE;
+        }
+        if !self.claimant.handle_answer(now, answer) {
+            return false;
+        }
+        self.heard_at = Some(now);
+        self.round_trip = now.since(answer.sent_at);
+        // With two machines, each refuses the other's cookie.
+        answer.ruling == Ruling::Stale && now >= self.duplicate_until
     }
 
     fn grant(&self, now: Instant) -> Option<&Grant> {

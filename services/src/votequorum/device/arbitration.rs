@@ -115,9 +115,8 @@ impl Arbitration {
         &self.arbiters
     }
 
-    /// Handles a datagram that may be the answer of an arbiter.
-    pub(crate) fn handle_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
-        self.arbiters.handle_datagram(now, datagram, out);
+    pub(crate) fn arbiters_mut(&mut self) -> &mut Arbiters {
+        &mut self.arbiters
     }
 
     /// The view of the installed ring is announced now, so its lease rests on its own members only.

@@ -152,7 +152,7 @@ impl LocalDevice {
     /// vote. Returns whether the state has changed.
     pub(super) fn report_arbiters(&mut self, is_alive: bool, casts: bool, is_final: bool) -> bool {
         self.deadline = None;
-        let polled = self.state.polled || casts || is_final;
+        let polled = self.state.polled || is_final;
         let next = Device {
             alive: is_alive || casts,
             polled,

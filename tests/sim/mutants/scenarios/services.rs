@@ -152,8 +152,12 @@ pub(crate) fn a_piece_of_another_message_ends_none() {
 /// Its partner could be paused while the grant ends, and would then not withdraw the vote.
 pub(crate) fn a_member_without_a_grant_of_its_own_has_no_quorum() {
     let mut world = sim::arbitration::cluster(seed!(), 4, sim::arbitration::options(4, &[0]));
-    sim::arbitration::cut_arbiter(&mut world, 1, 0);
-    world.cut(["a", "b"], ["c", "d"]);
+    world.crash("b");
+    world.crash("c");
+    world.crash("d");
+    // Its file has lost the address of the arbiter that votes.
+    world.options.arbiters = vec![1];
+    world.restart("b");
     world.run_for(Duration::from_secs(10));
     assert!(world.is_quorate("a") && !world.is_quorate("b"));
 }

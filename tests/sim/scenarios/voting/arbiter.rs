@@ -3,7 +3,7 @@
 
 use std::{panic, thread, time::Duration};
 
-use ipc::message::{Request, cfg};
+use ipc::message::{Request, cfg, votequorum::InfoFlags};
 use protocol::NodeId;
 use sim::{
     arbitration::{self, cluster, cut_arbiter, fail_over, options},
@@ -140,6 +140,49 @@ fn a_node_that_hears_nothing_does_not_win_although_it_is_preferred() {
         fail_over(&mut world, &["b"]);
         keeps_its_view(&mut world, "b", seconds(8));
         world.check_invariants();
+    }
+}
+
+#[test]
+fn a_member_without_a_path_to_the_arbiter_has_quorum_with_its_half() {
+    let faults: [fn(&mut World); 3] = [
+        |world| world.cut(["a", "b"], ["c", "d"]),
+        |world| {
+            lose_power(world, "c");
+            lose_power(world, "d");
+        },
+        |world| {
+            world.crash("c");
+            world.crash("d");
+        },
+    ];
+    for fault in faults {
+        for earlier in [0, 2, 20] {
+            let mut world = cluster(seed!(), 4, options(4, &[0]));
+            cut_arbiter(&mut world, 1, 0);
+            world.run_for(seconds(earlier));
+            fault(&mut world);
+            fail_over(&mut world, &["a", "b"]);
+            keeps_its_view(&mut world, "b", seconds(8));
+            // With its last path, the half loses quorum as a whole.
+            cut_arbiter(&mut world, 0, 0);
+            world.run_for(seconds(5));
+            assert!(!world.is_quorate("a") && !world.is_quorate("b"));
+            world.check_invariants();
+        }
+    }
+}
+
+/// pcs reads this flag before it stops the other node.
+#[test]
+fn a_node_does_not_show_a_vote_that_it_would_lose_with_its_peer() {
+    let mut world = cluster(seed!(), 2, options(2, &[0]));
+    cut_arbiter(&mut world, 1, 0);
+    world.run_for(seconds(6));
+    for (node, casts) in [(1, true), (2, false)] {
+        let info = world.info("a", node).expect("a member");
+        assert_eq!(info.flags.contains(InfoFlags::QDEVICE_CAST_VOTE), casts);
+        assert_eq!(info.total_votes, 3);
     }
 }
 
