@@ -34,6 +34,22 @@ impl Published<'_> {
         })
     }
 
+    /// Why clients have quorum or not. Enough votes do not explain a "no".
+    fn reason(&self, votes: &VoteState, is_quorate: bool) -> String {
+        let reason = votes.verdict().reason;
+        if is_quorate || !reason.is_quorate() {
+            return reason.to_string();
+        }
+        let obstacle = if self.gate.lease().is_delayed() {
+            "lost nodes may still have quorum"
+        } else if self.gate.route().is_current() && votes.tally().needs_arbiters() {
+            "the arbiters do not vote for this node: see `corosyncctl arbiter list`"
+        } else {
+            "too few members have answered since"
+        };
+        format!("enough votes were counted, but {obstacle}")
+    }
+
     /// Adds the votes to the state of this node.
     pub(crate) fn describe(&self, now: Instant, state: &mut NodeState) {
         let node = self.votes.node();
@@ -85,7 +101,9 @@ impl Published<'_> {
             expected: count.expected,
             needed: count.quorum,
             cause: verdict.map(|verdict| verdict.reason.cause()),
-            reason: verdict.map(|verdict| verdict.reason.to_string()),
+            reason: node
+                .vote_state()
+                .map(|votes| self.reason(votes, self.gate.lease().is_valid(now))),
             decisive: state
                 .ring
                 .members
@@ -173,7 +191,7 @@ impl Published<'_> {
         map.set(QUORATE, u8::from(announced.is_quorate));
         if let Some(vote_state) = node.vote_state() {
             let verdict = vote_state.verdict();
-            map.set(REASON, verdict.reason.to_string().as_str());
+            map.set(REASON, self.reason(vote_state, announced.is_quorate));
             map.set(MISSING, verdict.quorum.saturating_sub(verdict.total));
             let tally = vote_state.tally();
             map.set(

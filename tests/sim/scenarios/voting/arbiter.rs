@@ -320,6 +320,22 @@ fn an_edited_file_brings_no_second_arbiter() {
     assert!(world.is_quorate("a") && !world.is_quorate("b"));
 }
 
+#[test]
+fn a_member_without_a_grant_names_that_as_the_reason() {
+    let mut world = cluster(seed!(), 4, options(4, &[0]));
+    for name in ["b", "c", "d"] {
+        world.crash(name);
+    }
+    world.options.arbiters = vec![1];
+    world.restart("b");
+    world.run_for(seconds(10));
+    let node = &world.nodes()[1];
+    let executive = node.executive.as_ref().expect("it runs");
+    let state = executive.state(node.clock.local(world.now()));
+    let reason = state.quorum.and_then(|it| it.reason).expect("a verdict");
+    assert!(reason.contains("the arbiters do not vote"), "{reason}");
+}
+
 /// Node a has promised leases to b and c, which do not reach each other. It restarts, and merges
 /// with b.
 #[test]
