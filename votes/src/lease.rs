@@ -431,7 +431,7 @@ pub fn length_for(absence_max: Duration, settings: &Settings) -> Duration {
     {
         Some(device) if device.arbiters != 0 => usual + ARBITER_VOTE,
         Some(device) if settings.voter_set.seats().len() == 2 => {
-            (usual + DEVICE_VOTE).max(device.timeout * 3 / 2)
+            usual.max(device.timeout * 6 / 5) + DEVICE_VOTE
         }
         Some(_) => usual + DEVICE_VOTE,
         None => usual,

@@ -68,7 +68,7 @@ pub(crate) fn check(
 }
 
 /// The default of `timeout` with fast failure detection. With corosync's 10 s, two nodes would fail
-/// over after 15 s.
+/// over after 13 s.
 const FAST_DEVICE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `None` after an error was reported.

@@ -175,7 +175,7 @@ static DEVICE: Section = Section {
             .reloads()
             .in_use(|it| it.qdevice()?.votes.to_value()),
         /// If corosync-qdevice(8) does not report within this time, the vote of the device does not
-        /// count. With two nodes, failover takes 1.5 times as long.
+        /// count. With two nodes, failover takes at least 1.2 times as long, plus 1 s.
         milliseconds("timeout", 1, 3_600_000)
             .derived(
                 "3000, or 10000 if totem.failure_detection is compatible",

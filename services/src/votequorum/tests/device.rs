@@ -215,7 +215,7 @@ fn a_new_configuration_waits_for_its_device_and_the_old_view_goes_on_meanwhile()
             cluster.quorate(1) && cluster.told(votes).is_empty(),
             "its device may still have to vote, too"
         );
-        cluster.pass(milliseconds(7_400));
+        cluster.pass(milliseconds(6_400));
         assert_eq!(cluster.ask(first, poll(true, ring)), CsError::Ok);
     }
     assert!(cluster.nodes[&1].services.barrier.is_complete());
@@ -229,12 +229,12 @@ fn a_new_configuration_waits_for_its_device_and_the_old_view_goes_on_meanwhile()
     cluster.told(votes);
     cluster.form(&[1]);
     cluster.settle();
-    cluster.pass(milliseconds(14_900));
+    cluster.pass(milliseconds(12_900));
     assert_eq!(cluster.told(votes), ["5 1.10 [1] 9"]);
     cluster.pass(milliseconds(101));
     assert_eq!(cluster.told(votes), ["3 0 1M 2D 0M 9"]);
     assert!(!cluster.nodes[&1].services.barrier.is_complete());
-    cluster.pass(milliseconds(15_000));
+    cluster.pass(milliseconds(17_000));
     assert_eq!(cluster.told(votes), ["3 0 1M 2D 0D 9"]);
     assert!(cluster.nodes[&1].services.barrier.is_complete());
     let ring = cluster.ring(1);
