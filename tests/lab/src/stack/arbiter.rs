@@ -37,7 +37,9 @@ impl Arbiter {
         )
     }
 
-    fn start_in(cluster: &Cluster, network: &Namespace, address: SocketAddr) -> Self {
+    /// Starts an arbiter on the machine that has this address.
+    #[must_use]
+    pub fn start_in(cluster: &Cluster, network: &Namespace, address: SocketAddr) -> Self {
         let directory = cluster
             .node(1)
             .directory()
@@ -139,6 +141,10 @@ pub enum Fault {
     Cut,
     /// `kill -9` of the daemon.
     Kill,
+    /// The node sends, but receives nothing from its peer or from an arbiter.
+    Deaf,
+    /// Both daemons are killed, and only one starts again. The time counts from its start.
+    BootAlone,
 }
 
 /// What breaks the tie.
@@ -148,8 +154,10 @@ pub enum Tiebreaker {
     Arbiter,
     /// An arbiter with 200 ms of delay and 10 % loss in each direction.
     DistantArbiter,
-    /// corosync-qdevice, on this daemon with `corosync.toml` or on Debian's corosync.
-    Qdevice(Flavour),
+    /// corosync-qdevice.
+    Qdevice,
+    /// corosync-qdevice with a `corosync.conf`, which has these additional lines for the device.
+    QdeviceConf(Flavour, &'static str),
 }
 
 /// What the clients have seen of a failover.
@@ -166,7 +174,7 @@ pub struct Failover {
 pub struct Pair {
     /// The arbiter, if [`with`](Self::with) has started one.
     pub arbiter: Option<Arbiter>,
-    qdevice: Option<(Qnetd, [Qdevice; 2])>,
+    qdevice: Option<(Qnetd, Vec<Qdevice>)>,
     watches: [Watch; 2],
     /// The nodes are 1 and 2. Its network has a third machine.
     pub cluster: Cluster,
@@ -175,15 +183,17 @@ pub struct Pair {
 impl Pair {
     /// Starts the nodes with these additional lines in their `quorum` section.
     #[must_use]
-    pub fn start(flavour: Flavour, quorum: &str) -> Self {
+    pub fn start(quorum: &str) -> Self {
         let totem = format!("[quorum]\nprovider = \"corosync_votequorum\"\n{quorum}");
-        let spec = Spec {
-            flavour,
+        Self::of(Spec {
+            flavour: Flavour::Ours,
             token_ms: None,
             totem,
-            quorum: quorum.to_owned(),
             ..Spec::default()
-        };
+        })
+    }
+
+    fn of(spec: Spec) -> Self {
         let mut cluster = Cluster::new(spec);
         for number in [1, 2] {
             cluster.node(number).edit_config(|text| {
@@ -215,26 +225,26 @@ impl Pair {
     pub fn with(tiebreaker: Tiebreaker) -> Self {
         let host = Network::outsider();
         let mut pair = match tiebreaker {
-            Tiebreaker::Qdevice(Flavour::Ours) => Self::start(
-                Flavour::Ours,
-                &format!(
-                    "[quorum.device]\nmodel = \"net\"\nvotes = 1\n[quorum.device.net]\ntls = \"off\"\nhost = \"{host}\"\n\
+            Tiebreaker::Qdevice => Self::start(&format!(
+                "[quorum.device]\nmodel = \"net\"\nvotes = 1\n[quorum.device.net]\ntls = \"off\"\nhost = \"{host}\"\n\
                      algorithm = \"ffsplit\"\n"
+            )),
+            Tiebreaker::QdeviceConf(flavour, lines) => Self::of(Spec {
+                flavour,
+                token_ms: None,
+                hosts: true,
+                quorum: format!(
+                    "device {{\nmodel: net\nvotes: 1\n{lines}net {{\ntls: off\nhost: {host}\nalgorithm: ffsplit\n}}\n}}\n"
                 ),
-            ),
-            Tiebreaker::Qdevice(Flavour::Debian) => Self::start(
-                Flavour::Debian,
-                &format!(
-                    "device {{\nmodel: net\nvotes: 1\nnet {{\ntls: off\nhost: {host}\nalgorithm: ffsplit\n}}\n}}\n"
-                ),
-            ),
-            Tiebreaker::Arbiter | Tiebreaker::DistantArbiter => Self::start(Flavour::Ours, ""),
+                ..Spec::default()
+            }),
+            Tiebreaker::Arbiter | Tiebreaker::DistantArbiter => Self::start(""),
         };
         let (cluster, network) = (&pair.cluster, pair.cluster.network());
-        if let Tiebreaker::Qdevice(_) = tiebreaker {
+        if let Tiebreaker::Qdevice | Tiebreaker::QdeviceConf(..) = tiebreaker {
             let devices = (
                 Qnetd::start(cluster),
-                [1, 2].map(|number| Qdevice::start(cluster, number)),
+                [1, 2].map(|number| Qdevice::start(cluster, number)).into(),
             );
             devices.0.wait_clients(cluster, 2);
             pair.qdevice = Some(devices);
@@ -305,6 +315,13 @@ impl Pair {
                 now_ns()
             }
             Fault::Kill => self.cluster.node_mut(victim).kill(),
+            Fault::Deaf => {
+                self.cluster
+                    .network()
+                    .cut_one_way(&[survivor, 3], &[victim]);
+                now_ns()
+            }
+            Fault::BootAlone => return self.boot_alone(survivor),
         };
         let told_at = self
             .watch(survivor)
@@ -318,6 +335,34 @@ impl Pair {
         Failover {
             time,
             has_gap: self.has_gap(survivor, mark),
+        }
+    }
+
+    fn boot_alone(&mut self, survivor: NodeNumber) -> Failover {
+        // Neither node may learn of the other's end.
+        self.cluster.network().cut(&[1], &[2]);
+        for number in [1, 2] {
+            self.cluster.node_mut(number).kill();
+        }
+        if let Some((_, devices)) = &mut self.qdevice {
+            devices.clear();
+        }
+        if self.cluster.spec().has_own_files() {
+            self.cluster.host(survivor).kill_all();
+            self.cluster.host(survivor).clear();
+        }
+        let started_at = now_ns();
+        self.cluster.start_node(survivor);
+        *self.watch(survivor) = self.cluster.watch(survivor, 1, false);
+        if let Some((_, devices)) = &mut self.qdevice {
+            devices.push(Qdevice::start(&self.cluster, survivor));
+        }
+        let told_at = self
+            .watch(survivor)
+            .wait_quorum(0, true, &[survivor.into()]);
+        Failover {
+            time: Duration::from_nanos(told_at.saturating_sub(started_at)),
+            has_gap: false,
         }
     }
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use lab::{
-    Flavour, HANG,
+    Cluster, Flavour, HANG, Network, Spec,
     arbiter::{Arbiter, Failover, Fault, PORT, Pair, Tiebreaker, ctl},
     assert_stable, eventually,
     sandbox::{self, Outcome, program, run},
@@ -27,6 +27,8 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [Libquorum] either_node_outlives_a_killed_daemon_without_a_gap,
         [Libquorum] either_node_outlives_a_power_loss_without_a_gap,
+        [Libquorum] a_deaf_node_does_not_take_the_vote_from_the_other,
+        [Libquorum] a_member_without_a_path_to_the_arbiter_has_quorum_with_its_half,
         [Libquorum] the_preferred_node_wins_a_cut_and_by_default_the_lowest,
         [Libquorum] a_lost_arbiter_is_a_warning_and_can_be_replaced_and_removed,
         [Libquorum] two_of_three_arbiters_give_the_vote_and_one_does_not,
@@ -41,6 +43,52 @@ fn either_node_outlives_a_killed_daemon_without_a_gap() {
 
 fn either_node_outlives_a_power_loss_without_a_gap() {
     outlive(Fault::PowerLoss);
+}
+
+fn a_deaf_node_does_not_take_the_vote_from_the_other() {
+    assert_stable(Duration::ZERO, || {
+        let mut pair = Pair::with(Tiebreaker::Arbiter);
+        let mut failovers = vec![pair.fail_over(Fault::Deaf, 2)];
+        println!("{failovers:?}");
+        failovers.retain(|failover| failover.has_gap);
+        (failovers, pair.cluster.longest_pause())
+    });
+}
+
+fn a_member_without_a_path_to_the_arbiter_has_quorum_with_its_half() {
+    // The fifth machine is the arbiter's.
+    let mut cluster = Cluster::new(Spec {
+        flavour: Flavour::Ours,
+        nodes: 5,
+        ..Spec::with_quorum()
+    });
+    for number in 1..=4 {
+        cluster.node(number).edit_config(|text| {
+            text.split("\n[[nodelist.node]]\nnodeid = 5")
+                .take(1)
+                .collect()
+        });
+        cluster.start_node(number);
+    }
+    let mut watches = [1, 2].map(|number| cluster.watch(number, 1, false));
+    watches[0].wait_quorum(0, true, &[1, 2, 3, 4]);
+    let network = cluster.network();
+    let arbiter = Arbiter::start_in(
+        &cluster,
+        network.node(5),
+        (Network::address(5), PORT).into(),
+    );
+    arbiter.add_to(&cluster, &[]);
+    assert!(eventually(HANG, || (watches[0].info().total == 5).then_some(())).is_some());
+    network.cut(&[2], &[5]);
+    let is_reported = || ctl(&cluster, 2, &["arbiter", "list"]).contains("does not answer");
+    assert!(eventually(HANG, || is_reported().then_some(())).is_some());
+    let marks = watches.each_mut().map(lab::Watch::mark);
+    network.cut(&[1, 2, 5], &[3, 4]);
+    for (watch, mark) in watches.iter_mut().zip(marks) {
+        watch.wait_quorum(mark, true, &[1, 2]);
+    }
+    assert!(is_reported());
 }
 
 fn outlive(fault: Fault) {
@@ -161,7 +209,7 @@ fn a_lost_arbiter_is_a_warning_and_can_be_replaced_and_removed() {
 }
 
 fn two_of_three_arbiters_give_the_vote_and_one_does_not() {
-    let mut pair = Pair::start(Flavour::Ours, "");
+    let mut pair = Pair::start("");
     let mut arbiters = [5501, 5502, 5503].map(|port| Arbiter::start(&pair.cluster, port));
     for arbiter in &arbiters {
         arbiter.add_to(&pair.cluster, &[]);
@@ -186,16 +234,13 @@ fn two_of_three_arbiters_give_the_vote_and_one_does_not() {
 }
 
 fn an_arbiter_replaces_two_node_and_not_corosync_qdevice() {
-    let mut pair = Pair::start(Flavour::Ours, "two_node = true\n");
+    let mut pair = Pair::start("two_node = true\n");
     Arbiter::start(&pair.cluster, PORT).add_to(&pair.cluster, &[]);
     assert!(!ctl(&pair.cluster, 2, &["config", "show"]).contains("two_node"));
     pair.wait_votes(2);
     assert!(refusal(&pair, &["arbiter", "remove", "192.0.2.1"]).contains("is not an arbiter"));
 
-    let pair = Pair::start(
-        Flavour::Ours,
-        "[quorum.device]\nmodel = \"net\"\nvotes = 1\n",
-    );
+    let pair = Pair::start("[quorum.device]\nmodel = \"net\"\nvotes = 1\n");
     assert!(refusal(&pair, &["arbiter", "add", "192.0.2.1"]).contains("uses corosync-qdevice"));
 }
 
@@ -215,19 +260,27 @@ fn failover_is_measured_beside_corosync_qdevice() -> Outcome {
             Tiebreaker::DistantArbiter,
             trials / 6,
         ),
+        ("corosync-qdevice", Tiebreaker::Qdevice, trials / 6),
         (
-            "corosync-qdevice",
-            Tiebreaker::Qdevice(Flavour::Ours),
+            "corosync-qdevice, corosync.conf",
+            Tiebreaker::QdeviceConf(Flavour::Ours, ""),
+            trials / 6,
+        ),
+        (
+            "corosync-qdevice, corosync.conf, timeout 5000",
+            Tiebreaker::QdeviceConf(Flavour::Ours, "timeout: 5000\n"),
             trials / 6,
         ),
         (
             "Debian's corosync, corosync-qdevice",
-            Tiebreaker::Qdevice(Flavour::Debian),
+            Tiebreaker::QdeviceConf(Flavour::Debian, ""),
             trials / 6,
         ),
     ];
     println!("Milliseconds from the fault to the survivor's quorate view: median (min to max)\n");
-    println!("| device | power loss | cut | kill -9 | trials | gaps |\n|---|---|---|---|---|---|");
+    println!(
+        "| device | power loss | cut | kill -9 | boot alone | trials | gaps |\n|---|---|---|---|---|---|---|"
+    );
     let mut gaps = 0;
     for (name, tiebreaker, trials) in rows {
         let results = measure(tiebreaker, trials.max(FAULTS.len()));
@@ -265,7 +318,7 @@ fn failover_is_measured_beside_corosync_qdevice() -> Outcome {
         );
         serde_json::from_str::<Value>(&text).expect("JSON")["round_trip_median_us"].clone()
     };
-    let without = round_trip(Pair::start(Flavour::Ours, ""));
+    let without = round_trip(Pair::start(""));
     let distant = round_trip(Pair::with(Tiebreaker::DistantArbiter));
     println!(
         "\nMedian round trip of a message: {without} µs without an arbiter, {distant} µs with the distant one"
@@ -274,21 +327,21 @@ fn failover_is_measured_beside_corosync_qdevice() -> Outcome {
     Outcome::Holds
 }
 
-const FAULTS: [Fault; 3] = [Fault::PowerLoss, Fault::Cut, Fault::Kill];
+const FAULTS: [Fault; 4] = [Fault::PowerLoss, Fault::Cut, Fault::Kill, Fault::BootAlone];
 
 /// Each trial has a new cluster. They mostly wait, so several run at a time.
 fn measure(tiebreaker: Tiebreaker, trials: usize) -> Vec<(Fault, Failover)> {
     let next = AtomicUsize::new(0);
     let trial = |number: usize| {
         let fault = FAULTS[number % FAULTS.len()];
-        let survivor = if fault == Fault::Cut || number.is_multiple_of(2) {
+        let survivor = if fault == Fault::Cut || (number / FAULTS.len()).is_multiple_of(2) {
             1
         } else {
             2
         };
         let mut pair = Pair::with(tiebreaker);
         // Not a wait: the faults must come at all phases of the periodic timers.
-        thread::sleep(Duration::from_millis(fastrand::u64(1_000..4_000)));
+        thread::sleep(Duration::from_millis(fastrand::u64(1_000..9_000)));
         (fault, pair.fail_over(fault, survivor))
     };
     let work = || -> Vec<_> {
